@@ -10,7 +10,7 @@ use minimq_protocol::delay_level::DelayLevels;
 use minimq_store::{Store, StoreConfig, StoreRole, internal};
 use tokio::runtime::Handle;
 
-use crate::archiver::{Inventory, open_place};
+use crate::archiver::{Inventory, open_storage};
 use crate::assembly::{Others, Parts, assemble};
 use crate::base::{Environment, Refusal, StartError, client_of};
 use crate::config::{BrokerConfig, BrokerRole};
@@ -33,12 +33,12 @@ pub fn restore_archive(
             "a slave copies its master: run --restore-archive with the master's options".to_owned(),
         ));
     }
-    let storage = open_place(&settings, environment)?.ok_or_else(|| {
+    let storage = open_storage(&settings, environment)?.ok_or_else(|| {
         StartError::Setting("--restore-archive needs archiveLocation: give the options with which the broker starts".to_owned())
     })?;
     report(format!("Listing {storage}"));
     let inventory = Handle::current()
-        .block_on(Inventory::take(&storage))
+        .block_on(Inventory::load(&storage))
         .map_err(to_start_error)?;
     report(format!(
         "Opening {}",

@@ -233,8 +233,8 @@ pub(crate) fn assemble(parts: Parts, others: Others) -> Arc<Broker> {
     });
     let archiver = service!(Archiver {
         uses [config, clock, store, log, archived, stopping],
-        starts_empty [turn, notes, findings],
-        place: archive_place,
+        starts_empty [write_lock, manifests, state],
+        storage: archive_place,
         reads: archive_reads.clone(),
     });
     let replication = service!(Replication {

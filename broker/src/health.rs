@@ -99,8 +99,8 @@ impl Broker {
             (Kind::Access, self.replication.why_users_unstored()),
             (Kind::Catalog, self.catalog.warning()),
             // All members share the archive. If its outage made them unready, it would stop every topic.
-            (Kind::Archive, self.archiver.trouble()),
-            (Kind::Archive, self.archiver.damage()),
+            (Kind::Archive, self.archiver.problem()),
+            (Kind::Archive, self.archiver.corruption_problem()),
             (Kind::Archive, self.archive_reads.failure()),
             (Kind::Retention, self.retention.trouble()),
             (Kind::Offsets, self.positions.new_sets.trouble()),

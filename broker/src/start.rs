@@ -102,7 +102,7 @@ impl Broker {
         config.get().check().map_err(StartError::Setting)?;
         start_check::refuse_dledger(&config.get())?;
         archiver::refuse_unfinished_restore(&config.get())?;
-        let archive_place = archiver::open_place(&config.get(), &environment)?;
+        let archive_place = archiver::open_storage(&config.get(), &environment)?;
         let slaves_tls = Acceptor::new(config.get().server_tls())?;
         let role_files = RoleFiles::open(&config.to_arc())
             .map_err(|error| StartError::Setting(error.to_string()))?;

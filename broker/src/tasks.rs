@@ -8,7 +8,7 @@ use std::time::Duration;
 use minimq_remoting::CloseReason;
 use tokio::time::MissedTickBehavior;
 
-use crate::archiver::Hold;
+use crate::archiver::RetentionHold;
 use crate::arrivals::ArrivalListener;
 use crate::base::{in_thread, runs_after};
 use crate::lag;
@@ -56,7 +56,7 @@ impl Broker {
             Box::pin(keep_journal(self.clone())),
             Box::pin(self.log.clone().keep_expiry_terms(self.stopping.clone())),
             Box::pin(adopt_readers(self.clone(), self.registrar.peers.clone())),
-            Box::pin(self.archiver.clone().keep_archive()),
+            Box::pin(self.archiver.clone().run()),
             Box::pin(self.transactions.clone().check_transactions()),
             Box::pin(self.retention.clone().keep_expiring(Tier::Local)),
             Box::pin(self.retention.clone().keep_expiring(Tier::Archive)),
@@ -91,7 +91,7 @@ impl Broker {
 
 /// Moves the limit of retention, and does what is due in the journal.
 async fn keep_journal(broker: Arc<Broker>) {
-    let mut hold = Hold::new(broker.archiver.clone());
+    let mut hold = RetentionHold::new(broker.archiver.clone());
     let mut ticks = tokio::time::interval(JOURNAL_TICK);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     while broker

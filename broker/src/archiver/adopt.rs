@@ -1,5 +1,7 @@
-//! An operator makes this broker the owner of the archive: after a restore, or after the journal or objects were lost. The list is
-//! made to match the objects, and the earlier owner finds another id in the marker and only reads.
+//! Implements `mqadmin archive adopt`, by which an operator makes this broker the archive's owner after a restore, or
+//! after the journal or objects were lost. The journal's segment list is repaired to match the stored objects. A
+//! previous owner then finds a different id in the owner marker (an object that names the only writer), and becomes
+//! read-only.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,26 +14,26 @@ use minimq_store::PhysicalOffset;
 use crate::base::Refusal;
 use crate::state::{Tenure, asked_hours};
 
-use super::marker::{MARKER, marker_of, new_id};
-use super::note::Notes;
+use super::manifest::ManifestCache;
+use super::marker::{MARKER, encode_marker, new_owner_id};
 use super::relist::Repair;
-use super::{Archiver, SHORT_CALL};
+use super::{Archiver, SHORT_TIMEOUT};
 
-/// A note names at most so many abandoned segments, so that it stays a small object.
+/// Maximum number of abandoned segments in a topic's manifest, so that it stays small.
 const MAX_ABANDONED: usize = 10_000;
 const DISPATCH_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Archiver {
-    /// It is durable on return. After a failure it may be repeated.
+    /// Adopts the archive. The result is durable on return, and the call may be repeated after a failure.
     pub(crate) async fn adopt(self: &Arc<Self>) -> Result<ArchiveAdoption, Refusal> {
-        let place = self.place()?;
-        let _turn = self.turn.lock().await;
-        let mut notes = self.notes.lock().await;
+        let place = self.storage()?;
+        let _write_guard = self.write_lock.lock().await;
+        let mut manifests = self.manifests.lock().await;
         let log_end = self.store.log().max_offset();
         self.confirm_leading().await?;
         self.blocking(move |archiver| archiver.wait_until_readable(log_end))
             .await?;
-        self.blocking(|archiver| archiver.note_restore(i64::MAX))
+        self.blocking(|archiver| archiver.record_restore(i64::MAX))
             .await?;
         let has_marker = self.read_marker().await?.is_some();
         let mut objects = self.list_objects().await?;
@@ -70,40 +72,43 @@ impl Archiver {
                 .await?;
             if is_takeover {
                 adopted.abandoned += self
-                    .inherit_note(&mut notes, &topic, &objects[&topic])
+                    .inherit_manifest(&mut manifests, &topic, &objects[&topic])
                     .await?;
             }
             missing.insert(topic, segments);
         }
-        // Only now, so that nothing is uploaded or deleted by a list that is half repaired.
+        // Record the ownership only now, so that no upload or deletion works from a half-repaired segment list.
         self.write_owner(id, Tenure::Marked).await?;
         self.check_owner().await?;
         for (topic, segments) in missing {
             if self.is_in_use(&topic) {
-                let open = self.open_note(&mut notes, &topic).await?;
-                self.find_unknown_starts(&topic, &open.note).await?;
+                let cached = self.load_manifest(&mut manifests, &topic).await?;
+                self.find_unknown_starts(&topic, &cached.manifest).await?;
             }
-            adopted.added += self.list_beginnings(&topic, &objects[&topic]).await?;
+            adopted.added += self.recover_prefixes(&topic, &objects[&topic]).await?;
             self.refill(&topic, &segments).await?;
-            adopted.lost_messages += self.give_up(&topic, segments).await?;
+            adopted.lost_messages += self.record_as_lost(&topic, segments).await?;
             if self.is_in_use(&topic) {
-                self.save_note(&topic, self.open_note(&mut notes, &topic).await?)
+                self.save_manifest(&topic, self.load_manifest(&mut manifests, &topic).await?)
                     .await?;
             }
         }
-        notes
+        manifests
             .0
             .retain(|topic, _| !is_takeover || self.is_in_use(topic));
-        self.until_safe().await?;
-        self.show_failure(None);
+        self.wait_until_durable().await?;
+        self.set_round_failure(None);
         tracing::warn!(%place, adopted.added, adopted.dropped, adopted.lost_messages, "archive adopted on request");
         Ok(adopted)
     }
 
-    /// A master that has just started hides the end of its log until a slave has it. Lost objects could not be uploaded again from
-    /// there, and their messages would be given up.
+    /// Waits until the commit log is readable up to `end`. A newly started master hides the end of its log until a
+    /// slave has it. Lost objects could not be uploaded again from the hidden part, so their messages would be recorded
+    /// as lost.
     fn wait_until_readable(&self, end: PhysicalOffset) -> Result<(), Refusal> {
-        if self.store.dispatcher().wait_for(end, DISPATCH_TIMEOUT) && self.safe_end() >= end.get() {
+        if self.store.dispatcher().wait_for(end, DISPATCH_TIMEOUT)
+            && self.durable_end() >= end.get()
+        {
             return Ok(());
         }
         Err(Refusal::error(
@@ -111,37 +116,42 @@ impl Archiver {
         ))
     }
 
-    /// Shuts any other owner out. Returns the id for the journal.
+    /// Writes the owner marker, which fences any other owner. Returns the owner id to record in the journal.
     pub(super) async fn put_marker(&self) -> Result<u64, Refusal> {
         let owner = self.archived.owner().filter(|_| self.has_seen_own_marker());
-        let id = owner.map_or_else(new_id, |owner| owner.id);
-        self.call(SHORT_CALL, self.place()?.create()).await?;
-        self.call(SHORT_CALL, self.place()?.put(MARKER, marker_of(id)))
+        let id = owner.map_or_else(new_owner_id, |owner| owner.id);
+        self.with_timeout(SHORT_TIMEOUT, self.storage()?.create())
             .await?;
+        self.with_timeout(
+            SHORT_TIMEOUT,
+            self.storage()?.put(MARKER, encode_marker(id)),
+        )
+        .await?;
         Ok(id)
     }
 
-    /// Keeps the former owner's time if that is longer. Returns how many of its segments lie beyond this broker's list.
-    async fn inherit_note(
+    /// Takes over the previous owner's manifest, and its retention time if that is longer. Marks its segments beyond
+    /// this broker's segment list as abandoned, and returns their number.
+    async fn inherit_manifest(
         self: &Arc<Self>,
-        notes: &mut Notes,
+        manifests: &mut ManifestCache,
         topic: &str,
         objects: &[Segment],
     ) -> Result<i64, Refusal> {
-        notes.0.remove(topic);
-        let note = &mut self.open_note(notes, topic).await?.note;
-        self.raise_time(topic, note.hours).await?;
+        manifests.0.remove(topic);
+        let manifest = &mut self.load_manifest(manifests, topic).await?.manifest;
+        self.raise_retention(topic, manifest.hours).await?;
         let end = self.entry(topic).end();
         let later = objects.iter().filter(|object| object.to > end);
-        let room = MAX_ABANDONED.saturating_sub(note.abandoned.len());
-        note.abandoned.extend(
+        let free_slots = MAX_ABANDONED.saturating_sub(manifest.abandoned.len());
+        manifest.abandoned.extend(
             later
                 .clone()
                 .rev()
-                .take(room)
+                .take(free_slots)
                 .map(|object| (object.upload_id, end)),
         );
-        note.expired.clear();
+        manifest.expired.clear();
         Ok(later.count() as i64)
     }
 
@@ -157,14 +167,18 @@ impl Archiver {
             return Err(Refusal::error(format!(
                 "{} has neither the marker nor all segments of topic {topic}: check archiveLocation. If the archive is lost for good, \
                  create an empty file {MARKER} there and repeat the command. That gives up only the messages that the log no longer has",
-                self.place()?
+                self.storage()?
             )));
         }
-        let asked = tables
+        let configured_hours = tables
             .topics
             .entry(topic)
             .and_then(|entry| asked_hours(&self.config.get(), &entry));
-        if !repair.found.is_empty() && asked.or_else(|| self.listed_hours(topic)).is_none() {
+        if !repair.found.is_empty()
+            && configured_hours
+                .or_else(|| self.recorded_hours(topic))
+                .is_none()
+        {
             return Err(Refusal::error(format!(
                 "topic {topic} has messages in the archive, but no reserve.time, so they would expire at once: set it with `mqadmin \
                  topic alter {topic} --set reserve.time=TIME` first"

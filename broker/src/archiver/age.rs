@@ -1,4 +1,5 @@
-//! Decides which segments are older than their topic's time, and moves the topic's floor past them.
+//! The first step of archive expiry: finds the segments that are older than their topic's retention time, and raises
+//! the topic's low watermark past them, which hides their messages from readers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,24 +13,29 @@ use crate::state::{Change, LowWatermark};
 use super::{Archiver, HOUR_MS};
 
 impl Archiver {
-    /// The last of the segments at a topic's start that are older than its time, unless the floor has passed it.
+    /// The last of a topic's leading segments that are older than its retention time, unless the low watermark has
+    /// already passed it.
     fn last_expired(&self, topic: &str) -> Option<Segment> {
         let ages = self.log.expiry_clock.ages().ok()?;
-        let kept_ms = self
-            .hours(topic)
+        let retention_ms = self
+            .retention_hours(topic)
             .max(self.log.former_hours(topic))
             .saturating_mul(HOUR_MS);
         let segments = self.archived.segments(topic);
         let last = segments
             .iter()
-            // A segment from the future had a wrong clock. It is older than those behind it, and goes with them.
+            // A segment with a future timestamp was written under a wrong clock. It is older than the segments after
+            // it, and expires with them.
             .filter(|segment| segment.last_ms <= ages.now_ms)
-            .take_while(|segment| ages.age_ms(segment.from..segment.to, segment.last_ms) > kept_ms)
+            .take_while(|segment| {
+                ages.age_ms(segment.from..segment.to, segment.last_ms) > retention_ms
+            })
             .last()?;
         (last.to > self.log.tables().floors.below(topic)).then_some(*last)
     }
 
-    /// Where each queue goes on after a segment. If that is damaged, the next one or the list tells.
+    /// The next offset of each queue after a segment. If the segment is missing or corrupt, the offsets come from the
+    /// next segment, or from the journal's entry for the topic.
     async fn offsets_after(
         &self,
         topic: &str,
@@ -50,16 +56,17 @@ impl Archiver {
             .collect())
     }
 
-    /// Moves the floor by whole segments. That also works for topics without the attribute, and past damaged segments.
-    pub(super) async fn raise_floor(self: &Arc<Self>, topic: &str) -> Result<(), Refusal> {
-        // The catalog may have a longer time.
+    /// Raises the low watermark by whole segments. This also works for topics without a `reserve.time` attribute, and
+    /// past corrupt segments.
+    pub(super) async fn raise_low_watermark(self: &Arc<Self>, topic: &str) -> Result<(), Refusal> {
+        // Wait until this broker has caught up with the cluster's catalog, which may have a longer retention time.
         if !self.log.catch_up.is_current() {
             return Ok(());
         }
         let Some(last) = self.last_expired(topic) else {
             return Ok(());
         };
-        let floor = LowWatermark {
+        let low_watermark = LowWatermark {
             below: last.to,
             before_ms: last.last_ms,
             first_offsets: self.offsets_after(topic, &last).await?,
@@ -67,12 +74,12 @@ impl Archiver {
         let topic = topic.to_owned();
         self.blocking(move |archiver| {
             let mut writer = archiver.log.writer()?;
-            // The topic may have got a longer time meanwhile, or have been deleted.
+            // Meanwhile the retention time may have been raised, or the topic deleted.
             if archiver.last_expired(&topic) != Some(last) {
                 return Ok(());
             }
-            let changes = Change::raising(&floor, &topic, writer.most_queues());
-            let count = count_below(&archiver.store, &topic, &floor);
+            let changes = Change::raising(&low_watermark, &topic, writer.most_queues());
+            let count = count_below(&archiver.store, &topic, &low_watermark);
             writer.write(changes)?;
             log_expiry(&archiver.log, &topic, count);
             Ok(())

@@ -1,5 +1,6 @@
-//! The master compares the list with the objects, and repairs what it can without giving anything up. It does so when it begins to lead,
-//! when a new fault is known, and often enough that the log still has the messages of a young segment.
+//! The master's audit of the archive: compares the journal's segment list with the stored objects, and repairs what it
+//! can without declaring any message lost. It runs when the broker becomes master, when a new fault is detected, and
+//! often enough that a lost recent segment can still be rebuilt from the commit log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,19 +16,20 @@ use crate::state::Tenure;
 use super::Archiver;
 use super::rounds::{Backoff, Job};
 
-const INTERVAL: Duration = Duration::from_secs(3600);
-/// The pause after a failure is at least this long, and so many times as long as the audit, during which nothing is uploaded.
-const RETRY: Duration = Duration::from_secs(1);
-const RETRY_FACTOR: u32 = 10;
-/// Stands for the topic in a failure of the listing.
+const AUDIT_INTERVAL: Duration = Duration::from_secs(3600);
+/// Minimum backoff after a failed audit.
+const MIN_BACKOFF: Duration = Duration::from_secs(1);
+/// The backoff is this multiple of the failed audit's duration, because nothing is uploaded during an audit.
+const BACKOFF_FACTOR: u32 = 10;
+/// The placeholder topic under which a failure of the object listing is reported.
 const ALL_TOPICS: &str = "";
 
 #[derive(Default)]
 pub(super) struct Audit {
-    next: Option<Instant>,
-    /// The damaged objects, and the topics with holes, that the last audit knew of.
-    known: BTreeSet<String>,
-    /// These two are for [`Archiver::audit_unused`].
+    next_due: Option<Instant>,
+    /// The corrupt objects, and the topics with missing offsets, that the last audit knew of.
+    known_faults: BTreeSet<String>,
+    /// Whether [`Archiver::audit_unused`] has listed the objects. `backoff` paces its retries.
     has_listed: bool,
     backoff: Backoff,
 }
@@ -35,20 +37,22 @@ pub(super) struct Audit {
 impl Archiver {
     pub(super) async fn audit_if_due(self: &Arc<Self>, audit: &mut Audit) -> Result<(), Refusal> {
         let mut faults = BTreeSet::from_iter(self.reads.holes().into_keys());
-        faults.extend(self.findings.lock().damaged.keys().cloned());
-        let is_due =
-            audit.next.is_none_or(|next| next <= Instant::now()) || !faults.is_subset(&audit.known);
-        audit.known.retain(|fault| faults.contains(fault));
+        faults.extend(self.state.lock().corrupt_segments.keys().cloned());
+        let is_due = audit
+            .next_due
+            .is_none_or(|next_due| next_due <= Instant::now())
+            || !faults.is_subset(&audit.known_faults);
+        audit.known_faults.retain(|fault| faults.contains(fault));
         if !is_due || self.log.awaits_messages() {
             return Ok(());
         }
-        let _turn = self.turn.lock().await;
+        let _write_guard = self.write_lock.lock().await;
         self.check_owner().await?;
-        let begun = Instant::now();
+        let started = Instant::now();
         let mut failures = BTreeMap::new();
         match self.list_objects().await {
             Ok(topics) => {
-                self.find_stray_notes(&topics);
+                self.find_stray_manifests(&topics);
                 for (topic, objects) in topics {
                     if self.is_in_use(&topic)
                         && let Err(refusal) = self.audit_topic(&topic, &objects).await
@@ -59,50 +63,53 @@ impl Archiver {
             }
             Err(refusal) => _ = failures.insert(ALL_TOPICS.to_owned(), refusal),
         }
-        let pause = if failures.is_empty() {
-            INTERVAL
+        let delay = if failures.is_empty() {
+            AUDIT_INTERVAL
         } else {
-            // After an outage, the next round audits at once.
+            // If the whole storage is down, return without a backoff, so that the audit runs as soon as the outage
+            // ends.
             self.check_owner().await?;
-            (begun.elapsed() * RETRY_FACTOR).clamp(RETRY, INTERVAL)
+            (started.elapsed() * BACKOFF_FACTOR).clamp(MIN_BACKOFF, AUDIT_INTERVAL)
         };
         *audit = Audit {
-            next: Some(Instant::now() + pause),
-            known: faults,
+            next_due: Some(Instant::now() + delay),
+            known_faults: faults,
             ..Audit::default()
         };
         self.retain_faults(Job::Audit, |topic| failures.contains_key(topic));
         for (topic, refusal) in failures {
-            self.show_outcome(Job::Audit, &topic, Err(refusal));
+            self.record_job_outcome(Job::Audit, &topic, Err(refusal));
         }
         Ok(())
     }
 
-    /// With no topic archived, only stray notes are of interest, and a failure is no trouble.
+    /// The audit for a broker with no archived topic. It only looks for manifests of deleted topics, and does not
+    /// report failures.
     pub(super) async fn audit_unused(&self, audit: &mut Audit) {
-        audit.next = None;
+        audit.next_due = None;
         let is_owner = self
             .archived
             .owner()
             .is_some_and(|owner| owner.tenure == Tenure::Marked);
-        if audit.has_listed || !audit.backoff.is_over() || !is_owner || !self.is_leading() {
+        if audit.has_listed || !audit.backoff.has_elapsed() || !is_owner || !self.is_leading() {
             return;
         }
         if self.check_owner().await.is_ok()
             && let Ok(topics) = self.list_objects().await
         {
-            self.find_stray_notes(&topics);
+            self.find_stray_manifests(&topics);
             audit.has_listed = true;
         } else {
-            audit.backoff.fail();
+            audit.backoff.record_failure();
         }
     }
 
-    /// A topic with segments may be one that a restored store has never known.
-    fn find_stray_notes(&self, topics: &BTreeMap<String, Vec<Segment>>) {
+    /// Records the unknown topics of which only a manifest is left. An unknown topic with segments is left alone: a
+    /// restored store may simply never have known it.
+    fn find_stray_manifests(&self, topics: &BTreeMap<String, Vec<Segment>>) {
         for (topic, objects) in topics {
             if objects.is_empty() && !self.log.tables().topics.contains(topic) {
-                self.findings.lock().stray_notes.insert(topic.clone());
+                self.state.lock().stray_manifests.insert(topic.clone());
             }
         }
     }
@@ -112,29 +119,30 @@ impl Archiver {
         topic: &str,
         objects: &[Segment],
     ) -> Result<(), Refusal> {
-        let _no_expiry = self.notes.lock().await;
+        let _expiry_guard = self.manifests.lock().await;
         let repair = self.plan_repair(topic, objects).await?;
         let missing = self
             .blocking(move |archiver| archiver.write_repair(repair))
             .await?;
         let lost = {
-            let damaged = &mut self.findings.lock().damaged;
-            damaged.extend(
+            let corrupt = &mut self.state.lock().corrupt_segments;
+            corrupt.extend(
                 missing
                     .into_iter()
                     .map(|segment| (segment.name(topic), (topic.to_owned(), segment))),
             );
             Vec::from_iter(
-                damaged
+                corrupt
                     .values()
-                    .filter(|(of, _)| of == topic)
+                    .filter(|(segment_topic, _)| segment_topic == topic)
                     .map(|(_, segment)| *segment),
             )
         };
         self.refill(topic, &lost).await
     }
 
-    /// Never waits: the reads go on, and a later round finds their results in the cache.
+    /// Rechecks the known holes (missing offsets), and forgets the repaired ones. Never waits: the reads continue, and
+    /// a later round finds their results in the cache.
     pub(super) fn forget_closed_holes(&self) {
         for (topic, hole) in self.reads.holes() {
             let _ = self.reads.is_hole(&topic, hole).now_or_never();

@@ -1,4 +1,5 @@
-//! The messages of a topic that the archive lacks. They are counted from queue entries, each of which is read once.
+//! Measures a topic's upload backlog: the messages in the commit log that are not archived yet. It is counted
+//! incrementally from consume queue entries, each of which is read once.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -14,42 +15,42 @@ use super::Archiver;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Backlog {
-    /// The log offset from which they were searched.
+    /// The commit log offset at which the count started.
     pub(super) from: i64,
-    /// The log offset of the first one.
-    pub(super) first_at: i64,
-    /// Its store time; `None` if it is damaged.
+    /// The commit log offset of the first unarchived message.
+    pub(super) first_log_offset: i64,
+    /// The store time of that message, or `None` if it is corrupt.
     pub(super) first_ms: Option<i64>,
     pub(super) messages: i64,
-    /// Counting ends at the size of a segment.
+    /// The size of the backlog. Counting stops once it would fill a segment.
     pub(super) bytes: u64,
     /// The offsets in each queue whose bytes are counted.
     counted: BTreeMap<i32, Range<i64>>,
 }
 
 impl Archiver {
-    /// The backlog of a topic whose queues are complete below the log offset `dispatched`. Goes on from the `earlier` one if that is
-    /// still valid. Waits for the disk.
+    /// Measures a topic's backlog, or returns `None` if it has none. The consume queues must be complete below the log
+    /// offset `dispatched`. Continues from the `earlier` result if that is still valid. Blocks on disk I/O.
     pub(super) fn backlog(
         &self,
         topic: &str,
         earlier: Option<&Backlog>,
         dispatched: i64,
     ) -> Result<Option<Backlog>, StoreError> {
-        let from = self.waits_from(topic);
+        let from = self.unarchived_from(topic);
         let earlier = earlier.filter(|earlier| {
             earlier.from == from
                 && !earlier.counted.is_empty()
                 && !self
                     .store
-                    .is_deleted(topic, PhysicalOffset(earlier.first_at))
+                    .is_deleted(topic, PhysicalOffset(earlier.first_log_offset))
         });
         let mut backlog = earlier.cloned().unwrap_or(Backlog {
             from,
-            first_at: dispatched,
+            first_log_offset: dispatched,
             ..Backlog::default()
         });
-        let enough = self.config.get().archive.segment_bytes.0;
+        let segment_bytes = self.config.get().archive.segment_bytes.0;
         let mut first = None;
         backlog.messages = 0;
         for queue in self.store.queues().of_topic(topic) {
@@ -62,15 +63,15 @@ impl Archiver {
                     let mut cursor = self.cursor_at(queue.clone(), from)?;
                     if let Some(entry) = cursor
                         .peek(self.store.reader())?
-                        .filter(|entry| entry.physical_offset < backlog.first_at)
+                        .filter(|entry| entry.physical_offset < backlog.first_log_offset)
                     {
-                        backlog.first_at = entry.physical_offset;
+                        backlog.first_log_offset = entry.physical_offset;
                         first = Some((queue.clone(), cursor.offset()));
                     }
                     (cursor.offset(), cursor)
                 }
             };
-            while backlog.bytes < enough
+            while backlog.bytes < segment_bytes
                 && let Some(entry) = cursor.peek(self.store.reader())?
             {
                 backlog.bytes += entry.size as u64;
@@ -86,17 +87,18 @@ impl Archiver {
             backlog.first_ms = record
                 .and_then(|record| Some(RecordRef::parse_slice(&record).ok()?.store_timestamp()));
         }
-        Ok((backlog.first_at < dispatched).then_some(backlog))
+        Ok((backlog.first_log_offset < dispatched).then_some(backlog))
     }
 
-    /// A cursor at a log offset. It passes the filler that a slave enters for restored messages, which are not lost.
+    /// A cursor at a queue's first entry from a log offset on. It skips the filler entries that a slave writes for
+    /// messages restored from the archive, since those are not lost.
     pub(super) fn cursor_at(
         &self,
         queue: Arc<ConsumeQueue>,
-        at: i64,
+        log_offset: i64,
     ) -> Result<QueueCursor, StoreError> {
         let archived = self.reads.offsets(queue.topic(), queue.queue_id());
-        let mut cursor = QueueCursor::at_log_offset(queue.clone(), at)?;
+        let mut cursor = QueueCursor::at_log_offset(queue.clone(), log_offset)?;
         if cursor.offset() >= archived.end {
             return Ok(cursor);
         }
@@ -104,12 +106,13 @@ impl Archiver {
         Ok(QueueCursor::new(queue, cursor.offset().min(archived.end)))
     }
 
-    /// Stands for a backlog that cannot be read. It holds all of the log that it may need, and is due at once.
+    /// A conservative placeholder for a backlog that cannot be read. It retains all of the log that the topic may need,
+    /// and is due for upload at once.
     pub(super) fn unknown_backlog(&self, topic: &str) -> Backlog {
-        let from = self.waits_from(topic);
+        let from = self.unarchived_from(topic);
         Backlog {
             from,
-            first_at: from,
+            first_log_offset: from,
             ..Backlog::default()
         }
     }
@@ -122,8 +125,9 @@ impl Archiver {
     ) -> Result<Vec<QueueRange>, StoreError> {
         let mut messages = Vec::new();
         for queue in self.store.queues().of_topic(topic) {
-            let offset_at =
-                |at| QueueCursor::at_log_offset(queue.clone(), at).map(|cursor| cursor.offset());
+            let offset_at = |log_offset| {
+                QueueCursor::at_log_offset(queue.clone(), log_offset).map(|cursor| cursor.offset())
+            };
             messages.push(QueueRange {
                 queue_id: queue.queue_id(),
                 offsets: offset_at(log.start)?..offset_at(log.end)?,

@@ -1,5 +1,5 @@
-//! Makes a topic's next segment. The records are read in log order and sorted by queue in memory. Reading one queue after the other
-//! would read the same part of the log once for each of them.
+//! Builds a topic's next archive segment in memory from the commit log. Records are read in log order and then grouped
+//! by queue, because reading one queue after the other would read the same part of the log once for each queue.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
@@ -14,44 +14,44 @@ use crate::base::Refusal;
 
 use super::Archiver;
 
-/// One call reads at most so many records, since each may keep a block of the log in memory.
-const RECORDS_A_READ: usize = 256;
-/// It also ends after so many bytes.
-const BYTES_A_READ: usize = 1 << 20;
+/// Maximum records in one read, since each may keep a block of the log in memory.
+const MAX_RECORDS_PER_READ: usize = 256;
+/// A read also ends after this many bytes.
+const MAX_BYTES_PER_READ: usize = 1 << 20;
 
 /// A segment that is not uploaded yet.
-pub(super) struct Built {
-    /// Where the topic's entry in the list ended before.
-    pub(super) follows: i64,
-    pub(super) log: Range<i64>,
-    /// `None` if all of its records are damaged.
+pub(super) struct BuiltSegment {
+    /// The log offset up to which the topic was archived when this segment was built.
+    pub(super) previous_end: i64,
+    pub(super) log_range: Range<i64>,
+    /// `None` if all records in the range are corrupt.
     pub(super) segment: Option<Segment>,
     /// The bytes of the object.
     pub(super) parts: Vec<Bytes>,
-    /// Its offsets in the queues of which it has messages.
+    /// The offset range of each queue that has messages in the segment.
     pub(super) queues: Vec<(i32, Range<i64>)>,
-    /// The offsets without a sound record.
-    pub(super) damaged: Vec<QueueRange>,
+    /// The offsets without an intact record.
+    pub(super) corrupt: Vec<QueueRange>,
 }
 
-/// One queue's share of a segment.
-struct Share {
+/// The records collected from one queue for a segment.
+struct QueueBuffer {
     queue_id: i32,
     cursor: QueueCursor,
     offsets: Range<i64>,
     records: Vec<u8>,
     lengths: Vec<usize>,
-    /// The offset after the last sound record.
-    sound_end: i64,
-    damaged: Vec<QueueRange>,
+    /// The queue offset after the last intact record.
+    intact_end: i64,
+    corrupt: Vec<QueueRange>,
 }
 
-impl Share {
-    fn note_damage_before(&mut self, offset: i64) {
-        if self.sound_end < offset {
-            self.damaged.push(QueueRange {
+impl QueueBuffer {
+    fn record_corruption_before(&mut self, offset: i64) {
+        if self.intact_end < offset {
+            self.corrupt.push(QueueRange {
                 queue_id: self.queue_id,
-                offsets: self.sound_end..offset,
+                offsets: self.intact_end..offset,
             });
         }
     }
@@ -64,49 +64,50 @@ impl Archiver {
         topic: &str,
         within: Range<i64>,
         max_bytes: usize,
-    ) -> Result<Option<Built>, Refusal> {
+    ) -> Result<Option<BuiltSegment>, Refusal> {
         let below = self
-            .safe_end()
+            .durable_end()
             .min(within.end)
             .min(self.store.dispatcher().position().get());
         let listed = self
             .archived
             .look(topic, |entry| (entry.end(), entry.queues.clone()));
-        let (follows, listed_queues) = listed.unwrap_or_default();
+        let (previous_end, listed_queues) = listed.unwrap_or_default();
         let reader = self.store.reader();
         let corrected = reader.corrected_entries();
-        let mut shares = self.empty_shares(topic, within.start)?;
-        let log = self.fill(&mut shares, below, max_bytes)?;
-        shares
+        let mut buffers = self.empty_buffers(topic, within.start)?;
+        let log_range = self.fill(&mut buffers, below, max_bytes)?;
+        buffers
             .iter()
-            .try_for_each(|share| share.cursor.check(reader))?;
-        // A damaged entry may have put a message outside of the segment's part of the log, where no later segment looks for it.
+            .try_for_each(|buffer| buffer.cursor.check(reader))?;
+        // A corrupt consume queue entry may have placed a message outside the segment's log range, where no later
+        // segment would look for it.
         if reader.corrected_entries() != corrected {
             return Err(Refusal::error(
                 "damaged queue entries have been corrected meanwhile",
             ));
         }
-        let Some(log) = log else {
+        let Some(log_range) = log_range else {
             return Ok(None);
         };
         let mut ends: BTreeMap<i32, i64> = listed_queues
             .into_iter()
             .map(|(id, offsets)| (id, offsets.end))
             .collect();
-        let mut writer = SegmentWriter::new(topic, log.clone(), fastrand::u64(..));
-        let mut built = Built {
-            follows,
-            log,
+        let mut writer = SegmentWriter::new(topic, log_range.clone(), fastrand::u64(..));
+        let mut built = BuiltSegment {
+            previous_end,
+            log_range,
             segment: None,
             parts: Vec::new(),
             queues: Vec::new(),
-            damaged: Vec::new(),
+            corrupt: Vec::new(),
         };
-        for mut share in shares {
-            share.note_damage_before(share.offsets.end);
-            built.damaged.append(&mut share.damaged);
-            let mut rest = share.records.as_slice();
-            for record in share
+        for mut buffer in buffers {
+            buffer.record_corruption_before(buffer.offsets.end);
+            built.corrupt.append(&mut buffer.corrupt);
+            let mut rest = buffer.records.as_slice();
+            for record in buffer
                 .lengths
                 .iter()
                 .filter_map(|length| rest.split_off(..*length))
@@ -114,16 +115,16 @@ impl Archiver {
                 writer.push(record).map_err(|error| {
                     Refusal::error(format!(
                         "queue {} of {topic} cannot be archived: {error}",
-                        share.queue_id
+                        buffer.queue_id
                     ))
                 })?;
             }
             built.parts.push(writer.take());
-            if !share.lengths.is_empty() {
-                ends.insert(share.queue_id, share.offsets.end);
-                built.queues.push((share.queue_id, share.offsets));
-            } else if let Some(end) = ends.get_mut(&share.queue_id) {
-                *end = share.offsets.end;
+            if !buffer.lengths.is_empty() {
+                ends.insert(buffer.queue_id, buffer.offsets.end);
+                built.queues.push((buffer.queue_id, buffer.offsets));
+            } else if let Some(end) = ends.get_mut(&buffer.queue_id) {
+                *end = buffer.offsets.end;
             }
         }
         if !built.queues.is_empty() {
@@ -134,39 +135,39 @@ impl Archiver {
         Ok(Some(built))
     }
 
-    /// One for each queue with waiting messages, by queue id.
-    fn empty_shares(&self, topic: &str, from: i64) -> Result<Vec<Share>, StoreError> {
+    /// Creates a buffer for each queue with messages from the log offset `from` on, sorted by queue id.
+    fn empty_buffers(&self, topic: &str, from: i64) -> Result<Vec<QueueBuffer>, StoreError> {
         let mut queues = self.store.queues().of_topic(topic);
         queues.retain(|queue| queue.physical_end() > from);
         queues.sort_by_key(|queue| queue.queue_id());
-        let mut shares = Vec::new();
+        let mut buffers = Vec::new();
         for queue in queues {
             let queue_id = queue.queue_id();
             let cursor = self.cursor_at(queue, from)?;
             cursor.check(self.store.reader())?;
             let offsets = cursor.offset()..cursor.offset();
-            shares.push(Share {
+            buffers.push(QueueBuffer {
                 queue_id,
                 cursor,
-                sound_end: offsets.start,
-                damaged: Vec::new(),
+                intact_end: offsets.start,
+                corrupt: Vec::new(),
                 offsets,
                 records: Vec::new(),
                 lengths: Vec::new(),
             });
         }
-        Ok(shares)
+        Ok(buffers)
     }
 
     /// Reads the records of one segment from the log below an offset. Returns the part of the log that they lie in.
     fn fill(
         &self,
-        shares: &mut [Share],
+        buffers: &mut [QueueBuffer],
         below: i64,
-        mut room: usize,
+        mut remaining_bytes: usize,
     ) -> Result<Option<Range<i64>>, StoreError> {
-        let head = |share: &mut Share, index: usize| {
-            let entry = share
+        let head = |buffer: &mut QueueBuffer, index: usize| {
+            let entry = buffer
                 .cursor
                 .peek(self.store.reader())?
                 .filter(|entry| entry.physical_offset < below);
@@ -175,46 +176,47 @@ impl Archiver {
             )
         };
         let mut heads = BinaryHeap::new();
-        for (index, share) in shares.iter_mut().enumerate() {
-            heads.extend(head(share, index)?);
+        for (index, buffer) in buffers.iter_mut().enumerate() {
+            heads.extend(head(buffer, index)?);
         }
-        let mut log = None;
-        while room > 0 && !heads.is_empty() {
-            let mut places = Vec::new();
-            let mut owners = Vec::new();
+        let mut log_range = None;
+        while remaining_bytes > 0 && !heads.is_empty() {
+            let mut locations = Vec::new();
+            let mut queue_positions = Vec::new();
             let mut bytes = 0;
-            while places.len() < RECORDS_A_READ
-                && bytes < room.min(BYTES_A_READ)
+            while locations.len() < MAX_RECORDS_PER_READ
+                && bytes < remaining_bytes.min(MAX_BYTES_PER_READ)
                 && let Some(Reverse((at, length, index))) = heads.pop()
             {
-                let share = &mut shares[index];
-                owners.push((index, share.cursor.offset()));
-                share.cursor.advance();
-                share.offsets.end = share.cursor.offset();
-                heads.extend(head(share, index)?);
-                places.push((PhysicalOffset(at), length));
+                let buffer = &mut buffers[index];
+                queue_positions.push((index, buffer.cursor.offset()));
+                buffer.cursor.advance();
+                buffer.offsets.end = buffer.cursor.offset();
+                heads.extend(head(buffer, index)?);
+                locations.push((PhysicalOffset(at), length));
                 bytes += length;
             }
-            room = room.saturating_sub(bytes);
-            let records = sparse_records(&self.store, &places)?;
-            for ((record, (index, offset)), (at, _)) in records.into_iter().zip(owners).zip(places)
+            remaining_bytes = remaining_bytes.saturating_sub(bytes);
+            let records = sparse_records(&self.store, &locations)?;
+            for ((record, (index, offset)), (at, _)) in
+                records.into_iter().zip(queue_positions).zip(locations)
             {
-                let share = &mut shares[index];
+                let buffer = &mut buffers[index];
                 let record =
                     self.store
                         .reader()
-                        .checked_record(share.cursor.queue(), offset, record)?;
-                // The length in the entry of a damaged record may be wrong, and must not cover the next record.
+                        .checked_record(buffer.cursor.queue(), offset, record)?;
+                // The length in the entry of a corrupt record may be wrong, and must not cover the next record.
                 let length = record.as_ref().map_or(1, Bytes::len);
-                log.get_or_insert(at.get()..at.get()).end = at.get() + length as i64;
+                log_range.get_or_insert(at.get()..at.get()).end = at.get() + length as i64;
                 if let Some(record) = record {
-                    share.records.extend_from_slice(&record);
-                    share.lengths.push(length);
-                    share.note_damage_before(offset);
-                    share.sound_end = offset + 1;
+                    buffer.records.extend_from_slice(&record);
+                    buffer.lengths.push(length);
+                    buffer.record_corruption_before(offset);
+                    buffer.intact_end = offset + 1;
                 }
             }
         }
-        Ok(log)
+        Ok(log_range)
     }
 }

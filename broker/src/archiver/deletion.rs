@@ -1,4 +1,6 @@
-//! Deletes the objects of retired segments. One that cannot be deleted stays retired, and is tried again with its topic's next batch.
+//! The last step of archive expiry: deletes the objects of retired segments. A segment is retired when the journal has
+//! removed it from its topic's segment list and marked it for deletion. If a deletion fails, the segment stays retired
+//! and is retried with the topic's next batch.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,57 +14,61 @@ use crate::base::Refusal;
 use crate::state::ArchiveEdit;
 
 use super::rounds::Job;
-use super::{Archiver, SHORT_CALL};
+use super::{Archiver, SHORT_TIMEOUT};
 
-/// An object outlasts its place in the list by this time, or by `archiveDelayMillis`. Running reads end in it, and the slaves of an
-/// `ASYNC_MASTER` learn of the change.
-const DELAY: Duration = Duration::from_secs(60);
-/// So that other topics get their turn while a large one is deleted.
-const DELETIONS_A_ROUND: usize = 64;
+/// Delay between retiring a segment and deleting its object, or `archiveDelayMillis` if that is shorter. It lets reads
+/// in flight finish, and the slaves of an `ASYNC_MASTER` learn of the change.
+const DELETION_DELAY: Duration = Duration::from_secs(60);
+/// Limit for one topic, so that deleting a large topic does not starve the others.
+const MAX_DELETIONS_PER_ROUND: usize = 64;
 
-/// The batch of each topic.
-pub(super) type Deletions = BTreeMap<String, Batch>;
+/// The current deletion batch of each topic.
+pub(super) type Deletions = BTreeMap<String, DeletionBatch>;
 
-/// Segments that were retired at some time.
-pub(super) struct Batch {
+/// A snapshot of one topic's retired segments.
+pub(super) struct DeletionBatch {
     segments: Vec<Segment>,
-    found: Instant,
+    created_at: Instant,
+    /// The end of the commit log when the batch was created. Once the log is durable up to here, no crash or failover
+    /// can undo the retirement.
     log_end: i64,
     has_failed: bool,
 }
 
 impl Archiver {
-    pub(super) fn find_retired(&self, deletions: &mut Deletions) {
+    pub(super) fn collect_deletion_batches(&self, deletions: &mut Deletions) {
         deletions.retain(|_, batch| !batch.segments.is_empty());
         for topic in self.archived.topics() {
             if self.archived.look(&topic, |entry| entry.retired.is_empty()) == Some(false) {
-                deletions.entry(topic).or_insert_with_key(|topic| Batch {
-                    segments: self.entry(topic).retired.into_values().collect(),
-                    found: Instant::now(),
-                    log_end: self.log.end(),
-                    has_failed: false,
-                });
+                deletions
+                    .entry(topic)
+                    .or_insert_with_key(|topic| DeletionBatch {
+                        segments: self.entry(topic).retired.into_values().collect(),
+                        created_at: Instant::now(),
+                        log_end: self.log.end(),
+                        has_failed: false,
+                    });
             }
         }
         self.retain_faults(Job::Deletion, |topic| deletions.contains_key(topic));
     }
 
-    /// Deletes some objects of each batch, once nothing can bring their segments back.
+    /// Deletes some objects of each batch whose delay has passed and whose retirement is durable.
     pub(super) async fn delete_objects(self: &Arc<Self>, deletions: &mut Deletions) {
-        let delay = DELAY.min(Duration::from_millis(
+        let delay = DELETION_DELAY.min(Duration::from_millis(
             self.config.get().archive.delay_ms as u64,
         ));
         for (topic, batch) in deletions {
-            if batch.found.elapsed() < delay || batch.log_end > self.safe_end() {
+            if batch.created_at.elapsed() < delay || batch.log_end > self.durable_end() {
                 continue;
             }
-            let rest = batch.segments.len().saturating_sub(DELETIONS_A_ROUND);
+            let remaining = batch.segments.len().saturating_sub(MAX_DELETIONS_PER_ROUND);
             let outcome = self
-                .delete_retired(topic, batch.segments.split_off(rest))
+                .delete_retired(topic, batch.segments.split_off(remaining))
                 .await;
             batch.has_failed |= outcome.is_err();
-            if outcome.is_err() || rest == 0 && !batch.has_failed {
-                self.show_outcome(Job::Deletion, topic, outcome);
+            if outcome.is_err() || remaining == 0 && !batch.has_failed {
+                self.record_job_outcome(Job::Deletion, topic, outcome);
             }
         }
     }
@@ -72,24 +78,26 @@ impl Archiver {
         topic: &str,
         mut segments: Vec<Segment>,
     ) -> Result<(), Refusal> {
-        let place = self.place()?;
+        let storage = self.storage()?;
         self.check_owner().await?;
-        // Another master may have replaced the tables since the batch was made.
+        // Keep only segments that are still retired: another master may have changed the journal's state since the
+        // batch was created.
         segments.retain(|segment| {
             self.archived.look(topic, |entry| {
                 entry.retired.contains_key(&segment.upload_id)
             }) == Some(true)
         });
         let delete = |segment: Segment| async move {
-            self.call(SHORT_CALL, place.delete(&segment.name(topic)))
+            self.with_timeout(SHORT_TIMEOUT, storage.delete(&segment.name(topic)))
                 .await
                 .map(|()| segment.upload_id)
         };
         let outcomes = join_all(segments.into_iter().map(delete)).await;
-        // In a folder that has been unmounted meanwhile, every deletion succeeds.
+        // Check again that the storage is ours: in a folder that was unmounted meanwhile, every deletion appears to
+        // succeed.
         self.check_owner().await?;
-        let marks = outcomes.iter().flatten().copied().collect();
-        self.edit(topic, |_| vec![ArchiveEdit::Deleted(marks)])
+        let deleted_upload_ids = outcomes.iter().flatten().copied().collect();
+        self.edit(topic, |_| vec![ArchiveEdit::Deleted(deleted_upload_ids)])
             .await?;
         outcomes
             .into_iter()

@@ -1,5 +1,7 @@
-//! Segments leave the archive in three steps: the topic's floor passes them, they are retired from the list, and their objects are
-//! deleted. Unless they were purged, a grace period lies between the first two.
+//! The master's task that expires archive segments, in three steps. The topic's low watermark passes a segment, which
+//! hides its messages; the segment is retired, that is, removed from the journal's segment list; and its object is
+//! deleted. Unless the messages were purged, a grace period in which they can be recovered lies between the first two
+//! steps.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,123 +14,126 @@ use crate::base::{Refusal, runs_after};
 use crate::state::{ArchiveEdit, ArchivedTopic, LowWatermark};
 
 use super::deletion::Deletions;
-use super::note::OpenNote;
-use super::rounds::{Job, PAUSE};
+use super::manifest::CachedManifest;
+use super::rounds::{Job, ROUND_INTERVAL};
 use super::{Archiver, write_edits};
 
-const INTERVAL: Duration = Duration::from_secs(1);
-/// The grace period is counted in so many steps. Each rewrites the topic's note, and a restart loses at most one.
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(1);
+/// The grace period's progress is saved in this many steps. Each rewrites the topic's manifest, and a restart loses at
+/// most one step.
 const GRACE_STEPS: u32 = 24;
 
 impl Archiver {
-    /// Ends when the broker stops.
-    pub(super) async fn keep_expiring(self: &Arc<Self>) {
+    /// Runs expiry and deletion until the broker stops.
+    pub(super) async fn run_expiry_loop(self: &Arc<Self>) {
         let mut deletions = Deletions::default();
-        let mut pause = PAUSE;
-        while runs_after(&self.stopping, pause).await {
-            pause = PAUSE;
+        let mut delay = ROUND_INTERVAL;
+        while runs_after(&self.stopping, delay).await {
+            delay = ROUND_INTERVAL;
             if !self.is_leading() || !self.has_seen_own_marker() {
-                // Another master may change the notes.
-                self.notes.lock().await.0.clear();
+                // Drop the cached manifests, since another master may change them.
+                self.manifests.lock().await.0.clear();
                 deletions = Deletions::default();
                 self.retain_faults(Job::Expiry, |_| false);
                 self.retain_faults(Job::Deletion, |_| false);
-            } else if self.findings.lock().failure.is_none() {
-                // In this order, so that a note calls a segment gone before the list forgets it.
-                self.find_retired(&mut deletions);
-                self.open_stray_notes().await;
+            } else if self.state.lock().failure.is_none() {
+                // In this order, so that the manifest marks a segment as gone before the journal forgets it.
+                self.collect_deletion_batches(&mut deletions);
+                self.load_stray_manifests().await;
                 self.expire().await;
                 self.delete_objects(&mut deletions).await;
-                pause = INTERVAL;
+                delay = EXPIRY_INTERVAL;
             }
         }
     }
 
     async fn expire(self: &Arc<Self>) {
         let mut topics = BTreeSet::from_iter(self.archived.topics());
-        topics.extend(self.notes.lock().await.0.keys().cloned());
+        topics.extend(self.manifests.lock().await.0.keys().cloned());
         self.retain_faults(Job::Expiry, |topic| topics.contains(topic));
         for topic in topics {
             let outcome = self.expire_topic(&topic).await;
-            self.show_outcome(Job::Expiry, &topic, outcome);
+            self.record_job_outcome(Job::Expiry, &topic, outcome);
         }
     }
 
     async fn expire_topic(self: &Arc<Self>, topic: &str) -> Result<(), Refusal> {
-        let mut notes = self.notes.lock().await;
+        let mut manifests = self.manifests.lock().await;
         let is_in_use = self.is_in_use(topic);
-        let raised = self.raise_floor(topic).await;
+        let raised = self.raise_low_watermark(topic).await;
         let purged = self
             .archived
             .look(topic, |entry| Some(entry.purged.as_ref()?.below));
         self.retire_below(topic, purged.flatten().unwrap_or(0))
             .await?;
-        let open = self.open_note(&mut notes, topic).await?;
-        self.retire_below(topic, self.count_grace(topic, open))
+        let cached = self.load_manifest(&mut manifests, topic).await?;
+        self.retire_below(topic, self.advance_grace_periods(topic, cached))
             .await?;
-        if !open.is_current(self.log.tables()) {
-            self.save_note(topic, open).await?;
+        if !cached.is_current(self.log.tables()) {
+            self.save_manifest(topic, cached).await?;
         }
         if !is_in_use && self.archived.look(topic, |_| ()).is_none() {
-            notes.0.remove(topic);
+            manifests.0.remove(topic);
         }
         raised
     }
 
-    /// Returns the log offset up to which the grace period is over. It counts only the monotonic time for which a master has run.
-    fn count_grace(&self, topic: &str, open: &mut OpenNote) -> i64 {
+    /// Advances the grace periods of a topic's expired segments, and returns the log offset up to which they are over.
+    /// Only monotonic time during which a master has run counts.
+    fn advance_grace_periods(&self, topic: &str, cached: &mut CachedManifest) -> i64 {
         let grace = Duration::from_millis(self.config.get().archive.grace_ms as u64);
         let segments = self.archived.segments(topic);
-        let expired = ending_by(&segments, self.log.tables().floors.below(topic));
-        let times = &mut open.note.expired;
-        times.retain(|end, _| {
+        let expired = segments_ending_by(&segments, self.log.tables().floors.below(topic));
+        let expired_for = &mut cached.manifest.expired;
+        expired_for.retain(|end, _| {
             expired
                 .binary_search_by_key(end, |segment| segment.to)
                 .is_ok()
         });
-        let elapsed = open.counted_at.elapsed();
-        if times.is_empty() || elapsed >= grace / GRACE_STEPS {
-            open.counted_at = Instant::now();
-            times.values_mut().for_each(|time| *time += elapsed);
+        let elapsed = cached.grace_counted_at.elapsed();
+        if expired_for.is_empty() || elapsed >= grace / GRACE_STEPS {
+            cached.grace_counted_at = Instant::now();
+            expired_for.values_mut().for_each(|time| *time += elapsed);
             if let Some(last) = expired.last() {
-                times.entry(last.to).or_default();
+                expired_for.entry(last.to).or_default();
             }
         }
-        let over = times.iter().rfind(|(_, time)| **time >= grace);
+        let over = expired_for.iter().rfind(|(_, time)| **time >= grace);
         over.map_or(0, |(end, _)| *end)
     }
 
     async fn retire_below(self: &Arc<Self>, topic: &str, below: i64) -> Result<(), Refusal> {
-        if ending_by(&self.archived.segments(topic), below).is_empty() {
+        if segments_ending_by(&self.archived.segments(topic), below).is_empty() {
             return Ok(());
         }
         self.edit(topic, move |entry| {
             vec![ArchiveEdit::Retired(
-                ending_by(&entry.segments, below).to_vec(),
+                segments_ending_by(&entry.segments, below).to_vec(),
             )]
         })
         .await
     }
 
-    pub(super) fn without_purge_floor(&self) -> Vec<String> {
-        let lacks_it = |entry: &ArchivedTopic| entry.is_in_use() && entry.purged.is_none();
+    pub(super) fn topics_without_purge_watermark(&self) -> Vec<String> {
+        let lacks_watermark = |entry: &ArchivedTopic| entry.is_in_use() && entry.purged.is_none();
         let mut topics = self.archived.topics();
-        topics.retain(|topic| self.archived.look(topic, lacks_it) == Some(true));
+        topics.retain(|topic| self.archived.look(topic, lacks_watermark) == Some(true));
         topics
     }
 
-    /// Makes the present floors of newly archived topics final. Whatever raises them from now on is expiry, unless a purge says otherwise.
-    pub(super) fn tell_purges_from_expiry(&self) -> Result<(), Refusal> {
+    /// Records the current low watermark of each newly archived topic as its purge watermark, below which nothing can
+    /// be recovered. Later raises count as recoverable expiry, unless a purge records otherwise.
+    pub(super) fn init_purge_watermarks(&self) -> Result<(), Refusal> {
         let mut writer = self.log.writer()?;
-        for topic in self.without_purge_floor() {
-            let mut floor = self.log.tables().floors.get(&topic).unwrap_or_default();
-            floor.below = floor.below.max(LowWatermark::LOWEST);
-            write_edits(&mut writer, &topic, [ArchiveEdit::Purged(floor)])?;
+        for topic in self.topics_without_purge_watermark() {
+            let mut low_watermark = self.log.tables().floors.get(&topic).unwrap_or_default();
+            low_watermark.below = low_watermark.below.max(LowWatermark::LOWEST);
+            write_edits(&mut writer, &topic, [ArchiveEdit::Purged(low_watermark)])?;
         }
         Ok(())
     }
 }
 
-fn ending_by(segments: &[Segment], end: i64) -> &[Segment] {
+fn segments_ending_by(segments: &[Segment], end: i64) -> &[Segment] {
     &segments[..segments.partition_point(|segment| segment.to <= end)]
 }

@@ -1,5 +1,6 @@
-//! Keeps retention from deleting messages that the archive lacks. Each member decides that from its own tables and queues, and never
-//! waits for the archive.
+//! Keeps commit log retention from deleting messages that are not archived yet. Every master and slave computes the
+//! offset to retain from its own metadata tables and consume queues, and never waits for the archive's storage. With
+//! `archiveWhenDiskFull=DROP`, a full disk overrides the hold while the archive is failing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,41 +15,44 @@ use crate::base::Refusal;
 use crate::config::WhenDiskFull;
 use crate::state::{ArchiveEdit, long_hours, own_hours};
 
-use super::losses::{count, loss_edits};
+use super::losses::{count_offsets, loss_edits};
 use super::{Archiver, write_edits};
 
-/// The pause after a survey is this many times as long as the survey, so that thousands of topics cost little.
-const PAUSE_FACTOR: u32 = 50;
-const LONGEST_PAUSE: Duration = Duration::from_secs(2);
+/// The delay after a backlog scan is this multiple of the scan's duration, so that thousands of topics cost little.
+const SCAN_DELAY_FACTOR: u32 = 50;
+const MAX_SCAN_DELAY: Duration = Duration::from_secs(2);
 
 /// The limit that the archive sets to retention.
-pub(crate) struct Hold {
+pub(crate) struct RetentionHold {
     archiver: Arc<Archiver>,
-    /// The topics whose settings ask for the archive.
-    long_topics: Arc<Vec<String>>,
-    /// What they were found by: the version of the topics, `fileReservedTime` and `deadLetterReserveTime`.
+    /// The topics whose retention time exceeds the commit log's, and which therefore need the archive.
+    long_retention_topics: Arc<Vec<String>>,
+    /// The inputs from which those topics were computed: the topic table's version, `fileReservedTime` and
+    /// `deadLetterReserveTime`.
     settings: Option<(DataVersion, i64, i64)>,
-    next_survey: Instant,
-    /// The log is kept from here on.
-    from: i64,
-    /// A higher limit, and the end of the log when it was found. The record that allows it may get lost until that end is safe.
-    next: Option<(i64, i64)>,
-    /// Where the log of a restored store ended at the start, until the journal knows of the restore.
+    next_scan: Instant,
+    /// The commit log is retained from this offset on.
+    retain_from: i64,
+    /// A higher `retain_from`, and the end of the log when it was computed. It applies once the log is durable up to
+    /// that end, since the journal record that allows it could be lost before.
+    pending_raise: Option<(i64, i64)>,
+    /// For a store restored from a backup: the end of its log at startup. Cleared once the journal has recorded the
+    /// restore.
     restored_end: Option<i64>,
 }
 
-impl Hold {
+impl RetentionHold {
     pub(crate) fn new(archiver: Arc<Archiver>) -> Self {
         Self {
-            long_topics: Arc::default(),
+            long_retention_topics: Arc::default(),
             settings: None,
-            next_survey: Instant::now(),
-            from: if archiver.archived.is_unused() {
+            next_scan: Instant::now(),
+            retain_from: if archiver.archived.is_unused() {
                 i64::MAX
             } else {
                 0
             },
-            next: None,
+            pending_raise: None,
             restored_end: archiver
                 .restored_file()
                 .exists()
@@ -57,45 +61,50 @@ impl Hold {
         }
     }
 
-    /// Tells the log how much of it is needed. `expects_journal`: this broker copies a master that writes one.
+    /// Recomputes the offset to retain, and passes it to the log. `expects_journal`: this broker replicates a master
+    /// that writes a journal.
     pub(crate) async fn advance(&mut self, expects_journal: bool) {
         if let Some(end) = self.restored_end
             && self
                 .archiver
-                .blocking(move |archiver| archiver.note_restore(end))
+                .blocking(move |archiver| archiver.record_restore(end))
                 .await
                 == Ok(true)
         {
             self.restored_end = None;
         }
         let is_stale = !self.archiver.log.catch_up.is_current();
-        self.find_long_topics();
+        self.refresh_long_retention_topics();
         let archiver = self.archiver.clone();
         let journal = &archiver.log.journal;
-        // Until a new member has the tables, any topic may be archived.
-        let lacks_tables = archiver.place.is_some()
+        // Until a new replica has the metadata tables, any topic may need archiving, so retain everything.
+        let lacks_tables = archiver.storage.is_some()
             && (is_stale || journal.gap().is_some() || expects_journal && !journal.is_source());
         if lacks_tables {
             self.move_towards(0);
-        } else if self.long_topics.is_empty() && archiver.archived.is_empty() {
-            if self.from < i64::MAX {
-                archiver.findings.lock().backlogs = Arc::default();
+        } else if self.long_retention_topics.is_empty() && archiver.archived.is_empty() {
+            if self.retain_from < i64::MAX {
+                archiver.state.lock().backlogs = Arc::default();
                 self.move_towards(i64::MAX);
             }
-        } else if self.next_survey <= Instant::now() {
-            let begun = Instant::now();
-            let topics = self.long_topics.clone();
+        } else if self.next_scan <= Instant::now() {
+            let started = Instant::now();
+            let topics = self.long_retention_topics.clone();
             let needed = archiver
-                .blocking(move |archiver| Ok(archiver.survey(&topics)))
+                .blocking(move |archiver| Ok(archiver.scan_backlogs(&topics)))
                 .await;
             self.move_towards(needed.unwrap_or(0));
-            self.next_survey = Instant::now() + (begun.elapsed() * PAUSE_FACTOR).min(LONGEST_PAUSE);
+            self.next_scan =
+                Instant::now() + (started.elapsed() * SCAN_DELAY_FACTOR).min(MAX_SCAN_DELAY);
         }
-        if let Some((from, _)) = self.next.take_if(|(_, end)| *end <= archiver.safe_end()) {
-            self.from = from;
+        if let Some((from, _)) = self
+            .pending_raise
+            .take_if(|(_, end)| *end <= archiver.durable_end())
+        {
+            self.retain_from = from;
         }
-        let mut from = self.from;
-        if archiver.note_held(from)
+        let mut from = self.retain_from;
+        if archiver.update_cleaner_blocked(from)
             && archiver.config.get().archive.when_disk_full == WhenDiskFull::Drop
         {
             let dropped = archiver.blocking(Archiver::drop_oldest_file_if_full).await;
@@ -104,7 +113,7 @@ impl Hold {
         archiver.log.hold_for_archive(from);
     }
 
-    fn find_long_topics(&mut self) {
+    fn refresh_long_retention_topics(&mut self) {
         let config = self.archiver.config.to_arc();
         let topics = &self.archiver.log.tables().topics;
         let settings = Some((
@@ -114,44 +123,46 @@ impl Hold {
         ));
         if self.settings != settings {
             self.settings = settings;
-            self.long_topics =
+            self.long_retention_topics =
                 Arc::new(topics.names_where(|topic| long_hours(&config, topic).is_some()));
-            self.next_survey = Instant::now();
+            self.next_scan = Instant::now();
         }
     }
 
-    /// A lower limit counts at once.
+    /// Lowers `retain_from` at once, or schedules a raise.
     fn move_towards(&mut self, needed: i64) {
-        self.from = self.from.min(needed);
-        self.next.take_if(|(from, _)| *from > needed);
-        if needed > self.from {
-            self.next.get_or_insert((needed, self.archiver.log.end()));
+        self.retain_from = self.retain_from.min(needed);
+        self.pending_raise.take_if(|(from, _)| *from > needed);
+        if needed > self.retain_from {
+            self.pending_raise
+                .get_or_insert((needed, self.archiver.log.end()));
         }
     }
 }
 
 impl Archiver {
-    /// Finds all backlogs, and returns the log offset from which the archive needs the log. Waits for the disk.
-    fn survey(&self, long_topics: &[String]) -> i64 {
-        // Messages behind this offset may not be in their queues yet.
+    /// Measures each topic's unarchived messages, and returns the offset from which the archive needs the log. Blocks
+    /// on disk I/O.
+    fn scan_backlogs(&self, long_retention_topics: &[String]) -> i64 {
+        // Messages after this offset may not be in their consume queues yet.
         let dispatched = self.store.dispatcher().position().get();
-        let earlier = self.findings.lock().backlogs.clone();
+        let earlier = self.state.lock().backlogs.clone();
         let has_own_marker = self.has_seen_own_marker();
         let mut topics = BTreeSet::from_iter(self.archived.topics());
-        topics.extend(long_topics.iter().cloned());
-        topics.extend(self.long_retry_topics());
+        topics.extend(long_retention_topics.iter().cloned());
+        topics.extend(self.long_retention_retry_topics());
         let mut backlogs = BTreeMap::new();
         let mut needed = dispatched;
         for topic in topics {
-            // The next survey tries again, and this member holds its log by its own settings meanwhile.
-            let _ = self.list_hours(&topic);
+            // On failure the next scan tries again. Meanwhile this broker retains its log by its local settings.
+            let _ = self.record_hours(&topic);
             if !has_own_marker {
-                // This member may not reach the segments, so its log may be all that it has after a failover.
+                // This broker may be unable to reach the segments, so its log may be its only copy after a failover.
                 needed = needed.min(self.first_local_segment(&topic).unwrap_or(needed));
             }
             if self
-                .listed_hours(&topic)
-                .or_else(|| self.long_hours(&topic))
+                .recorded_hours(&topic)
+                .or_else(|| self.long_retention_hours(&topic))
                 .is_none()
             {
                 continue;
@@ -161,20 +172,21 @@ impl Archiver {
                 .backlog(&topic, earlier.get(&topic), dispatched)
                 .unwrap_or_else(|_| Some(self.unknown_backlog(&topic)));
             if let Some(backlog) = backlog {
-                needed = needed.min(backlog.first_at);
+                needed = needed.min(backlog.first_log_offset);
                 backlogs.insert(topic, backlog);
             }
         }
-        self.findings.lock().backlogs = Arc::new(backlogs);
+        self.state.lock().backlogs = Arc::new(backlogs);
         needed
     }
 
-    fn long_hours(&self, topic: &str) -> Option<i64> {
-        Some(self.hours(topic)).filter(|hours| *hours > self.config.get().store.file_reserved_time)
+    fn long_retention_hours(&self, topic: &str) -> Option<i64> {
+        Some(self.retention_hours(topic))
+            .filter(|hours| *hours > self.config.get().store.file_reserved_time)
     }
 
     /// The retry topics that have messages in the log, and whose groups read an archived topic.
-    fn long_retry_topics(&self) -> Vec<String> {
+    fn long_retention_retry_topics(&self) -> Vec<String> {
         let topics = &self.log.tables().topics;
         let mut names =
             topics.names_where(|topic| topic.topic_name.starts_with(name::RETRY_PREFIX));
@@ -183,36 +195,39 @@ impl Archiver {
             queues
                 .iter()
                 .any(|queue| queue.min_offset() < queue.max_offset())
-                && self.long_hours(topic).is_some()
+                && self.long_retention_hours(topic).is_some()
         });
         names
     }
 
-    /// The time that the list should have, if it has another one.
-    fn hours_to_list(&self, topic: &str) -> Option<i64> {
+    /// The archive retention time that the journal should record for a topic, if it differs from the recorded one. 0
+    /// means not archived.
+    fn hours_to_record(&self, topic: &str) -> Option<i64> {
         let tables = self.log.tables();
-        let listed = tables.listed_hours(topic);
-        // Only an attribute also tells the next master the time, whose log may be shorter.
-        let has_attribute = own_hours(&tables.topics.entry(topic)?) >= Some(listed);
-        self.long_hours(topic)
+        let recorded = tables.listed_hours(topic);
+        // Reset the recorded time only if the topic's `reserve.time` attribute covers it. Otherwise the next master,
+        // whose log retention may be shorter, would not know the time.
+        let has_attribute = own_hours(&tables.topics.entry(topic)?) >= Some(recorded);
+        self.long_retention_hours(topic)
             .or(has_attribute.then_some(0))
-            .filter(|hours| *hours != listed)
+            .filter(|hours| *hours != recorded)
     }
 
-    /// On a master: puts a topic's time into the list, if a key or a group has changed it.
-    fn list_hours(&self, topic: &str) -> Result<(), Refusal> {
-        if self.place.is_none() || self.hours_to_list(topic).is_none() || !self.is_leading() {
+    /// On a master: records a topic's retention time in the journal, if a config key or a consumer group has changed
+    /// it.
+    fn record_hours(&self, topic: &str) -> Result<(), Refusal> {
+        if self.storage.is_none() || self.hours_to_record(topic).is_none() || !self.is_leading() {
             return Ok(());
         }
         let mut writer = self.log.writer()?;
         write_edits(
             &mut writer,
             topic,
-            self.hours_to_list(topic).map(ArchiveEdit::Hours),
+            self.hours_to_record(topic).map(ArchiveEdit::Hours),
         )
     }
 
-    /// Where the first segment begins of which the log still has a part.
+    /// The lowest log offset that is in an unexpired segment and also still in the local log.
     fn first_local_segment(&self, topic: &str) -> Option<i64> {
         let start = self
             .store
@@ -225,15 +240,15 @@ impl Archiver {
         Some(first.from.max(start))
     }
 
-    /// Notes and returns whether this limit keeps the cleaner from deleting a file.
-    fn note_held(&self, from: i64) -> bool {
-        let is_held = self.log.wants_to_delete().is_some_and(|below| from < below);
-        let held = &mut self.findings.lock().held;
-        held.take_if(|(at, _)| !is_held || *at != from);
-        if is_held {
+    /// Records and returns whether retaining the log from `from` keeps the cleaner from deleting a file.
+    fn update_cleaner_blocked(&self, from: i64) -> bool {
+        let is_blocked = self.log.wants_to_delete().is_some_and(|below| from < below);
+        let held = &mut self.state.lock().cleaner_blocked;
+        held.take_if(|(at, _)| !is_blocked || *at != from);
+        if is_blocked {
             held.get_or_insert((from, Instant::now()));
         }
-        is_held
+        is_blocked
     }
 
     /// Gives up the oldest log file if the archive fails and the disk is full. Returns the log offset below which nothing is held.
@@ -245,21 +260,21 @@ impl Archiver {
             self.store.cleaner().check_disks().immediately
                 || internal::lack_of_room(&self.store).is_some()
         };
-        if self.trouble().is_none() || self.log.wants_to_delete() < Some(below) || !is_full() {
+        if self.problem().is_none() || self.log.wants_to_delete() < Some(below) || !is_full() {
             return Ok(0);
         }
         // A slave loses only its own copy.
         if self.config.get().is_slave() {
             return Ok(below);
         }
-        let backlogs = self.findings.lock().backlogs.clone();
+        let backlogs = self.state.lock().backlogs.clone();
         for (topic, _) in backlogs
             .iter()
-            .filter(|(_, backlog)| backlog.first_at < below)
+            .filter(|(_, backlog)| backlog.first_log_offset < below)
         {
             let mut writer = self.log.writer()?;
-            let dropped = self.messages_in(topic, self.waits_from(topic)..below)?;
-            let messages = count(&dropped);
+            let dropped = self.messages_in(topic, self.unarchived_from(topic)..below)?;
+            let messages = count_offsets(&dropped);
             if messages > 0 {
                 let total = self.archived.look(topic, |entry| entry.lost).unwrap_or(0) + messages;
                 write_edits(&mut writer, topic, loss_edits(&dropped, below, total))?;

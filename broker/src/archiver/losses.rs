@@ -1,4 +1,5 @@
-//! Finds the queue offsets that lie between segments, and gives them up on request.
+//! Finds the queue offsets that are missing between a topic's archive segments, and records them as lost when an
+//! operator asks for it. Until then such a gap is a "hole", at which readers get an error. Afterwards readers skip it.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -10,14 +11,14 @@ use crate::archive_reads::Hole;
 use crate::base::Refusal;
 use crate::state::{ArchiveEdit, ArchivedTopic};
 
-use super::relist::{Queues, unlist};
-use super::{AT_ONCE, Archiver, SHORT_CALL};
+use super::relist::{QueueRanges, unlist_edits};
+use super::{Archiver, MAX_CONCURRENT_DESCRIBES, SHORT_TIMEOUT};
 
-pub(super) fn count(ranges: &[QueueRange]) -> i64 {
+pub(super) fn count_offsets(ranges: &[QueueRange]) -> i64 {
     ranges.iter().map(QueueRange::count).sum()
 }
 
-/// The edits that let readers skip these offsets, and set the topic's count.
+/// The journal edits that let readers skip the `lost` offsets, and set the topic's total of lost messages.
 pub(super) fn loss_edits(lost: &[QueueRange], skipped_to: i64, total: i64) -> Vec<ArchiveEdit> {
     let skipped = lost.iter().cloned().map(ArchiveEdit::Skipped);
     skipped
@@ -32,32 +33,33 @@ pub(super) fn lost_among(losses: &Losses, queues: &[(i32, Range<i64>)]) -> Vec<Q
         .collect()
 }
 
-/// The lost offsets that a segment brings back. None if they are only the records that it lacks itself.
+/// The lost offsets that a rediscovered segment brings back. Empty if the lost offsets in its range are just the
+/// records that it lacks itself.
 pub(super) fn regained_by(losses: &Losses, found: &Description) -> Vec<QueueRange> {
-    let others = found
+    let not_lost = found
         .queues
         .iter()
         .map(|(id, offsets)| losses.count_not_lost(*id, offsets.clone()));
-    if others.sum::<i64>() >= found.messages as i64 {
+    if not_lost.sum::<i64>() >= found.messages as i64 {
         return Vec::new();
     }
     lost_among(losses, &found.queues)
 }
 
-/// The offsets between two neighbours.
-pub(super) fn between(earlier: &Queues, later: &Queues) -> Vec<QueueRange> {
-    let absent = earlier.iter().filter_map(|(id, offsets)| {
+/// The queue offsets that are missing between two adjacent segments.
+pub(super) fn gaps_between(earlier: &QueueRanges, later: &QueueRanges) -> Vec<QueueRange> {
+    let gap = earlier.iter().filter_map(|(id, offsets)| {
         Some(QueueRange {
             queue_id: *id,
             offsets: offsets.end..later.get(id)?.start,
         })
     });
-    absent.filter(|absent| !absent.offsets.is_empty()).collect()
+    gap.filter(|gap| !gap.offsets.is_empty()).collect()
 }
 
-/// Moves the ends of `passed` beyond a segment's queues.
-pub(super) fn pass(passed: &mut Queues, segment: &Queues) {
-    for (id, offsets) in passed {
+/// Advances the end of each queue in `covered` to its end in a segment.
+pub(super) fn advance_past(covered: &mut QueueRanges, segment: &QueueRanges) {
+    for (id, offsets) in covered {
         offsets.end = offsets
             .end
             .max(segment.get(id).map_or(0, |later| later.end));
@@ -66,7 +68,7 @@ pub(super) fn pass(passed: &mut Queues, segment: &Queues) {
 
 impl Archiver {
     /// An empty range at the first archived offset of each queue.
-    pub(super) fn archive_starts(&self, topic: &str) -> Queues {
+    pub(super) fn archive_starts(&self, topic: &str) -> QueueRanges {
         let start = |id| {
             let start = self.reads.offsets(topic, id).start;
             (id, start..start)
@@ -74,17 +76,20 @@ impl Archiver {
         self.entry(topic).queues.into_keys().map(start).collect()
     }
 
-    /// Replaces each [`ArchivedTopic::UNKNOWN_START`] by what the note from before the loss says.
+    /// After a loss of journal data, replaces each [`ArchivedTopic::UNKNOWN_START`] with the queue's first archived
+    /// offset according to the topic's manifest.
     pub(super) async fn find_unknown_starts(
         self: &Arc<Self>,
         topic: &str,
-        note: &TopicManifest,
+        manifest: &TopicManifest,
     ) -> Result<(), Refusal> {
         let is_unknown = |offsets: &Range<i64>| offsets.start == ArchivedTopic::UNKNOWN_START;
         let mut starts = Vec::new();
         for (queue_id, offsets) in self.entry(topic).queues {
             if is_unknown(&offsets) {
-                let offset = self.noted_start(topic, queue_id, note).min(offsets.end);
+                let offset = self
+                    .start_from_manifest(topic, queue_id, manifest)
+                    .min(offsets.end);
                 starts.push(Hole { queue_id, offset });
             }
         }
@@ -100,51 +105,53 @@ impl Archiver {
             vec![ArchiveEdit::Queues(queues.collect())]
         })
         .await?;
-        // So that health tells of a hole before a reader meets it.
+        // Probe each start, so that the health check reports a hole before a reader hits it.
         for start in starts {
             let _ = self
-                .read(SHORT_CALL, self.reads.is_hole(topic, start))
+                .read_with_timeout(SHORT_TIMEOUT, self.reads.is_hole(topic, start))
                 .await?;
         }
         Ok(())
     }
 
-    /// A queue that the note lacks had nothing archived, unless the note is too old to know.
-    fn noted_start(&self, topic: &str, queue_id: i32, note: &TopicManifest) -> i64 {
-        let floor = note.low_watermark.first_offset(queue_id);
-        if let Some(offsets) = note.queues.get(&queue_id) {
-            return offsets.start.max(floor);
+    /// A queue's first archived offset according to the manifest. A queue that the manifest lacks had nothing archived,
+    /// unless the manifest is too old to know.
+    fn start_from_manifest(&self, topic: &str, queue_id: i32, manifest: &TopicManifest) -> i64 {
+        let low_watermark = manifest.low_watermark.first_offset(queue_id);
+        if let Some(offsets) = manifest.queues.get(&queue_id) {
+            return offsets.start.max(low_watermark);
         }
-        let noted_end = note
+        let manifest_end = manifest
             .boundary_segments
             .last()
-            .map_or(note.low_watermark.below, |last| last.to);
+            .map_or(manifest.low_watermark.below, |last| last.to);
         let log_start = self.store.log().min_offset().get();
         let Some(queue) = self.store.queues().get(topic, queue_id) else {
-            return floor;
+            return low_watermark;
         };
         let deleted_below = match queue.physical_end() {
             // A queue whose files have expired no longer knows where its last message was.
             0 => log_start,
             end => end.min(log_start),
         };
-        if noted_end > 0 && deleted_below <= noted_end {
+        if manifest_end > 0 && deleted_below <= manifest_end {
             queue.min_offset()
         } else {
-            floor
+            low_watermark
         }
     }
 
-    /// What the log has of these queues.
-    pub(super) fn local_parts(&self, topic: &str, queues: &Queues) -> Queues {
+    /// The offsets of these queues that are in the local commit log.
+    pub(super) fn local_ranges(&self, topic: &str, queues: &QueueRanges) -> QueueRanges {
         queues
             .keys()
             .map(|id| (*id, Seam::of(&self.store, topic, *id).local()))
             .collect()
     }
 
-    /// Takes `missing` segments off the list, and lets readers skip all holes of the topic. Returns by how much its loss has grown.
-    pub(super) async fn give_up(
+    /// Removes `missing` segments from the segment list, and records all holes of the topic as lost. Returns the number
+    /// of newly lost messages.
+    pub(super) async fn record_as_lost(
         self: &Arc<Self>,
         topic: &str,
         mut missing: Vec<Segment>,
@@ -159,8 +166,8 @@ impl Archiver {
                 return Ok(0);
             }
         }
-        self.edit(topic, |_| unlist(missing).into()).await?;
-        // The log may have the end of a missing segment.
+        self.edit(topic, |_| unlist_edits(missing).into()).await?;
+        // First upload again what the commit log still has of the missing segments.
         self.refill(topic, &[]).await?;
         let entry = self.entry(topic);
         let tally = self
@@ -172,9 +179,9 @@ impl Archiver {
             .await?;
         let total = entry.lost + tally.in_holes + (tally.skipped - entry.unlocated_losses()).max(0);
         let edits = loss_edits(&tally.ranges, entry.skipped_to.max(tally.log_end), total);
-        // Otherwise the topic was deleted meanwhile.
-        self.edit(topic, move |now| {
-            if now.is_in_use() && now.segments == entry.segments {
+        // Write nothing if the topic was deleted meanwhile.
+        self.edit(topic, move |current| {
+            if current.is_in_use() && current.segments == entry.segments {
                 edits
             } else {
                 Vec::new()
@@ -189,20 +196,20 @@ impl Archiver {
         self: &Arc<Self>,
         topic: &str,
         segments: &[Segment],
-        mut passed: Queues,
-    ) -> Result<Tally, Refusal> {
-        let mut tally = Tally::default();
-        for some in segments.chunks(AT_ONCE) {
-            for description in self.describe_some(topic, some).await? {
-                let queues = Queues::from_iter(description.queues);
-                self.count(
+        mut covered: QueueRanges,
+    ) -> Result<GapTally, Refusal> {
+        let mut tally = GapTally::default();
+        for chunk in segments.chunks(MAX_CONCURRENT_DESCRIBES) {
+            for description in self.describe_batch(topic, chunk).await? {
+                let queues = QueueRanges::from_iter(description.queues);
+                self.tally_gaps(
                     topic,
-                    between(&passed, &queues),
+                    gaps_between(&covered, &queues),
                     description.segment.from,
                     &mut tally,
                 )
                 .await?;
-                pass(&mut passed, &queues);
+                advance_past(&mut covered, &queues);
             }
         }
         let dispatched = self.store.dispatcher().position().get();
@@ -210,10 +217,10 @@ impl Archiver {
         let backlog = self
             .blocking(move |archiver| Ok(archiver.backlog(&name, None, dispatched)?))
             .await?;
-        let first_local = backlog.map_or(dispatched, |backlog| backlog.first_at);
-        self.count(
+        let first_local = backlog.map_or(dispatched, |backlog| backlog.first_log_offset);
+        self.tally_gaps(
             topic,
-            between(&passed, &self.local_parts(topic, &passed)),
+            gaps_between(&covered, &self.local_ranges(topic, &covered)),
             first_local,
             &mut tally,
         )
@@ -221,36 +228,36 @@ impl Archiver {
         Ok(tally)
     }
 
-    async fn count(
+    async fn tally_gaps(
         &self,
         topic: &str,
         gaps: Vec<QueueRange>,
         log_end: i64,
-        tally: &mut Tally,
+        tally: &mut GapTally,
     ) -> Result<(), Refusal> {
-        for absent in gaps {
+        for gap in gaps {
             let messages = self
                 .archived
                 .look(topic, |entry| {
                     entry
                         .losses
-                        .count_not_lost(absent.queue_id, absent.offsets.clone())
+                        .count_not_lost(gap.queue_id, gap.offsets.clone())
                 })
                 .unwrap_or(0);
             match self
-                .read(
-                    SHORT_CALL,
-                    self.reads.is_hole(topic, Hole::first_of(&absent)),
+                .read_with_timeout(
+                    SHORT_TIMEOUT,
+                    self.reads.is_hole(topic, Hole::first_of(&gap)),
                 )
                 .await?
             {
                 Ok(true) => tally.in_holes += messages,
                 Ok(false) => tally.skipped += messages,
-                // A damaged segment is still listed there, and stops readers.
+                // A corrupt segment is still listed there, and stops readers.
                 Err(_) => continue,
             }
             tally.log_end = log_end;
-            tally.ranges.push(absent);
+            tally.ranges.push(gap);
         }
         Ok(())
     }
@@ -258,11 +265,12 @@ impl Archiver {
 
 /// The offsets of a topic that no segment has.
 #[derive(Default)]
-struct Tally {
+struct GapTally {
     ranges: Vec<QueueRange>,
     in_holes: i64,
-    /// Readers skip these already, so an earlier count without offsets may include them.
+    /// The number of offsets that readers skip already. An earlier loss that was recorded without offsets may include
+    /// them.
     skipped: i64,
-    /// All of their messages were below this log offset.
+    /// All missing messages were below this log offset.
     log_end: i64,
 }

@@ -1,5 +1,6 @@
-//! Whether the archive is this broker set's. The journal and a marker object hold the same random id. That tells a folder that is
-//! not shared or not mounted from an empty archive, and keeps a second broker of the same name from writing.
+//! Checks that the archive belongs to this broker set (a master and its slaves). The set's journal and a marker object
+//! in the archive hold the same random owner id. This distinguishes an unmounted or unshared folder from an empty
+//! archive, and keeps a second broker of the same name from writing.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -13,18 +14,18 @@ use tokio::time::{Instant, timeout};
 use crate::base::Refusal;
 use crate::state::{Change, Owner, Tenure};
 
-use super::{Archiver, SHORT_CALL};
+use super::{Archiver, SHORT_TIMEOUT};
 
-/// No topic has a dot in its name.
+/// The marker's object name. It cannot clash with a topic's folder, because topic names have no dot.
 pub(super) const MARKER: &str = "owner.id";
-/// Stands for the id of a damaged marker. No owner has it.
-const UNREADABLE: u64 = 0;
+/// The id reported for a corrupt marker. No owner has this id.
+const CORRUPT_MARKER_ID: u64 = 0;
 
-pub(super) fn new_id() -> u64 {
-    fastrand::u64(UNREADABLE + 1..)
+pub(super) fn new_owner_id() -> u64 {
+    fastrand::u64(CORRUPT_MARKER_ID + 1..)
 }
 
-pub(super) fn marker_of(id: u64) -> Bytes {
+pub(super) fn encode_marker(id: u64) -> Bytes {
     format!("{id:016x}\n").into()
 }
 
@@ -32,19 +33,22 @@ impl Archiver {
     /// The id in the marker; `None` if there is no marker.
     pub(super) async fn read_marker(&self) -> Result<Option<u64>, Refusal> {
         let owner = self.archived.owner();
-        let marker = self.call(SHORT_CALL, self.place()?.get(MARKER)).await?;
+        let marker = self
+            .with_timeout(SHORT_TIMEOUT, self.storage()?.get(MARKER))
+            .await?;
         let id = marker.map(|bytes| {
-            u64::from_str_radix(String::from_utf8_lossy(&bytes).trim(), 16).unwrap_or(UNREADABLE)
+            u64::from_str_radix(String::from_utf8_lossy(&bytes).trim(), 16)
+                .unwrap_or(CORRUPT_MARKER_ID)
         });
-        let mut findings = self.findings.lock();
-        findings.marker = id;
-        findings.marker_read = Some((Instant::now(), owner));
+        let mut state = self.state.lock();
+        state.marker = id;
+        state.marker_read = Some((Instant::now(), owner));
         Ok(id)
     }
 
-    /// Whether the archive was this set's when it last answered.
+    /// Whether the marker had this broker set's id when it was last read.
     pub(super) fn has_seen_own_marker(&self) -> bool {
-        let marker = self.findings.lock().marker;
+        let marker = self.state.lock().marker;
         self.archived
             .owner()
             .is_some_and(|owner| owner.tenure == Tenure::Marked && marker == Some(owner.id))
@@ -52,21 +56,21 @@ impl Archiver {
 
     /// Whether this broker may only read until an operator adopts the archive.
     pub(super) fn awaits_adoption(&self) -> bool {
-        let marker = self.findings.lock().marker;
+        let marker = self.state.lock().marker;
         let owner = self.archived.owner();
         let is_restored = owner.is_some_and(|owner| owner.tenure == Tenure::Restored);
         is_restored || marker.is_some() && marker != owner.map(|owner| owner.id)
     }
 
     /// Whether an earlier store of this set may have archived messages that the journal does not list.
-    pub(crate) async fn may_have_unlisted_messages(&self, patience: Duration) -> bool {
+    pub(crate) async fn may_have_unlisted_messages(&self, timeout_duration: Duration) -> bool {
         let is_marked = self
             .archived
             .owner()
             .is_some_and(|owner| owner.tenure == Tenure::Marked);
         // A new store has not read the marker yet, unless it has something to archive.
-        if self.place.is_some() && !is_marked {
-            let Ok(Ok(_)) = timeout(patience, self.read_marker()).await else {
+        if self.storage.is_some() && !is_marked {
+            let Ok(Ok(_)) = timeout(timeout_duration, self.read_marker()).await else {
                 return true;
             };
         }
@@ -75,50 +79,55 @@ impl Archiver {
 
     /// Reads the marker, and refuses unless this broker may change the archive.
     pub(super) async fn check_owner(&self) -> Result<(), Refusal> {
-        let place = self.place()?;
+        let storage = self.storage()?;
         let marker = self.read_marker().await?;
-        // In this order, since the file is removed after the journal has the fact.
-        let has_file = !self.config.get().is_slave() && self.restored_file().exists();
+        // Check the file before the journal, since the file is removed after the journal has recorded the restore.
+        let has_restored_file = !self.config.get().is_slave() && self.restored_file().exists();
         let owner = self.archived.owner();
         let why = match (owner, marker) {
-            (Some(owner), _) if has_file || owner.tenure == Tenure::Restored => format!(
-                "this broker was restored from a backup, and only reads {place}. If the original broker is gone for good, stop this one \
+            (Some(owner), _) if has_restored_file || owner.tenure == Tenure::Restored => format!(
+                "this broker was restored from a backup, and only reads {storage}. If the original broker is gone for good, stop this one \
                  and run `mqbroker --restore-archive`. To do without the messages that were archived after the backup, run `mqadmin \
                  archive adopt`"
             ),
             (Some(owner), Some(id)) if owner.id == id => return Ok(()),
             (_, Some(_)) => format!(
-                "{place} belongs to another store, so this broker writes nothing there. If that store is gone for good, stop this broker \
+                "{storage} belongs to another store, so this broker writes nothing there. If that store is gone for good, stop this broker \
                  and run `mqbroker --restore-archive`. If this one has lost its journal, run `mqadmin archive adopt`. Otherwise \
                  change archiveLocation"
             ),
             (_, None) => format!(
-                "{place} lacks the marker {MARKER} of this broker set. Check archiveLocation: a folder must be mounted, and shared by \
+                "{storage} lacks the marker {MARKER} of this broker set. Check archiveLocation: a folder must be mounted, and shared by \
                  all members. If the archive is lost, run `mqadmin archive adopt`"
             ),
         };
         Err(Refusal::error(why))
     }
 
-    /// Makes an unused archive this set's. The id is durable before the marker has it, so a crash leaves no marker of nobody's.
+    /// Claims an unused archive for this broker set. The id is durable in the journal before the marker is written, so
+    /// a crash cannot leave a marker without an owner.
     pub(super) async fn claim(self: &Arc<Self>) -> Result<(), Refusal> {
-        let _turn = self.turn.lock().await;
+        let _write_guard = self.write_lock.lock().await;
         let id = match self.archived.owner() {
             Some(Owner {
                 id,
                 tenure: Tenure::Claimed,
             }) => id,
             Some(_) => return Ok(()),
-            None => new_id(),
+            None => new_owner_id(),
         };
         if self.read_marker().await?.is_none() {
             if self.archived.owner().is_none() {
                 self.write_owner(id, Tenure::Claimed).await?;
             }
-            self.until_safe().await?;
-            self.call(SHORT_CALL, self.place()?.create()).await?;
-            self.call(SHORT_CALL, self.place()?.put_new(MARKER, marker_of(id)))
+            self.wait_until_durable().await?;
+            self.with_timeout(SHORT_TIMEOUT, self.storage()?.create())
                 .await?;
+            self.with_timeout(
+                SHORT_TIMEOUT,
+                self.storage()?.put_new(MARKER, encode_marker(id)),
+            )
+            .await?;
         }
         self.check_owner().await?;
         self.write_owner(id, Tenure::Marked).await
@@ -127,19 +136,19 @@ impl Archiver {
     pub(super) async fn write_owner(
         self: &Arc<Self>,
         id: u64,
-        tenure: Tenure,
+        ownership: Tenure,
     ) -> Result<(), Refusal> {
         self.blocking(move |archiver| {
-            archiver
-                .log
-                .writer()?
-                .write([Change::ArchiveOwner(Owner { id, tenure })])
+            archiver.log.writer()?.write([Change::ArchiveOwner(Owner {
+                id,
+                tenure: ownership,
+            })])
         })
         .await
     }
 
     /// Returns when all that this master has written is durable.
-    pub(super) async fn until_safe(&self) -> Result<(), Refusal> {
+    pub(super) async fn wait_until_durable(&self) -> Result<(), Refusal> {
         let durability = self.log.begin_change().synced().allow_without_slave();
         durability.wait(&self.log, self.log.end()).await
     }
@@ -149,16 +158,17 @@ impl Archiver {
         self.config.get().store.store_path_root_dir.join(RESTORED)
     }
 
-    /// Moves the fact that this store was restored from its file to the journal, where it binds all later members and masters.
-    /// `restored_end`: where the log ended at the start. Returns whether that is done. Waits for the disk.
-    pub(super) fn note_restore(&self, restored_end: i64) -> Result<bool, Refusal> {
+    /// Records in the journal that this store was restored from a backup, so that all later replicas and masters know
+    /// it, and removes the flag file. `restored_end` is the end of the log at startup. Returns false if a slave must
+    /// first receive a journal record from its master. Blocks on disk I/O.
+    pub(super) fn record_restore(&self, restored_end: i64) -> Result<bool, Refusal> {
         let file = self.restored_file();
         if !file.exists() {
             return Ok(true);
         }
         if let Some(owner) = self.archived.owner() {
             if self.config.get().is_slave() {
-                // A backup may be the start of a new member of the live set. Then the master's journal decides.
+                // A backup may be used to seed a new slave of a running broker set. Then the master's journal decides.
                 if self.log.journal.last_record() < Some(restored_end) {
                     return Ok(false);
                 }

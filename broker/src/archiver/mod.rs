@@ -1,4 +1,6 @@
-//! Copies the topics that outlive the commit log to the archive, and keeps the log until that is done.
+//! Copies topics with a longer retention than the commit log's to the archive (S3 or a folder), and retains the log
+//! until that is done. Messages are uploaded as immutable objects called segments. The journal, the broker's replicated
+//! metadata log, keeps each topic's segment list. A "member" is any broker of the broker set, master or slave.
 //!
 //! | module | what | who |
 //! |---|---|---|
@@ -8,7 +10,7 @@
 //! | `rounds` | the task that talks to the archive | every member |
 //! | `build`, `upload` | makes a segment, stores it, and lists it | the master |
 //! | `age`, `expiry`, `deletion` | hides old segments, retires them after a grace period, and deletes their objects | the master |
-//! | `note` | what the archive itself knows of a topic | the master |
+//! | `manifest` | each topic's metadata object in the archive | the master |
 //! | `audit`, `relist`, `overlap`, `refill` | closes holes, with unlisted objects or from the log | the master |
 //! | `status`, `verify`, `orphans`, `adopt`, `losses`, `recover`, `restore` | what operators ask for | |
 //!
@@ -24,8 +26,8 @@ mod deletion;
 mod expiry;
 mod hold;
 mod losses;
+mod manifest;
 mod marker;
-mod note;
 mod orphans;
 mod overlap;
 mod recover;
@@ -59,18 +61,18 @@ use crate::state::{ArchiveEdit, Archived, ArchivedTopic, Owner};
 
 use backlog::Backlog;
 
-pub(crate) use hold::Hold;
+pub(crate) use hold::RetentionHold;
 pub(crate) use restore::{Inventory, refuse_unfinished_restore};
 
 const HOUR_MS: i64 = 3_600_000;
 /// Time limit for a request that carries few bytes.
-const SHORT_CALL: Duration = Duration::from_secs(10);
+const SHORT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time limit for a listing, or for reading a whole segment.
-const LONG_CALL: Duration = Duration::from_secs(300);
+const LONG_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// How many objects are asked for their description at a time.
-const AT_ONCE: usize = 16;
-/// The cache of a reader that checks objects past the consumers' cache.
+/// Maximum number of segment indexes that are read concurrently.
+const MAX_CONCURRENT_DESCRIBES: usize = 16;
+/// Cache size of the temporary readers that check objects, bypassing the consumers' cache.
 const CHECK_CACHE_BYTES: usize = 4 << 20;
 
 /// The writing side of a broker's archive.
@@ -80,59 +82,58 @@ pub(crate) struct Archiver {
     pub(crate) store: Arc<Store>,
     pub(crate) log: Arc<Log>,
     pub(crate) archived: Arc<Archived>,
-    pub(crate) place: Option<Storage>,
+    pub(crate) storage: Option<Storage>,
     pub(crate) stopping: CancellationToken,
-    /// Held while objects and list are changed, so that nobody takes a running upload for an orphan.
-    pub(crate) turn: tokio::sync::Mutex<()>,
+    /// Held while objects and the segment list are changed, so that an upload in flight is not mistaken for an orphan.
+    pub(crate) write_lock: tokio::sync::Mutex<()>,
     pub(crate) reads: Arc<ArchiveReads>,
-    /// Expiry holds it while it works on a topic. It is taken after `turn`.
-    pub(crate) notes: tokio::sync::Mutex<note::Notes>,
-    pub(crate) findings: Mutex<Findings>,
+    /// The cached topic manifests. Expiry holds this lock while it works on a topic. Lock order: after `write_lock`.
+    pub(crate) manifests: tokio::sync::Mutex<manifest::ManifestCache>,
+    pub(crate) state: Mutex<ArchiverState>,
 }
 
-/// What this member has found out. None of it outlasts the process.
+/// The archiver's in-memory observations and counters. Nothing here is persisted.
 #[derive(Default)]
-pub(crate) struct Findings {
+pub(crate) struct ArchiverState {
     backlogs: Arc<BTreeMap<String, Backlog>>,
     /// The log offset at which the cleaner waits for the archive, and since when.
-    held: Option<(i64, Instant)>,
-    /// The id in the marker when the archive last answered.
+    cleaner_blocked: Option<(i64, Instant)>,
+    /// The owner id in the archive's marker object when it was last read.
     marker: Option<u64>,
-    /// When that was, and the owner in the journal at that time.
+    /// When the marker was last read, and the owner in the journal at that time.
     marker_read: Option<(Instant, Option<Owner>)>,
     /// Why the last round has failed.
     failure: Option<String>,
     failures: u64,
-    /// Why work on single topics fails. That delays no other topic.
+    /// The errors of jobs that fail for a single topic, by job and topic. They delay no other topic.
     faults: BTreeMap<(rounds::Job, String), String>,
     /// The segments that failed their last verification, each with its topic, by the name of the object.
-    damaged: BTreeMap<String, (String, Segment)>,
-    /// Topics of which only a note is left. An outage may have kept their deletion from it.
-    stray_notes: BTreeSet<String>,
+    corrupt_segments: BTreeMap<String, (String, Segment)>,
+    /// Deleted topics of which only a manifest is left. After an outage, the manifest may not record the deletion yet.
+    stray_manifests: BTreeSet<String>,
     uploaded_segments: u64,
     uploaded_bytes: u64,
 }
 
-/// The part of the archive that belongs to this broker set. Does no I/O.
-pub(crate) fn open_place(
+/// Opens this broker set's folder in the archive, or returns `None` if no archive is configured. Does no I/O.
+pub(crate) fn open_storage(
     config: &BrokerConfig,
     environment: &Environment,
 ) -> Result<Option<Storage>, StartError> {
-    let whole = match (&environment.archive, config.archive.given_location()) {
-        (Some(place), _) => place.clone(),
+    let root = match (&environment.archive, config.archive.given_location()) {
+        (Some(storage), _) => storage.clone(),
         (None, Some(location)) => Storage::open(location)
             .map_err(|error| StartError::Setting(format!("archiveLocation: {error}")))?,
         (None, None) => return Ok(None),
     };
-    let keys = &config.broker;
+    let broker_config = &config.broker;
     Ok(Some(
-        whole
-            .within(&folder_name(&keys.broker_cluster_name))
-            .within(&folder_name(&keys.broker_name)),
+        root.within(&folder_name(&broker_config.broker_cluster_name))
+            .within(&folder_name(&broker_config.broker_name)),
     ))
 }
 
-/// Clusters and brokers may have any name, also `..` or one with a slash.
+/// Percent-encodes a cluster or broker name, which may be `..` or contain a slash.
 fn folder_name(name: &str) -> String {
     let escaped = |byte: u8| {
         if byte.is_ascii_alphanumeric() || b"-_".contains(&byte) {
@@ -145,33 +146,34 @@ fn folder_name(name: &str) -> String {
 }
 
 impl Archiver {
-    fn place(&self) -> Result<&Storage, Refusal> {
-        self.place.as_ref().ok_or_else(|| {
+    fn storage(&self) -> Result<&Storage, Refusal> {
+        self.storage.as_ref().ok_or_else(|| {
             Refusal::error("this broker has no archive: set archiveLocation to a folder or to s3://BUCKET/PATH, and restart it")
         })
     }
 
     /// Awaits a request to the archive, but not beyond a time limit or the broker's stop.
-    async fn call<T>(
+    async fn with_timeout<T>(
         &self,
         limit: Duration,
         request: impl Future<Output = io::Result<T>>,
     ) -> Result<T, Refusal> {
-        let place = self.place()?;
-        let limit = place.time_limit(limit);
+        let storage = self.storage()?;
+        let limit = storage.time_limit(limit);
         tokio::select! {
             biased;
             () = self.stopping.cancelled() => Err(Refusal::unavailable(RefusalKind::Stopping, "The broker is stopping")),
             answer = request => answer.map_err(|error| Refusal::error(error.to_string())),
             () = tokio::time::sleep(limit) => Err(Refusal::error(format!(
-                "{place} has not answered within {} s: check the storage, and the network to it",
+                "{storage} has not answered within {} s: check the storage, and the network to it",
                 limit.as_secs()
             ))),
         }
     }
 
-    /// As [`Archiver::call`]. The inner error says that the archive has answered, and that the object is missing or damaged.
-    async fn read<T>(
+    /// Like `with_timeout`, but a missing or corrupt object is returned as the inner error, to distinguish it from an
+    /// outage.
+    async fn read_with_timeout<T>(
         &self,
         limit: Duration,
         request: impl Future<Output = io::Result<T>>,
@@ -182,7 +184,7 @@ impl Archiver {
                 answer => Ok(answer),
             }
         };
-        self.call(limit, request).await
+        self.with_timeout(limit, request).await
     }
 
     /// Runs work that waits for the disk or for the journal.
@@ -194,12 +196,12 @@ impl Archiver {
         in_thread(move || work(&archiver)).await?
     }
 
-    /// A copy of a topic's entry in the list.
+    /// A copy of the journal's archive state for a topic, including its segment list.
     fn entry(&self, topic: &str) -> ArchivedTopic {
         self.archived.look(topic, Clone::clone).unwrap_or_default()
     }
 
-    /// Writes the edits that `edits` makes of a topic's present entry.
+    /// Computes edits from a topic's current entry and writes them, all under the journal's write lock.
     async fn edit(
         self: &Arc<Self>,
         topic: &str,
@@ -215,7 +217,7 @@ impl Archiver {
     }
 
     /// Neither a power cut nor a failover removes the log below this offset.
-    fn safe_end(&self) -> i64 {
+    fn durable_end(&self) -> i64 {
         let log = self.store.log();
         log.flushed_offset().min(log.dispatch_limit()).get()
     }
@@ -225,23 +227,23 @@ impl Archiver {
         !self.config.get().is_slave() && self.log.refuse_changes().is_ok()
     }
 
-    /// The log offset from which a topic's messages wait for the archive.
-    fn waits_from(&self, topic: &str) -> i64 {
+    /// The log offset from which a topic's messages still have to be archived.
+    fn unarchived_from(&self, topic: &str) -> i64 {
         let archived = self.archived.look(topic, ArchivedTopic::end).unwrap_or(0);
         archived
             .max(self.log.tables().floors.below(topic))
             .max(self.store.log().min_offset().get())
     }
 
-    /// The time that the master has put into the list.
-    fn listed_hours(&self, topic: &str) -> Option<i64> {
+    /// The retention time that the master has recorded in the journal, or `None` if the topic is not archived.
+    fn recorded_hours(&self, topic: &str) -> Option<i64> {
         self.archived
             .look(topic, |entry| entry.hours)
             .filter(|hours| *hours > 0)
     }
 
     /// For how long a topic keeps its messages.
-    fn hours(&self, topic: &str) -> i64 {
+    fn retention_hours(&self, topic: &str) -> i64 {
         self.log.tables().kept_hours(&self.config.to_arc(), topic)
     }
 }

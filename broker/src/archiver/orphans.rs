@@ -1,4 +1,6 @@
-//! Sorts the objects that the list lacks. An orphan is one of our own that has no message which is needed and exists nowhere else.
+//! Implements `mqadmin archive orphans`: classifies the archive objects that are not in the journal's segment list, and
+//! optionally deletes the orphans. An orphan was written by a broker and is safe to delete: a leftover temporary file,
+//! or a segment whose messages are all permanently removed or also in listed segments.
 
 use std::collections::HashSet;
 use std::io;
@@ -9,60 +11,65 @@ use minimq_protocol::body::{ArchiveObject, ArchiveOrphans};
 
 use crate::base::Refusal;
 
+use super::manifest::ManifestCache;
 use super::marker::MARKER;
-use super::note::Notes;
-use super::relist::with_messages;
+use super::relist::nonempty_queues;
 use super::verify::fault;
-use super::{Archiver, CHECK_CACHE_BYTES, LONG_CALL, SHORT_CALL};
+use super::{Archiver, CHECK_CACHE_BYTES, LONG_TIMEOUT, SHORT_TIMEOUT};
 
-/// The most orphans that an answer names, so that it fits into a frame.
-const MOST_LISTED: usize = 10_000;
+/// Maximum number of objects named in a response, so that it fits into a frame.
+const MAX_REPORTED: usize = 10_000;
 
-fn is_marker_or_note(name: &str) -> bool {
+fn is_marker_or_manifest(name: &str) -> bool {
     name == MARKER || TopicManifest::topic_of(name).is_some() && !name.contains('/')
 }
 
-/// Whether this is what a crash leaves of a write to a folder.
-fn is_unfinished(name: &str) -> bool {
+/// Whether this is the name of a temporary file that a crash has left in a folder archive.
+fn is_temporary_file(name: &str) -> bool {
     let parts = name
         .strip_suffix(".tmp")
         .and_then(|name| name.rsplit_once('.'));
     parts.is_some_and(|(name, random)| {
         u64::from_str_radix(random, 16).is_ok()
-            && (is_marker_or_note(name) || Segment::of_name(name).is_some())
+            && (is_marker_or_manifest(name) || Segment::of_name(name).is_some())
     })
 }
 
 impl Archiver {
-    /// Only the owner may `remove` the orphans. One that cannot be removed is an error, after the others are gone.
+    /// Lists the orphans, and deletes them if `remove` is set, which only the archive's owner may do. A failed deletion
+    /// is returned as an error after the other orphans have been deleted.
     pub(crate) async fn orphans(self: &Arc<Self>, remove: bool) -> Result<ArchiveOrphans, Refusal> {
-        let place = self.place()?;
-        let _turn = self.turn.lock().await;
-        let _no_expiry = self.notes.lock().await;
+        let storage = self.storage()?;
+        let _write_guard = self.write_lock.lock().await;
+        let _expiry_guard = self.manifests.lock().await;
         let known = self.known_names();
-        let mut objects = self.call(LONG_CALL, place.list("")).await?;
+        let mut objects = self.with_timeout(LONG_TIMEOUT, storage.list("")).await?;
         if remove && !objects.is_empty() {
             self.check_owner().await?;
             self.confirm_leading().await?;
         }
-        objects.retain(|object| !known.contains(&object.name) && !is_marker_or_note(&object.name));
-        let mut notes = Notes::default();
-        let mut found = ArchiveOrphans::default();
+        objects
+            .retain(|object| !known.contains(&object.name) && !is_marker_or_manifest(&object.name));
+        let mut manifests = ManifestCache::default();
+        let mut report = ArchiveOrphans::default();
         for object in objects {
-            match self.check_orphan(&object, &mut notes).await {
+            match self.check_orphan(&object, &mut manifests).await {
                 Ok(()) => {
                     let mut orphan = ArchiveObject::default();
                     orphan.name = object.name;
                     orphan.bytes = object.length as i64;
-                    found.objects.push(orphan);
+                    report.objects.push(orphan);
                 }
-                Err(refusal) => found.kept.push(fault(object.name, refusal.remark.into())),
+                Err(refusal) => report.kept.push(fault(object.name, refusal.remark.into())),
             }
         }
         let mut outcome = Ok(());
         if remove {
-            for orphan in &found.objects {
-                match self.call(SHORT_CALL, place.delete(&orphan.name)).await {
+            for orphan in &report.objects {
+                match self
+                    .with_timeout(SHORT_TIMEOUT, storage.delete(&orphan.name))
+                    .await
+                {
                     Ok(()) => tracing::info!(
                         object = orphan.name,
                         "orphan deleted from the archive on request"
@@ -74,11 +81,11 @@ impl Archiver {
                 }
             }
         }
-        found.count = found.objects.len() as i64;
-        found.bytes = found.objects.iter().map(|orphan| orphan.bytes).sum();
-        found.objects.truncate(MOST_LISTED);
-        found.kept.truncate(MOST_LISTED);
-        outcome.map(|()| found)
+        report.count = report.objects.len() as i64;
+        report.bytes = report.objects.iter().map(|orphan| orphan.bytes).sum();
+        report.objects.truncate(MAX_REPORTED);
+        report.kept.truncate(MAX_REPORTED);
+        outcome.map(|()| report)
     }
 
     fn known_names(&self) -> HashSet<String> {
@@ -91,26 +98,30 @@ impl Archiver {
         known
     }
 
-    /// The error says why an unlisted object has to stay.
-    async fn check_orphan(&self, object: &Object, notes: &mut Notes) -> Result<(), Refusal> {
-        if is_unfinished(&object.name) {
+    /// Succeeds if an unlisted object is an orphan. Otherwise the error says why it must be kept.
+    async fn check_orphan(
+        &self,
+        object: &Object,
+        manifests: &mut ManifestCache,
+    ) -> Result<(), Refusal> {
+        if is_temporary_file(&object.name) {
             return Ok(());
         }
         let (topic, segment) =
             Segment::of_object(object).ok_or_else(|| Refusal::error("no broker has written it"))?;
-        let note = &mut self.open_note(notes, topic).await?.note;
-        self.update_note(topic, note);
-        if segment.to <= note.gone_below {
+        let manifest = &mut self.load_manifest(manifests, topic).await?.manifest;
+        self.update_manifest(topic, manifest);
+        if segment.to <= manifest.gone_below {
             return Ok(());
         }
         let description = self.describe(topic, &segment).await?;
         let description = description
             .ok_or_else(|| Refusal::error("it is damaged, incomplete, or of a later release"))?;
-        let reader = Reader::new(self.place()?.clone(), CHECK_CACHE_BYTES);
+        let reader = Reader::new(self.storage()?.clone(), CHECK_CACHE_BYTES);
         if self
-            .call(
-                LONG_CALL,
-                self.is_copy(&reader, &description, note.purged.below),
+            .with_timeout(
+                LONG_TIMEOUT,
+                self.is_redundant(&reader, &description, manifest.purged.below),
             )
             .await?
         {
@@ -120,14 +131,14 @@ impl Archiver {
     }
 
     /// Whether the listed segments have every record of an unlisted one, from a log offset on.
-    async fn is_copy(
+    async fn is_redundant(
         &self,
         reader: &Reader,
         unlisted: &Description,
         from: i64,
     ) -> io::Result<bool> {
         let name = &unlisted.topic;
-        let own = Topic {
+        let candidate = Topic {
             name,
             segments: &[unlisted.segment],
         };
@@ -137,8 +148,11 @@ impl Archiver {
         };
         let record_at =
             |block: &Block, offset| Some(block.record(block.entries_from(offset).first()?));
-        for (queue_id, mut offsets) in with_messages(unlisted) {
-            while let Some(block) = reader.block_from(own, queue_id, offsets.start).await? {
+        for (queue_id, mut offsets) in nonempty_queues(unlisted) {
+            while let Some(block) = reader
+                .block_from(candidate, queue_id, offsets.start)
+                .await?
+            {
                 for entry in block.entries_from(offsets.start) {
                     offsets.start = entry.offset + 1;
                     if entry.log_offset < from {

@@ -1,5 +1,6 @@
-//! While an object is lost, the part of it that the log still has is uploaded again. If the object returns, it overlaps that upload
-//! and cannot be listed. Its beginning then becomes a segment of its own.
+//! Recovers messages from an archive segment that was lost and has been put back. While it was lost, the part that the
+//! commit log still had was uploaded again. The returned segment overlaps that upload, so it cannot rejoin the topic's
+//! segment list. Instead, its non-overlapping prefix is copied into a new segment.
 
 use std::sync::Arc;
 
@@ -7,11 +8,12 @@ use minimq_archive::{Segment, copy_prefix};
 
 use crate::base::Refusal;
 
-use super::{Archiver, LONG_CALL, SHORT_CALL};
+use super::{Archiver, LONG_TIMEOUT, SHORT_TIMEOUT};
 
 impl Archiver {
-    /// Returns the number of new segments. The caller has the turn, and owns the archive.
-    pub(super) async fn list_beginnings(
+    /// Adds the prefixes of overlapping `objects` to the segment list, and returns the number of new segments. The
+    /// caller must hold `write_lock` and own the archive.
+    pub(super) async fn recover_prefixes(
         self: &Arc<Self>,
         topic: &str,
         objects: &[Segment],
@@ -19,7 +21,8 @@ impl Archiver {
         let listed = self.archived.segments(topic);
         let mut count = 0;
         for object in objects {
-            let Some(next) = listed.get(listed.partition_point(|known| known.to <= object.from))
+            let Some(next) =
+                listed.get(listed.partition_point(|segment| segment.to <= object.from))
             else {
                 continue;
             };
@@ -27,40 +30,40 @@ impl Archiver {
             if !begins_in_gap || next.from <= self.log.tables().floors.below(topic) {
                 continue;
             }
-            let Some(beginning) = self.store_beginning(topic, object, next.from).await? else {
+            let Some(prefix) = self.upload_prefix(topic, object, next.from).await? else {
                 continue;
             };
-            let objects = [objects, &[beginning]].concat();
+            let objects = [objects, &[prefix]].concat();
             let repair = self.plan_repair(topic, &objects).await?;
-            if repair.found.contains(&beginning) {
+            if repair.found.contains(&prefix) {
                 self.blocking(move |archiver| archiver.write_repair(repair))
                     .await?;
                 count += 1;
             } else {
-                self.call(SHORT_CALL, self.place()?.delete(&beginning.name(topic)))
+                self.with_timeout(SHORT_TIMEOUT, self.storage()?.delete(&prefix.name(topic)))
                     .await?;
             }
         }
         Ok(count)
     }
 
-    /// Copies an object's records below a log offset to a new one. `None` if the object is missing or damaged.
-    async fn store_beginning(
+    /// Copies an object's records below a log offset to a new segment. Returns `None` if the object is missing or
+    /// corrupt.
+    async fn upload_prefix(
         &self,
         topic: &str,
         object: &Segment,
         below: i64,
     ) -> Result<Option<Segment>, Refusal> {
-        let Some(whole) = self.describe(topic, object).await? else {
+        let Some(original) = self.describe(topic, object).await? else {
             return Ok(None);
         };
-        let copy = copy_prefix(self.place()?, &whole, below, fastrand::u64(..));
-        let Ok((bytes, beginning)) = self.read(LONG_CALL, copy).await? else {
+        let copy = copy_prefix(self.storage()?, &original, below, fastrand::u64(..));
+        let Ok((bytes, prefix)) = self.read_with_timeout(LONG_TIMEOUT, copy).await? else {
             return Ok(None);
         };
-        self.store_object(&beginning.name(topic), vec![bytes])
-            .await?;
+        self.store_object(&prefix.name(topic), vec![bytes]).await?;
         self.check_owner().await?;
-        Ok(Some(beginning))
+        Ok(Some(prefix))
     }
 }

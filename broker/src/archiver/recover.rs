@@ -1,4 +1,5 @@
-//! Brings back the messages of expired segments that are still listed, by lowering their topic's floor.
+//! Implements `mqadmin archive recover`. Expired archive segments are kept for a grace period, hidden below their
+//! topic's low watermark. Lowering the watermark makes their messages readable again.
 
 use std::sync::Arc;
 
@@ -10,35 +11,37 @@ use minimq_protocol::name::{DLQ_PREFIX, RETRY_PREFIX};
 use crate::base::Refusal;
 use crate::state::{ArchiveEdit, ArchivedTopic, Change, LowWatermark, own_hours};
 
-use super::{Archiver, CHECK_CACHE_BYTES, HOUR_MS, SHORT_CALL, write_edits};
+use super::{Archiver, CHECK_CACHE_BYTES, HOUR_MS, SHORT_TIMEOUT, write_edits};
 
-/// A time that is chosen for old messages leaves the operator so long to set the right one.
-const RESPITE_HOURS: i64 = 24;
+/// Margin added to a retention time that is computed for old messages, so that the operator has time to set the right
+/// one.
+const MARGIN_HOURS: i64 = 24;
 
 impl Archiver {
-    /// Takes only messages that the topic's time covers, since others would expire again. `hours` raises that time first.
+    /// Recovers the expired messages that are within the topic's retention time; older ones would expire again. If
+    /// given, `hours` raises the retention time first.
     pub(crate) async fn recover(
         self: &Arc<Self>,
         topic: &str,
         hours: Option<i64>,
     ) -> Result<ArchiveRecovery, Refusal> {
-        let _turn = self.turn.lock().await;
-        let mut notes = self.notes.lock().await;
-        self.place()?;
+        let _write_guard = self.write_lock.lock().await;
+        let mut manifests = self.manifests.lock().await;
+        self.storage()?;
         self.confirm_leading().await?;
-        let present = self.hours(topic);
+        let current = self.retention_hours(topic);
         if let Some(hours) = hours {
-            if hours < present {
+            if hours < current {
                 return Err(Refusal::error(format!(
-                    "topic {topic} keeps its messages for {present} hours, and {hours} would be fewer: give a longer time, or none"
+                    "topic {topic} keeps its messages for {current} hours, and {hours} would be fewer: give a longer time, or none"
                 )));
             }
-            self.raise_time(topic, hours).await?;
+            self.raise_retention(topic, hours).await?;
         }
         let mut recovery = ArchiveRecovery::default();
-        recovery.hours = self.hours(topic);
+        recovery.hours = self.retention_hours(topic);
         let entry = self.entry(topic);
-        if let Some((oldest, floor)) = entry
+        if let Some((oldest, watermark)) = entry
             .segments
             .first()
             .zip(self.log.tables().floors.get(topic))
@@ -48,26 +51,31 @@ impl Archiver {
                 .clock
                 .now_ms()
                 .saturating_sub(recovery.hours.saturating_mul(HOUR_MS));
-            let lowered = self.lowest_floor(topic, &entry, &floor, since_ms).await?;
-            let lowest = self.lowest_floor(topic, &entry, &floor, 0).await?;
+            let lowered = self
+                .lowest_watermark(topic, &entry, &watermark, since_ms)
+                .await?;
+            let lowest = self.lowest_watermark(topic, &entry, &watermark, 0).await?;
             recovery.hours_for_all = (lowest.first_offsets != lowered.first_offsets)
                 .then(|| self.hours_to_keep(oldest.first_ms));
             recovery.messages = lowered
                 .first_offsets
                 .iter()
-                .map(|(id, first)| floor.first_offset(*id) - first)
+                .map(|(id, first)| watermark.first_offset(*id) - first)
                 .sum();
             if recovery.messages > 0 {
-                // If they expire again, they get a whole grace period.
-                let open = self.open_note(&mut notes, topic).await?;
-                open.note.expired.retain(|end, _| *end <= lowered.below);
-                self.save_note(topic, open).await?;
+                // If the recovered messages expire again, they get a whole new grace period.
+                let cached = self.load_manifest(&mut manifests, topic).await?;
+                cached
+                    .manifest
+                    .expired
+                    .retain(|end, _| *end <= lowered.below);
+                self.save_manifest(topic, cached).await?;
                 let name = topic.to_owned();
                 self.blocking(move |archiver| {
-                    archiver.lower_floor(&name, &entry, &floor, &lowered)
+                    archiver.lower_watermark(&name, &entry, &watermark, &lowered)
                 })
                 .await?;
-                self.save_note(topic, open).await?;
+                self.save_manifest(topic, cached).await?;
                 // Messages that expired before their upload may lie between segments.
                 self.refill(topic, &[]).await?;
                 tracing::warn!(
@@ -77,39 +85,40 @@ impl Archiver {
                 );
             }
         }
-        self.until_safe().await?;
+        self.wait_until_durable().await?;
         Ok(recovery)
     }
 
-    /// The floor, not above the `present` one, that hides only what is purged, unlisted, or older than a time.
-    async fn lowest_floor(
+    /// The low watermark, not above the `current` one, that hides only messages that are purged, in no listed segment,
+    /// or older than `since_ms`.
+    async fn lowest_watermark(
         &self,
         name: &str,
         entry: &ArchivedTopic,
-        present: &LowWatermark,
+        current: &LowWatermark,
         since_ms: i64,
     ) -> Result<LowWatermark, Refusal> {
-        let purged = entry.purged.as_ref().unwrap_or(present);
-        let reader = Reader::new(self.place()?.clone(), CHECK_CACHE_BYTES);
+        let purged = entry.purged.as_ref().unwrap_or(current);
+        let reader = Reader::new(self.storage()?.clone(), CHECK_CACHE_BYTES);
         let candidates = entry
             .segments
             .iter()
             .filter(|segment| segment.to > purged.below && segment.last_ms >= since_ms);
-        let mut floor = present.clone();
-        for segment in Vec::from_iter(candidates.take_while(|segment| segment.from < present.below))
+        let mut watermark = current.clone();
+        for segment in Vec::from_iter(candidates.take_while(|segment| segment.from < current.below))
         {
             if self.queues_of(name, segment).await?.is_empty() {
                 continue;
             }
-            floor.below = segment.from.max(purged.below);
-            floor.before_ms = since_ms.max(purged.before_ms).min(present.before_ms);
+            watermark.below = segment.from.max(purged.below);
+            watermark.before_ms = since_ms.max(purged.before_ms).min(current.before_ms);
             let topic = Topic {
                 name,
                 segments: std::slice::from_ref(segment),
             };
-            for (id, first) in &mut floor.first_offsets {
+            for (id, first) in &mut watermark.first_offsets {
                 let since = self
-                    .call(SHORT_CALL, reader.first_since(topic, *id, since_ms))
+                    .with_timeout(SHORT_TIMEOUT, reader.first_since(topic, *id, since_ms))
                     .await?;
                 let start = entry.queues.get(id).map_or(0, |offsets| offsets.start);
                 *first = since
@@ -120,10 +129,10 @@ impl Archiver {
             }
             break;
         }
-        Ok(floor)
+        Ok(watermark)
     }
 
-    fn lower_floor(
+    fn lower_watermark(
         &self,
         topic: &str,
         planned: &ArchivedTopic,
@@ -142,27 +151,28 @@ impl Archiver {
         writer.write(parts.map(|part| Change::FloorLowered(topic.to_owned(), part)))
     }
 
-    /// A time with which a message does not expire at once.
+    /// A retention time under which a message stored at `stored_ms` does not expire at once.
     pub(super) fn hours_to_keep(&self, stored_ms: i64) -> i64 {
-        self.clock.now_ms().saturating_sub(stored_ms).max(0) / HOUR_MS + 1 + RESPITE_HOURS
+        self.clock.now_ms().saturating_sub(stored_ms).max(0) / HOUR_MS + 1 + MARGIN_HOURS
     }
 
-    /// Gives a topic at least this time, if the topic exists.
-    pub(super) async fn raise_time(
+    /// Raises a topic's retention time to at least `hours`, if the topic exists.
+    pub(super) async fn raise_retention(
         self: &Arc<Self>,
         topic: &str,
         hours: i64,
     ) -> Result<(), Refusal> {
         let name = topic.to_owned();
         self.blocking(move |archiver| {
-            archiver.write_topic(&name, hours, |known| {
-                known.filter(|_| archiver.hours(&name) < hours)
+            archiver.write_topic(&name, hours, |existing| {
+                existing.filter(|_| archiver.retention_hours(&name) < hours)
             })
         })
         .await
     }
 
-    /// Stores what `change` makes of a topic's settings, if anything, with this time.
+    /// Passes the topic's current settings to `change`, and stores the result, if any, with a retention time of
+    /// `hours`.
     pub(super) fn write_topic(
         &self,
         topic: &str,
@@ -174,20 +184,21 @@ impl Archiver {
         let Some(mut settings) = change(topics.entry(topic)) else {
             return Ok(());
         };
-        let is_long = hours > self.config.get().store.file_reserved_time;
-        // An attribute would keep these from following their group's topics, or `deadLetterReserveTime`.
+        let needs_archive = hours > self.config.get().store.file_reserved_time;
+        // Retry and dead-letter topics inherit their retention from their group's topics or from
+        // `deadLetterReserveTime`. An explicit attribute would end that.
         let inherits = own_hours(&settings).is_none()
             && (topic.starts_with(RETRY_PREFIX) || topic.starts_with(DLQ_PREFIX));
-        if !(is_long && inherits) {
+        if !(needs_archive && inherits) {
             let attributes = settings.extras.attributes.get_or_insert_default();
             attributes.insert(RESERVE_TIME.key.to_owned(), hours.to_string());
         }
-        let listed = if is_long { hours } else { 0 };
+        let archive_hours = if needs_archive { hours } else { 0 };
         writer.write([Change::Topic(
             topics.version().next(self.clock.now_ms()),
             settings,
         )])?;
         tracing::info!(topic, hours, "time set for the messages in the archive");
-        write_edits(&mut writer, topic, [ArchiveEdit::Hours(listed)])
+        write_edits(&mut writer, topic, [ArchiveEdit::Hours(archive_hours)])
     }
 }

@@ -1,4 +1,5 @@
-//! Uploads again what the archive has lost and the log still has.
+//! Repairs the archive from the local commit log: rebuilds and uploads the segments that are missing or corrupt, as far
+//! as the log still has their messages.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -9,26 +10,28 @@ use minimq_store::PhysicalOffset;
 use crate::base::Refusal;
 use crate::state::ArchiveEdit;
 
-use super::losses::{count, loss_edits, lost_among};
-use super::relist::{precedes, widen};
+use super::losses::{count_offsets, loss_edits, lost_among};
+use super::relist::{precedes, widen_ranges};
 use super::{Archiver, write_edits};
 
 impl Archiver {
-    /// Fills the gaps between a topic's segments, and replaces the `lost` ones. The caller has the turn.
+    /// Fills the gaps between a topic's segments, and replaces the `lost` segments. The caller must hold `write_lock`.
     pub(super) async fn refill(
         self: &Arc<Self>,
         topic: &str,
         lost: &[Segment],
     ) -> Result<(), Refusal> {
         let entry = self.entry(topic);
-        let floor = self.log.tables().floors.below(topic);
-        let restored = entry.restored.map_or(0, |log| log.end);
-        let local = floor.max(restored).max(self.store.log().min_offset().get())..self.log.end();
-        let mut position = local.start;
+        let low_watermark = self.log.tables().floors.below(topic);
+        let restored_end = entry.restored.map_or(0, |log_range| log_range.end);
+        let local_range = low_watermark
+            .max(restored_end)
+            .max(self.store.log().min_offset().get())..self.log.end();
+        let mut position = local_range.start;
         let mut previous = None;
         for segment in &entry.segments[entry
             .segments
-            .partition_point(|segment| segment.to <= local.start)..]
+            .partition_point(|segment| segment.to <= local_range.start)..]
         {
             while position < segment.from
                 && let Some(added) = self
@@ -38,7 +41,8 @@ impl Archiver {
                 position = added.to;
                 previous = Some(added);
             }
-            // Readers bisect by the ends of all queues, and a segment that was built across a gap may have stale ones.
+            // Each segment stores the end offsets of all queues, by which readers binary-search. A segment that was
+            // built after the gap just filled may have stale ends, and is then rebuilt too.
             let is_stale = match previous.take() {
                 Some(previous) => {
                     let earlier = self.queues_of(topic, &previous).await?;
@@ -50,35 +54,36 @@ impl Archiver {
                 }
                 None => false,
             };
-            let log = segment.from.max(floor)..segment.to;
+            let log_range = segment.from.max(low_watermark)..segment.to;
             if (is_stale || lost.contains(segment))
-                && local.start <= log.start
-                && log.end <= local.end
+                && local_range.start <= log_range.start
+                && log_range.end <= local_range.end
             {
-                previous = self.upload_again(topic, log, Some(*segment)).await?;
+                previous = self.upload_again(topic, log_range, Some(*segment)).await?;
             }
             position = segment.to;
         }
         Ok(())
     }
 
-    /// Uploads and lists the first segment of a part of the log. A replacement takes the whole part, or nothing.
+    /// Builds and uploads the first segment of `log_range`, and adds it to the journal's segment list. If it is to
+    /// replace a segment, it must cover the whole range with intact records. Returns `None` if nothing was added.
     async fn upload_again(
         self: &Arc<Self>,
         topic: &str,
-        log: Range<i64>,
+        log_range: Range<i64>,
         replaced: Option<Segment>,
     ) -> Result<Option<Segment>, Refusal> {
         let max_bytes = replaced.map_or(self.config.get().archive.segment_bytes.0 as usize, |_| {
             usize::MAX
         });
-        let start = PhysicalOffset(log.start);
+        let start = PhysicalOffset(log_range.start);
         let name = topic.to_owned();
         let built = self
-            .blocking(move |archiver| archiver.build(&name, log, max_bytes))
+            .blocking(move |archiver| archiver.build(&name, log_range, max_bytes))
             .await?;
         let Some(built) = built.filter(|built| {
-            replaced.is_none_or(|old| built.damaged.is_empty() && built.log.end == old.to)
+            replaced.is_none_or(|old| built.corrupt.is_empty() && built.log_range.end == old.to)
         }) else {
             return Ok(None);
         };
@@ -99,8 +104,8 @@ impl Archiver {
             }
             let mut entry = archiver.entry(&topic);
             let regained = lost_among(&entry.losses, &built.queues);
-            let total = entry.lost - count(&regained) + count(&built.damaged);
-            widen(&mut entry.queues, built.queues);
+            let total = entry.lost - count_offsets(&regained) + count_offsets(&built.corrupt);
+            widen_ranges(&mut entry.queues, built.queues);
             let edits = [
                 ArchiveEdit::Retired(Vec::from_iter(replaced)),
                 ArchiveEdit::Queues(entry.queues.into_iter().collect()),
@@ -109,7 +114,7 @@ impl Archiver {
             let edits = edits
                 .into_iter()
                 .chain(regained.into_iter().map(ArchiveEdit::Regained))
-                .chain(loss_edits(&built.damaged, entry.skipped_to, total));
+                .chain(loss_edits(&built.corrupt, entry.skipped_to, total));
             write_edits(&mut writer, &topic, edits)?;
             tracing::warn!(
                 object = segment.name(&topic),

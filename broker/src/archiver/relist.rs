@@ -1,4 +1,6 @@
-//! Finds the unlisted objects that fill holes in a topic's list, and the listed segments whose objects are gone.
+//! Reconciles a topic's segment list in the journal with the objects in the archive. Finds unlisted objects that fill
+//! gaps in the list, and listed segments whose objects are gone. Used by the periodic audit and by
+//! `mqadmin archive adopt`.
 
 use std::collections::{BTreeMap, HashSet};
 use std::ops::Range;
@@ -13,49 +15,53 @@ use minimq_store::internal::{QueueCursor, is_topic_deleted};
 use crate::base::Refusal;
 use crate::state::{ArchiveEdit, Change, Tenure};
 
-use super::losses::{count, regained_by};
-use super::{AT_ONCE, Archiver, LONG_CALL, SHORT_CALL, write_edits};
+use super::losses::{count_offsets, regained_by};
+use super::{Archiver, LONG_TIMEOUT, MAX_CONCURRENT_DESCRIBES, SHORT_TIMEOUT, write_edits};
 
 /// Offsets by queue id.
-pub(super) type Queues = BTreeMap<i32, Range<i64>>;
+pub(super) type QueueRanges = BTreeMap<i32, Range<i64>>;
 
 /// How one topic's list differs from its objects.
 pub(super) struct Repair {
     pub(super) topic: String,
-    /// The list that this was planned for.
+    /// The segment list on which this plan is based.
     listed: Arc<Vec<Segment>>,
+    /// Listed segments whose objects are gone.
     pub(super) missing: Vec<Segment>,
+    /// Unlisted segments to add to the list.
     pub(super) found: Vec<Segment>,
     /// The offsets of the segments that were found.
-    queues: Queues,
-    /// Those of them that had been given up.
+    queues: QueueRanges,
+    /// The offsets in `found` that had been recorded as lost.
     regained: Vec<QueueRange>,
-    /// How many more may be among the losses without known offsets.
+    /// How many more messages in `found` may be among the losses that were recorded without offsets.
     maybe_regained: i64,
 }
 
 impl Archiver {
-    /// The segments in the archive, by topic. They have only what a name and a length say. Every topic of the list, or with a
-    /// note, has an item.
+    /// Lists the segment objects in the storage, by topic. Only the fields that follow from an object's name and length
+    /// are set. Every topic with a segment list or a manifest has an entry.
     pub(super) async fn list_objects(&self) -> Result<BTreeMap<String, Vec<Segment>>, Refusal> {
-        let objects = self.call(LONG_CALL, self.place()?.list("")).await?;
+        let objects = self
+            .with_timeout(LONG_TIMEOUT, self.storage()?.list(""))
+            .await?;
         let mut topics = BTreeMap::<_, Vec<_>>::new();
         for (topic, segment) in objects.iter().filter_map(Segment::of_object) {
             topics.entry(topic.to_owned()).or_default().push(segment);
         }
-        let noted = objects
+        let with_manifest = objects
             .iter()
             .filter_map(|object| TopicManifest::topic_of(&object.name));
-        let noted = noted
+        let with_manifest = with_manifest
             .filter(|topic| validate_topic(topic).is_ok())
             .map(str::to_owned);
-        for topic in noted.chain(self.archived.topics()) {
+        for topic in with_manifest.chain(self.archived.topics()) {
             topics.entry(topic).or_default();
         }
         Ok(topics)
     }
 
-    /// `None` if the object is missing or damaged.
+    /// Reads a segment's index. Returns `None` if the object is missing or corrupt.
     pub(super) async fn describe(
         &self,
         topic: &str,
@@ -66,13 +72,17 @@ impl Archiver {
             length: segment.length,
         };
         let description = self
-            .read(SHORT_CALL, minimq_archive::describe(self.place()?, &object))
+            .read_with_timeout(
+                SHORT_TIMEOUT,
+                minimq_archive::describe(self.storage()?, &object),
+            )
             .await?;
         Ok(description.ok().flatten())
     }
 
-    /// Describes up to [`AT_ONCE`] segments, and leaves out those that are missing or damaged.
-    pub(super) async fn describe_some(
+    /// Describes up to `MAX_CONCURRENT_DESCRIBES` segments concurrently, and leaves out those that are missing or
+    /// corrupt.
+    pub(super) async fn describe_batch(
         &self,
         topic: &str,
         segments: &[Segment],
@@ -88,12 +98,12 @@ impl Archiver {
             .collect())
     }
 
-    /// The offsets that a segment has of each queue. Empty if its object is missing or damaged.
+    /// The offset range of each queue in a segment. Empty if the object is missing or corrupt.
     pub(super) async fn queues_of(
         &self,
         topic: &str,
         segment: &Segment,
-    ) -> Result<Queues, Refusal> {
+    ) -> Result<QueueRanges, Refusal> {
         let description = self.describe(topic, segment).await?;
         Ok(description
             .into_iter()
@@ -109,20 +119,21 @@ impl Archiver {
         objects: &[Segment],
     ) -> Result<Repair, Refusal> {
         let entry = self.entry(topic);
-        let present: HashSet<u64> = objects.iter().map(|object| object.upload_id).collect();
+        let stored_ids: HashSet<u64> = objects.iter().map(|object| object.upload_id).collect();
         let mut repair = Repair {
             topic: topic.to_owned(),
             listed: entry.segments.clone(),
             missing: Vec::new(),
             found: Vec::new(),
-            queues: Queues::new(),
+            queues: QueueRanges::new(),
             regained: Vec::new(),
             maybe_regained: 0,
         };
         let mut kept = Vec::new();
         for segment in entry.segments.iter() {
-            // A listing can lack objects that can be read.
-            if present.contains(&segment.upload_id)
+            // A storage listing can omit objects that are readable, so try to read the segment before calling it
+            // missing.
+            if stored_ids.contains(&segment.upload_id)
                 || self.describe(topic, segment).await?.is_some()
             {
                 kept.push(*segment);
@@ -134,20 +145,23 @@ impl Archiver {
         candidates.retain(|object| {
             !overlaps(&kept, object)
                 && !entry.retired.contains_key(&object.upload_id)
-                && self.is_wanted(topic, object, entry.end())
+                && self.is_relist_candidate(topic, object, entry.end())
         });
         candidates.sort_by_key(|object| (-object.to, object.from));
-        for some in candidates.chunks(AT_ONCE) {
-            for candidate in self.describe_some(topic, some).await? {
-                let was_given_up = candidate.segment.from < entry.skipped_to;
-                if self.fits(&candidate, &kept, &repair, was_given_up).await? {
+        for chunk in candidates.chunks(MAX_CONCURRENT_DESCRIBES) {
+            for candidate in self.describe_batch(topic, chunk).await? {
+                let was_recorded_lost = candidate.segment.from < entry.skipped_to;
+                if self
+                    .fits_into_list(&candidate, &kept, &repair, was_recorded_lost)
+                    .await?
+                {
                     let regained = regained_by(&entry.losses, &candidate);
-                    if was_given_up && regained.is_empty() {
+                    if was_recorded_lost && regained.is_empty() {
                         repair.maybe_regained += candidate.messages as i64;
                     }
                     repair.regained.extend(regained);
                     repair.found.push(candidate.segment);
-                    widen(&mut repair.queues, with_messages(&candidate));
+                    widen_ranges(&mut repair.queues, nonempty_queues(&candidate));
                 }
             }
         }
@@ -155,12 +169,14 @@ impl Archiver {
         Ok(repair)
     }
 
-    async fn fits(
+    /// Whether a candidate's queue offsets fit between those of its neighbours: the `kept` segments, the ones already
+    /// found, and the local log.
+    async fn fits_into_list(
         self: &Arc<Self>,
         candidate: &Description,
         kept: &[Segment],
         repair: &Repair,
-        was_given_up: bool,
+        was_recorded_lost: bool,
     ) -> Result<bool, Refusal> {
         let topic = candidate.topic.clone();
         let segment = candidate.segment;
@@ -171,11 +187,11 @@ impl Archiver {
         {
             return Ok(false);
         }
-        let queues = with_messages(candidate);
+        let queues = nonempty_queues(candidate);
         let (before, after) = kept.split_at(kept.partition_point(|known| known.to <= segment.from));
         let mut later = repair.queues.clone();
         if let Some(next) = after.first() {
-            widen(&mut later, self.queues_of(&topic, next).await?);
+            widen_ranges(&mut later, self.queues_of(&topic, next).await?);
         }
         if let Some(previous) = before.last()
             && !precedes(&self.queues_of(&topic, previous).await?, &queues)
@@ -185,9 +201,9 @@ impl Archiver {
         let local = self
             .blocking(move |archiver| archiver.local_offsets(&topic, segment.to))
             .await?;
-        widen(&mut later, local);
+        widen_ranges(&mut later, local);
         let next_offset = |id| later.get(id).map(|later| later.start);
-        let is_of_this_topic = if was_given_up || !before.is_empty() {
+        let is_of_this_topic = if was_recorded_lost || !before.is_empty() {
             queues.keys().all(|id| next_offset(id).is_some())
         } else {
             queues
@@ -197,14 +213,16 @@ impl Archiver {
         Ok((is_of_this_topic || self.is_list_lost()) && precedes(&queues, &later))
     }
 
+    /// Whether the journal has no completed claim on the archive, and so cannot know its segments.
     pub(super) fn is_list_lost(&self) -> bool {
         self.archived
             .owner()
             .is_none_or(|owner| owner.tenure == Tenure::Claimed)
     }
 
-    /// Whether a segment lies in a part of this log's past that no upload will take.
-    fn is_wanted(&self, topic: &str, segment: &Segment, listed_end: i64) -> bool {
+    /// Whether a segment is neither expired nor deleted, and lies in a past range of this commit log that no regular
+    /// upload will cover.
+    fn is_relist_candidate(&self, topic: &str, segment: &Segment, listed_end: i64) -> bool {
         segment.from < listed_end.max(self.store.log().min_offset().get())
             && segment.to <= self.log.end()
             && segment.to > self.log.tables().floors.below(topic)
@@ -212,7 +230,7 @@ impl Archiver {
     }
 
     /// The offsets of each local queue from a log offset on. Waits for the disk.
-    fn local_offsets(&self, topic: &str, from: i64) -> Result<Queues, Refusal> {
+    fn local_offsets(&self, topic: &str, from: i64) -> Result<QueueRanges, Refusal> {
         let mut offsets = BTreeMap::new();
         for queue in self
             .store
@@ -227,7 +245,8 @@ impl Archiver {
         Ok(offsets)
     }
 
-    /// Lists the segments that were found, in place of missing ones that they overlap. Returns the other missing ones.
+    /// Adds the found segments to the list, replacing missing segments that they overlap. Returns the segments that are
+    /// still missing.
     pub(super) fn write_repair(&self, repair: Repair) -> Result<Vec<Segment>, Refusal> {
         let Repair {
             topic,
@@ -262,8 +281,9 @@ impl Archiver {
         let (replaced, missing) = missing
             .into_iter()
             .partition(|segment| overlaps(&found, segment));
-        let total = entry.lost - count(&regained) - maybe_regained.min(entry.unlocated_losses());
-        widen(&mut queues, entry.queues);
+        let total =
+            entry.lost - count_offsets(&regained) - maybe_regained.min(entry.unlocated_losses());
+        widen_ranges(&mut queues, entry.queues);
         let added = [
             ArchiveEdit::Queues(queues.into_iter().collect()),
             ArchiveEdit::Added(found),
@@ -275,7 +295,7 @@ impl Archiver {
         write_edits(
             &mut writer,
             &topic,
-            unlist(replaced)
+            unlist_edits(replaced)
                 .into_iter()
                 .chain(added)
                 .chain(regained.into_iter().map(ArchiveEdit::Regained)),
@@ -284,16 +304,20 @@ impl Archiver {
     }
 }
 
-/// Takes segments off the list. They are not left to be deleted, in case an operator brings their objects back.
-pub(super) fn unlist(segments: Vec<Segment>) -> [ArchiveEdit; 2] {
-    let marks = segments.iter().map(|segment| segment.upload_id).collect();
-    [ArchiveEdit::Retired(segments), ArchiveEdit::Deleted(marks)]
+/// The edits that remove segments from the list without scheduling their deletion, in case an operator brings the
+/// objects back.
+pub(super) fn unlist_edits(segments: Vec<Segment>) -> [ArchiveEdit; 2] {
+    let upload_ids = segments.iter().map(|segment| segment.upload_id).collect();
+    [
+        ArchiveEdit::Retired(segments),
+        ArchiveEdit::Deleted(upload_ids),
+    ]
 }
 
-/// The changes that let queues go on after these offsets.
-pub(super) fn queue_ends(topic: &str, queues: &Queues, most_queues: usize) -> Vec<Change> {
+/// The journal changes that make each queue continue after its range in `queues`.
+pub(super) fn queue_ends(topic: &str, queues: &QueueRanges, max_queues: usize) -> Vec<Change> {
     let ends = Vec::from_iter(queues.iter().map(|(id, offsets)| (*id, offsets.end)));
-    let parts = ends.chunks(most_queues);
+    let parts = ends.chunks(max_queues);
     parts
         .map(|ends| Change::QueueEnds {
             topic: topic.to_owned(),
@@ -309,7 +333,7 @@ pub(super) fn overlaps(list: &[Segment], segment: &Segment) -> bool {
 }
 
 /// The queues of which a segment has messages.
-pub(super) fn with_messages(description: &Description) -> Queues {
+pub(super) fn nonempty_queues(description: &Description) -> QueueRanges {
     description
         .queues
         .iter()
@@ -319,13 +343,16 @@ pub(super) fn with_messages(description: &Description) -> Queues {
 }
 
 /// Whether each queue's offsets end before its `later` ones begin.
-pub(super) fn precedes(queues: &Queues, later: &Queues) -> bool {
+pub(super) fn precedes(queues: &QueueRanges, later: &QueueRanges) -> bool {
     queues
         .iter()
         .all(|(id, offsets)| later.get(id).is_none_or(|later| offsets.end <= later.start))
 }
 
-pub(super) fn widen(queues: &mut Queues, more: impl IntoIterator<Item = (i32, Range<i64>)>) {
+pub(super) fn widen_ranges(
+    queues: &mut QueueRanges,
+    more: impl IntoIterator<Item = (i32, Range<i64>)>,
+) {
     for (id, offsets) in more {
         let known = queues.entry(id).or_insert(offsets.clone());
         *known = known.start.min(offsets.start)..known.end.max(offsets.end);

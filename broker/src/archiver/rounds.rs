@@ -1,4 +1,5 @@
-//! The task that talks to the archive. A slave only checks the marker.
+//! The archiver's background loop, and its error reporting. In each round a master checks that it owns the archive, and
+//! runs any due audit and uploads. A slave only checks the marker, the archive object that holds the owner's id.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,11 +13,11 @@ use super::Archiver;
 use super::audit::Audit;
 use super::upload::Uploads;
 
-/// The pause between two rounds. It doubles with each failure.
-pub(super) const PAUSE: Duration = Duration::from_millis(100);
-const LONGEST_PAUSE: Duration = Duration::from_secs(5);
-/// An idle member reads the marker this often, so an outage is known long before an upload is due.
-const MARKER_CHECK: Duration = Duration::from_secs(10);
+/// The delay between two rounds. It doubles with each consecutive failure.
+pub(super) const ROUND_INTERVAL: Duration = Duration::from_millis(100);
+const MAX_BACKOFF: Duration = Duration::from_secs(5);
+/// An idle broker reads the marker this often, so an outage is detected long before an upload is due.
+const MARKER_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Work that can fail for one topic alone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -27,52 +28,53 @@ pub(super) enum Job {
     Deletion,
 }
 
-/// The pause after failures in a row.
+/// Exponential backoff after consecutive failures.
 #[derive(Default)]
 pub(super) struct Backoff {
-    pause: Duration,
+    delay: Duration,
     until: Option<Instant>,
 }
 
 impl Backoff {
-    pub(super) fn fail(&mut self) {
-        self.pause = (self.pause * 2).clamp(PAUSE, LONGEST_PAUSE);
-        self.until = Some(Instant::now() + self.pause);
+    pub(super) fn record_failure(&mut self) {
+        self.delay = (self.delay * 2).clamp(ROUND_INTERVAL, MAX_BACKOFF);
+        self.until = Some(Instant::now() + self.delay);
     }
 
-    pub(super) fn is_over(&self) -> bool {
+    pub(super) fn has_elapsed(&self) -> bool {
         self.until.is_none_or(|until| until <= Instant::now())
     }
 }
 
 impl Archiver {
-    /// Ends when the broker stops.
-    pub(crate) async fn keep_archive(self: Arc<Self>) {
-        if self.place.is_some() {
-            // Neither may delay the other: an account may lack the right to delete, and a full archive needs its deletions.
-            tokio::join!(self.keep_uploading(), self.keep_expiring());
+    /// Runs uploads and expiry until the broker stops.
+    pub(crate) async fn run(self: Arc<Self>) {
+        if self.storage.is_some() {
+            // Neither loop may delay the other: the storage account may lack the permission to delete, and a full
+            // archive needs its deletions.
+            tokio::join!(self.run_upload_loop(), self.run_expiry_loop());
         }
     }
 
-    async fn keep_uploading(self: &Arc<Self>) {
+    async fn run_upload_loop(self: &Arc<Self>) {
         let mut uploads = Uploads::default();
         let mut audit = Audit::default();
-        let mut pause = PAUSE;
-        while runs_after(&self.stopping, pause).await {
-            let outcome = self.round(&mut uploads, &mut audit).await;
-            // A master that hands over or stops does not fail.
+        let mut delay = ROUND_INTERVAL;
+        while runs_after(&self.stopping, delay).await {
+            let outcome = self.run_round(&mut uploads, &mut audit).await;
+            // Transient refusals, as during a handover or a shutdown, are not archive failures.
             let failure = outcome.err().filter(|refusal| !refusal.is_transient());
-            pause = if failure.is_some() {
-                (pause * 2).min(LONGEST_PAUSE)
+            delay = if failure.is_some() {
+                (delay * 2).min(MAX_BACKOFF)
             } else {
-                PAUSE
+                ROUND_INTERVAL
             };
-            self.findings.lock().failures += u64::from(failure.is_some());
-            self.show_failure(failure);
+            self.state.lock().failures += u64::from(failure.is_some());
+            self.set_round_failure(failure);
         }
     }
 
-    async fn round(
+    async fn run_round(
         self: &Arc<Self>,
         uploads: &mut Uploads,
         audit: &mut Audit,
@@ -89,8 +91,8 @@ impl Archiver {
             self.audit_unused(audit).await;
             return Ok(());
         }
-        if self.is_leading() && !self.without_purge_floor().is_empty() {
-            self.blocking(Self::tell_purges_from_expiry).await?;
+        if self.is_leading() && !self.topics_without_purge_watermark().is_empty() {
+            self.blocking(Self::init_purge_watermarks).await?;
         }
         if self
             .archived
@@ -115,24 +117,24 @@ impl Archiver {
     fn is_marker_check_due(&self) -> bool {
         let owner = self.archived.owner();
         let is_in_doubt = !self.has_seen_own_marker();
-        let findings = self.findings.lock();
+        let state = self.state.lock();
         is_in_doubt
-            || findings.failure.is_some()
-            || findings
-                .marker_read
-                .is_none_or(|(at, then)| then != owner || at.elapsed() >= MARKER_CHECK)
+            || state.failure.is_some()
+            || state.marker_read.is_none_or(|(read_at, owner_at_read)| {
+                owner_at_read != owner || read_at.elapsed() >= MARKER_CHECK_INTERVAL
+            })
     }
 
-    /// Keeps a job's failure for health until the job succeeds, and logs the first one.
-    pub(super) fn show_outcome(&self, job: Job, topic: &str, outcome: Result<(), Refusal>) {
+    /// Keeps a job's error for the health check until the job succeeds. Only the first of consecutive errors is logged.
+    pub(super) fn record_job_outcome(&self, job: Job, topic: &str, outcome: Result<(), Refusal>) {
         let key = (job, topic.to_owned());
-        let mut findings = self.findings.lock();
+        let mut state = self.state.lock();
         match outcome {
-            Ok(()) => _ = findings.faults.remove(&key),
+            Ok(()) => _ = state.faults.remove(&key),
             Err(refusal) if refusal.is_transient() => {}
             Err(Refusal { remark, .. }) => {
-                findings.failures += 1;
-                if findings.faults.insert(key, remark.to_string()).is_none() {
+                state.failures += 1;
+                if state.faults.insert(key, remark.to_string()).is_none() {
                     tracing::error!(topic, ?job, "the archive fails: {remark}");
                 }
             }
@@ -141,19 +143,19 @@ impl Archiver {
 
     /// Forgets a job's failures, except for the topics that still need the job.
     pub(super) fn retain_faults(&self, job: Job, is_needed: impl Fn(&str) -> bool) {
-        let faults = &mut self.findings.lock().faults;
+        let faults = &mut self.state.lock().faults;
         faults.retain(|(failed, topic), _| *failed != job || is_needed(topic));
     }
 
-    /// Of several failures in a row, only the first is logged.
-    pub(super) fn show_failure(&self, failure: Option<Refusal>) {
+    /// Sets or clears the error of the last round. Only the first of consecutive failures is logged.
+    pub(super) fn set_round_failure(&self, failure: Option<Refusal>) {
         let failure = failure.map(|refusal| refusal.remark.into_owned());
-        let mut findings = self.findings.lock();
-        match (&findings.failure, &failure) {
+        let mut state = self.state.lock();
+        match (&state.failure, &failure) {
             (None, Some(why)) => tracing::error!("the archive fails: {why}"),
             (Some(_), None) => tracing::info!("the archive no longer fails"),
             _ => {}
         }
-        findings.failure = failure;
+        state.failure = failure;
     }
 }

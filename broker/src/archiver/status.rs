@@ -1,4 +1,5 @@
-//! What health, metrics and `mqadmin` show. Nothing here waits for the disk or the archive.
+//! The archiver's status for health checks, metrics and `mqadmin`. It is computed from memory, so nothing here waits
+//! for the disk or the archive's storage.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,29 +13,29 @@ use super::Archiver;
 use super::backlog::Backlog;
 use super::rounds::Job;
 
-/// The cleaner may wait this long for one upload before that counts as trouble.
-const LONGEST_HOLD: Duration = Duration::from_secs(60);
+/// How long the commit log cleaner may be blocked by a pending upload before that is reported as a problem.
+const MAX_CLEANER_WAIT: Duration = Duration::from_secs(60);
 
-/// The archive as one member sees it. The counters begin at its start.
+/// The archive as this broker sees it. The counters start at zero when the broker starts.
 #[derive(Debug)]
 pub(crate) struct ArchiveStatus {
     pub(crate) location: Option<String>,
-    /// It writes and deletes nothing until an operator adopts the archive.
+    /// The broker writes and deletes nothing until an operator runs `mqadmin archive adopt`.
     pub(crate) is_read_only: bool,
-    pub(crate) trouble: Option<String>,
+    pub(crate) problem: Option<String>,
     /// Bytes of the log that the cleaner's next round would delete if the archive had their messages.
     pub(crate) held_bytes: i64,
     pub(crate) uploaded_segments: u64,
     pub(crate) uploaded_bytes: u64,
     pub(crate) failures: u64,
-    /// Objects of expired segments and deleted topics.
+    /// The number of objects of expired segments and deleted topics that are not deleted yet.
     pub(crate) awaiting_deletion: usize,
     pub(crate) topics: Vec<TopicRetention>,
 }
 
 impl Archiver {
     pub(crate) fn status(&self) -> ArchiveStatus {
-        let backlogs = self.findings.lock().backlogs.clone();
+        let backlogs = self.state.lock().backlogs.clone();
         let mut names = BTreeSet::from_iter(self.archived.topics());
         let awaiting_deletion = names
             .iter()
@@ -47,20 +48,20 @@ impl Archiver {
             .map(|topic| self.topic_status(topic, backlogs.get(topic)))
             .collect();
         let is_read_only = self.awaits_adoption();
-        let trouble = self.trouble();
+        let problem = self.problem();
         let due_bytes = self
             .log
             .wants_to_delete()
             .map(|below| below - self.store.log().min_offset().get());
-        let findings = self.findings.lock();
+        let state = self.state.lock();
         ArchiveStatus {
-            location: self.place.as_ref().map(ToString::to_string),
+            location: self.storage.as_ref().map(ToString::to_string),
             is_read_only,
-            trouble,
-            held_bytes: findings.held.and(due_bytes).unwrap_or(0),
-            uploaded_segments: findings.uploaded_segments,
-            uploaded_bytes: findings.uploaded_bytes,
-            failures: findings.failures,
+            problem,
+            held_bytes: state.cleaner_blocked.and(due_bytes).unwrap_or(0),
+            uploaded_segments: state.uploaded_segments,
+            uploaded_bytes: state.uploaded_bytes,
+            failures: state.failures,
             awaiting_deletion,
             topics,
         }
@@ -74,15 +75,15 @@ impl Archiver {
         let listed = self.archived.segments(topic);
         let segments = self.reads.unexpired(topic, &listed).segments;
         let entry = self.entry(topic);
-        let floors = &self.log.tables().floors;
+        let low_watermarks = &self.log.tables().floors;
         let counts = entry.queues.iter().map(|(&id, offsets)| {
-            let first = offsets.start.max(floors.first(topic, id));
+            let first = offsets.start.max(low_watermarks.first(topic, id));
             entry.losses.count_not_lost(id, first..offsets.end)
         });
         let mut status = TopicRetention::default();
         status.topic = topic.to_owned();
         status.is_archived = true;
-        status.hours = self.hours(topic);
+        status.hours = self.retention_hours(topic);
         status.segments = segments.len() as i64;
         status.expired_segments = (listed.len() - segments.len()) as i64;
         status.messages = counts.sum();
@@ -91,18 +92,21 @@ impl Archiver {
         status.waiting_since_ms = backlog.and_then(|backlog| backlog.first_ms);
         status.lost_messages = entry.lost;
         if status.messages > 0 {
-            // The floor may lie inside the first segment.
-            let floor_ms = floors.get(topic).map(|floor| floor.before_ms);
-            status.archive_first_ms = floor_ms.max(segments.first().map(|first| first.first_ms));
+            // The low watermark may lie inside the first segment.
+            let watermark_ms = low_watermarks
+                .get(topic)
+                .map(|watermark| watermark.before_ms);
+            status.archive_first_ms =
+                watermark_ms.max(segments.first().map(|first| first.first_ms));
             status.archive_last_ms = segments.last().map(|last| last.last_ms);
         }
         status
     }
 
-    /// Why the archive does not do its job, and what follows from that.
-    pub(crate) fn trouble(&self) -> Option<String> {
-        let Some(cause) = self.lack_of_place().or_else(|| self.failure()) else {
-            let fault = self.findings.lock().faults.values().next().cloned();
+    /// Describes the archive's current problem and its consequence, or returns `None` if it is healthy.
+    pub(crate) fn problem(&self) -> Option<String> {
+        let Some(cause) = self.missing_storage_problem().or_else(|| self.failure()) else {
+            let fault = self.state.lock().faults.values().next().cloned();
             return fault.map(|why| format!("the archive fails in part, and uploads go on: {why}"));
         };
         let when_full = match self.config.get().archive.when_disk_full {
@@ -114,11 +118,11 @@ impl Archiver {
         ))
     }
 
-    fn lack_of_place(&self) -> Option<String> {
-        if self.place.is_some() {
+    fn missing_storage_problem(&self) -> Option<String> {
+        if self.storage.is_some() {
             return None;
         }
-        let waiting = self.findings.lock().backlogs.keys().next().cloned();
+        let waiting = self.state.lock().backlogs.keys().next().cloned();
         let topic = waiting.or_else(|| {
             self.archived
                 .topics()
@@ -131,17 +135,17 @@ impl Archiver {
     }
 
     fn failure(&self) -> Option<String> {
-        let findings = self.findings.lock();
-        let of_upload = findings
+        let state = self.state.lock();
+        let upload_error = state
             .faults
             .iter()
             .find_map(|((job, _), why)| (*job == Job::Upload).then_some(why));
-        if let Some(failure) = findings.failure.as_ref().or(of_upload) {
+        if let Some(failure) = state.failure.as_ref().or(upload_error) {
             return Some(format!("the archive fails: {failure}"));
         }
-        let (at, _) = findings
-            .held
-            .filter(|(_, since)| since.elapsed() >= LONGEST_HOLD)?;
+        let (at, _) = state
+            .cleaner_blocked
+            .filter(|(_, since)| since.elapsed() >= MAX_CLEANER_WAIT)?;
         Some(format!(
             "the archive is behind: the log at offset {at} is due for deletion, but is not archived. Check `mqadmin archive describe`, and \
              that all members have the same fileReservedTime and deadLetterReserveTime"

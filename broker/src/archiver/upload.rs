@@ -1,4 +1,5 @@
-//! Decides when a topic gets its next segment, stores the object, and lists it.
+//! Decides when a topic's backlog of unarchived messages is due, uploads it as a segment, and adds the segment to the
+//! journal's segment list. A backlog is due when it is old, blocks the commit log cleaner, or fills a segment.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,61 +14,67 @@ use crate::base::Refusal;
 use crate::state::{ArchiveEdit, ArchivedTopic, Change, LowWatermark};
 
 use super::backlog::Backlog;
-use super::build::Built;
-use super::losses::{count, loss_edits};
+use super::build::BuiltSegment;
+use super::losses::{count_offsets, loss_edits};
 use super::rounds::{Backoff, Job};
-use super::{Archiver, HOUR_MS, SHORT_CALL, write_edits};
+use super::{Archiver, HOUR_MS, SHORT_TIMEOUT, write_edits};
 
-/// So many bytes of an object must get through within [`PART_CALL`].
+/// Objects are written in parts of this size, each of which must complete within `PART_TIMEOUT`.
 const PART_LEN: usize = 8 << 20;
-const PART_CALL: Duration = Duration::from_secs(60);
+const PART_TIMEOUT: Duration = Duration::from_secs(60);
 /// While producers send, an upload that is not urgent waits this many times as long as the last segment took to build.
-const REST_FACTOR: u32 = 15;
-/// With `fileReservedTime=0`, a segment still gathers the messages of this time.
-const LEAST_HALF_MS: i64 = 1_000;
+const THROTTLE_FACTOR: u32 = 15;
+/// Messages wait for at most half of the log's retention time. This is the lower bound of that half, so that they are
+/// still batched with `fileReservedTime=0`.
+const MIN_HALF_RETENTION_MS: i64 = 1_000;
 
-/// What the uploads remember from round to round.
+/// Upload state that is kept between rounds.
 #[derive(Default)]
 pub(super) struct Uploads {
-    rest_until: Option<Instant>,
+    throttled_until: Option<Instant>,
     /// The topics whose last upload has failed.
     failing: BTreeMap<String, Backoff>,
-    /// The last upload, if it was not listed. Its object may exist even if the archive has reported a failure.
+    /// The last upload, if it was not added to the segment list. Its object may exist even if the storage reported a
+    /// failure.
     unlisted: Option<(String, Segment)>,
 }
 
 impl Archiver {
     /// Uploads one segment of each topic that is due, the oldest first.
     pub(super) async fn upload_due(self: &Arc<Self>, uploads: &mut Uploads) -> Result<(), Refusal> {
-        let backlogs = self.findings.lock().backlogs.clone();
+        let backlogs = self.state.lock().backlogs.clone();
         let mut due: Vec<_> = backlogs
             .iter()
             .filter(|(_, backlog)| self.is_due(backlog, uploads))
             .collect();
-        due.sort_by_key(|(_, backlog)| backlog.first_at);
+        due.sort_by_key(|(_, backlog)| backlog.first_log_offset);
         uploads
             .failing
             .retain(|topic, _| backlogs.contains_key(topic));
         self.retain_faults(Job::Upload, |topic| backlogs.contains_key(topic));
-        due.retain(|(topic, _)| uploads.failing.get(*topic).is_none_or(Backoff::is_over));
+        due.retain(|(topic, _)| uploads.failing.get(*topic).is_none_or(Backoff::has_elapsed));
         for (topic, backlog) in due {
-            // The survey may be older than the topic's last segment.
-            if backlog.from != self.waits_from(topic) || !self.is_due(backlog, uploads) {
+            // The backlog may have been measured before the topic's last upload.
+            if backlog.from != self.unarchived_from(topic) || !self.is_due(backlog, uploads) {
                 continue;
             }
-            let _turn = self.turn.lock().await;
+            let _write_guard = self.write_lock.lock().await;
             self.check_owner().await?;
             self.delete_unlisted(uploads).await;
             let outcome = self.upload(topic, uploads).await;
             match &outcome {
                 Ok(()) => _ = uploads.failing.remove(topic),
                 Err(refusal) if refusal.is_transient() => return outcome,
-                Err(_) => uploads.failing.entry(topic.clone()).or_default().fail(),
+                Err(_) => uploads
+                    .failing
+                    .entry(topic.clone())
+                    .or_default()
+                    .record_failure(),
             }
-            self.show_outcome(Job::Upload, topic, outcome);
+            self.record_job_outcome(Job::Upload, topic, outcome);
         }
         if uploads.unlisted.is_some() {
-            let _turn = self.turn.lock().await;
+            let _write_guard = self.write_lock.lock().await;
             self.check_owner().await?;
             self.delete_unlisted(uploads).await;
         }
@@ -76,37 +83,39 @@ impl Archiver {
 
     fn is_due(&self, backlog: &Backlog, uploads: &Uploads) -> bool {
         let config = self.config.get();
-        let half_ms = (config.store.file_reserved_time * HOUR_MS / 2).max(LEAST_HALF_MS);
-        let delay_ms = config.archive.delay_ms.min(half_ms);
+        let half_retention_ms =
+            (config.store.file_reserved_time * HOUR_MS / 2).max(MIN_HALF_RETENTION_MS);
+        let delay_ms = config.archive.delay_ms.min(half_retention_ms);
         let age_ms = |first_ms: i64| self.clock.now_ms().saturating_sub(first_ms).max(0);
         let is_old = backlog
             .first_ms
             .is_none_or(|first_ms| age_ms(first_ms) >= delay_ms);
-        let holds_back = self
+        let blocks_cleaner = self
             .log
             .wants_to_delete()
             .max(self.log.slave_wants_to_delete())
-            > Some(backlog.first_at);
+            > Some(backlog.first_log_offset);
         let is_full = backlog.bytes >= config.archive.segment_bytes.0;
-        let has_rested = uploads
-            .rest_until
+        let is_unthrottled = uploads
+            .throttled_until
             .is_none_or(|until| until <= Instant::now());
-        backlog.first_at < self.safe_end() && (is_old || holds_back || is_full && has_rested)
+        backlog.first_log_offset < self.durable_end()
+            && (is_old || blocks_cleaner || is_full && is_unthrottled)
     }
 
     async fn upload(self: &Arc<Self>, topic: &str, uploads: &mut Uploads) -> Result<(), Refusal> {
-        let begun = Instant::now();
+        let started = Instant::now();
         let end_before = self.log.end();
         let name = topic.to_owned();
         let max_bytes = self.config.get().archive.segment_bytes.0 as usize;
         let build = move |archiver: &Self| {
-            archiver.build(&name, archiver.waits_from(&name)..i64::MAX, max_bytes)
+            archiver.build(&name, archiver.unarchived_from(&name)..i64::MAX, max_bytes)
         };
         let Some(mut built) = self.blocking(build).await? else {
             return Ok(());
         };
-        let rest_until =
-            (self.log.end() > end_before).then(|| Instant::now() + begun.elapsed() * REST_FACTOR);
+        let throttled_until = (self.log.end() > end_before)
+            .then(|| Instant::now() + started.elapsed() * THROTTLE_FACTOR);
         if let Some(segment) = built.segment {
             uploads.unlisted = Some((topic.to_owned(), segment));
             self.store_object(&segment.name(topic), std::mem::take(&mut built.parts))
@@ -116,91 +125,96 @@ impl Archiver {
         }
         let name = topic.to_owned();
         let is_listed = self
-            .blocking(move |archiver| archiver.list(&name, built))
+            .blocking(move |archiver| archiver.commit_segment(&name, built))
             .await?;
         if let Some((_, segment)) = uploads.unlisted.take_if(|_| is_listed) {
-            let mut findings = self.findings.lock();
-            findings.uploaded_segments += 1;
-            findings.uploaded_bytes += segment.length;
+            let mut state = self.state.lock();
+            state.uploaded_segments += 1;
+            state.uploaded_bytes += segment.length;
         }
-        uploads.rest_until = rest_until;
+        uploads.throttled_until = throttled_until;
         Ok(())
     }
 
     pub(super) async fn store_object(&self, name: &str, parts: Vec<Bytes>) -> Result<(), Refusal> {
-        let mut upload = self.place()?.upload(name);
+        let mut upload = self.storage()?.upload(name);
         for mut part in parts {
             while !part.is_empty() {
                 let bytes = part.split_to(part.len().min(PART_LEN));
-                self.call(PART_CALL, upload.write(bytes)).await?;
+                self.with_timeout(PART_TIMEOUT, upload.write(bytes)).await?;
             }
         }
-        self.call(PART_CALL, upload.finish()).await
+        self.with_timeout(PART_TIMEOUT, upload.finish()).await
     }
 
-    /// Puts an uploaded segment into the journal. Returns `false` if its topic has changed too much meanwhile.
-    fn list(&self, topic: &str, built: Built) -> Result<bool, Refusal> {
+    /// Adds an uploaded segment to the journal's list. Returns `false` if the topic's archived end has moved meanwhile,
+    /// or the topic may have been deleted.
+    fn commit_segment(&self, topic: &str, built: BuiltSegment) -> Result<bool, Refusal> {
         let mut writer = self.log.writer()?;
-        let start = PhysicalOffset(built.log.start);
-        // The store forgets a deletion together with that part of the log.
+        let start = PhysicalOffset(built.log_range.start);
+        // The store forgets a topic's deletion once that part of the log is deleted, so a deletion cannot be ruled out
+        // then.
         let may_be_deleted =
             self.store.is_deleted(topic, start) || start < self.store.log().min_offset();
         let edits = self.archived.look(topic, |entry| {
-            (entry.end() == built.follows).then(|| edits_for(entry, &built))
+            (entry.end() == built.previous_end).then(|| edits_for(entry, &built))
         });
         let Some(edits) = edits.flatten().filter(|_| !may_be_deleted) else {
             return Ok(false);
         };
-        if let Some(floor) = self.floor_after_pause(topic, &built) {
-            let changes = Change::raising(&floor, topic, writer.most_queues());
+        if let Some(watermark) = self.watermark_after_pause(topic, &built) {
+            let changes = Change::raising(&watermark, topic, writer.most_queues());
             writer.write(changes)?;
         }
         write_edits(&mut writer, topic, edits)?;
-        if !built.damaged.is_empty() {
-            tracing::error!(topic, messages = count(&built.damaged), log = ?built.log, "damaged messages are left out of the archive");
+        if !built.corrupt.is_empty() {
+            tracing::error!(topic, messages = count_offsets(&built.corrupt), log = ?built.log_range, "damaged messages are left out of the archive");
         }
         Ok(true)
     }
 
-    /// While a topic was not archived, its messages went with the log. Behind expired segments, their offsets would look like a hole.
-    fn floor_after_pause(&self, topic: &str, built: &Built) -> Option<LowWatermark> {
-        let floor = self.log.tables().floors.get(topic)?;
+    /// The low watermark to set when archiving of a topic resumes. While the topic was not archived, its messages were
+    /// deleted with the log. Following expired segments, their offsets would otherwise look like missing data.
+    fn watermark_after_pause(&self, topic: &str, built: &BuiltSegment) -> Option<LowWatermark> {
+        let watermark = self.log.tables().floors.get(topic)?;
         let entry = self.entry(topic);
-        let mut firsts = BTreeMap::from_iter(
+        let mut first_offsets = BTreeMap::from_iter(
             built
                 .queues
                 .iter()
                 .map(|(id, offsets)| (*id, offsets.start)),
         );
-        firsts.retain(|id, start| {
-            let first = floor.first_offset(*id);
+        first_offsets.retain(|id, start| {
+            let first = watermark.first_offset(*id);
             entry
                 .queues
                 .get(id)
                 .is_some_and(|listed| listed.end <= first)
                 && entry.losses.skip_lost(*id, first) < *start
         });
-        (!firsts.is_empty()).then_some(LowWatermark {
-            first_offsets: firsts,
-            ..floor
+        (!first_offsets.is_empty()).then_some(LowWatermark {
+            first_offsets,
+            ..watermark
         })
     }
 
-    /// If this fails, the object stays as an orphan.
+    /// Deletes the object of an upload that never made it into the segment list. If that fails, the object stays as an
+    /// orphan.
     async fn delete_unlisted(&self, uploads: &mut Uploads) {
         if let Some((topic, segment)) = uploads.unlisted.take()
-            && let Some(place) = &self.place
+            && let Some(storage) = &self.storage
             && self.archived.look(&topic, |entry| entry.has(&segment)) != Some(true)
         {
             let _ = self
-                .call(SHORT_CALL, place.delete(&segment.name(&topic)))
+                .with_timeout(SHORT_TIMEOUT, storage.delete(&segment.name(&topic)))
                 .await;
         }
     }
 }
 
-/// The queues come first. The edits may take several records, and the segment's record releases the log.
-fn edits_for(entry: &ArchivedTopic, built: &Built) -> Vec<ArchiveEdit> {
+/// The journal edits for a new segment. The queue ranges come first, because the edits may span several records, and
+/// the segment's record lets the log be deleted.
+fn edits_for(entry: &ArchivedTopic, built: &BuiltSegment) -> Vec<ArchiveEdit> {
     let queues = built.queues.iter().map(|(id, offsets)| {
         let first = entry
             .queues
@@ -212,11 +226,11 @@ fn edits_for(entry: &ArchivedTopic, built: &Built) -> Vec<ArchiveEdit> {
         ArchiveEdit::Queues(queues.collect()),
         ArchiveEdit::Added(Vec::from_iter(built.segment)),
     ];
-    if !built.damaged.is_empty() {
+    if !built.corrupt.is_empty() {
         edits.extend(loss_edits(
-            &built.damaged,
-            built.log.end,
-            entry.lost + count(&built.damaged),
+            &built.corrupt,
+            built.log_range.end,
+            entry.lost + count_offsets(&built.corrupt),
         ));
     }
     edits

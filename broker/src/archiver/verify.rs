@@ -1,4 +1,5 @@
-//! Reads the listed segments, and looks for holes between them.
+//! Implements `mqadmin archive verify`: reads and checks the unexpired segments in the journal's list, one page per
+//! request, and looks for holes (missing queue offsets not recorded as lost) between them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,13 +12,13 @@ use crate::archive_reads::Hole;
 use crate::base::Refusal;
 use crate::state::Change;
 
-use super::losses::{between, pass};
-use super::relist::Queues;
-use super::{Archiver, LONG_CALL, SHORT_CALL};
+use super::losses::{advance_past, gaps_between};
+use super::relist::QueueRanges;
+use super::{Archiver, LONG_TIMEOUT, SHORT_TIMEOUT};
 
-/// One call begins no further segment after this time, or after this many.
-const PAGE_TIME: Duration = Duration::from_secs(2);
-const PAGE_SEGMENTS: i64 = 256;
+/// A request starts no further segment after this time, or after `MAX_PAGE_SEGMENTS` segments.
+const MAX_PAGE_TIME: Duration = Duration::from_secs(2);
+const MAX_PAGE_SEGMENTS: i64 = 256;
 
 pub(super) fn fault(object: String, reason: String) -> ArchiveFault {
     let mut fault = ArchiveFault::default();
@@ -27,119 +28,123 @@ pub(super) fn fault(object: String, reason: String) -> ArchiveFault {
 }
 
 impl Archiver {
-    /// Reads and checks the next segments of one topic, or of all. An outage is a refusal, and no fault of a segment.
+    /// Verifies the next page of segments, of one topic or of all. `after` is the previous page's continuation token. A
+    /// storage outage fails the request, and is not reported as a segment's fault.
     pub(crate) async fn verify(
         &self,
-        only: Option<&str>,
+        only_topic: Option<&str>,
         after: Option<&str>,
     ) -> Result<ArchiveCheck, Refusal> {
-        self.place()?;
+        self.storage()?;
         let position = after.map_or(Ok(("", 0)), parse_position)?;
-        let begun = Instant::now();
-        let mut verified = ArchiveCheck::default();
+        let started = Instant::now();
+        let mut report = ArchiveCheck::default();
         let mut topics = self.archived.topics();
-        topics
-            .retain(|topic| topic.as_str() >= position.0 && only.is_none_or(|only| only == topic));
+        topics.retain(|topic| {
+            topic.as_str() >= position.0 && only_topic.is_none_or(|only_topic| only_topic == topic)
+        });
         for topic in topics {
             let listed = self.archived.segments(&topic);
             let live = self.reads.unexpired(&topic, &listed).segments;
             let (done, rest) = live.split_at(
                 live.partition_point(|segment| (topic.as_str(), segment.from) < position),
             );
-            let mut passed = self.archive_starts(&topic);
+            let mut covered = self.archive_starts(&topic);
             if let Some(last) = done.last() {
-                pass(
-                    &mut passed,
+                advance_past(
+                    &mut covered,
                     &self.queues_of(&topic, last).await.unwrap_or_default(),
                 );
             }
             for segment in rest {
-                if verified.segments >= PAGE_SEGMENTS
-                    || verified.segments > 0 && begun.elapsed() >= PAGE_TIME
+                if report.segments >= MAX_PAGE_SEGMENTS
+                    || report.segments > 0 && started.elapsed() >= MAX_PAGE_TIME
                 {
-                    verified.next = Some(format!("{topic}/{}", segment.from));
-                    return Ok(verified);
+                    report.next = Some(format!("{topic}/{}", segment.from));
+                    return Ok(report);
                 }
-                let queues = self.verify_segment(&topic, segment, &mut verified).await?;
-                verified
+                let queues = self.verify_segment(&topic, segment, &mut report).await?;
+                report
                     .faults
-                    .extend(self.first_hole(&topic, &passed, &queues).await);
-                pass(&mut passed, &queues);
+                    .extend(self.first_hole(&topic, &covered, &queues).await);
+                advance_past(&mut covered, &queues);
             }
-            verified.faults.extend(
-                self.first_hole(&topic, &passed, &self.local_parts(&topic, &passed))
+            report.faults.extend(
+                self.first_hole(&topic, &covered, &self.local_ranges(&topic, &covered))
                     .await,
             );
         }
-        Ok(verified)
+        Ok(report)
     }
 
-    /// Returns the segment's offsets, or none if it has a fault.
+    /// Verifies one segment, and returns its queue ranges. They are empty if the segment has a fault.
     async fn verify_segment(
         &self,
         topic: &str,
         segment: &Segment,
-        verified: &mut ArchiveCheck,
-    ) -> Result<Queues, Refusal> {
+        report: &mut ArchiveCheck,
+    ) -> Result<QueueRanges, Refusal> {
         let name = segment.name(topic);
-        let mut queues = Queues::new();
+        let mut queues = QueueRanges::new();
         match self
-            .read(
-                LONG_CALL,
-                minimq_archive::verify(self.place()?, topic, segment),
+            .read_with_timeout(
+                LONG_TIMEOUT,
+                minimq_archive::verify(self.storage()?, topic, segment),
             )
             .await
         {
             Ok(Ok(description)) => {
-                self.findings.lock().damaged.remove(&name);
-                verified.messages += description.messages as i64;
+                self.state.lock().corrupt_segments.remove(&name);
+                report.messages += description.messages as i64;
                 queues.extend(description.queues);
             }
-            // It has expired meanwhile.
+            // The segment has expired meanwhile.
             _ if !self.archived.segments(topic).contains(segment) => return Ok(queues),
-            Ok(Err(damage)) => {
-                self.findings
+            Ok(Err(error)) => {
+                self.state
                     .lock()
-                    .damaged
+                    .corrupt_segments
                     .insert(name.clone(), (topic.to_owned(), *segment));
-                verified.faults.push(fault(name, damage.to_string()));
+                report.faults.push(fault(name, error.to_string()));
             }
             Err(refusal) => {
-                // If the archive answers, it refuses only this object.
+                // If the owner marker can be read, the storage is up and only this object fails.
                 self.read_marker().await?;
-                verified
-                    .faults
-                    .push(fault(name, refusal.remark.into_owned()));
+                report.faults.push(fault(name, refusal.remark.into_owned()));
             }
         }
-        verified.segments += 1;
-        verified.bytes += segment.length as i64;
+        report.segments += 1;
+        report.bytes += segment.length as i64;
         Ok(queues)
     }
 
-    /// The fault for a hole between two neighbours. A segment that cannot be read has its own.
+    /// The fault for the first hole between two adjacent segments. An unreadable segment is reported separately.
     async fn first_hole(
         &self,
         topic: &str,
-        earlier: &Queues,
-        later: &Queues,
+        earlier: &QueueRanges,
+        later: &QueueRanges,
     ) -> Option<ArchiveFault> {
-        for absent in between(earlier, later) {
-            let hole = Hole::first_of(&absent);
-            if self.call(SHORT_CALL, self.reads.is_hole(topic, hole)).await == Ok(true) {
+        for gap in gaps_between(earlier, later) {
+            let hole = Hole::first_of(&gap);
+            if self
+                .with_timeout(SHORT_TIMEOUT, self.reads.is_hole(topic, hole))
+                .await
+                == Ok(true)
+            {
                 return Some(fault(format!("{topic}/"), hole.explain(topic)));
             }
         }
         None
     }
 
-    /// Names a hole, or a segment that was found missing or damaged and is still needed.
-    pub(crate) fn damage(&self) -> Option<String> {
+    /// Describes a known hole, or an unexpired segment that was found missing or corrupt.
+    pub(crate) fn corruption_problem(&self) -> Option<String> {
         if let Some((topic, hole)) = self.reads.holes().pop_first() {
             return Some(hole.explain(&topic));
         }
         loop {
-            let (topic, segment) = self.findings.lock().damaged.values().next()?.clone();
+            let (topic, segment) = self.state.lock().corrupt_segments.values().next()?.clone();
             let name = segment.name(&topic);
             if self
                 .reads
@@ -152,11 +157,12 @@ impl Archiver {
                      To give its messages up, delete it and run `mqadmin archive adopt`"
                 ));
             }
-            self.findings.lock().damaged.remove(&name);
+            self.state.lock().corrupt_segments.remove(&name);
         }
     }
 
-    /// A master that was replaced without knowing it has an old list. Its slaves do not confirm this record, which changes nothing.
+    /// Confirms that this broker is still master by replicating a no-op journal record. A master that was replaced
+    /// without knowing it has a stale segment list, and its slaves do not confirm the record.
     pub(super) async fn confirm_leading(self: &Arc<Self>) -> Result<(), Refusal> {
         self.blocking(|archiver| {
             let mut writer = archiver.log.writer()?;
@@ -165,7 +171,7 @@ impl Archiver {
             )])
         })
         .await?;
-        self.until_safe().await
+        self.wait_until_durable().await
     }
 }
 

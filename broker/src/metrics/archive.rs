@@ -11,10 +11,10 @@ use super::count;
 
 pub(super) fn figures(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
     let status = broker.archiver.status();
-    if status.location.is_none() && status.trouble.is_none() {
+    if status.location.is_none() && status.problem.is_none() {
         return Ok(());
     }
-    let is_failing = status.trouble.is_some() || broker.archive_reads.failure().is_some();
+    let is_failing = status.problem.is_some() || broker.archive_reads.failure().is_some();
     let reads = broker.archive_reads.stats();
     for (name, help, gauge) in [
         (

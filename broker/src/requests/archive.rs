@@ -32,7 +32,7 @@ pub(super) fn status(broker: &Arc<Broker>, request: &Command, rights: &Rights) -
     let mut body = ArchiveStatus::default();
     body.location = status.location;
     body.is_read_only = status.is_read_only;
-    body.trouble = status.trouble.or_else(|| broker.archive_reads.failure());
+    body.trouble = status.problem.or_else(|| broker.archive_reads.failure());
     body.held_bytes = status.held_bytes;
     body.local_hours = broker.config.get().store.file_reserved_time;
 

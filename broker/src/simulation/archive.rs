@@ -177,7 +177,7 @@ async fn verify(broker: Arc<Broker>, audit: Shared<ArchiveAudit>) {
     let is_complete = audit.get().waiting.is_empty();
     if !is_complete
         || status.awaiting_deletion > 0
-        || status.trouble.is_some()
+        || status.problem.is_some()
         || archiver.orphans(true).await.is_err()
     {
         return;

@@ -16,7 +16,7 @@ use tempfile::TempDir;
 use tokio::runtime::Runtime;
 use tokio::time::Instant;
 
-use crate::archiver::open_place;
+use crate::archiver::open_storage;
 use crate::assembly::{Others, Parts, assemble};
 use crate::base::{Environment, Identity};
 use crate::config::BrokerConfig;
@@ -321,7 +321,7 @@ impl Host {
             started_ms: self.clock.now_ms(),
             delay_levels: DelayLevels::parse(&keys.store.message_delay_level).unwrap(),
             access: access::open(&keys, self.clock.clone()).unwrap(),
-            archive_place: open_place(&keys, &environment).unwrap(),
+            archive_place: open_storage(&keys, &environment).unwrap(),
             client: peers.remote.0.clone(),
             config,
             role_files,

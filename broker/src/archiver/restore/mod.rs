@@ -1,5 +1,6 @@
-//! Gives an empty or restored store the messages of an archive that a longer log has written. The segments stay where they are: the
-//! store gets their list, and its log and queues go on behind them.
+//! The core of `mqbroker --restore-archive`: attaches an archive to a store that is empty or comes from an older
+//! backup. No message is copied. The journal gets each topic's settings and segment list, and the commit log and the
+//! queues are advanced so that new messages get offsets after the archived ones.
 
 mod inventory;
 mod plan;
@@ -17,18 +18,19 @@ use crate::base::{Refusal, StartError};
 use crate::config::BrokerConfig;
 use crate::state::{ArchiveEdit, Change, LowWatermark, Tenure};
 
-use super::relist::{overlaps, queue_ends, unlist, widen};
+use super::relist::{overlaps, queue_ends, unlist_edits, widen_ranges};
 use super::{Archiver, write_edits};
 
 pub(crate) use inventory::Inventory;
 use inventory::StoredTopic;
-use plan::Plan;
+use plan::RestorePlan;
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
-/// Progress is reported after so many bytes of padding.
+/// The commit log is padded in steps of this many bytes, with a progress report for each.
 const PADDING_STEP: i64 = 1 << 30;
 
-/// It exists while the list may go further than the log. New messages would then never be archived.
+/// The flag file that exists while the segment lists may reach beyond the commit log. The broker must not start then,
+/// since new messages would never be archived.
 fn unfinished_file(config: &BrokerConfig) -> PathBuf {
     config.store.store_path_root_dir.join("archive.unfinished")
 }
@@ -42,7 +44,7 @@ pub(crate) fn refuse_unfinished_restore(config: &BrokerConfig) -> Result<(), Sta
     Ok(())
 }
 
-/// How many segments have been looked at.
+/// Reports how many segments have been examined.
 struct Progress<'r> {
     report: &'r mut dyn FnMut(String),
     done: usize,
@@ -63,24 +65,25 @@ impl Progress<'_> {
 }
 
 impl Archiver {
-    /// Nothing else may use the broker meanwhile, and this waits for the disk. After a failure it may be repeated.
+    /// Restores all topics of the inventory. Needs exclusive use of the broker, and blocks on disk I/O. May be repeated
+    /// after a failure.
     pub(crate) async fn restore(
         self: &Arc<Self>,
         inventory: Inventory,
         report: &mut dyn FnMut(String),
     ) -> Result<(), Refusal> {
         let log_end = inventory.log_end();
-        self.check_room(log_end)?;
+        self.check_disk_space(log_end)?;
         let plans = self.plan_topics(inventory, report).await?;
 
         let file = unfinished_file(&self.config.get());
         let created = std::fs::File::create(&file).and_then(|file| file.sync_all());
         created.map_err(|error| StoreError::io(&file, "create", error))?;
-        self.note_restore(i64::MAX)?;
+        self.record_restore(i64::MAX)?;
         self.read_marker().await?;
         self.write_owner(self.put_marker().await?, Tenure::Marked)
             .await?;
-        self.tell_purges_from_expiry()?;
+        self.init_purge_watermarks()?;
         for plan in &plans {
             self.restore_topic(plan).await?;
         }
@@ -94,7 +97,7 @@ impl Archiver {
         self.log.journal.snapshot()?;
         self.store.log_store().flush()?;
         for plan in &plans {
-            self.restore_note(plan).await?;
+            self.restore_manifest(plan).await?;
         }
         self.check_owner().await?;
         std::fs::remove_file(&file).map_err(|error| StoreError::io(&file, "remove", error))?;
@@ -104,8 +107,9 @@ impl Archiver {
         Ok(())
     }
 
-    /// Half of the free space has to stay, or the cleaner could delete the restored log to make room.
-    fn check_room(&self, log_end: i64) -> Result<(), Refusal> {
+    /// Checks that padding the log leaves half of the free space. Otherwise the cleaner could delete the restored log
+    /// to make room.
+    fn check_disk_space(&self, log_end: i64) -> Result<(), Refusal> {
         let needed = (log_end - self.log.end()).saturating_mul(2);
         let room = internal::room(&self.store);
         if needed <= room.max(0) {
@@ -121,7 +125,7 @@ impl Archiver {
         self: &Arc<Self>,
         inventory: Inventory,
         report: &mut dyn FnMut(String),
-    ) -> Result<Vec<Plan>, Refusal> {
+    ) -> Result<Vec<RestorePlan>, Refusal> {
         let total = inventory
             .0
             .values()
@@ -137,14 +141,14 @@ impl Archiver {
         for (topic, stored) in inventory.0 {
             let has_segments =
                 |gone_below| stored.objects.iter().any(|object| object.to > gone_below);
-            let fate = match &stored.note {
-                Some(note)
-                    if note.settings.is_none() && self.log.tables().topics.contains(&topic) =>
+            let skip_reason = match &stored.manifest {
+                Some(manifest)
+                    if manifest.settings.is_none() && self.log.tables().topics.contains(&topic) =>
                 {
                     "was deleted, but this store still has it: see `mqadmin topic delete`"
                 }
-                Some(note) if note.settings.is_none() => "was deleted, and is not restored",
-                Some(note) if note.hours == 0 && !has_segments(note.gone_below) => {
+                Some(manifest) if manifest.settings.is_none() => "was deleted, and is not restored",
+                Some(manifest) if manifest.hours == 0 && !has_segments(manifest.gone_below) => {
                     "was no longer archived, and is not restored"
                 }
                 _ if self.has_removed(&topic, &stored) => {
@@ -155,16 +159,17 @@ impl Archiver {
                     continue;
                 }
             };
-            (progress.report)(format!("{topic}: {fate}"));
+            (progress.report)(format!("{topic}: {skip_reason}"));
             progress.advance(stored.objects.len());
         }
         Ok(plans)
     }
 
-    /// Whether the store knows of a deletion or a purge that an outage has kept from the archive.
+    /// Whether the store has recorded a deletion or purge of the topic that never reached the archive because of an
+    /// outage.
     fn has_removed(&self, topic: &str, stored: &StoredTopic) -> bool {
-        let last = match &stored.note {
-            Some(note) => note.boundary_segments.last(),
+        let last = match &stored.manifest {
+            Some(manifest) => manifest.boundary_segments.last(),
             None => stored.objects.last(),
         };
         let retired = self.entry(topic).retired;
@@ -177,9 +182,9 @@ impl Archiver {
             })
     }
 
-    async fn restore_topic(self: &Arc<Self>, plan: &Plan) -> Result<(), Refusal> {
+    async fn restore_topic(self: &Arc<Self>, plan: &RestorePlan) -> Result<(), Refusal> {
         self.restore_settings(plan)?;
-        self.restore_list(plan)?;
+        self.restore_segment_list(plan)?;
         self.store.log_store().flush()?;
         let is_lost = |segment: &Segment| !overlaps(&plan.segments, segment);
         let lost = Vec::from_iter(
@@ -190,61 +195,67 @@ impl Archiver {
                 .filter(is_lost),
         );
         self.refill(&plan.topic, &lost).await?;
-        if plan.is_ahead {
+        if plan.is_archive_ahead {
             self.continue_queues(plan)?;
         }
         Ok(())
     }
 
-    async fn restore_note(self: &Arc<Self>, plan: &Plan) -> Result<(), Refusal> {
-        let mut notes = self.notes.lock().await;
-        let open = self.open_note(&mut notes, &plan.topic).await?;
+    async fn restore_manifest(self: &Arc<Self>, plan: &RestorePlan) -> Result<(), Refusal> {
+        let mut manifests = self.manifests.lock().await;
+        let cached = self.load_manifest(&mut manifests, &plan.topic).await?;
         for segment in &plan.segments {
-            open.note.abandoned.remove(&segment.upload_id);
+            cached.manifest.abandoned.remove(&segment.upload_id);
         }
-        open.note.expired.clear();
-        self.save_note(&plan.topic, open).await
+        cached.manifest.expired.clear();
+        self.save_manifest(&plan.topic, cached).await
     }
 
-    fn restore_settings(&self, plan: &Plan) -> Result<(), Refusal> {
+    fn restore_settings(&self, plan: &RestorePlan) -> Result<(), Refusal> {
         let queues = plan.queues.keys().last().map_or(1, |id| id + 1);
-        self.write_topic(&plan.topic, plan.hours, |known| {
-            let mut settings = plan.note.settings.clone().or(known).unwrap_or_else(|| {
-                TopicConfig {
-                    topic_name: plan.topic.clone(),
-                    read_queue_nums: queues,
-                    write_queue_nums: queues,
-                    ..TopicConfig::default()
-                }
-                .into()
-            });
+        self.write_topic(&plan.topic, plan.hours, |existing| {
+            let mut settings = plan
+                .manifest
+                .settings
+                .clone()
+                .or(existing)
+                .unwrap_or_else(|| {
+                    TopicConfig {
+                        topic_name: plan.topic.clone(),
+                        read_queue_nums: queues,
+                        write_queue_nums: queues,
+                        ..TopicConfig::default()
+                    }
+                    .into()
+                });
             let base = Arc::make_mut(&mut settings.base);
             base.read_queue_nums = base.read_queue_nums.max(queues);
             Some(settings)
         })
     }
 
-    /// A listed segment whose object is lost stays, so that readers stop at it.
-    fn restore_list(&self, plan: &Plan) -> Result<(), Refusal> {
-        let Plan {
+    /// Writes a topic's segment list, losses and low watermark to the journal. A segment whose object is lost stays
+    /// listed, so that readers get an error there instead of skipping messages.
+    fn restore_segment_list(&self, plan: &RestorePlan) -> Result<(), Refusal> {
+        let RestorePlan {
             topic,
-            note,
+            manifest,
             segments,
             ..
         } = plan;
         let mut writer = self.log.writer()?;
-        let most_queues = writer.most_queues();
+        let max_queues = writer.most_queues();
         let mut entry = self.entry(topic);
         let mut outdated = entry.segments.to_vec();
-        outdated.retain(|segment| segment.to <= note.gone_below || overlaps(segments, segment));
-        widen(&mut entry.queues, plan.queues.clone());
+        outdated.retain(|segment| segment.to <= manifest.gone_below || overlaps(segments, segment));
+        widen_ranges(&mut entry.queues, plan.queues.clone());
         let mut purged = entry
             .purged
             .or_else(|| self.log.tables().floors.get(topic))
             .unwrap_or_default();
-        purged.raise(note.purged.clone());
+        purged.raise(manifest.purged.clone());
         purged.below = purged.below.max(LowWatermark::LOWEST);
-        let mut lost = note.boundary_segments.clone();
+        let mut lost = manifest.boundary_segments.clone();
         lost.retain(|segment| {
             !overlaps(segments, segment)
                 && !overlaps(&entry.segments, segment)
@@ -255,16 +266,16 @@ impl Archiver {
             ArchiveEdit::Added(lost),
             ArchiveEdit::Purged(purged),
             ArchiveEdit::Lost {
-                skipped_to: entry.skipped_to.max(note.skipped_to),
-                total: entry.lost.max(note.lost),
+                skipped_to: entry.skipped_to.max(manifest.skipped_to),
+                total: entry.lost.max(manifest.lost),
             },
         ];
-        // New messages take the offsets of those that were dropped behind the archive's end.
+        // Keep only the losses below each queue's archived end, since new messages will reuse the offsets beyond it.
         let skipped = plan
             .queues
             .iter()
-            .flat_map(|(id, offsets)| note.losses.within(*id, 0..offsets.end));
-        // Those that stay are never retired, not even until the next record.
+            .flat_map(|(id, offsets)| manifest.losses.within(*id, 0..offsets.end));
+        // A segment that stays listed must never be marked for deletion, not even between two journal records.
         outdated.retain(|old| {
             segments
                 .binary_search_by_key(&(old.from, old.upload_id), |new| (new.from, new.upload_id))
@@ -273,31 +284,32 @@ impl Archiver {
         write_edits(
             &mut writer,
             topic,
-            unlist(outdated)
+            unlist_edits(outdated)
                 .into_iter()
                 .chain([queues])
                 .chain(
                     segments
-                        .chunks(most_queues)
-                        .map(|some| ArchiveEdit::Added(some.to_vec())),
+                        .chunks(max_queues)
+                        .map(|chunk| ArchiveEdit::Added(chunk.to_vec())),
                 )
                 .chain(edits)
                 .chain(skipped.map(ArchiveEdit::Skipped)),
         )?;
-        if note.low_watermark.below > 0 {
-            let changes = Change::raising(&note.low_watermark, topic, writer.most_queues());
+        if manifest.low_watermark.below > 0 {
+            let changes = Change::raising(&manifest.low_watermark, topic, writer.most_queues());
             writer.write(changes)?;
         }
         Ok(())
     }
 
-    /// A queue cannot skip offsets, so it drops its entries, which the archive has too, and begins anew.
-    fn continue_queues(&self, plan: &Plan) -> Result<(), Refusal> {
+    /// Makes the local queues continue after the archived offsets. A queue cannot skip offsets, so it drops its
+    /// entries, which the archive has too, and restarts at the new offset.
+    fn continue_queues(&self, plan: &RestorePlan) -> Result<(), Refusal> {
         let topic = &plan.topic;
         let mut writer = self.log.writer()?;
         let mut queues = plan.queues.clone();
         let local = internal::next_offsets(&self.store, topic).into_iter();
-        widen(&mut queues, local.map(|(id, next)| (id, next..next)));
+        widen_ranges(&mut queues, local.map(|(id, next)| (id, next..next)));
         let mut deletions = self.store.queues().deleted_topics().into_iter();
         let deleted_below = deletions.find_map(|(name, below)| (*name == **topic).then_some(below));
         let start = self
@@ -319,19 +331,19 @@ impl Archiver {
         writer.write(ends)
     }
 
-    fn report_topic(&self, plan: &Plan, report: &mut dyn FnMut(String)) {
+    fn report_topic(&self, plan: &RestorePlan, report: &mut dyn FnMut(String)) {
         let status = self.topic_status(&plan.topic, None);
         report(format!(
             "{}: {} messages in {} segments, kept for {} hours",
             plan.topic,
-            (status.messages - plan.absent).max(0),
+            (status.messages - plan.missing_messages).max(0),
             status.segments,
             status.hours
         ));
-        let absent = (plan.absent > 0).then(|| {
+        let absent = (plan.missing_messages > 0).then(|| {
             format!(
                 "no object has {} more messages: run `mqadmin archive verify`",
-                plan.absent
+                plan.missing_messages
             )
         });
         let expired = (status.expired_segments > 0).then(|| {

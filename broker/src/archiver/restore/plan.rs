@@ -1,4 +1,6 @@
-//! Decides what a restore does with one topic. It changes nothing, and keeps no index in memory.
+//! Plans what `mqbroker --restore-archive` does with one topic: which stored segments form a consistent sequence, which
+//! retention time applies, and whether the local store agrees with the archive. Planning changes nothing, and keeps no
+//! segment index in memory.
 
 use std::collections::HashSet;
 use std::ops::Range;
@@ -8,8 +10,10 @@ use minimq_archive::{Reader, Segment, Topic, TopicManifest};
 use minimq_store::internal::Seam;
 
 use crate::archiver::losses::regained_by;
-use crate::archiver::relist::{Queues, overlaps, widen, with_messages};
-use crate::archiver::{AT_ONCE, Archiver, CHECK_CACHE_BYTES, HOUR_MS, SHORT_CALL};
+use crate::archiver::relist::{QueueRanges, nonempty_queues, overlaps, widen_ranges};
+use crate::archiver::{
+    Archiver, CHECK_CACHE_BYTES, HOUR_MS, MAX_CONCURRENT_DESCRIBES, SHORT_TIMEOUT,
+};
 use crate::base::Refusal;
 use crate::log::records::local_log_offset;
 use crate::state::asked_hours;
@@ -17,48 +21,52 @@ use crate::state::asked_hours;
 use super::Progress;
 use super::inventory::StoredTopic;
 
-/// The time of a topic whose own is unknown: a hundred years.
-const UNKNOWN_HOURS: i64 = 100 * 365 * 24;
+/// The retention time for a topic whose real one is unknown: a hundred years.
+const FALLBACK_RETENTION_HOURS: i64 = 100 * 365 * 24;
 
 #[derive(Default)]
-pub(super) struct Plan {
+pub(super) struct RestorePlan {
     pub(super) topic: String,
-    pub(super) note: TopicManifest,
-    /// In log order.
+    pub(super) manifest: TopicManifest,
+    /// The segments to restore, in log order.
     pub(super) segments: Vec<Segment>,
-    pub(super) queues: Queues,
-    /// How many offsets lie between the segments, and are not counted as lost.
-    pub(super) absent: i64,
+    pub(super) queues: QueueRanges,
+    /// The number of offsets that are in no segment and are not recorded as lost.
+    pub(super) missing_messages: i64,
     pub(super) hours: i64,
     /// The archive goes further than the store's queues.
-    pub(super) is_ahead: bool,
+    pub(super) is_archive_ahead: bool,
     /// What the operator has to know.
     pub(super) warnings: Vec<String>,
 }
 
-impl Plan {
-    /// How many of these offsets are neither below the floor nor counted as lost.
-    fn uncounted(&self, queue_id: i32, offsets: Range<i64>) -> i64 {
+impl RestorePlan {
+    /// How many of these offsets are neither below the low watermark nor recorded as lost.
+    fn count_missing(&self, queue_id: i32, offsets: Range<i64>) -> i64 {
         let first = offsets
             .start
-            .max(self.note.low_watermark.first_offset(queue_id));
-        self.note
+            .max(self.manifest.low_watermark.first_offset(queue_id));
+        self.manifest
             .losses
             .count_not_lost(queue_id, first..offsets.end)
     }
 
-    /// The note may know of offsets before and after those of the objects.
-    fn add_noted_offsets(&mut self) {
-        let floor = &self.note.low_watermark;
-        for (id, noted) in &self.note.queues {
-            let found = self.queues.get(id).cloned().unwrap_or(noted.end..noted.end);
-            self.absent += self.uncounted(*id, noted.start..found.start);
-            self.absent += self.uncounted(*id, found.end..noted.end);
+    /// Extends the queue ranges by the offsets that the manifest records before and after those of the segments.
+    fn add_manifest_offsets(&mut self) {
+        let low_watermark = &self.manifest.low_watermark;
+        for (id, recorded) in &self.manifest.queues {
+            let found = self
+                .queues
+                .get(id)
+                .cloned()
+                .unwrap_or(recorded.end..recorded.end);
+            self.missing_messages += self.count_missing(*id, recorded.start..found.start);
+            self.missing_messages += self.count_missing(*id, found.end..recorded.end);
         }
-        widen(&mut self.queues, self.note.queues.clone());
-        widen(
+        widen_ranges(&mut self.queues, self.manifest.queues.clone());
+        widen_ranges(
             &mut self.queues,
-            floor
+            low_watermark
                 .first_offsets
                 .iter()
                 .map(|(id, first)| (*id, *first..*first)),
@@ -72,13 +80,13 @@ impl Archiver {
         topic: String,
         stored: StoredTopic,
         progress: &mut Progress<'_>,
-    ) -> Result<Plan, Refusal> {
-        let mut plan = Plan {
+    ) -> Result<RestorePlan, Refusal> {
+        let mut plan = RestorePlan {
             topic,
-            ..Plan::default()
+            ..RestorePlan::default()
         };
-        match stored.note {
-            Some(note) => plan.note = note,
+        match stored.manifest {
+            Some(manifest) => plan.manifest = manifest,
             None => plan.warnings.push(
                 "the archive has no record of its settings, purges or deletion. Check them: removed messages whose objects still exist \
                  may be back".to_owned(),
@@ -95,15 +103,15 @@ impl Archiver {
                 objects - plan.segments.len()
             ));
         }
-        plan.add_noted_offsets();
-        self.choose_time(&mut plan);
+        plan.add_manifest_offsets();
+        self.choose_retention(&mut plan);
         self.compare_with_store(&mut plan).await?;
         Ok(plan)
     }
 
     /// The objects that may belong to the topic, the newest first.
-    fn candidates(&self, plan: &Plan, mut objects: Vec<Segment>) -> Vec<Segment> {
-        let note = &plan.note;
+    fn candidates(&self, plan: &RestorePlan, mut objects: Vec<Segment>) -> Vec<Segment> {
+        let manifest = &plan.manifest;
         let entry = self.entry(&plan.topic);
         objects.sort_unstable_by_key(|object| object.upload_id);
         let kept = Vec::from_iter(
@@ -118,18 +126,19 @@ impl Archiver {
                 .copied(),
         );
         let listed: HashSet<u64> = kept.iter().map(|segment| segment.upload_id).collect();
-        let owners_end = objects
+        let current_owner_end = objects
             .iter()
-            .filter(|object| !note.abandoned.contains_key(&object.upload_id))
+            .filter(|object| !manifest.abandoned.contains_key(&object.upload_id))
             .map(|object| object.to)
             .max();
         objects.retain(|object| {
-            // Once the adopter has archived messages of its own, these have the offsets.
-            let is_superseded = note
+            // A segment that was abandoned when another broker adopted the archive is superseded once that broker has
+            // archived its own messages at those offsets.
+            let is_superseded = manifest
                 .abandoned
                 .get(&object.upload_id)
-                .is_some_and(|fork| owners_end > Some(*fork));
-            object.to > note.gone_below
+                .is_some_and(|fork| current_owner_end > Some(*fork));
+            object.to > manifest.gone_below
                 && !is_superseded
                 && !entry.retired.contains_key(&object.upload_id)
                 && (listed.contains(&object.upload_id) || !overlaps(&kept, object))
@@ -138,17 +147,18 @@ impl Archiver {
         objects
     }
 
-    /// Takes each candidate that ends, in the log and in all queues, before the last chosen one begins.
+    /// Going from newest to oldest, takes each candidate that ends, in the log and in all queues, before the previously
+    /// chosen segment begins.
     async fn choose_segments(
         &self,
-        plan: &mut Plan,
+        plan: &mut RestorePlan,
         candidates: &[Segment],
         progress: &mut Progress<'_>,
     ) -> Result<(), Refusal> {
         plan.segments.reserve_exact(candidates.len());
-        for some in candidates.chunks(AT_ONCE) {
-            for description in self.describe_some(&plan.topic, some).await? {
-                let queues = with_messages(&description);
+        for chunk in candidates.chunks(MAX_CONCURRENT_DESCRIBES) {
+            for description in self.describe_batch(&plan.topic, chunk).await? {
+                let queues = nonempty_queues(&description);
                 if let Some(next) = plan.segments.last() {
                     let start = |id| plan.queues.get(id).map(|later| later.start);
                     if next.from < description.segment.to
@@ -159,76 +169,81 @@ impl Archiver {
                         continue;
                     }
                     for (id, offsets) in &description.queues {
-                        plan.absent += plan.uncounted(*id, offsets.end..start(id).unwrap_or(0));
+                        plan.missing_messages +=
+                            plan.count_missing(*id, offsets.end..start(id).unwrap_or(0));
                     }
                 }
-                for range in regained_by(&plan.note.losses, &description) {
-                    plan.note.lost -= range.count();
-                    plan.note.losses.remove(&range);
+                for range in regained_by(&plan.manifest.losses, &description) {
+                    plan.manifest.lost -= range.count();
+                    plan.manifest.losses.remove(&range);
                 }
                 plan.segments.push(description.segment);
-                widen(&mut plan.queues, description.queues);
+                widen_ranges(&mut plan.queues, description.queues);
             }
-            progress.advance(some.len());
+            progress.advance(chunk.len());
         }
         plan.segments.reverse();
         let known_end = plan
             .segments
             .iter()
-            .chain(&plan.note.boundary_segments)
+            .chain(&plan.manifest.boundary_segments)
             .map(|segment| segment.to)
             .max();
         match candidates.first() {
             Some(newest) if known_end < Some(newest.to) => Err(Refusal::error(format!(
                 "{}/{} is damaged, and only it says where its topic ends. Put it back from a copy, or move it away to give its \
                  messages up",
-                self.place()?,
+                self.storage()?,
                 newest.name(&plan.topic)
             ))),
             _ => Ok(()),
         }
     }
 
-    /// The longest time that anyone knows, and more if messages would expire at once.
-    fn choose_time(&self, plan: &mut Plan) {
+    /// Chooses the longest retention time found in the store or the manifest, and raises it if messages would otherwise
+    /// expire at once.
+    fn choose_retention(&self, plan: &mut RestorePlan) {
         let settings = [
             self.log.tables().topics.entry(&plan.topic),
-            plan.note.settings.clone(),
+            plan.manifest.settings.clone(),
         ];
-        let asked = settings
+        let configured = settings
             .iter()
             .flatten()
             .filter_map(|settings| asked_hours(&self.config.get(), settings));
-        let known = asked
-            .chain(self.listed_hours(&plan.topic))
-            .fold(plan.note.hours, i64::max);
-        let floor = &plan.note.low_watermark;
+        let known_hours = configured
+            .chain(self.recorded_hours(&plan.topic))
+            .fold(plan.manifest.hours, i64::max);
+        let low_watermark = &plan.manifest.low_watermark;
         let oldest = plan
             .segments
             .iter()
-            .find(|segment| segment.to > floor.below);
-        let oldest_ms =
-            oldest.map(|segment| segment.first_ms.max(floor.before_ms.min(segment.last_ms)));
+            .find(|segment| segment.to > low_watermark.below);
+        let oldest_ms = oldest.map(|segment| {
+            segment
+                .first_ms
+                .max(low_watermark.before_ms.min(segment.last_ms))
+        });
         let expiring_ms = self
             .clock
             .now_ms()
-            .saturating_sub((known - 1).saturating_mul(HOUR_MS));
-        plan.hours = known;
-        if known == 0 {
-            plan.hours = UNKNOWN_HOURS;
+            .saturating_sub((known_hours - 1).saturating_mul(HOUR_MS));
+        plan.hours = known_hours;
+        if known_hours == 0 {
+            plan.hours = FALLBACK_RETENTION_HOURS;
             plan.warnings.push(
                 "its time is unknown: set reserve.time with `mqadmin topic alter`".to_owned(),
             );
         } else if let Some(oldest_ms) = oldest_ms.filter(|oldest_ms| *oldest_ms < expiring_ms) {
             plan.hours = self.hours_to_keep(oldest_ms);
             plan.warnings.push(format!(
-                "its reserve.time of {known} hours is raised, or messages would expire at once"
+                "its reserve.time of {known_hours} hours is raised, or messages would expire at once"
             ));
         }
     }
 
     /// Refuses a store whose messages are not those of the archive.
-    async fn compare_with_store(&self, plan: &mut Plan) -> Result<(), Refusal> {
+    async fn compare_with_store(&self, plan: &mut RestorePlan) -> Result<(), Refusal> {
         let name = &plan.topic;
         let local_end = |id| {
             self.store
@@ -236,7 +251,7 @@ impl Archiver {
                 .get(name, id)
                 .map_or(0, |queue| queue.max_offset())
         };
-        plan.is_ahead = plan
+        plan.is_archive_ahead = plan
             .segments
             .last()
             .is_some_and(|last| last.to > self.log.end())
@@ -244,7 +259,7 @@ impl Archiver {
                 .queues
                 .iter()
                 .any(|(id, offsets)| offsets.end > local_end(*id));
-        let reader = Reader::new(self.place()?.clone(), CHECK_CACHE_BYTES);
+        let reader = Reader::new(self.storage()?.clone(), CHECK_CACHE_BYTES);
         let topic = Topic {
             name,
             segments: &plan.segments,
@@ -253,11 +268,11 @@ impl Archiver {
             let id = queue.queue_id();
             let archived_end = plan.queues.get(&id).map_or(0, |offsets| offsets.end);
             let mut differs =
-                plan.is_ahead && queue.max_offset() > archived_end.max(queue.min_offset());
+                plan.is_archive_ahead && queue.max_offset() > archived_end.max(queue.min_offset());
             let last_shared = queue.max_offset().min(archived_end) - 1;
             if let Some(stored_ms) = Seam::of(&self.store, name, id).local_time(last_shared)?
                 && let Ok(Some(block)) = self
-                    .read(SHORT_CALL, reader.block_from(topic, id, last_shared))
+                    .read_with_timeout(SHORT_TIMEOUT, reader.block_from(topic, id, last_shared))
                     .await?
                 && let Some(archived) = block.entries_from(last_shared).first()
             {

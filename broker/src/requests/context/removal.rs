@@ -26,14 +26,14 @@ impl Removal {
     ) -> Result<Command, Refusal> {
         match self {
             Self::Purge { topic } => {
-                let noted = archiver.note_removal(&topic, PURGE_TIMEOUT).await;
+                let noted = archiver.persist_removal(&topic, PURGE_TIMEOUT).await;
                 noted
                     .map(|()| answer)
                     .map_err(|cause| Refusal::error(warning(&topic, &cause)))
             }
             // Tools stop at an error, and would leave the topic at the other brokers and the name servers.
             Self::Deletion { topic } => {
-                if let Err(cause) = archiver.note_removal(&topic, DELETION_TIMEOUT).await {
+                if let Err(cause) = archiver.persist_removal(&topic, DELETION_TIMEOUT).await {
                     let warning = warning(&topic, &cause);
                     tracing::warn!("{warning}");
                     return Ok(answer.with_ext(TROUBLE, &warning).with_remark(warning));
