@@ -48,7 +48,8 @@ impl Broker {
 
     /// Where the next pull of a group starts that has consumed a queue up to `consumed`.
     pub fn pulled(&self, group: &str, topic: &str, queue_id: i32, consumed: i64) -> i64 {
-        self.positions.pulled(group, topic, queue_id, consumed)
+        self.positions
+            .next_pull_offset(group, topic, queue_id, consumed)
     }
 
     /// The configured name servers.

@@ -103,9 +103,9 @@ impl Broker {
             (Kind::Archive, self.archiver.corruption_problem()),
             (Kind::Archive, self.archive_reads.failure()),
             (Kind::Retention, self.retention.trouble()),
-            (Kind::Offsets, self.positions.new_sets.trouble()),
+            (Kind::Offsets, self.positions.new_sets.problem()),
             // A filter server may be started only when its broker is ready.
-            (Kind::Filters, self.filters.trouble()),
+            (Kind::Filters, self.filters.problem()),
             (Kind::Archive, self.archive_reads.cache_warning()),
             (Kind::Access, self.replication.users_warning()),
             (Kind::Store, deleted_log_file(&self.store)),

@@ -201,7 +201,7 @@ impl Broker {
         broker.registrar.registered_at_start().await;
         // Until the other sets have answered, a new group would start at the first message.
         let told = broker.registration.told.get();
-        broker.positions.new_sets.soon_covered(told).await;
+        broker.positions.new_sets.wait_for_discovery(told).await;
         if let (Some(monitoring), Some(latencies)) = (&monitoring, latencies) {
             monitoring.show(Served::new(&broker, latencies));
         }

@@ -121,11 +121,11 @@ impl Catalog {
         let stored = may_block(|| self.filters.store_module(version.clone(), module, plan));
         stored?.wait(&self.log).await?;
         self.change_authorized(requester, |catalog, edits| {
-            if let Deployment::New { displaced } = self
+            if let Deployment::New { evicted } = self
                 .filters
                 .plan_deployment(version, &versions_in(catalog))?
             {
-                for old in displaced {
+                for old in evicted {
                     edits.remove(Kind::Filter, &FilterEntry::name(&old.name, old.version));
                     // Guards against another master attaching this version concurrently.
                     edits.needs_same_revision = true;
@@ -173,13 +173,13 @@ impl Catalog {
                 && self.lacks_module(version)
         });
         self.fetch_modules(versions).await?;
-        let (version, module) = self.filters.checked(&attachment)?;
+        let (version, module) = self.filters.validate_attachment(&attachment)?;
         attachment.hash.clone_from(&version.hash);
         attachment.id = attachment_id(&attachment);
         let (filters, loaded) = (self.filters.clone(), attachment.clone());
         in_thread(move || filters.preload(&loaded, &module)).await??;
         self.change_authorized(requester, |catalog, edits| {
-            self.filters.checked(&attachment)?;
+            self.filters.validate_attachment(&attachment)?;
             if attachment.expression().is_none() {
                 // Including the version's entry makes the proposal conflict with a concurrent deletion of that version.
                 let filter = FilterEntry::name(&version.name, version.version);

@@ -51,10 +51,10 @@ impl Catalog {
     /// Plans the local storing of a module. No older version is displaced here: only a change of the catalog does that.
     pub(super) fn plan_local_deployment(&self, version: &FilterVersion) -> Deployment {
         if !self.lacks_module(version) {
-            return Deployment::Needless;
+            return Deployment::NotNeeded;
         }
-        let displaced = Vec::new();
-        Deployment::New { displaced }
+        let evicted = Vec::new();
+        Deployment::New { evicted }
     }
 
     /// The versions in the catalog whose modules this master lacks.
@@ -124,7 +124,7 @@ impl Catalog {
         // The version may have been deleted during the download.
         let plan = |version: &FilterVersion| match self.local_copy().get::<FilterEntry>(name) {
             Some(entry) if entry.hash == version.hash => Ok(self.plan_local_deployment(version)),
-            _ => Ok(Deployment::Needless),
+            _ => Ok(Deployment::NotNeeded),
         };
         may_block(|| self.filters.store_module(version, &module, plan)).map(drop)
     }

@@ -118,7 +118,7 @@ impl Catalog {
     pub(crate) fn check_placements(&self, topics: &[FullTopic]) -> Result<(), Refusal> {
         for topic in topics {
             self.positions
-                .keep_unread_queues(&topic.topic_name, topic.read_queue_nums)?;
+                .check_queue_reduction(&topic.topic_name, topic.read_queue_nums)?;
         }
         let added = topics
             .iter()
@@ -299,7 +299,7 @@ impl Catalog {
     }
 
     pub(super) fn dismiss_consumers(&self, deleted_topic: &str) {
-        self.positions.outdate_offsets(deleted_topic);
+        self.positions.mark_offsets_stale(deleted_topic);
         self.pulls.release_pulls_of(deleted_topic);
     }
 

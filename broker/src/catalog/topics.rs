@@ -86,7 +86,7 @@ impl Catalog {
             true => Ok(()),
             false => self
                 .positions
-                .keep_unread_queues(&topic.topic_name, placement.read),
+                .check_queue_reduction(&topic.topic_name, placement.read),
         };
         match lowered {
             Ok(()) => topic.read_queue_nums = placement.read,

@@ -1,5 +1,6 @@
-//! Locks on queues for ordered consumption (`RebalanceLockManager` of RocketMQ 4.9.8). The journal has who holds a lock, but not its
-//! renewals. A lock that is not renewed for 60 s may be taken over.
+//! Locks on queues for ordered consumption (`RebalanceLockManager` of RocketMQ 4.9.8). The journal, the broker's
+//! replicated metadata log, records who holds a lock; renewals are kept only in memory. A lock that is not renewed for
+//! 60 s may be taken over.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -14,14 +15,15 @@ use crate::log::{Log, PendingChange};
 use crate::metadata::Metadata;
 use crate::state::{Change, QueueLocks};
 
-/// A queue that this broker does not have is locked only while less than this fraction of `maxQueueLocks` is in use.
-const UNKNOWN_PART: usize = 100;
+/// A queue that this broker does not have is locked only while fewer locks exist than `maxQueueLocks` divided by this
+/// number.
+const UNKNOWN_QUEUE_DIVISOR: usize = 100;
 
 /// When a client gets a lock that another client holds.
 pub(crate) enum Takeover {
     AfterExpiry,
-    /// Also if the holder is not among these client ids. It may have lost only its connection and still run a handler, so ordered
-    /// consumers do not ask for this.
+    /// After expiry, or as soon as the holder's client id is not in `members`. The holder may have lost only its
+    /// connection and still run a handler, so ordered consumers do not ask for this.
     FromFormerMembers {
         members: HashSet<String>,
     },
@@ -38,7 +40,8 @@ pub(crate) struct Locking {
 }
 
 impl Locking {
-    /// Also returns the queues that the client holds now.
+    /// Acquires or renews locks. Returns the change whose durability to await, and the requested queues that the client
+    /// now holds.
     pub(crate) fn lock(
         &self,
         mut body: LockBatchBody,
@@ -55,15 +58,16 @@ impl Locking {
             Takeover::AfterExpiry => false,
             Takeover::FromFormerMembers { members } => !members.contains(holder),
         };
-        let mut new = self
+        let mut newly_locked = self
             .locks
             .free_for(group, client, &body.mq_set, at_ms, has_left);
-        // An elected master that has lost its slaves must not even renew: another one may be granting the same queues.
-        if !new.is_empty() || self.config.get().store.enable_controller_mode {
+        // An elected master that has lost its slaves must not even renew: another master may be granting the same
+        // queues.
+        if !newly_locked.is_empty() || self.config.get().store.enable_controller_mode {
             self.log.refuse_changes()?;
         }
-        let refusal = self.cut_to_limit(group, &mut new);
-        writer.write(new.into_iter().map(|queue| Change::Lock {
+        let refusal = self.truncate_to_limit(group, &mut newly_locked);
+        writer.write(newly_locked.into_iter().map(|queue| Change::Lock {
             group: group.clone(),
             queue,
             holder: Some(client.clone()),
@@ -74,16 +78,17 @@ impl Locking {
         let granted: Vec<_> = granted.map(|(queue, _)| queue).collect();
         if let Some(refusal) = refusal {
             tracing::warn!(group, "a queue is not locked: {}", refusal.remark);
-            // A client that is refused gives up the queues that it holds.
+            // Refuse only if nothing is granted, because a refused client gives up the queues that it holds.
             if granted.is_empty() {
                 return Err(refusal);
             }
         }
-        // What is renewed may have been granted a moment ago, by a request that was not confirmed.
+        // Wait for all lock records: a renewed lock may have been granted a moment ago, by a request that is not
+        // durable yet.
         Ok((durability.until(writer.locks_end()), granted))
     }
 
-    /// The journal repeats these names for each queue.
+    /// Limits the length of the names, because the journal repeats them for each queue.
     fn check_names(&self, body: &LockBatchBody) -> Result<(), Refusal> {
         check_length("a client id", &body.client_id)?;
         self.metadata.check_group_length(&body.consumer_group)?;
@@ -100,11 +105,11 @@ impl Locking {
     }
 
     /// Removes the queues for whose locks there is no room, and returns the reason if there are any.
-    fn cut_to_limit(&self, group: &str, queues: &mut Vec<MessageQueue>) -> Option<Refusal> {
+    fn truncate_to_limit(&self, group: &str, queues: &mut Vec<MessageQueue>) -> Option<Refusal> {
         let limit = self.config.get().max_queue_locks;
-        let limit_for_unknown = limit.div_ceil(UNKNOWN_PART);
+        let limit_for_unknown = limit.div_ceil(UNKNOWN_QUEUE_DIVISOR);
         let mut count = self.locks.count();
-        let wanted = queues.len();
+        let requested = queues.len();
         queues.retain(|queue| {
             if self.locks.contains(group, queue) {
                 return true;
@@ -113,7 +118,7 @@ impl Locking {
             count += usize::from(has_room);
             has_room
         });
-        (queues.len() < wanted).then(|| {
+        (queues.len() < requested).then(|| {
             Refusal::error(format!(
                 "the broker keeps {limit} locks (maxQueueLocks), and above {limit_for_unknown} it locks only queues that it has"
             ))

@@ -1,13 +1,13 @@
-//! The ways to consume, and what they share. Each folder is a service, and uses only those above it in this table.
+//! The broker's consumer side. Each module is a service, and uses only those above it in this table.
 //!
 //! | module | what |
 //! |---|---|
 //! | `locks` | locks on queues, for consumers that pull in order |
 //! | `positions` | how far each group has consumed, and where a new one starts |
-//! | `retries` | messages that are sent back, and dead letters |
+//! | `retries` | failed messages that consumers send back for a retry, and dead letters |
 //! | `filters` | filters that are deployed by name |
-//! | `pull` | groups that pull |
-//! | `receive` | groups that receive and acknowledge single messages |
+//! | `pull` | consumers that pull by queue offset |
+//! | `receive` | consumers that receive and acknowledge single messages (POP) |
 
 pub(crate) mod filters;
 mod locks;

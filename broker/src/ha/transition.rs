@@ -429,7 +429,7 @@ impl Replication {
             self.role.files.belongs_to(&self.identity.name);
         }
         if !is_clean {
-            self.positions.rewinds.begin(log_store);
+            self.positions.rewinds.record_failover(log_store);
         }
         self.log.journal.catch_up()?;
         if !self.log.journal.is_source() && self.log.end() > 0 && !self.master.writes_journal() {

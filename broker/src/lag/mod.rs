@@ -67,7 +67,7 @@ impl<'g> Measurement<'g> {
             if let Some((_, subscription)) = &online {
                 series.filter = subscription.as_ref().and_then(|known| known.filter.clone());
             }
-            (series.advance(sample), series.filter.clone())
+            (series.add_sample(sample), series.filter.clone())
         });
         Some(Self {
             group,

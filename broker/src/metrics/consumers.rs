@@ -101,17 +101,21 @@ fn places(broker: &Broker, topic: &str, group: &str, queues: i32, timely: bool) 
         let known = broker.positions.known_position(group, topic, queue_id);
         let consumed = known.unwrap_or_else(|| {
             if timely {
-                broker.positions.begin(group, topic, queue_id)
+                broker.positions.start_offset(group, topic, queue_id)
             } else {
                 max
             }
         });
-        let received = broker.positions.received_figures(group, topic, queue_id);
+        let received = broker.positions.receive_stats(group, topic, queue_id);
         Place {
             queue_id,
             consumed,
             pulled: received.as_ref().map_or_else(
-                || broker.positions.pulled(group, topic, queue_id, consumed),
+                || {
+                    broker
+                        .positions
+                        .next_pull_offset(group, topic, queue_id, consumed)
+                },
                 |figures| figures.cursor,
             ),
             received: received.map(|figures| (figures.in_flight, figures.waiting)),

@@ -82,7 +82,7 @@ async fn try_out(filters: &Filters, request: &Command) -> Handled {
         .ok_or_else(|| Refusal::error("a trial needs consumerGroup and topic"))?;
     let message = MessageView::parse(request.body.clone())
         .map_err(|error| Refusal::error(format!("a trial needs a record as its body: {error}")))?;
-    let evaluation = filters.try_out(group, topic, message).await?;
+    let evaluation = filters.dry_run(group, topic, message).await?;
     Ok(match evaluation.verdicts.first() {
         Some(is_kept) => success(request).with_ext(KEPT, &is_kept.to_string()),
         None => success(request).with_ext(FAILURE, &evaluation.failure.unwrap_or_default()),
@@ -128,5 +128,5 @@ pub(crate) fn module(broker: &Arc<Broker>, request: &Command, rights: &Rights) -
     if !rights.allows(inspect) && !is_visible() {
         rights.require(inspect)?;
     }
-    Ok(success(request).with_body(broker.filters.found(name, version)?.1))
+    Ok(success(request).with_body(broker.filters.find_version(name, version)?.1))
 }

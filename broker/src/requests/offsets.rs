@@ -39,7 +39,7 @@ pub(crate) fn query(cx: &mut RequestContext<'_, '_>, request: Command) -> Result
     let connection = cx.connection().id();
     // The answer is an offset of the topic as it is now.
     positions.new_queues.is_stale(queue, connection, 0);
-    positions.rewinds.informs(queue, connection);
+    positions.rewinds.mark_synced(queue, connection);
     let Some(offset @ 0..) = positions.committed(group, topic, queue_id) else {
         return cx.slow(request, move |broker, request| {
             query_unknown(broker, request, connection)
@@ -61,9 +61,9 @@ fn query_unknown(broker: &Arc<Broker>, request: &Command, connection: u64) -> Ha
     if let Some(known) = known.filter(|topic| (0..topic.read_queue_nums).contains(&queue_id)) {
         broker
             .positions
-            .note_first_start(group, topic, known.read_queue_nums);
-        let begin = broker.positions.begin(group, topic, queue_id);
-        broker.positions.note_start(group, topic, queue_id, begin);
+            .record_first_start(group, topic, known.read_queue_nums);
+        let begin = broker.positions.start_offset(group, topic, queue_id);
+        broker.positions.record_start(group, topic, queue_id, begin);
         let member = (group, connection);
         broker.clients.begins(member, topic, queue_id, begin);
         if header.set_zero_if_not_found != Some(false)
@@ -72,7 +72,9 @@ fn query_unknown(broker: &Arc<Broker>, request: &Command, connection: u64) -> Ha
             return Ok(success(request).with_header(&QueryConsumerOffsetResponse { offset: begin }));
         }
     }
-    if header.set_zero_if_not_found != Some(false) && broker.positions.is_young(topic, queue_id) {
+    if header.set_zero_if_not_found != Some(false)
+        && broker.positions.is_fully_in_memory(topic, queue_id)
+    {
         return Ok(success(request).with_header(&QueryConsumerOffsetResponse { offset: 0 }));
     }
     Err(Refusal::new(

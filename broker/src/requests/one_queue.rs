@@ -43,7 +43,7 @@ pub(crate) fn move_queue_offset(
     }
     let end = if let Some(cursor) = broker
         .positions
-        .received_figures(group, topic, queue_id)
+        .receive_stats(group, topic, queue_id)
         .map(|figures| figures.cursor)
     {
         // Forwards, the other messages stay in flight.
@@ -104,7 +104,7 @@ fn check(broker: &Broker, header: &MoveQueueOffsetRequest<'_>) -> Result<(), Ref
         // The simple consumers of the SDKs are of the type that pulls, but they receive.
         if broker
             .positions
-            .received_figures(group, topic, queue_id)
+            .receive_stats(group, topic, queue_id)
             .is_none()
             && !matches!(
                 running.consume_type,
@@ -122,7 +122,7 @@ fn check(broker: &Broker, header: &MoveQueueOffsetRequest<'_>) -> Result<(), Ref
     let furthest = if running.is_some()
         && broker
             .positions
-            .received_figures(group, topic, queue_id)
+            .receive_stats(group, topic, queue_id)
             .is_none()
     {
         max

@@ -31,7 +31,7 @@ pub(crate) fn received_queues(broker: &Arc<Broker>, request: &Command, rights: &
         for id in broker.log.tables().received.look(group, &topic, |lane| {
             lane.queues.keys().copied().collect::<Vec<_>>()
         }) {
-            let Some(mut one) = broker.positions.received_figures(group, &topic, id) else {
+            let Some(mut one) = broker.positions.receive_stats(group, &topic, id) else {
                 continue;
             };
             let stored =

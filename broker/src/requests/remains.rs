@@ -172,7 +172,7 @@ impl Counter<'_> {
             let Range { start, end } = queue.offsets;
             let undispatched =
                 (end - self.broker.store.reader().max_offset(topic, queue.id).get()).max(0);
-            let waiting = match positions.received_figures(group, topic, queue.id) {
+            let waiting = match positions.receive_stats(group, topic, queue.id) {
                 Some(received) => {
                     let due_ms = log
                         .tables()

@@ -132,7 +132,7 @@ impl SettingChange {
             }
             Self::DeployFilter { name, version } => {
                 let module = &sender.request.body;
-                let version = broker.filters.version_of(name, version, module);
+                let version = broker.filters.new_version(name, version, module);
                 after(broker.filters.deploy(version, module)?)
             }
             Self::DeleteFilter { name, version } => after(broker.filters.delete(&name, version)?),
@@ -194,7 +194,7 @@ impl SettingChange {
             Self::DeployFilter { name, version } => {
                 let _turn = turns.acquire().await;
                 let module = &sender.request.body;
-                let version = may_block(|| broker.filters.version_of(name, version, module));
+                let version = may_block(|| broker.filters.new_version(name, version, module));
                 after(catalog.deploy_filter(&version, module, sender).await?)
             }
             Self::DeleteFilter { name, version } => {

@@ -1,4 +1,6 @@
-//! Asks a filter server which messages a deployed filter keeps, and applies the error policy of its attachment.
+//! Applies a deployed filter to messages before a consumer group gets them. An attachment binds a filter (a module or
+//! an expression) to a group and a topic. A filter server, a separate process, returns a verdict for each message: keep
+//! or drop. If the filter fails on a message, the attachment's error policy decides.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -20,14 +22,14 @@ use crate::state::{Attached, note};
 use super::late_calls::CallOutcome;
 use super::{Evaluation, EvaluationError, Filters, NO_SERVER, Purpose};
 
-/// After this time, the messages that are evaluated so far are enough.
+/// Once there is a verdict, a request stops filling its batch this long after its start.
 const FILL_TIMEOUT: Duration = Duration::from_millis(500);
 /// Reading ahead for a filter stops at this many messages.
 const MAX_READ_AHEAD: usize = 1024;
 
 /// How long a request waits for a module, or for this broker to catch up with its catalog.
 const READY_TIMEOUT: Duration = Duration::from_secs(2);
-const READY_INTERVAL: Duration = Duration::from_millis(50);
+const READY_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Why a message is not evaluated.
 #[derive(Clone)]
@@ -49,8 +51,9 @@ impl From<NoVerdict> for Refusal {
     }
 }
 
-/// The topic whose attachment decides whether a group gets a message. `None`: it is a retry or a replayed dead letter that a handler
-/// of the group has had. The handler may have done half of its work, so no filter may drop the message.
+/// The topic whose attachment decides whether a group gets a message. Returns `None` for a retry or a replayed dead
+/// letter that a handler of the group has already received. The handler may have done half of its work, so no filter
+/// may drop that message.
 fn deciding_topic<'m>(group: &str, message: &'m MessageView) -> Option<&'m str> {
     let topic = message.topic();
     if !topic.starts_with(name::RETRY_PREFIX) {
@@ -79,33 +82,35 @@ fn count_kept(verdicts: &[bool]) -> usize {
 
 impl Filters {
     /// Whether messages of any topic must pass [`Filters::apply`] before the group gets them.
-    pub(crate) fn concern(&self, group: &str) -> bool {
-        // In this order, since an attachment is stored before it ceases to be missing.
-        self.missing.concerns(group) || self.deployed.concerns(group)
+    pub(crate) fn applies_to_group(&self, group: &str) -> bool {
+        // Check `missing` first: an attachment is stored before it is removed from there, so this order cannot overlook
+        // it.
+        self.missing.affects_group(group) || self.deployed.concerns(group)
     }
 
-    /// As [`Filters::concern`], for the messages that are stored in one topic.
-    pub(crate) fn concern_topic(&self, group: &str, topic: &str) -> bool {
+    /// Like `applies_to_group`, for the messages that are stored in one topic.
+    pub(crate) fn applies_to_topic(&self, group: &str, topic: &str) -> bool {
         let is_filtered = || {
             topic.starts_with(name::RETRY_PREFIX) || self.deployed.attached(group, topic).is_some()
         };
-        self.missing.concerns(group) || self.deployed.concerns(group) && is_filtered()
+        self.missing.affects_group(group) || self.deployed.concerns(group) && is_filtered()
     }
 
-    /// How many messages of a topic to read, so that one round trip to a filter server probably keeps the `wanted` number.
-    pub(crate) fn count_to_read(&self, group: &str, topic: &str, wanted: usize) -> usize {
+    /// How many messages of a topic to read, so that one round trip to a filter server probably keeps the `requested`
+    /// number.
+    pub(crate) fn count_to_read(&self, group: &str, topic: &str, requested: usize) -> usize {
         let Some(attached) = self.deployed.attached(group, topic) else {
-            return wanted;
+            return requested;
         };
         let read_per_kept = attached.read_per_kept.load(Ordering::Relaxed);
-        wanted
+        requested
             .saturating_mul(read_per_kept)
             .min(MAX_READ_AHEAD)
-            .max(wanted)
+            .max(requested)
     }
 
-    /// Returns for the first messages whether the group gets them, usually until `max_kept` are kept. Returns no verdict only if
-    /// the deadline comes before the first one.
+    /// Returns verdicts (true = deliver) for a prefix of `messages`, usually until `max_kept` are kept. The result is
+    /// empty only if the deadline passes before the first verdict.
     pub(crate) async fn apply(
         self: &Arc<Self>,
         group: &str,
@@ -113,28 +118,29 @@ impl Filters {
         max_kept: usize,
         mut deadline: Instant,
     ) -> Result<Vec<bool>, NoVerdict> {
-        let begun = Instant::now();
+        let started = Instant::now();
         let mut verdicts = Vec::with_capacity(messages.len());
-        let mut room = max_kept.max(1);
-        while verdicts.len() < messages.len() && room > 0 {
-            let call = self.apply_to_one_topic(group, messages, verdicts.len(), room, deadline);
+        let mut remaining = max_kept.max(1);
+        while verdicts.len() < messages.len() && remaining > 0 {
+            let call =
+                self.apply_to_one_topic(group, messages, verdicts.len(), remaining, deadline);
             let Some(outcome) = call.await else {
                 break;
             };
-            // A late call may have been made for a larger request.
+            // The outcome may come from an earlier, larger request, so it can keep more messages than this one needs.
             for is_kept in outcome.verdicts {
-                if room == 0 {
+                if remaining == 0 {
                     break;
                 }
-                room -= usize::from(is_kept);
+                remaining -= usize::from(is_kept);
                 verdicts.push(is_kept);
             }
             match outcome.error {
                 Some(error) if verdicts.is_empty() => return Err(error),
-                // The next request begins with that message, and gets the reason.
+                // Return the verdicts so far. The next request begins with the failed message, and gets the error.
                 Some(_) => break,
                 None if verdicts.is_empty() => {}
-                None => deadline = deadline.min(begun + FILL_TIMEOUT),
+                None => deadline = deadline.min(started + FILL_TIMEOUT),
             }
             if Instant::now() >= deadline {
                 break;
@@ -143,7 +149,8 @@ impl Filters {
         Ok(verdicts)
     }
 
-    /// Decides on the messages from `first` on that have one topic. `None`: the deadline came first.
+    /// Evaluates the consecutive messages from index `first` on that share a deciding topic. Returns `None` if the
+    /// deadline passes first.
     async fn apply_to_one_topic(
         self: &Arc<Self>,
         group: &str,
@@ -212,8 +219,8 @@ impl Filters {
             .runner
             .evaluate(attached, messages, Purpose::Delivery { max_kept })
             .await;
-        let now = self.deployed.attached(group, topic);
-        if now.is_none_or(|now| now.attachment.id != attached.attachment.id) {
+        let current = self.deployed.attached(group, topic);
+        if current.is_none_or(|current| current.attachment.id != attached.attachment.id) {
             return Ok(());
         }
         let mut answer = answer.map_err(|error| match error {
@@ -225,7 +232,7 @@ impl Filters {
         {
             return Err(refusal("the filter server's answer does not fit the messages").into());
         }
-        answer.end_after_kept(max_kept);
+        answer.truncate_after_kept(max_kept);
         let evaluated = answer.verdicts.len();
         let kept = count_kept(&answer.verdicts);
         attached
@@ -247,15 +254,15 @@ impl Filters {
             )
         });
         {
-            let mut figures = attached.figures.lock();
-            figures.kept += kept as i64;
-            figures.dropped += (evaluated - kept) as i64;
+            let mut stats = attached.figures.lock();
+            stats.kept += kept as i64;
+            stats.dropped += (evaluated - kept) as i64;
             for line in String::from_utf8_lossy(&answer.log).lines() {
-                note(&mut figures.log, line, now_ms());
+                note(&mut stats.log, line, now_ms());
             }
             if let Some((_, why)) = &failure {
-                figures.failed += 1;
-                note(&mut figures.failures, why, now_ms());
+                stats.failed += 1;
+                note(&mut stats.failures, why, now_ms());
             }
         }
         let Some((message, why)) = failure else {
@@ -265,7 +272,7 @@ impl Filters {
             OnError::Pass => verdicts.push(true),
             OnError::Drop => verdicts.push(false),
             OnError::DeadLetter => {
-                // Lists show only the start of the reason, beside the group and the topic.
+                // The cause comes first, because dead-letter listings show only the start of the reason.
                 let cause = answer.failure.unwrap_or_default();
                 let reason = format!(
                     "{cause}; filter {}, offset {} of {}",
@@ -274,8 +281,11 @@ impl Filters {
                     message.topic()
                 );
                 let stored = self.dead_letter(attached, message, reason).await;
-                if let Err(not) = stored {
-                    let why = format!("{why}; it did not become a dead letter: {}", not.remark);
+                if let Err(store_error) = stored {
+                    let why = format!(
+                        "{why}; it did not become a dead letter: {}",
+                        store_error.remark
+                    );
                     note(&mut attached.figures.lock().failures, &why, now_ms());
                     return Err(refusal(&why).into());
                 }
@@ -292,8 +302,8 @@ impl Filters {
         Ok(())
     }
 
-    /// What the group's filter says of a message. Nothing is counted, and no error policy applies.
-    pub(crate) async fn try_out(
+    /// Evaluates the group's filter on one message, without updating statistics or applying the error policy.
+    pub(crate) async fn dry_run(
         &self,
         group: &str,
         topic: &str,
@@ -331,11 +341,11 @@ impl Filters {
             .attached(group, topic)
             .is_some_and(|attached| self.why_not_ready(&attached).is_some())
         {
-            tokio::time::sleep(READY_INTERVAL).await;
+            tokio::time::sleep(READY_POLL_INTERVAL).await;
         }
     }
 
-    /// Makes a message a dead letter. That is durable before the group passes the message.
+    /// Stores a message as a dead letter, and waits until that is durable, before the group moves past the message.
     async fn dead_letter(
         &self,
         attached: &Attached,
@@ -346,8 +356,8 @@ impl Filters {
         let group = attached.attachment.group.clone();
         let message = message.clone();
         let stored = in_thread(move || {
-            let place = (message.topic(), message.queue_id(), message.queue_offset());
-            retries.dead_letter(&group, place, Attempts::FilterFailed, &why)
+            let position = (message.topic(), message.queue_id(), message.queue_offset());
+            retries.dead_letter(&group, position, Attempts::FilterFailed, &why)
         });
         let change = stored.await??;
         change.wait(&self.log).await
@@ -362,8 +372,8 @@ impl Filters {
         Some(refusal_of(&attached.attachment, why))
     }
 
-    /// Says so if a group gets nothing for want of a filter or a filter server.
-    pub(crate) fn trouble(&self) -> Option<String> {
+    /// The health problem, if a group gets no messages because a filter or a filter server is missing.
+    pub(crate) fn problem(&self) -> Option<String> {
         if self.config.get().is_slave() {
             return None;
         }
@@ -373,10 +383,10 @@ impl Filters {
         self.missing
             .explain(|attachment| topics.contains(&attachment.topic))
             .or_else(|| self.missing.explain_hidden())
-            .or_else(|| self.lack_of_server())
+            .or_else(|| self.missing_server_problem())
     }
 
-    /// A line for each expression that does not fit most of its messages.
+    /// One warning for each filter expression that does not fit most of the messages that it evaluates.
     pub(crate) fn mismatch_warnings(&self) -> Vec<String> {
         // A former master still has its counts, which no message would ever correct.
         if self.config.get().is_slave() {
@@ -400,14 +410,14 @@ impl Filters {
         self.runner.is_available()
     }
 
-    fn lack_of_server(&self) -> Option<String> {
+    fn missing_server_problem(&self) -> Option<String> {
         if self.has_server() {
             return None;
         }
         let all = self.deployed.all_attached();
         let needed = all
             .iter()
-            .find(|one| self.topics.get(&one.attachment.topic).is_some())?;
+            .find(|attached| self.topics.get(&attached.attachment.topic).is_some())?;
         let FilterAttachment { group, topic, .. } = &needed.attachment;
         Some(format!(
             "group {group} has a filter for topic {topic} and gets nothing: {NO_SERVER}"

@@ -1,5 +1,6 @@
-//! Calls to a filter server that outlast their request. They go on, and the next request for the same messages gets their verdicts.
-//! If they were cancelled, a group whose requests are shorter than one call would never get a message.
+//! Keeps "late calls": calls to a filter server that outlast the consumer's request. Such a call keeps running, and the
+//! next request for the same messages gets its verdicts (keep or drop). If it were cancelled, a group whose requests
+//! time out sooner than one call would never get a message.
 
 use std::time::Duration;
 
@@ -20,7 +21,7 @@ const ERROR_LIFETIME: Duration = Duration::from_secs(1);
 /// The outcome of a call, with the error policy applied.
 #[derive(Clone)]
 pub(super) struct CallOutcome {
-    /// Whether the group gets each of the first messages.
+    /// Whether to deliver each message, for a prefix of the batch.
     pub(super) verdicts: Vec<bool>,
     /// Why the next message has no verdict.
     pub(super) error: Option<NoVerdict>,
@@ -51,7 +52,7 @@ struct CallKey {
 }
 
 struct LateCall {
-    /// Its task owns it.
+    /// A weak handle. The task spawned by `keep_running` owns the call, and drops it when its outcome expires.
     call: WeakShared<Call>,
     records: Vec<RecordId>,
 }
@@ -73,11 +74,11 @@ impl LateCalls {
             attachment_id,
             first: RecordId::of(&messages[0]),
         };
-        if let Some((call, common)) = self.find(key, messages) {
+        if let Some((call, common_prefix)) = self.find(key, messages) {
             let mut outcome = timeout_at(deadline, call).await.ok()?;
             self.0.lock().remove(&key);
-            if outcome.verdicts.len() >= common {
-                outcome.verdicts.truncate(common);
+            if outcome.verdicts.len() >= common_prefix {
+                outcome.verdicts.truncate(common_prefix);
                 outcome.error = None;
             }
             return Some(outcome);
@@ -85,21 +86,22 @@ impl LateCalls {
         let mut call = start();
         let outcome = timeout_at(deadline, &mut call).await.ok();
         if outcome.is_none() {
-            self.keep(key, messages, call.shared());
+            self.keep_running(key, messages, call.shared());
         }
         outcome
     }
 
-    /// A late call, and how many of its first messages are these. Its request may have had another count or other tags.
+    /// Returns a late call, and the length of the prefix that its messages share with `messages`. The earlier request
+    /// may have had another batch size or tag filter.
     fn find(&self, key: CallKey, messages: &[MessageView]) -> Option<(Shared<Call>, usize)> {
         let calls = self.0.lock();
         let late = calls.get(&key)?;
         let pairs = late.records.iter().zip(messages);
-        let common = pairs.take_while(|(id, message)| **id == RecordId::of(message));
-        Some((late.call.upgrade()?, common.count()))
+        let common_prefix = pairs.take_while(|(id, message)| **id == RecordId::of(message));
+        Some((late.call.upgrade()?, common_prefix.count()))
     }
 
-    fn keep(&self, key: CallKey, messages: &[MessageView], call: Shared<Call>) {
+    fn keep_running(&self, key: CallKey, messages: &[MessageView], call: Shared<Call>) {
         if let Some(call) = call.downgrade() {
             let records = messages.iter().map(RecordId::of).collect();
             let mut calls = self.0.lock();

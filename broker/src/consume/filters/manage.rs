@@ -1,4 +1,6 @@
-//! Deploys, attaches, detaches and deletes filters.
+//! Admin operations on server-side filters. Deploying stores a version of a filter's module (its code) in the broker's
+//! journal. Attaching binds a version, or an expression, to a consumer group and a topic. Deleting and detaching undo
+//! these.
 
 use std::collections::BTreeSet;
 
@@ -14,21 +16,21 @@ use crate::base::Refusal;
 use crate::log::PendingChange;
 use crate::state::{Change, module_changes};
 
-use super::{Filters, NO_SERVER, room};
+use super::{Filters, NO_SERVER, capacity};
 
 const MIB: i64 = 1 << 20;
-/// The largest module, in the form in which it is given. With its header it must fit a frame.
-const LARGEST_MODULE: i64 = 8 * MIB;
-const MOST_ATTACHMENTS: usize = 1_000;
+/// Maximum size of a module as uploaded. With its request header it must fit into a frame.
+const MAX_MODULE_BYTES: i64 = 8 * MIB;
+const MAX_ATTACHMENTS: usize = 1_000;
 /// Bytes of the names and values of an attachment's parameters.
-const PARAMETERS: usize = 4 << 10;
+const MAX_PARAMETER_BYTES: usize = 4 << 10;
 
-/// What it takes to have a version of a filter.
+/// What deploying a filter version has to do.
 pub(crate) enum Deployment {
-    /// It is stored already, or no longer wanted.
-    Needless,
-    /// It is stored in the place of these versions, which give way to it.
-    New { displaced: Vec<FilterVersion> },
+    /// Nothing: the version is stored already, or no longer wanted.
+    NotNeeded,
+    /// Store the version, after deleting the `evicted` versions to make room.
+    New { evicted: Vec<FilterVersion> },
 }
 
 fn refuse_if(is_wrong: bool, why: impl FnOnce() -> String) -> Result<(), Refusal> {
@@ -39,7 +41,7 @@ fn refuse_if(is_wrong: bool, why: impl FnOnce() -> String) -> Result<(), Refusal
     }
 }
 
-fn other_module(name: &str, version: i32) -> String {
+fn module_conflict_message(name: &str, version: i32) -> String {
     format!(
         "{name}@{version} is another module at this broker: deploy the right one again, as a new version"
     )
@@ -55,7 +57,7 @@ fn check_expression(attachment: &FilterAttachment, expression: &str) -> Result<(
 }
 
 impl Filters {
-    pub(crate) fn found(
+    pub(crate) fn find_version(
         &self,
         name: &str,
         version: i32,
@@ -69,7 +71,8 @@ impl Filters {
         self.deployed.version(name, version).ok_or_else(missing)
     }
 
-    /// What it takes to add a version to `all`. Refuses one that cannot be added.
+    /// Plans the addition of `new` to `all`, the stored versions. Refuses a version that is invalid, conflicts or does
+    /// not fit.
     pub(crate) fn plan_deployment(
         &self,
         new: &FilterVersion,
@@ -89,25 +92,27 @@ impl Filters {
                     .to_owned()
             },
         )?;
-        refuse_if(!(1..=LARGEST_MODULE).contains(size), || {
-            format!("a module has 1 to {LARGEST_MODULE} bytes, not {size}")
+        refuse_if(!(1..=MAX_MODULE_BYTES).contains(size), || {
+            format!("a module has 1 to {MAX_MODULE_BYTES} bytes, not {size}")
         })?;
-        if let Some(known) = all
+        if let Some(existing) = all
             .iter()
-            .find(|known| known.name == *name && known.version == *version)
+            .find(|existing| existing.name == *name && existing.version == *version)
         {
-            refuse_if(known.hash != new.hash, || other_module(name, *version))?;
-            return Ok(Deployment::Needless);
+            refuse_if(existing.hash != new.hash, || {
+                module_conflict_message(name, *version)
+            })?;
+            return Ok(Deployment::NotNeeded);
         }
         let attached = self.deployed.all_attached();
         let attachments = attached.iter().map(|attached| &attached.attachment);
         let used = BTreeSet::from_iter(attachments.map(|used| (&used.name, used.version)));
-        let displaced =
-            room::displaced_by(new, all, |old| !used.contains(&(&old.name, old.version)))?;
-        Ok(Deployment::New { displaced })
+        let evicted =
+            capacity::versions_to_evict(new, all, |old| !used.contains(&(&old.name, old.version)))?;
+        Ok(Deployment::New { evicted })
     }
 
-    pub(crate) fn version_of(&self, name: String, number: i32, module: &[u8]) -> FilterVersion {
+    pub(crate) fn new_version(&self, name: String, number: i32, module: &[u8]) -> FilterVersion {
         let mut version = FilterVersion::default();
         version.name = name;
         version.version = number;
@@ -117,12 +122,13 @@ impl Filters {
         version
     }
 
-    /// A repeated request changes nothing.
+    /// Loads a module on the filter servers, and stores it. Idempotent.
     pub(crate) fn deploy(
         &self,
         version: FilterVersion,
         module: &Bytes,
     ) -> Result<PendingChange, Refusal> {
+        // Fail early if this broker cannot write to the journal.
         drop(self.log.writer()?);
         let plan =
             |version: &FilterVersion| self.plan_deployment(version, &self.deployed.versions());
@@ -132,7 +138,8 @@ impl Filters {
         self.store_module(version, module, plan)
     }
 
-    /// The journal may use the room that a full disk keeps for commits, and a module must not take it.
+    /// Refuses if the disk is full. Journal writes may use the space that a full disk reserves for offset commits, and
+    /// a module must not use it up.
     pub(crate) fn check_disk(&self) -> Result<(), Refusal> {
         match self.store.log_store().gate().shut() {
             Some((minimq_store::Shut::DiskFull, why)) => {
@@ -142,7 +149,7 @@ impl Filters {
         }
     }
 
-    /// Stores a module. `plan` is asked while the tables cannot change.
+    /// Stores a module. `plan` is called under the journal's write lock, so the tables cannot change meanwhile.
     pub(crate) fn store_module(
         &self,
         version: FilterVersion,
@@ -151,9 +158,9 @@ impl Filters {
     ) -> Result<PendingChange, Refusal> {
         let durability = self.log.begin_change().synced();
         let mut writer = self.log.writer()?;
-        if let Deployment::New { displaced } = plan(&version)? {
+        if let Deployment::New { evicted } = plan(&version)? {
             self.check_disk()?;
-            for FilterVersion { name, version, .. } in displaced {
+            for FilterVersion { name, version, .. } in evicted {
                 writer.write([Change::FilterDeleted(name.clone(), version)])?;
                 tracing::info!(name, version, "old filter deleted to make room");
             }
@@ -172,10 +179,10 @@ impl Filters {
     }
 
     pub(crate) fn check_unused(&self, name: &str, version: i32) -> Result<(), Refusal> {
-        for one in self.deployed.all_attached() {
-            let FilterAttachment { group, topic, .. } = &one.attachment;
+        for attached in self.deployed.all_attached() {
+            let FilterAttachment { group, topic, .. } = &attached.attachment;
             refuse_if(
-                one.attachment.name == name && one.attachment.version == version,
+                attached.attachment.name == name && attached.attachment.version == version,
                 || {
                     format!(
                         "{name}@{version} is in use by group {group} for topic {topic}: detach it, or attach another version"
@@ -190,13 +197,14 @@ impl Filters {
         let durability = self.log.begin_change().synced();
         let mut writer = self.log.writer()?;
         self.check_unused(name, version)?;
-        let is_there = self.deployed.version(name, version).is_some();
-        writer.write(is_there.then(|| Change::FilterDeleted(name.to_owned(), version)))?;
+        let exists = self.deployed.version(name, version).is_some();
+        writer.write(exists.then(|| Change::FilterDeleted(name.to_owned(), version)))?;
         Ok(durability.until(writer.end()))
     }
 
-    /// The version that an attachment names, and its module. Both are empty for an expression. Refuses an attachment that is wrong.
-    pub(crate) fn checked(
+    /// Validates an attachment, and returns the filter version that it names with its module. Both are empty for an
+    /// expression.
+    pub(crate) fn validate_attachment(
         &self,
         attachment: &FilterAttachment,
     ) -> Result<(FilterVersion, Bytes), Refusal> {
@@ -232,17 +240,17 @@ impl Filters {
             .iter()
             .map(|(name, value)| name.len() + value.len())
             .sum();
-        refuse_if(bytes > PARAMETERS, || {
+        refuse_if(bytes > MAX_PARAMETER_BYTES, || {
             format!(
-                "the names and values of the parameters have at most {PARAMETERS} bytes, not {bytes}"
+                "the names and values of the parameters have at most {MAX_PARAMETER_BYTES} bytes, not {bytes}"
             )
         })?;
         let is_new = self.deployed.attached(group, topic).is_none();
         refuse_if(
-            is_new && self.deployed.all_attached().len() >= MOST_ATTACHMENTS,
+            is_new && self.deployed.all_attached().len() >= MAX_ATTACHMENTS,
             || {
                 format!(
-                    "a broker keeps at most {MOST_ATTACHMENTS} attachments: detach some with `mqadmin filter detach`"
+                    "a broker keeps at most {MAX_ATTACHMENTS} attachments: detach some with `mqadmin filter detach`"
                 )
             },
         )?;
@@ -250,21 +258,23 @@ impl Filters {
             check_expression(attachment, expression)?;
             return Ok(Default::default());
         }
-        let (version, module) = self.found(&attachment.name, attachment.version)?;
+        let (version, module) = self.find_version(&attachment.name, attachment.version)?;
         refuse_if(
             !attachment.hash.is_empty() && attachment.hash != version.hash,
-            || other_module(&version.name, version.version),
+            || module_conflict_message(&version.name, version.version),
         )?;
         Ok((version, module))
     }
 
-    /// The filter servers compile and start the filter first, so that the switch does not hold up the group.
+    /// Has the filter servers compile and start the filter before it is attached, so that the switch does not stall the
+    /// group.
     pub(crate) fn preload(
         &self,
         attachment: &FilterAttachment,
         module: &Bytes,
     ) -> Result<(), Refusal> {
-        // A broker without the topic keeps the attachment for the day on which it gets the topic, or a retry.
+        // A broker without the topic needs no filter server yet. It stores the attachment in case it later gets the
+        // topic, or a retried message of it.
         if !self.runner.load_everywhere(Some(attachment), module)?
             && self.topics.get(&attachment.topic).is_some()
         {
@@ -281,13 +291,13 @@ impl Filters {
     ) -> Result<PendingChange, Refusal> {
         let durability = self.log.begin_change().synced();
         drop(self.log.writer()?);
-        let (version, module) = self.checked(&attachment)?;
+        let (version, module) = self.validate_attachment(&attachment)?;
         attachment.hash = version.hash;
         attachment.id = fastrand::i64(1..1 << 53);
         attachment.attached_timestamp = self.clock.now_ms();
         self.preload(&attachment, &module)?;
         let mut writer = self.log.writer()?;
-        self.checked(&attachment)?;
+        self.validate_attachment(&attachment)?;
         let filter = attachment.filter();
         let group = attachment.group.clone();
         let topic = attachment.topic.clone();

@@ -1,5 +1,7 @@
-//! The attachments that other broker sets have and this one lacks, because it was away or has joined later. Their groups wait here.
-//! A copy would be unsafe: the other set may be the one that has missed a detachment, and its filter would then drop wanted messages.
+//! Tracks filter attachments (bindings of a filter to a group and a topic) that other broker sets have and this one
+//! lacks, because it was down or joined later. A broker set is a master and its slaves. The affected groups get no
+//! messages of those topics here until that is resolved. Copying the attachment would be unsafe: the other set may be
+//! the one that missed a detach, and its filter would then drop wanted messages.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,13 +12,13 @@ use crate::base::RwLock;
 
 use super::Filters;
 
-/// By the name of the broker set that has them.
+/// Missing attachments, by the name of the broker set that has them.
 type BySet = BTreeMap<String, Vec<FilterAttachment>>;
 
 #[derive(Default)]
 pub(crate) struct MissingAttachments {
     by_set: RwLock<BySet>,
-    /// Spares pulls the lock.
+    /// Whether `by_set` is non-empty, so that pulls can skip the lock.
     has_any: AtomicBool,
     /// The sets that have more attachments than this broker, but do not show them to its account.
     hiding_sets: RwLock<BTreeSet<String>>,
@@ -34,17 +36,18 @@ impl MissingAttachments {
         self.has_any.store(!by_set.is_empty(), Ordering::SeqCst);
     }
 
-    /// A catalog says what holds for all groups.
+    /// Clears everything. Called when the cluster's catalog defines the attachments of all groups.
     pub(crate) fn forget_all(&self) {
         self.change(BySet::clear);
         self.hiding_sets.write().clear();
     }
 
-    /// An operator has said what holds for this group and topic.
+    /// Clears the entries of a group and topic. Called when an operator attaches or detaches a filter for them.
     pub(super) fn forget(&self, group: &str, topic: &str) {
         self.change(|by_set| {
             for attachments in by_set.values_mut() {
-                attachments.retain(|one| one.group != group || one.topic != topic);
+                attachments
+                    .retain(|attachment| attachment.group != group || attachment.topic != topic);
             }
         });
     }
@@ -58,25 +61,26 @@ impl MissingAttachments {
             .collect()
     }
 
-    pub(super) fn concerns(&self, group: &str) -> bool {
+    pub(super) fn affects_group(&self, group: &str) -> bool {
         self.has_any()
             && self
                 .by_set
                 .read()
                 .values()
                 .flatten()
-                .any(|one| one.group == group)
+                .any(|attachment| attachment.group == group)
     }
 
-    /// Cause and remedy for the first attachment that `is_meant`. That must take no lock.
-    pub(super) fn explain(&self, is_meant: impl Fn(&FilterAttachment) -> bool) -> Option<String> {
+    /// Describes cause and remedy for the first missing attachment that matches `predicate`, which must not take a
+    /// lock.
+    pub(super) fn explain(&self, predicate: impl Fn(&FilterAttachment) -> bool) -> Option<String> {
         if !self.has_any() {
             return None;
         }
         self.by_set.read().iter().find_map(|(set, attachments)| {
-            let attachment = attachments.iter().find(|one| is_meant(one))?;
+            let attachment = attachments.iter().find(|attachment| predicate(attachment))?;
             let FilterAttachment { group, topic, .. } = attachment;
-            // Health reports have this text, and an expression may hold a secret.
+            // This text appears in health reports, so omit the expression, which may contain a secret.
             let filter = match attachment.expression() {
                 Some(_) => "--where EXPRESSION".to_owned(),
                 None => attachment.filter(),
@@ -100,8 +104,8 @@ impl MissingAttachments {
 }
 
 impl Filters {
-    /// Notes the attachments of another broker set. Returns whether this broker has one for each of their groups and topics.
-    /// Of the `hidden` ones, only the number can be compared.
+    /// Records which attachments of another broker set are missing here, and returns true if none is. `hidden` is the
+    /// number of attachments that this broker's account may not see; only their count can be compared.
     pub(crate) fn compare_with(
         &self,
         set: &str,
@@ -109,7 +113,11 @@ impl Filters {
         hidden: usize,
     ) -> bool {
         let visible = attachments.len();
-        attachments.retain(|one| self.deployed.attached(&one.group, &one.topic).is_none());
+        attachments.retain(|attachment| {
+            self.deployed
+                .attached(&attachment.group, &attachment.topic)
+                .is_none()
+        });
         let shared = visible - attachments.len();
         let lacks_hidden = self.deployed.all_attached().len().saturating_sub(shared) < hidden;
         if lacks_hidden {

@@ -1,12 +1,16 @@
-//! Filters that are deployed by name. `manage` changes their modules and attachments, and `apply` decides which messages a group gets.
-//! `late_calls` keeps the verdicts that come too late for their request, and `room` limits the stored versions.
-//! No module runs in the broker.
+//! Server-side message filters. An operator deploys a filter's module (its code) by name, and attaches it to a consumer
+//! group and a topic. Modules never run in the broker: separate filter servers run them, and return a verdict (keep or
+//! drop) for each message.
+//!
+//! `manage` changes modules and attachments, `apply` decides which messages a group gets, `late_calls` keeps verdicts
+//! that arrive after their request, `missing` tracks attachments that only other brokers have, and `capacity` limits
+//! the stored versions.
 
 mod apply;
+mod capacity;
 mod late_calls;
 mod manage;
 mod missing;
-mod room;
 
 use std::sync::Arc;
 
@@ -32,7 +36,7 @@ pub(crate) use missing::MissingAttachments;
 
 pub(crate) const NO_SERVER: &str = "no filter server of this release is registered at this broker. Start mqfiltersrv with it as connectWhichBroker";
 
-/// Deployed filters.
+/// The service that manages and applies deployed filters.
 pub(crate) struct Filters {
     pub(crate) config: Arc<Config<BrokerConfig>>,
     pub(crate) clock: Clock,
@@ -46,21 +50,22 @@ pub(crate) struct Filters {
     pub(crate) runner: Arc<dyn FilterRunner>,
 }
 
-/// What a filter says of the first messages of a batch.
+/// A filter's result for a prefix of a batch of messages.
 pub(crate) struct Evaluation {
-    /// Whether it keeps each of them.
+    /// Whether the filter keeps each message of the prefix.
     pub(crate) verdicts: Vec<bool>,
-    /// Why it has failed at the next one, if it has.
+    /// The error, if the filter failed on the message after the prefix.
     pub(crate) failure: Option<String>,
-    /// What it has logged.
+    /// The filter's log output.
     pub(crate) log: Bytes,
-    /// `None` for a module, and from a filter server of 0.1.5.
+    /// How often an expression did not fit the messages. `None` for a module, and from a filter server of release
+    /// 0.1.5.
     pub(crate) mismatches: Option<MismatchReport>,
 }
 
 impl Evaluation {
-    /// Forgets what follows once this many messages are kept.
-    fn end_after_kept(&mut self, count: usize) {
+    /// Discards all results after the `count`-th kept message.
+    fn truncate_after_kept(&mut self, count: usize) {
         let mut kept = (0..self.verdicts.len()).filter(|at| self.verdicts[*at]);
         if let Some(last) = kept.nth(count - 1) {
             self.verdicts.truncate(last + 1);
@@ -72,9 +77,9 @@ impl Evaluation {
 /// What verdicts are needed for.
 #[derive(Clone, Copy)]
 pub(crate) enum Purpose {
-    /// A filter server stops after `max_kept` kept messages, unless it is of an older release.
+    /// Delivery to a consumer. A filter server stops after `max_kept` kept messages, unless it is of an older release.
     Delivery { max_kept: usize },
-    /// They are only shown.
+    /// A dry run, whose verdicts are only displayed.
     Trial,
 }
 
@@ -86,7 +91,7 @@ pub(crate) enum EvaluationError {
 
 /// The filter servers, which run the modules.
 pub(crate) trait FilterRunner: Send + Sync {
-    /// Whether one is registered.
+    /// Whether any filter server is registered.
     fn is_available(&self) -> bool;
 
     fn evaluate<'a>(
@@ -96,7 +101,8 @@ pub(crate) trait FilterRunner: Send + Sync {
         purpose: Purpose,
     ) -> BoxFuture<'a, Result<Evaluation, EvaluationError>>;
 
-    /// Gives a module to all of them, and waits on this thread. Returns whether one has taken it; an error if one refuses it.
+    /// Loads a module on all filter servers, blocking the thread. Returns whether any server accepted it, or an error
+    /// if one refuses it.
     fn load_everywhere(
         &self,
         attachment: Option<&FilterAttachment>,

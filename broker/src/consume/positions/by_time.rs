@@ -1,4 +1,5 @@
-//! Finds the exact boundary of a time in a queue. The store's own search returns the nearest message, as RocketMQ 4.x does.
+//! Finds the exact queue offset at which a store time is reached, in the archive or the local log. The store's own
+//! search returns only the nearest message, as RocketMQ 4.x does.
 
 use minimq_store::internal::Seam;
 use minimq_store::{QueueOffset, StoreError};
@@ -14,16 +15,17 @@ impl Positions {
         time_ms: i64,
     ) -> Result<i64, StoreError> {
         let reader = self.store.reader();
-        let seam = Seam::of(&self.store, topic, queue_id);
-        // Read first, because the cleaner may move the seam.
-        let mut low = seam.local().start.max(0);
-        if let Some(offset) = seam.archived_since(time_ms)? {
+        let boundary = Seam::of(&self.store, topic, queue_id);
+        // Read the local start before searching the archive, because the log cleaner may move the boundary between the
+        // two tiers.
+        let mut low = boundary.local().start.max(0);
+        if let Some(offset) = boundary.archived_since(time_ms)? {
             return Ok(offset);
         }
         let mut high = reader.max_offset(topic, queue_id).get();
         while low < high {
             let middle = low + (high - low) / 2;
-            // A damaged message has no time, so the next sound one decides.
+            // A corrupt message has no store time, so the next intact message decides.
             let stored_ms = (middle..high)
                 .find_map(|offset| {
                     reader

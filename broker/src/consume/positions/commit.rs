@@ -1,4 +1,6 @@
-//! Committing an offset on request. The number of offsets is limited; a commit to one that exists always succeeds.
+//! Commits consumer offsets. A master writes them to the journal, its replicated metadata log. A slave keeps them in
+//! memory while its master is unreachable. `maxOffsets` limits the number of stored offsets, but never blocks the
+//! update of an existing one.
 
 use minimq_protocol::header::{CloneGroupOffsetRequest, UpdateConsumerOffsetRequest};
 use minimq_protocol::name;
@@ -11,11 +13,13 @@ use crate::state::{Change, MAX_QUEUES, offset_changes, warn_if_back};
 
 use super::Positions;
 
-/// Offsets of groups, topics or queues that this broker does not have may use at most this fraction of `maxOffsets`.
-const UNKNOWN_PART: usize = 10;
+/// Offsets of groups, topics or queues that this broker does not have are accepted only up to `maxOffsets` divided by
+/// this number.
+const UNKNOWN_OFFSET_DIVISOR: usize = 10;
 
 impl Positions {
-    /// The commit of a client. One that `is_oneway` waits for no answer, so the journal's next tick writes it.
+    /// Handles a client's commit request. A one-way request gets no answer, so its offset is written with the journal's
+    /// next periodic batch.
     pub(crate) fn commit(
         &self,
         header: &UpdateConsumerOffsetRequest<'_>,
@@ -24,12 +28,13 @@ impl Positions {
     ) -> Result<PendingChange, Refusal> {
         let (group, topic, queue_id) = (header.consumer_group, header.topic, header.queue_id);
         let queue = GroupQueue::new(group, topic, queue_id);
+        // An offset from before the topic was deleted and recreated is replaced with 0.
         let is_stale = self
             .new_queues
             .is_stale(queue, connection, header.commit_offset.max(1));
         let offset = if is_stale { 0 } else { header.commit_offset };
         if is_oneway {
-            let offset = self.rewinds.checked(queue, None, offset);
+            let offset = self.rewinds.clamp_offset(queue, None, offset);
             if self.config.get().is_slave() {
                 self.commit_on_slave(group, topic, queue_id, offset);
             } else {
@@ -43,7 +48,7 @@ impl Positions {
         Ok(durability.until(writer.end()))
     }
 
-    /// Gives a group the offsets of another one.
+    /// Copies the offsets of one group to another group.
     pub(crate) fn clone_group(
         &self,
         header: &CloneGroupOffsetRequest<'_>,
@@ -69,18 +74,18 @@ impl Positions {
             if let Some(last) = queues.keys().next_back() {
                 count = count.saturating_sub(self.offsets.queues(header.dest_group, &topic).len());
                 count += queues.len();
-                self.check_offset_beside(count - 1, (header.dest_group, &topic, *last))?;
+                self.check_new_offset_at_count(count - 1, (header.dest_group, &topic, *last))?;
                 let offsets = offset_changes(
                     &header.dest_group.into(),
                     &topic,
                     &queues,
                     writer.most_queues(),
                 );
-                let earlier = Change::OffsetsDeleted {
+                let delete_existing = Change::OffsetsDeleted {
                     group: header.dest_group.to_owned(),
                     topic: Some(topic),
                 };
-                changes.push(earlier);
+                changes.push(delete_existing);
                 changes.extend(offsets);
             }
         }
@@ -88,11 +93,11 @@ impl Positions {
         Ok(durability.until(writer.end()))
     }
 
-    /// Sets a group's offset of a queue, for a client that waits for no answer. The broker need not have any of them: tools set
-    /// offsets before a group's first start.
+    /// Sets a group's offset of a queue, for a client that waits for no answer. The group, topic and queue need not
+    /// exist: tools set offsets before a group's first start.
     ///
     /// # Errors
-    /// It would be a new one, and there are too many, or the group, topic or queue is not valid.
+    /// The offset would be a new entry, and either the table is full or the group, topic or queue is invalid.
     pub(crate) fn commit_offset(
         &self,
         group: &str,
@@ -102,7 +107,7 @@ impl Positions {
     ) -> Result<(), Refusal> {
         if !self.offsets.update(group, topic, queue_id, offset) {
             self.check_commit(group, topic, queue_id)?;
-            self.excuse_deleted(GroupQueue::new(group, topic, queue_id), offset);
+            self.ignore_already_deleted(GroupQueue::new(group, topic, queue_id), offset);
             self.offsets.commit(group, topic, queue_id, offset);
         }
         Ok(())
@@ -116,19 +121,19 @@ impl Positions {
         offset: i64,
     ) -> Result<(), Refusal> {
         self.check_commit(group, topic, queue_id)?;
-        let before = self.offsets.get(group, topic, queue_id);
+        let previous = self.offsets.get(group, topic, queue_id);
         // The table may have this offset from a commit that is not written yet.
         writer.write_gathered()?;
-        if before.is_none_or(|before| offset < before) {
-            self.excuse_deleted(GroupQueue::new(group, topic, queue_id), offset);
+        if previous.is_none_or(|previous| offset < previous) {
+            self.ignore_already_deleted(GroupQueue::new(group, topic, queue_id), offset);
         }
-        if before != Some(offset) {
+        if previous != Some(offset) {
             writer.write([Change::Offsets {
                 group: group.into(),
                 topic: topic.to_owned(),
                 queues: vec![(queue_id, offset)],
             }])?;
-            warn_if_back((group, topic, queue_id), before.unwrap_or(offset), offset);
+            warn_if_back((group, topic, queue_id), previous.unwrap_or(offset), offset);
         }
         Ok(())
     }
@@ -145,7 +150,8 @@ impl Positions {
         stored > Some(end.get()) && self.log.journal.is_source()
     }
 
-    /// Remembers how far a consumer has read on this slave while the master is away. Any other commit comes by an old route.
+    /// Remembers how far a consumer has read on this slave while the master is unreachable. At other times a commit to
+    /// a slave comes from a stale route, and is ignored.
     pub(super) fn commit_on_slave(&self, group: &str, topic: &str, queue_id: i32, offset: i64) {
         // The consumer may have read messages of the master that this slave lacks.
         let offset = offset.min(self.store.reader().max_offset(topic, queue_id).get());
@@ -156,33 +162,37 @@ impl Positions {
         {
             return;
         }
-        let most = self.config.get().max_offsets;
-        self.offsets.on_slave(self.log.end(), |kept| {
-            if kept.count() < most || kept.offset(group, topic, queue_id).is_some() {
-                kept.set(group, topic, queue_id, offset);
+        let max_offsets = self.config.get().max_offsets;
+        self.offsets.on_slave(self.log.end(), |slave_commits| {
+            if slave_commits.count() < max_offsets
+                || slave_commits.offset(group, topic, queue_id).is_some()
+            {
+                slave_commits.set(group, topic, queue_id, offset);
             }
         });
     }
 
-    /// The offset at which a consumer of this broker goes on.
+    /// The offset at which a consumer resumes, including commits that a slave has taken while its master is
+    /// unreachable.
     pub(crate) fn committed(&self, group: &str, topic: &str, queue_id: i32) -> Option<i64> {
         let stored = self.offsets.get(group, topic, queue_id);
         if !self.config.get().is_slave() || !self.is_master_away() {
             return stored;
         }
-        let kept = self
-            .offsets
-            .on_slave(self.log.end(), |kept| kept.offset(group, topic, queue_id));
-        stored.max(kept)
+        let slave_commits = self.offsets.on_slave(self.log.end(), |slave_commits| {
+            slave_commits.offset(group, topic, queue_id)
+        });
+        stored.max(slave_commits)
     }
 
-    /// This slave becomes master: what was consumed here counts. No offset goes back, because the master has acknowledged it.
+    /// Called when this slave becomes master: stores the commits that it took as a slave. No offset moves back, because
+    /// the old master has acknowledged the stored ones.
     pub(crate) fn adopt_commits_of_slave(&self) {
-        let kept = self.offsets.on_slave(self.log.end(), std::mem::take);
-        for (group, topic, queues) in kept.iter() {
+        let slave_commits = self.offsets.on_slave(self.log.end(), std::mem::take);
+        for (group, topic, queues) in slave_commits.iter() {
             for (&queue_id, &offset) in queues {
                 if self.offsets.get(group, topic, queue_id) < Some(offset) {
-                    // A refusal is logged.
+                    // `check_commit` logs a refusal.
                     let _ = self.commit_offset(group, topic, queue_id, offset);
                 }
             }
@@ -201,7 +211,7 @@ impl Positions {
         }
         self.check_new_offset(group, topic, queue_id)
             .inspect_err(|refusal| {
-                // Clients commit without waiting for an answer, again and again.
+                // Rate-limit the warning: clients do not see the refusal, and keep committing.
                 if self.offsets.tells_refusal(self.clock.now_ms()) {
                     let why = &refusal.remark;
                     tracing::warn!(group, topic, queue_id, "an offset is refused: {why}");
@@ -216,11 +226,11 @@ impl Positions {
         topic: &str,
         queue_id: i32,
     ) -> Result<(), Refusal> {
-        self.check_offset_beside(self.offsets.len(), (group, topic, queue_id))
+        self.check_new_offset_at_count(self.offsets.len(), (group, topic, queue_id))
     }
 
     /// As [`Positions::check_new_offset`], if the broker had `count` offsets.
-    pub(super) fn check_offset_beside(
+    pub(super) fn check_new_offset_at_count(
         &self,
         count: usize,
         (group, topic, queue_id): (&str, &str, i32),
@@ -242,10 +252,10 @@ impl Positions {
                 "the broker has {limit} offsets of consumer groups, no more are allowed (maxOffsets)"
             )));
         }
-        let most = limit.div_ceil(UNKNOWN_PART);
-        if !is_known && count >= most {
+        let limit_for_unknown = limit.div_ceil(UNKNOWN_OFFSET_DIVISOR);
+        if !is_known && count >= limit_for_unknown {
             return Err(Refusal::error(format!(
-                "the broker has {count} offsets of consumer groups; above {most} (a tenth of maxOffsets) it takes those \
+                "the broker has {count} offsets of consumer groups; above {limit_for_unknown} (a tenth of maxOffsets) it takes those \
                  of its own groups and topics only: create group {group} and topic {topic} first"
             )));
         }

@@ -1,5 +1,7 @@
-//! A group keeps its offsets in a topic that its members no longer subscribe. Such a topic raises no alarm. Subscriptions end with
-//! their connections, so the journal remembers it for the times when the group has no members.
+//! Tracks "dropped" topics: a consumer group still has offsets in them, but its members no longer subscribe to them.
+//! Such a topic raises no alarm. Subscriptions end with their connections, so the broker's journal records dropped
+//! topics for the times when the group has no members. The record holds the sum of the group's offsets, and stops
+//! applying when that sum changes.
 
 use std::collections::HashSet;
 
@@ -11,7 +13,7 @@ use crate::state::{Change, DroppedTopic, Queues};
 use super::Positions;
 
 impl Positions {
-    /// Whether the members of a group subscribe only other topics, or its last members did.
+    /// Whether the group's current members, or else its last members, subscribe only to other topics.
     pub(crate) fn has_dropped(&self, group: &str, topic: &str) -> bool {
         if let Some(subscribes) = self.clients.subscribes(group, topic) {
             return !subscribes;
@@ -34,10 +36,11 @@ impl Positions {
         let members = self.clients.members_of(group);
         let topics = members.iter().flat_map(|member| &*member.topics);
         let subscribed: HashSet<&str> = topics.map(|topic| &*topic.name).collect();
-        // Members that pull by themselves may name no topic, and one that reads dead letters is not the service.
+        // Draw no conclusion without a subscription to an ordinary topic: manual pull consumers may name no topic, and
+        // a reader of dead letters is not the group's real application.
         let can_drop = !subscribed.iter().all(|topic| is_retry_or_dlq_topic(topic));
         let change = |topic: String| {
-            // Members that receive get their retries without subscribing them.
+            // A retry topic is never dropped: POP consumers get their retries without subscribing to it.
             let offset_sum =
                 if subscribed.contains(&*topic) || topic.starts_with(name::RETRY_PREFIX) {
                     None

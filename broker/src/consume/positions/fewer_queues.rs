@@ -1,4 +1,5 @@
-//! Keeps a topic from losing a queue in which messages wait. No consumer would get them, and no lag would show them.
+//! Guards against reducing a topic's queue count while a removed queue has unconsumed messages. No consumer would get
+//! those messages, and no lag metric would show them.
 
 use minimq_protocol::name;
 
@@ -8,19 +9,20 @@ use crate::state::MAX_QUEUES;
 use super::Positions;
 
 impl Positions {
-    /// Refuses to lower `readQueueNums` to `queues` while a message waits for a group in one of the other queues.
-    pub(crate) fn keep_unread_queues(&self, topic: &str, queues: i32) -> Result<(), Refusal> {
-        let before = self
+    /// Refuses to lower `readQueueNums` to `queues` while a group has unconsumed messages in a queue that would be
+    /// removed.
+    pub(crate) fn check_queue_reduction(&self, topic: &str, queues: i32) -> Result<(), Refusal> {
+        let current_count = self
             .topics
             .get(topic)
-            .map_or(0, |known| known.read_queue_nums);
-        if queues >= before {
+            .map_or(0, |config| config.read_queue_nums);
+        if queues >= current_count {
             return Ok(());
         }
         let groups = self.consumers_of(topic);
-        for queue_id in queues..before.min(MAX_QUEUES) {
+        for queue_id in queues..current_count.min(MAX_QUEUES) {
             let start = self.first_offset(topic, queue_id);
-            // The log also knows the messages that are not in their queue yet.
+            // Ask the commit log, which also counts messages that are not dispatched to their consume queue yet.
             let end = self
                 .store
                 .log_store()
@@ -46,7 +48,7 @@ impl Positions {
         Ok(())
     }
 
-    /// The groups whose progress in a topic this broker keeps. It does not keep that of a group that broadcasts.
+    /// The groups whose progress in a topic this broker tracks. Broadcasting groups track their own.
     pub(crate) fn consumers_of(&self, topic: &str) -> Vec<String> {
         if let Some(owner) = name::group_of_retry_topic(topic) {
             return vec![owner.to_owned()];
@@ -56,7 +58,7 @@ impl Positions {
             self.clients
                 .topics_of(group)
                 .iter()
-                .any(|shared| shared == topic)
+                .any(|subscribed| subscribed == topic)
         });
         groups.extend(self.offsets.groups_of(topic));
         groups

@@ -1,4 +1,5 @@
-//! The lag of each group in the last minute, from which its rates follow. Kept in memory only.
+//! Samples of each consumer group's lag over the last minute, from which the rates of arrival and consumption are
+//! computed. Kept in memory only.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -12,43 +13,45 @@ use crate::selector::PullFilter;
 const MIN_INTERVAL_MS: i64 = 9_000;
 const MAX_SAMPLES: usize = 7;
 
-/// A group in all queues of a topic, at one moment.
+/// A group's lag at one moment, summed over all queues of a topic.
 #[derive(Clone, Copy)]
 pub(crate) struct LagSample {
     pub(crate) at_ms: i64,
-    /// The sum of the queues' ends.
+    /// The sum of the queues' end offsets.
     pub(crate) arrived: i64,
     pub(crate) lag: i64,
 }
 
-/// The past of a group in one topic.
+/// The recent samples of one group in one topic.
 #[derive(Default)]
 pub(crate) struct Series {
     samples: VecDeque<LagSample>,
-    /// The last known subscription. It outlasts the members, so that a stopped group does not wait for other groups' tags.
+    /// The group's last known subscription filter. It is kept after the members leave, so that a stopped group's lag
+    /// does not include tags that it never subscribed to.
     pub(crate) filter: Option<Arc<PullFilter>>,
 }
 
 impl Series {
     /// Keeps the sample if one is due. Returns the rates since the oldest sample.
-    pub(crate) fn advance(&mut self, now: LagSample) -> Option<Flow> {
-        // The clock was set back, or the topic was created again.
-        self.samples
-            .retain(|old| old.at_ms < now.at_ms + MIN_INTERVAL_MS && old.arrived <= now.arrived);
-        let is_old = |sample: &LagSample| now.at_ms - sample.at_ms >= MIN_INTERVAL_MS;
+    pub(crate) fn add_sample(&mut self, current: LagSample) -> Option<Flow> {
+        // Drop samples that are invalid because the clock was set back or the topic was recreated.
+        self.samples.retain(|old| {
+            old.at_ms < current.at_ms + MIN_INTERVAL_MS && old.arrived <= current.arrived
+        });
+        let is_old = |sample: &LagSample| current.at_ms - sample.at_ms >= MIN_INTERVAL_MS;
         if self.samples.back().is_none_or(is_old) {
-            self.samples.push_back(now);
+            self.samples.push_back(current);
         }
         if self.samples.len() > MAX_SAMPLES {
             self.samples.pop_front();
         }
         let first = self.samples.front().copied().filter(is_old)?;
         let rate =
-            |messages: i64| messages.max(0) as f64 * 1000.0 / (now.at_ms - first.at_ms) as f64;
-        let arrived = now.arrived - first.arrived;
+            |messages: i64| messages.max(0) as f64 * 1000.0 / (current.at_ms - first.at_ms) as f64;
+        let arrived = current.arrived - first.arrived;
         let mut flow = Flow::default();
         flow.in_rate = rate(arrived);
-        flow.out_rate = rate(arrived - (now.lag - first.lag));
+        flow.out_rate = rate(arrived - (current.lag - first.lag));
         Some(flow)
     }
 }
@@ -70,7 +73,7 @@ impl LagHistory {
         change(self.series.lock().entry(key).or_default())
     }
 
-    /// Forgets the series that a round of samples, which began at this time, has left out.
+    /// Removes the series that were not sampled in the round that began at `round_ms`.
     pub(crate) fn forget_unsampled(&self, round_ms: i64) {
         let is_recent = |last: &LagSample| round_ms - last.at_ms < MIN_INTERVAL_MS;
         self.series

@@ -1,4 +1,4 @@
-//! Counts the messages that have gone before their group consumed them.
+//! Counts the messages that were deleted or became unreadable before a consumer group consumed them.
 //!
 //! The counts are kept in memory. A group that is still behind the start of a queue is counted again after a restart or a failover,
 //! because its offset shows the loss.
@@ -40,11 +40,11 @@ pub(crate) struct Loss {
     pub(crate) group: String,
     pub(crate) topic: String,
     pub(crate) messages: u64,
-    /// When the last of them was counted.
+    /// When the most recent loss was counted.
     pub(crate) last_ms: i64,
-    /// By queue id: the deleted messages below this offset are counted.
+    /// By queue id: the deleted messages below this offset are already accounted for.
     deleted_to: HashMap<i32, i64>,
-    /// By queue id: the gaps below this offset are counted.
+    /// By queue id: the gaps below this offset are already accounted for.
     skipped_to: HashMap<i32, i64>,
 }
 
@@ -88,9 +88,10 @@ impl Losses {
 }
 
 impl Positions {
-    /// Finds the losses of the groups that do not read at present.
+    /// Counts the losses of all groups, including those that are not reading, and drops the counts of deleted groups
+    /// and topics.
     pub(crate) fn count_all_deleted(&self) {
-        // The gone groups and topics are found first, so that no table is read under the lock.
+        // Find the deleted groups and topics first, so that no other table is read under the lock.
         let mut gone = Vec::from_iter(self.losses.table.lock().keys().cloned());
         gone.retain(|(group, topic)| !self.groups.contains(group) || !self.topics.contains(topic));
         for key in &gone {
@@ -113,14 +114,18 @@ impl Positions {
 
     /// Counts what the group has not consumed below the start of the queue. Call it before the group moves past those messages.
     pub(crate) fn count_deleted(&self, queue: GroupQueue<'_>) {
-        let first = self.first_offset(queue.topic, queue.queue_id);
-        if first > 0 {
-            self.count_below(queue, first, &self.unconsumed_below(queue, first));
+        let queue_start = self.first_offset(queue.topic, queue.queue_id);
+        if queue_start > 0 {
+            self.count_below(
+                queue,
+                queue_start,
+                &self.unconsumed_below(queue, queue_start),
+            );
         }
     }
 
-    /// Counts what a read from `offset` has passed because it is gone.
-    pub(crate) fn count_passed(
+    /// Counts the messages that a read from `offset` has skipped because they no longer exist.
+    pub(crate) fn count_skipped(
         &self,
         queue: GroupQueue<'_>,
         offset: i64,
@@ -133,10 +138,10 @@ impl Positions {
             queue_id,
         } = queue;
         let next = result.next_begin_offset.get();
-        let passed = next
+        let skipped = next
             .saturating_sub(offset)
             .saturating_sub(result.count as i64);
-        if passed <= 0 {
+        if skipped <= 0 {
             return;
         }
         let stored = || self.offsets.get(group, topic, queue_id);
@@ -148,7 +153,7 @@ impl Positions {
                 self.count_deleted(queue);
             }
         } else if matches!(filter, PullFilter::All) && stored().is_some() {
-            // Without a filter, only a damaged record or a hole in the archive leaves a gap.
+            // Without a filter, only a corrupt record or a hole in the archive leaves a gap.
             let is_new = self.losses.change(queue, |loss| {
                 let skipped_to = loss.skipped_to.entry(queue_id).or_default();
                 let is_new = offset >= *skipped_to;
@@ -156,21 +161,23 @@ impl Positions {
                 is_new
             });
             if is_new {
-                self.count_lost(queue, passed.unsigned_abs());
+                self.count_lost(queue, skipped.unsigned_abs());
             }
         }
     }
 
-    /// A group begins at `offset`, or goes back to it. What is deleted already is no loss of that group.
-    pub(super) fn excuse_deleted(&self, queue: GroupQueue<'_>, offset: i64) {
-        let first = self.first_offset(queue.topic, queue.queue_id);
-        if offset < first {
-            self.losses
-                .change(queue, |loss| loss.deleted_to.insert(queue.queue_id, first));
+    /// Called when a group starts at `offset` or rewinds to it. Messages that are already deleted then do not count as
+    /// its loss.
+    pub(super) fn ignore_already_deleted(&self, queue: GroupQueue<'_>, offset: i64) {
+        let queue_start = self.first_offset(queue.topic, queue.queue_id);
+        if offset < queue_start {
+            self.losses.change(queue, |loss| {
+                loss.deleted_to.insert(queue.queue_id, queue_start)
+            });
         }
     }
 
-    fn unconsumed_below(&self, queue: GroupQueue<'_>, first: i64) -> Vec<Range<i64>> {
+    fn unconsumed_below(&self, queue: GroupQueue<'_>, queue_start: i64) -> Vec<Range<i64>> {
         let GroupQueue {
             group,
             topic,
@@ -180,9 +187,12 @@ impl Positions {
             .log
             .tables()
             .received_queue((group, topic), queue_id, |received| {
-                let mut ranges =
-                    Vec::from_iter(received.pending_below(first).map(|(offsets, _)| offsets));
-                ranges.push(received.cursor()..first);
+                let mut ranges = Vec::from_iter(
+                    received
+                        .pending_below(queue_start)
+                        .map(|(offsets, _)| offsets),
+                );
+                ranges.push(received.cursor()..queue_start);
                 ranges
             });
         received.unwrap_or_else(|| {
@@ -191,17 +201,23 @@ impl Positions {
                 .get(group, topic, queue_id)
                 .filter(|offset| *offset >= 0);
             // A running member has the messages that it has pulled, although it commits them later.
-            Vec::from_iter(stored.map(|offset| self.pulled(group, topic, queue_id, offset)..first))
+            Vec::from_iter(
+                stored.map(|offset| {
+                    self.next_pull_offset(group, topic, queue_id, offset)..queue_start
+                }),
+            )
         })
     }
 
-    fn count_below(&self, queue: GroupQueue<'_>, first: i64, unconsumed: &[Range<i64>]) {
+    fn count_below(&self, queue: GroupQueue<'_>, queue_start: i64, unconsumed: &[Range<i64>]) {
         if unconsumed.iter().all(Range::is_empty) || !self.counts_losses_of(queue.group) {
             return;
         }
         let counted_to = self
             .losses
-            .change(queue, |loss| loss.deleted_to.insert(queue.queue_id, first))
+            .change(queue, |loss| {
+                loss.deleted_to.insert(queue.queue_id, queue_start)
+            })
             .unwrap_or(0);
         let uncounted = |offsets: &Range<i64>| {
             (offsets.end - offsets.start.max(counted_to))
@@ -211,7 +227,8 @@ impl Positions {
         self.count_lost(queue, unconsumed.iter().map(uncounted).sum());
     }
 
-    /// The master may still have what a slave lacks.
+    /// Only a master counts losses, since it may still have what a slave lacks. System groups and unknown groups are
+    /// ignored.
     fn counts_losses_of(&self, group: &str) -> bool {
         !self.config.get().is_slave()
             && !name::is_system_group(group)

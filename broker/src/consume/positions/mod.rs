@@ -1,4 +1,5 @@
-//! How far each consumer group has consumed (`ConsumerOffsetManager` of RocketMQ 4.9.8), and where it goes on.
+//! Consumer offsets (`ConsumerOffsetManager` of RocketMQ 4.9.8): how far each group has consumed, and where it starts
+//! or resumes in each queue.
 
 mod by_time;
 mod commit;
@@ -31,7 +32,7 @@ pub(crate) use new_sets::{KnownReaders, NewSets};
 pub(crate) use position::Backlog;
 pub(crate) use rewind::Rewinds;
 
-/// The positions of groups in queues.
+/// The service that commits and looks up the offsets of consumer groups.
 pub(crate) struct Positions {
     pub(crate) config: Arc<Config<BrokerConfig>>,
     pub(crate) clock: Clock,
@@ -42,10 +43,14 @@ pub(crate) struct Positions {
     pub(crate) offsets: Arc<OffsetTable>,
     pub(crate) clients: Arc<ClientRegistry>,
     pub(crate) stats: Arc<Stats>,
+    /// On a slave: whether its master is unreachable.
     pub(crate) is_master_away: watch::Receiver<bool>,
     /// Keeps consumers from skipping messages after a failover.
     pub(crate) rewinds: Rewinds,
+    /// Detects added queues and recreated topics, which a group must read from the beginning.
     pub(crate) new_queues: NewQueues,
+    /// Tracks the groups that already read a topic on other brokers, and so must read it from the beginning here.
     pub(crate) new_sets: NewSets,
+    /// Counts the messages that were deleted before a group consumed them.
     pub(crate) losses: Losses,
 }

@@ -1,7 +1,8 @@
-//! Queues that are new to a group. It has to read them from the beginning, whatever it would do with a new topic.
+//! Detects queues that a consumer group must read from the beginning, whatever its start policy for new topics is.
+//! There are two cases:
 //!
 //! * A queue was added to a topic that the group reads.
-//! * A topic was deleted and made again. Running consumers still have their offsets in the old one.
+//! * A topic was deleted and recreated. Running consumers still hold stale offsets from the old topic.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,10 +16,10 @@ use crate::state::MAX_QUEUES;
 
 use super::{GroupQueue, Positions};
 
-/// Within this time after its first question, a new group has stored an offset for each queue.
-const FIRST_START: Duration = Duration::from_secs(120);
-/// Old first starts are forgotten when there are so many.
-const MANY_STARTS: usize = 1024;
+/// A new group is expected to store an offset for each queue within this time after its first offset query.
+const FIRST_START_WINDOW: Duration = Duration::from_secs(120);
+/// Expired entries of `first_starts` are pruned only from this size on.
+const PRUNE_THRESHOLD: usize = 1024;
 
 /// By group, then by topic.
 type Table<T> = HashMap<String, HashMap<String, T>>;
@@ -26,23 +27,24 @@ type Table<T> = HashMap<String, HashMap<String, T>>;
 /// What the broker remembers to tell new queues from others.
 #[derive(Debug, Default)]
 pub(crate) struct NewQueues {
-    /// When a group without offsets asked for one, and how many queues the topic had then.
+    /// By group and topic: when a group without offsets queried one, and how many queues the topic had then.
     first_starts: Mutex<HashMap<(String, String), (Instant, i32)>>,
     has_stale: AtomicBool,
-    stale: Mutex<Table<Stale>>,
+    stale: Mutex<Table<StaleOffsets>>,
 }
 
 /// A group whose members were connected when a topic of theirs was deleted.
 #[derive(Debug)]
-struct Stale {
-    /// The connections of these members, if each keeps its own offsets.
+struct StaleOffsets {
+    /// For a broadcasting group, whose members keep their own offsets: the connection ids of those members.
     broadcast: Option<HashSet<u64>>,
-    /// The queues in which they have begun again, with the connection if they broadcast.
-    begun: HashSet<(i32, Option<u64>)>,
+    /// The queues that have been restarted from offset 0, each with the member's connection id if the group broadcasts.
+    restarted: HashSet<(i32, Option<u64>)>,
 }
 
 impl NewQueues {
-    /// Whether an offset of a consumer belongs to a topic that has been deleted since. With offset 0 it begins again.
+    /// Whether a consumer's offset belongs to a topic that has been deleted since. A call with offset 0 records that
+    /// the consumer has restarted, after which its offsets are valid again.
     pub(crate) fn is_stale(&self, queue: GroupQueue<'_>, connection: u64, offset: i64) -> bool {
         if !self.has_stale.load(Ordering::Acquire) {
             return false;
@@ -62,12 +64,12 @@ impl NewQueues {
         let queue_id = queue.queue_id;
         let reader = (queue_id, stale.broadcast.is_some().then_some(connection));
         if offset <= 0 && (0..MAX_QUEUES).contains(&queue_id) {
-            stale.begun.insert(reader);
+            stale.restarted.insert(reader);
         }
-        offset > 0 && !stale.begun.contains(&reader)
+        offset > 0 && !stale.restarted.contains(&reader)
     }
 
-    /// The last member has left, and with it the offsets in its memory.
+    /// Called when a group's last member has left, so that no client holds stale offsets any more.
     pub(crate) fn group_gone(&self, group: &str) {
         let mut all = self.stale.lock();
         all.remove(group);
@@ -77,30 +79,31 @@ impl NewQueues {
 
 impl Positions {
     /// To be called when a topic is deleted.
-    pub(crate) fn outdate_offsets(&self, topic: &str) {
+    pub(crate) fn mark_offsets_stale(&self, topic: &str) {
         self.new_sets.deleted_topics.lock().insert(topic.to_owned());
         for name in self.clients.groups_subscribing(topic) {
-            self.outdate_offsets_of(name, topic);
+            self.mark_group_offsets_stale(name, topic);
         }
     }
 
     /// Sends the running members of a group back to the beginning of a topic's queues.
-    pub(super) fn outdate_offsets_of(&self, name: String, topic: &str) {
+    pub(super) fn mark_group_offsets_stale(&self, name: String, topic: &str) {
         let Some(group) = self.clients.group(&name) else {
             return;
         };
         let members = group.members.iter().map(|member| member.connection.id());
-        let stale = Stale {
+        let stale = StaleOffsets {
             broadcast: (group.model == Some(MessageModel::Broadcasting)).then(|| members.collect()),
-            begun: HashSet::new(),
+            restarted: HashSet::new(),
         };
         let mut all = self.new_queues.stale.lock();
         all.entry(name).or_default().insert(topic.to_owned(), stale);
         self.new_queues.has_stale.store(true, Ordering::Release);
     }
 
-    /// A group has asked for its offset in a topic with so many queues, and has none in that queue.
-    pub(crate) fn note_first_start(&self, group: &str, topic: &str, queues: i32) {
+    /// Called when a group queries its offset in a queue in which it has none. Records the time if the group is new to
+    /// the topic.
+    pub(crate) fn record_first_start(&self, group: &str, topic: &str, queue_count: i32) {
         if self.offsets.reads(group, topic)
             || !self.groups.contains(group)
             || self.may_have_unknown_readers(topic)
@@ -108,12 +111,12 @@ impl Positions {
             return;
         }
         let mut starts = self.new_queues.first_starts.lock();
-        if starts.len() >= MANY_STARTS && starts.len() == starts.capacity() {
-            starts.retain(|_, (since, _)| since.elapsed() < FIRST_START);
+        if starts.len() >= PRUNE_THRESHOLD && starts.len() == starts.capacity() {
+            starts.retain(|_, (since, _)| since.elapsed() < FIRST_START_WINDOW);
         }
         starts.insert(
             (group.to_owned(), topic.to_owned()),
-            (Instant::now(), queues),
+            (Instant::now(), queue_count),
         );
     }
 
@@ -125,6 +128,8 @@ impl Positions {
         // The members of a new group do not store their first offsets at the same moment.
         let starts = self.new_queues.first_starts.lock();
         let start = starts.get(&(group.to_owned(), topic.to_owned()));
-        start.is_none_or(|(since, queues)| since.elapsed() >= FIRST_START || queue_id >= *queues)
+        start.is_none_or(|(since, queue_count)| {
+            since.elapsed() >= FIRST_START_WINDOW || queue_id >= *queue_count
+        })
     }
 }

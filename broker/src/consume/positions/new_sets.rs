@@ -1,9 +1,12 @@
-//! A group that reads a topic at another broker set has to read this set's queues from the beginning. It gets ordinary offsets
-//! there, so lag, slaves and every kind of consumer need no rule of their own. `requests/outgoing/readers.rs` finds these groups.
+//! Keeps a consumer group from skipping messages when its topic is extended to this broker set (a master and its
+//! slaves). A group that already reads the topic at another set must read this set's queues from the beginning. It gets
+//! ordinary committed offsets here, so lag, slaves and consumers need no special rule. A discovery task
+//! (`requests/outgoing/readers.rs`) asks the other sets for these groups.
 //!
-//! Until the other sets have answered, any group may be one of them, and so starts at the beginning. Nobody can ask a set that the
-//! name servers do not list. If it returns and names a group that has skipped messages here, that group goes back.
-//! So the journal has each start behind the first message, with the sets that cannot undo it any more.
+//! Until the other sets have answered, every group starts at the beginning. A set that the name servers do not list
+//! cannot be asked. If it returns and names a group that has skipped messages here, that group is rewound. For this,
+//! the journal records each "late start" (a start after the first message), with the sets that have answered and so can
+//! no longer cause a rewind.
 
 use std::collections::{BTreeSet, HashSet};
 
@@ -27,26 +30,27 @@ pub(crate) enum KnownReaders {
     OfAllTopics,
 }
 
-/// What requests share with the task that asks the other sets.
+/// State shared between request handlers and the discovery task.
 #[derive(Default)]
 pub(crate) struct NewSets {
-    /// Another set has appeared, or has a new master.
-    pub(crate) greeted: Notify,
+    /// Notified when another set has appeared, or has a new master.
+    pub(crate) peer_changed: Notify,
     /// The topics that were deleted since the task's last round. They may exist again.
     pub(crate) deleted_topics: Mutex<HashSet<String>>,
-    /// The number of the last registration that a round has covered. `None`: the task does not run.
+    /// The sequence number of the last name server registration that a discovery round has covered. `None`: the task
+    /// does not run.
     pub(crate) covered: OrderedWatch<Option<u64>>,
     pub(crate) known: Mutex<KnownReaders>,
-    /// Why the last round has left topics in doubt.
+    /// Why the last discovery round could not find the readers of some topics.
     pub(crate) failure: Mutex<Option<String>>,
     /// The other sets that have answered about the known topics.
     pub(crate) asked_sets: Mutex<BTreeSet<String>>,
-    /// The late starts that the journal has refused, as a slave's does.
+    /// The late starts that could not be written to the journal, for example on a slave.
     pub(crate) unwritten_starts: LateStarts,
 }
 
 impl NewSets {
-    pub(crate) fn trouble(&self) -> Option<String> {
+    pub(crate) fn problem(&self) -> Option<String> {
         let failure = self.failure.lock().clone()?;
         Some(format!(
             "this broker cannot find out which groups read its topics at other sets, so new groups start at the first message here, \
@@ -54,8 +58,9 @@ impl NewSets {
         ))
     }
 
-    /// Waits a short time for the round that covers a registration. So a group that starts after a topic's creation counts as new.
-    pub(crate) async fn soon_covered(&self, registration: u64) {
+    /// Waits briefly for the discovery round that covers a registration, so that a group that starts after a topic's
+    /// creation counts as new.
+    pub(crate) async fn wait_for_discovery(&self, registration: u64) {
         let is_covered = |covered: Option<u64>| covered.is_none_or(|last| last >= registration);
         let round = self.covered.until(is_covered);
         let _ = tokio::time::timeout(PATIENCE, round).await;
@@ -74,8 +79,8 @@ impl Positions {
         }
     }
 
-    /// A group without an offset in a queue starts at `begin`.
-    pub(crate) fn note_start(&self, group: &str, topic: &str, queue_id: i32, begin: i64) {
+    /// Called when a group without an offset starts a queue at `begin`. Records a late start if that skips messages.
+    pub(crate) fn record_start(&self, group: &str, topic: &str, queue_id: i32, begin: i64) {
         if begin <= self.first_offset(topic, queue_id) {
             return;
         }
@@ -109,7 +114,8 @@ impl Positions {
         written.or_else(|| self.new_sets.unwritten_starts.get(group, topic))
     }
 
-    /// Another set has answered about a topic. The groups that it has not sent back keep their starts, whatever they do there later.
+    /// Records that `set` has answered about a topic. Groups that its answer did not rewind keep their starts, even if
+    /// they read from that set later.
     pub(crate) fn confirm_starts(&self, topic: &str, set: &str) -> Result<(), Refusal> {
         let unwritten = &self.new_sets.unwritten_starts;
         let confirmed = || {
@@ -132,15 +138,15 @@ impl Positions {
         })
     }
 
-    /// Puts a group at the beginning of a topic's queues, unless it has started there.
+    /// Gives a group of another set offsets at the beginning of a topic's queues, unless it has already started here.
     pub(crate) fn adopt_reader(&self, group: &str, topic: &str) -> Result<(), Refusal> {
         let mut writer = self.log.writer()?;
         if self.offsets.reads(group, topic) {
             return Ok(());
         }
         self.write_starts(&mut writer, group, topic, |queue_id| {
-            let begun = self.clients.begun_at(group, topic, queue_id);
-            begun.unwrap_or_else(|| self.first_offset(topic, queue_id))
+            let started_at = self.clients.begun_at(group, topic, queue_id);
+            started_at.unwrap_or_else(|| self.first_offset(topic, queue_id))
         })?;
         tracing::info!(
             group,
@@ -150,10 +156,10 @@ impl Positions {
         Ok(())
     }
 
-    /// Puts a group that was taken for a new one back at the beginning, with its running members.
+    /// Rewinds a group that was mistaken for a new one to the beginning, including its running members.
     pub(crate) fn rewind_reader(&self, group: &str, topic: &str) -> Result<(), Refusal> {
         let mut writer = self.log.writer()?;
-        self.outdate_offsets_of(group.to_owned(), topic);
+        self.mark_group_offsets_stale(group.to_owned(), topic);
         writer.write_gathered()?;
         self.write_starts(&mut writer, group, topic, |queue_id| {
             self.first_offset(topic, queue_id)
@@ -183,11 +189,11 @@ impl Positions {
         if last < 0 {
             return Ok(());
         }
-        let others = self
+        let other_offsets = self
             .offsets
             .len()
             .saturating_sub(self.offsets.queues(group, topic).len());
-        self.check_offset_beside(others + last as usize, (group, topic, last))?;
+        self.check_new_offset_at_count(other_offsets + last as usize, (group, topic, last))?;
         let queues: Queues = (0..=last).map(|id| (id, start_of(id))).collect();
         writer.write(offset_changes(
             &group.into(),

@@ -1,4 +1,5 @@
-//! The position of a group in a queue, even before the group has stored an offset.
+//! Computes a consumer group's position and backlog in a queue, including where a group without a committed offset
+//! starts. Covers both groups that pull and groups that receive and acknowledge single messages (POP).
 
 use minimq_protocol::body::{ConsumeFromWhere, ReceivedQueue};
 use minimq_protocol::name;
@@ -27,7 +28,7 @@ impl Positions {
         let end = self.store.reader().max_offset(topic, queue_id).get().max(0);
         let (oldest, messages) = if end == 0 {
             (0, 0)
-        } else if let Some(received) = self.received_figures(group, topic, queue_id) {
+        } else if let Some(received) = self.receive_stats(group, topic, queue_id) {
             // Messages after the oldest may be acknowledged. They do not count as lag.
             (
                 received.oldest_offset,
@@ -50,7 +51,7 @@ impl Positions {
     /// consumer would start.
     pub(crate) fn position(&self, group: &str, topic: &str, queue_id: i32) -> i64 {
         let known = self.known_position(group, topic, queue_id);
-        known.unwrap_or_else(|| self.begin(group, topic, queue_id))
+        known.unwrap_or_else(|| self.start_offset(group, topic, queue_id))
     }
 
     /// As [`Positions::position`], if that is known without looking at messages.
@@ -61,81 +62,89 @@ impl Positions {
         Some(known.max(self.first_offset(topic, queue_id)))
     }
 
-    /// The offset of a queue's oldest message. What a group has left below it is lost, and no lag.
+    /// The offset of a queue's oldest message. Unconsumed messages below it count as lost, not as lag.
     pub(crate) fn first_offset(&self, topic: &str, queue_id: i32) -> i64 {
         self.store.reader().min_offset(topic, queue_id).get().max(0)
     }
 
     /// The offset below which a queue's messages have expired or were purged. No group has to consume them.
-    pub(crate) fn floor_offset(&self, topic: &str, queue_id: i32) -> i64 {
+    pub(crate) fn low_watermark_offset(&self, topic: &str, queue_id: i32) -> i64 {
         match self.log.tables().floors.first(topic, queue_id) {
             0 => 0,
-            // The queue may not have its last purged messages yet.
+            // The last purged messages may not be dispatched to the consume queue yet.
             first => first.min(self.store.reader().min_offset(topic, queue_id).get()),
         }
     }
 
     /// Where the next pull of a group starts that has consumed a queue up to `consumed`. If a member has left, messages
     /// that it has pulled but not consumed are pulled again.
-    pub(crate) fn pulled(&self, group: &str, topic: &str, queue_id: i32, consumed: i64) -> i64 {
-        if let Some(figures) = self.received_figures(group, topic, queue_id) {
-            return consumed + figures.in_flight;
+    pub(crate) fn next_pull_offset(
+        &self,
+        group: &str,
+        topic: &str,
+        queue_id: i32,
+        consumed: i64,
+    ) -> i64 {
+        if let Some(stats) = self.receive_stats(group, topic, queue_id) {
+            return consumed + stats.in_flight;
         }
         let online = self.clients.is_online(group);
         let pulled = online.then(|| self.stats.pulled_to(group, topic, queue_id));
         pulled.flatten().map_or(consumed, |at| at.max(consumed))
     }
 
-    /// The figures of a queue from which the group receives, without the time of its oldest message.
-    pub(crate) fn received_figures(
+    /// The statistics of a queue that the group consumes by POP, or `None` if it does not. The time of the oldest
+    /// message is left unset.
+    pub(crate) fn receive_stats(
         &self,
         group: &str,
         topic: &str,
         queue_id: i32,
     ) -> Option<ReceivedQueue> {
         let first = self.first_offset(topic, queue_id);
-        let mut figures = self
+        let mut stats = self
             .log
             .tables()
             .received_queue((group, topic), queue_id, |queue| {
-                let mut figures = ReceivedQueue::default();
-                figures.oldest_offset = queue.lowest().max(first);
-                figures.cursor = queue.cursor().max(first);
-                figures.in_flight = queue.pending() - queue.untried();
-                figures.waiting = queue.untried();
+                let mut stats = ReceivedQueue::default();
+                stats.oldest_offset = queue.lowest().max(first);
+                stats.cursor = queue.cursor().max(first);
+                stats.in_flight = queue.pending() - queue.untried();
+                stats.waiting = queue.untried();
                 for (offsets, run) in queue.pending_below(first) {
                     if run.attempts == 0 {
-                        figures.waiting -= offsets.end - offsets.start;
+                        stats.waiting -= offsets.end - offsets.start;
                     } else {
-                        figures.in_flight -= offsets.end - offsets.start;
+                        stats.in_flight -= offsets.end - offsets.start;
                     }
                 }
-                figures
+                stats
             })?;
-        figures.waiting +=
-            (self.store.reader().max_offset(topic, queue_id).get() - figures.cursor).max(0);
-        Some(figures)
+        stats.waiting +=
+            (self.store.reader().max_offset(topic, queue_id).get() - stats.cursor).max(0);
+        Some(stats)
     }
 
     /// Where a consumer without a stored offset starts, as `RebalancePushImpl` of 4.9.8 chooses it. Metrics ask for this, so a time is
     /// searched only in the local log.
-    pub(crate) fn begin(&self, group: &str, topic: &str, queue_id: i32) -> i64 {
-        self.begin_at_an_end(group, topic, queue_id)
+    pub(crate) fn start_offset(&self, group: &str, topic: &str, queue_id: i32) -> i64 {
+        self.start_at_either_end(group, topic, queue_id)
             .unwrap_or_else(|| {
-                let seam = Seam::of(&self.store, topic, queue_id);
-                let found = seam.nearest_local(self.clock.now_ms() - LOOK_BACK_MS);
-                found.unwrap_or_else(|_| seam.local().start)
+                let boundary = Seam::of(&self.store, topic, queue_id);
+                let found = boundary.nearest_local(self.clock.now_ms() - LOOK_BACK_MS);
+                found.unwrap_or_else(|_| boundary.local().start)
             })
     }
 
-    /// As [`Positions::begin`], for an offset that is to be stored. May wait for the archive.
-    pub(crate) fn exact_begin(
+    /// Like `start_offset`, for an offset that is to be stored: a time is also searched in the archive, which may
+    /// block.
+    pub(crate) fn exact_start_offset(
         &self,
         group: &str,
         topic: &str,
         queue_id: i32,
     ) -> Result<i64, StoreError> {
-        let begin = match self.begin_at_an_end(group, topic, queue_id) {
+        let begin = match self.start_at_either_end(group, topic, queue_id) {
             Some(offset) => offset,
             None => {
                 let time = self.clock.now_ms() - LOOK_BACK_MS;
@@ -145,17 +154,18 @@ impl Positions {
                     .get()
             }
         };
-        self.note_start(group, topic, queue_id, begin);
+        self.record_start(group, topic, queue_id, begin);
         Ok(begin)
     }
 
-    /// The start or the end of the queue. `None`: the consumer starts at a time.
-    fn begin_at_an_end(&self, group: &str, topic: &str, queue_id: i32) -> Option<i64> {
+    /// The start offset, if the group starts at the beginning or the end of the queue. `None`: it starts at a
+    /// timestamp.
+    fn start_at_either_end(&self, group: &str, topic: &str, queue_id: i32) -> Option<i64> {
         let reader = self.store.reader();
         let min = self.first_offset(topic, queue_id);
         if topic.starts_with(name::RETRY_PREFIX)
             || self.is_added_queue(group, topic, queue_id)
-            || self.is_young(topic, queue_id)
+            || self.is_fully_in_memory(topic, queue_id)
         {
             return Some(min);
         }
@@ -167,13 +177,13 @@ impl Positions {
     }
 
     /// Whether the whole queue is still in memory. A new group then starts at its first message.
-    pub(crate) fn is_young(&self, topic: &str, queue_id: i32) -> bool {
+    pub(crate) fn is_fully_in_memory(&self, topic: &str, queue_id: i32) -> bool {
         let reader = self.store.reader();
-        let seam = Seam::of(&self.store, topic, queue_id);
+        let boundary = Seam::of(&self.store, topic, queue_id);
         // An archived queue may begin at 0 for years.
         let begins_in_archive =
-            || seam.archived().is_some() && !matches!(seam.local_time(0), Ok(Some(_)));
-        if seam.local().start > 0 || begins_in_archive() {
+            || boundary.archived().is_some() && !matches!(boundary.local_time(0), Ok(Some(_)));
+        if boundary.local().start > 0 || begins_in_archive() {
             return false;
         }
         let first = GetRequest {
@@ -183,7 +193,7 @@ impl Positions {
             max_count: 1,
             max_bytes: 1,
         };
-        let got = reader.get(&first, &mut NoFilter, Blocking::Allowed, &mut Vec::new());
-        !got.is_ok_and(|result| result.suggest_pulling_from_slave)
+        let read = reader.get(&first, &mut NoFilter, Blocking::Allowed, &mut Vec::new());
+        !read.is_ok_and(|result| result.suggest_pulling_from_slave)
     }
 }

@@ -1,5 +1,6 @@
-//! After a failover that lost messages, new messages get the offsets of the lost ones. A running consumer that has read the lost
-//! ones asks for a later offset, and would skip the new ones. So its first pull goes back to where the queue ended at the failover.
+//! Keeps consumers from skipping messages after a failover that lost messages. New messages then reuse the lost
+//! offsets, so a running consumer that had read the lost messages asks for too high an offset. Its first pull is
+//! therefore rewound to where the queue ended at the failover.
 
 use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
@@ -13,7 +14,8 @@ use crate::base::Mutex;
 
 use super::GroupQueue;
 
-/// Stock consumers find a new master within 33 s. This leaves room for a name server that is slow to answer.
+/// How long after a failover offsets are clamped. Apache RocketMQ's consumers find a new master within 33 s; the rest
+/// allows for a slow name server.
 const WINDOW: Duration = Duration::from_secs(120);
 
 /// The ends of the queues at the last failover that may have lost messages.
@@ -26,27 +28,27 @@ pub(crate) struct Rewinds {
 #[derive(Debug)]
 struct Failover {
     until: Instant,
-    /// By the hash of topic and queue id.
+    /// Each queue's end offset at the failover, by the hash of topic and queue id.
     ends: HashMap<u64, i64>,
-    /// Hashes of the readers whose offsets come from this master.
-    informed: HashSet<u64>,
+    /// Hashes of the readers that have got an offset from this master, and need no more clamping.
+    synced_readers: HashSet<u64>,
     hasher: RandomState,
 }
 
 impl Rewinds {
-    /// This broker becomes master, and may lack messages that consumers have read.
-    pub(crate) fn begin(&self, log: &LogStore) {
+    /// Records the queue ends. Called when this broker becomes master and may lack messages that consumers have read.
+    pub(crate) fn record_failover(&self, log: &LogStore) {
         let hasher = RandomState::new();
         let mut ends = HashMap::new();
         log.each_queue(|topic, queue_id, next| {
             _ = ends.insert(hasher.hash_one((topic, queue_id)), next)
         });
         let until = Instant::now() + WINDOW;
-        let informed = HashSet::new();
+        let synced_readers = HashSet::new();
         *self.failover.lock() = Some(Failover {
             until,
             ends,
-            informed,
+            synced_readers,
             hasher,
         });
         self.is_active.store(true, Ordering::Release);
@@ -66,9 +68,9 @@ impl Rewinds {
         failover.as_mut().map(work)
     }
 
-    /// The offset that counts in the place of one that the reader may have from the old master.
-    /// The reader is the group, or one `connection` of a group whose members each keep their own offsets.
-    pub(crate) fn checked(
+    /// Clamps an offset that the reader may have from the old master to the queue's end at the failover. The reader is
+    /// the group, or one `connection` of a group whose members each keep their own offsets.
+    pub(crate) fn clamp_offset(
         &self,
         queue: GroupQueue<'_>,
         connection: Option<u64>,
@@ -79,18 +81,18 @@ impl Rewinds {
                 .ends
                 .get(&failover.hasher.hash_one((queue.topic, queue.queue_id)));
             let reader = failover.hasher.hash_one((queue, connection));
-            let is_informed = failover.informed.contains(&reader);
-            (!is_informed).then(|| end.copied().unwrap_or(0))
+            let is_synced = failover.synced_readers.contains(&reader);
+            (!is_synced).then(|| end.copied().unwrap_or(0))
         });
         limit.flatten().map_or(offset, |end| offset.min(end))
     }
 
-    /// The reader's next offset comes from this master.
-    pub(crate) fn informs(&self, queue: GroupQueue<'_>, connection: u64) {
+    /// Records that the reader's next offset comes from this master.
+    pub(crate) fn mark_synced(&self, queue: GroupQueue<'_>, connection: u64) {
         self.within_window(|failover| {
             let reader = |connection| failover.hasher.hash_one((queue, connection));
             let both = [None, Some(connection)].map(reader);
-            failover.informed.extend(both);
+            failover.synced_readers.extend(both);
         });
     }
 }

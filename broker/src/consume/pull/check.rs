@@ -55,9 +55,9 @@ impl Pulls {
         if commits || may_wait {
             let rewinds = &self.positions.rewinds;
             let member = (!commits).then_some(plan.connection);
-            plan.offset = rewinds.checked(queue, member, plan.offset);
-            commit_offset = rewinds.checked(queue, member, commit_offset);
-            rewinds.informs(queue, plan.connection);
+            plan.offset = rewinds.clamp_offset(queue, member, plan.offset);
+            commit_offset = rewinds.clamp_offset(queue, member, commit_offset);
+            rewinds.mark_synced(queue, plan.connection);
         }
         if commits && !config.is_slave() {
             // The group is not kept from reading by a table that is full.

@@ -43,7 +43,7 @@ impl Plan {
         // In this order, since another pull may apply the journal in between.
         !got.records.is_empty()
             && (unapplied(pulls).is_some()
-                || pulls.filters.concern_topic(self.consumer(), &self.topic))
+                || pulls.filters.applies_to_topic(self.consumer(), &self.topic))
     }
 
     pub(super) async fn filter_and_respond(

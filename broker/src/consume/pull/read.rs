@@ -84,7 +84,7 @@ impl Plan {
         }
         pulls
             .positions
-            .count_passed(queue, request.offset.get(), &self.filter, &result);
+            .count_skipped(queue, request.offset.get(), &self.filter, &result);
         // After a restart or a failover, only an offset beyond the end shows that it belongs to a deleted topic.
         let was_deleted = || {
             *self.group != *name::TOOLS_CONSUMER_GROUP
@@ -196,8 +196,11 @@ impl Plan {
                 suggested = normal;
                 // The master may still have what this slave lacks, but not what lies below the floor.
                 if result.status == GetStatus::OffsetTooSmall {
-                    next_begin_offset = next_begin_offset
-                        .max(pulls.positions.floor_offset(&self.topic, self.queue_id));
+                    next_begin_offset = next_begin_offset.max(
+                        pulls
+                            .positions
+                            .low_watermark_offset(&self.topic, self.queue_id),
+                    );
                 }
             } else if self.offset > result.max_offset.get() && pulls.log.awaits_messages() {
                 // The consumer keeps its offset, and tries again after a pause.

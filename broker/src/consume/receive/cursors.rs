@@ -95,7 +95,7 @@ impl GroupWorker {
             return Ok(first);
         }
         let positions = &self.receives.positions;
-        let usual = may_block(|| positions.exact_begin(&self.group, topic, queue_id))
+        let usual = may_block(|| positions.exact_start_offset(&self.group, topic, queue_id))
             .map_err(|error| unreadable(topic, queue_id, &error))?;
         Ok(usual.min(latest))
     }
@@ -155,7 +155,10 @@ impl GroupWorker {
         }
         for &id in ids {
             let (topic, queue_id) = self.stored_as(id);
-            let floor = self.receives.positions.floor_offset(topic, queue_id);
+            let floor = self
+                .receives
+                .positions
+                .low_watermark_offset(topic, queue_id);
             let gone = self.queue(id, |queue| {
                 Vec::from_iter(queue.pending_below(floor).map(|(offsets, _)| offsets))
             });

@@ -80,7 +80,7 @@ impl GroupWorker {
             .get_took(result.count, begun.elapsed());
         self.receives
             .positions
-            .count_passed(self.group_queue(id), offset, filter, &result);
+            .count_skipped(self.group_queue(id), offset, filter, &result);
         // A new master may not show the last messages yet.
         let is_shown = !matches!(
             result.status,

@@ -102,7 +102,7 @@ pub(crate) fn consume_stats(broker: &Arc<Broker>, request: &Command, rights: &Ri
     let pulled = |queue: &MessageQueue, consumed| {
         broker
             .positions
-            .pulled(group, &queue.topic, queue.queue_id, consumed)
+            .next_pull_offset(group, &queue.topic, queue.queue_id, consumed)
     };
     let progress = offsets.into_iter().map(|(queue, of)| {
         let progress = QueueProgress {

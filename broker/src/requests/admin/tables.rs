@@ -23,7 +23,7 @@ pub(crate) fn all_topics(broker: &Arc<Broker>, request: &Command, rights: &Right
 /// Code 43.
 pub(crate) fn all_offsets(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
     if request.ext.contains(GREETING) {
-        broker.positions.new_sets.greeted.notify_one();
+        broker.positions.new_sets.peer_changed.notify_one();
     }
     let mut answer = success(request);
     if broker.config.get().is_slave() && request.ext.contains(TOPIC_LIST) {

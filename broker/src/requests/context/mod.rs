@@ -124,7 +124,7 @@ impl PendingResponse {
                 broker
                     .positions
                     .new_sets
-                    .soon_covered(broker.registration.changes())
+                    .wait_for_discovery(broker.registration.changes())
             );
         } else if self.tells_name_servers {
             broker.registration.soon_told(&broker.stopping).await;

@@ -125,14 +125,14 @@ async fn repeat_rounds(asker: Asker<'_>) {
             retry = PERIOD.min(retry * 2);
         }
         let earlier = std::mem::replace(&mut *shared.failure.lock(), failure);
-        if let Some(trouble) = shared.trouble().filter(|_| earlier.is_none()) {
+        if let Some(trouble) = shared.problem().filter(|_| earlier.is_none()) {
             tracing::warn!("{trouble}");
         }
         shared.covered.set(Some(registration));
         tokio::select! {
             biased;
             _ = registered.until(|told| told != registration) => {}
-            () = shared.greeted.notified() => {}
+            () = shared.peer_changed.notified() => {}
             () = tokio::time::sleep(pause) => {}
         }
     }

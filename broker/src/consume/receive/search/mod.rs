@@ -202,7 +202,7 @@ impl<'w> Search<'w> {
         let worker = self.worker;
         let filters = &worker.receives.filters;
         let mut kept = vec![true; max_kept];
-        if filters.concern(&worker.group) {
+        if filters.applies_to_group(&worker.group) {
             let own = messages
                 .iter()
                 .filter(|message| worker.parking(id, message).is_none());

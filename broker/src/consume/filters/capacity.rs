@@ -1,4 +1,5 @@
-//! The room for versions of filters, and which old versions give way to a new one.
+//! Limits the number and total size of the deployed filter versions that a broker stores, and chooses old versions to
+//! evict for a new one.
 
 use std::cmp::Reverse;
 
@@ -6,10 +7,10 @@ use minimq_protocol::body::FilterVersion;
 
 use crate::base::Refusal;
 
-/// Bytes of all modules together. Each snapshot of the journal has them.
+/// Maximum total size of all filter modules. Every snapshot of the broker's journal contains them.
 const MAX_BYTES: i64 = 32 << 20;
 const MAX_VERSIONS: usize = 1_000;
-/// So many versions of each filter never give way: the newest, and one for a rollback.
+/// The number of newest versions of each filter that are never evicted: the latest, and one for a rollback.
 const KEPT_VERSIONS: usize = 2;
 
 fn bytes_of(versions: &[&FilterVersion]) -> i64 {
@@ -17,23 +18,28 @@ fn bytes_of(versions: &[&FilterVersion]) -> i64 {
 }
 
 /// The versions to delete so that `new` fits. The filter whose old versions take the most room loses its oldest first.
-pub(super) fn displaced_by(
+pub(super) fn versions_to_evict(
     new: &FilterVersion,
     stored: &[FilterVersion],
     is_unused: impl Fn(&FilterVersion) -> bool,
 ) -> Result<Vec<FilterVersion>, Refusal> {
     let mut all = Vec::from_iter(stored.iter().chain([new]));
     all.sort_by_key(|version| (&version.name, Reverse(version.version)));
-    let mut spare_by_name = Vec::from_iter(all.chunk_by(|a, b| a.name == b.name).map(|versions| {
-        let older = versions.iter().copied().skip(KEPT_VERSIONS);
-        Vec::from_iter(older.filter(|version| *version != new && is_unused(version)))
-    }));
+    let mut evictable_by_name =
+        Vec::from_iter(all.chunk_by(|a, b| a.name == b.name).map(|versions| {
+            let older = versions.iter().copied().skip(KEPT_VERSIONS);
+            Vec::from_iter(older.filter(|version| *version != new && is_unused(version)))
+        }));
     let mut bytes = bytes_of(&all);
-    let mut displaced = Vec::new();
-    while bytes > MAX_BYTES || all.len() - displaced.len() > MAX_VERSIONS {
+    let mut evicted = Vec::new();
+    while bytes > MAX_BYTES || all.len() - evicted.len() > MAX_VERSIONS {
         let largest = match bytes > MAX_BYTES {
-            true => spare_by_name.iter_mut().max_by_key(|spare| bytes_of(spare)),
-            false => spare_by_name.iter_mut().max_by_key(|spare| spare.len()),
+            true => evictable_by_name
+                .iter_mut()
+                .max_by_key(|evictable| bytes_of(evictable)),
+            false => evictable_by_name
+                .iter_mut()
+                .max_by_key(|evictable| evictable.len()),
         };
         let oldest = largest.and_then(Vec::pop).ok_or_else(|| {
             Refusal::error(format!(
@@ -42,7 +48,7 @@ pub(super) fn displaced_by(
             ))
         })?;
         bytes -= oldest.size;
-        displaced.push(oldest.clone());
+        evicted.push(oldest.clone());
     }
-    Ok(displaced)
+    Ok(evicted)
 }
