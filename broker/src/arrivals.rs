@@ -9,14 +9,14 @@ use minimq_store::{DispatchListener, Dispatched};
 use tokio::runtime::Handle;
 
 use crate::base::{Mutex, rank};
-use crate::consume::pull::{Held, SqlArrival};
+use crate::consume::pull::{LongPoll, SqlArrival};
 use crate::consume::receive::origin_in;
 use crate::services::Broker;
 
 /// What one batch of new messages concerns: pulls to answer, and messages whose properties SQL filters still have to check.
 #[derive(Default)]
 struct Ready {
-    pulls: Vec<Held>,
+    pulls: Vec<LongPoll>,
     arrivals: Vec<SqlArrival>,
     /// Topics for which groups may wait to receive.
     topics: BTreeSet<Box<str>>,
@@ -128,7 +128,7 @@ impl DispatchListener for ArrivalListener {
                 broker.held.arrived_for_selectors(arrival, &mut pulls);
             }
             for held in pulls {
-                broker.pulls.run_again(held);
+                broker.pulls.resume_poll(held);
             }
         });
     }

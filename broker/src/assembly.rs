@@ -223,7 +223,7 @@ pub(crate) fn assemble(parts: Parts, others: Others) -> Arc<Broker> {
     let pulls = service!(Pulls {
         uses [config, identity, clock, store, log, archive_reads, offsets, clients, stats, metadata,
             positions, filters, held, quotas, pending_requests, old_reads, stopping, tasks],
-        starts_empty [held_by_archive, held_by_quotas, journal_applied],
+        starts_empty [waiting_for_archive, waiting_for_quota, journal_applied],
         registered_filters: tables.filters.clone(),
     });
     let receives = service!(Receives {

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use crate::base::{Refusal, spawn};
 use crate::clients::Admission;
 use crate::config::BrokerConfig;
-use crate::consume::pull::{Got, Held, Plan, PullRequest, status_name, unreadable};
+use crate::consume::pull::{LongPoll, PullPlan, PullRead, PullRequest, read_refusal, status_name};
 
 use super::context::RequestContext;
 
@@ -25,9 +25,9 @@ const MAX_POLL_TIMEOUT_MS: i64 = 600_000;
 /// The ways in which a valid pull can finish.
 enum Outcome {
     /// The result of the read is sent at once.
-    Ready(Got),
+    Ready(PullRead),
     /// The result must first pass a quota, the group's deployed filter, or an access check of each message.
-    NeedsChecks(Got),
+    NeedsChecks(PullRead),
     /// The messages must be read from the disk or from the archive.
     NotInMemory,
     /// There is no new message, and the consumer waits for one.
@@ -71,7 +71,7 @@ fn decide(
     command: &Command,
     header: &PullMessageRequest<'_>,
     config: &BrokerConfig,
-    plan: &mut Plan,
+    plan: &mut PullPlan,
 ) -> Outcome {
     let pulls = &cx.broker.pulls;
     if would_mix_offsets(cx, header.consumer_group) {
@@ -85,15 +85,15 @@ fn decide(
         .get(FOR_ACCOUNT)
         .filter(|_| is_filter_server(&cx.rights, config))
         .map(Into::into);
-    if plan.takes_turns(pulls, config) {
+    if plan.is_throttled(pulls, config) {
         return Outcome::Throttled;
     }
     let fetched = match plan.read(pulls, Blocking::Refused) {
         Ok(fetched) => fetched,
         Err(ReadError::WouldBlock) => return Outcome::NotInMemory,
-        Err(error) => return Outcome::Refused(unreadable(&error)),
+        Err(error) => return Outcome::Refused(read_refusal(&error)),
     };
-    if may_wait && plan.code_of(fetched.result.status) == response::PULL_NOT_FOUND {
+    if may_wait && plan.response_code(fetched.result.status) == response::PULL_NOT_FOUND {
         let admitted = match plan.sub_version {
             // The filter came with a heartbeat, and its memory is counted with the group's subscription.
             Some(_) => Ok(Admission::default()),
@@ -117,13 +117,13 @@ fn respond(
     cx: &mut RequestContext<'_, '_>,
     id: RequestId,
     config: &BrokerConfig,
-    plan: Plan,
+    plan: PullPlan,
     outcome: Outcome,
 ) {
     let (pulls, answers) = (&cx.broker.pulls, &mut *cx.answers);
     match outcome {
         Outcome::Ready(fetched) => {
-            let (code, header) = plan.answer(pulls, config, &fetched);
+            let (code, header) = plan.prepare_response(pulls, config, &fetched);
             let remark = Some(status_name(fetched.result.status));
             answers.answer_head(id, code, remark, Some(&header), &fetched.records);
         }
@@ -133,11 +133,13 @@ fn respond(
         }
         Outcome::LongPoll { admission, timeout } => {
             let responder = answers.later(id).held();
-            let long_poll = Held::new(plan, admission, responder, Instant::now() + timeout);
+            let long_poll = LongPoll::new(plan, admission, responder, Instant::now() + timeout);
             pulls.hold(long_poll, config);
         }
-        Outcome::Throttled => spawn(plan.read_in_turn(pulls.clone(), answers.later(id))),
-        Outcome::Withheld => spawn(plan.withhold(pulls.clone(), answers.later(id).held())),
+        Outcome::Throttled => spawn(plan.read_throttled(pulls.clone(), answers.later(id))),
+        Outcome::Withheld => {
+            spawn(plan.redirect_to_master(pulls.clone(), answers.later(id).held()))
+        }
         Outcome::Refused(refusal) => answers.answer(id, refusal.to_answer(id)),
     }
 }

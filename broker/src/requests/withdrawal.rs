@@ -38,7 +38,7 @@ pub(crate) async fn enforce_withdrawals(broker: Arc<Broker>) {
 
 /// Queue locks are left to expire, because their holder may still be working on messages.
 fn end_without_right(broker: &Broker) {
-    broker.pulls.refuse_without_right();
+    broker.pulls.refuse_unauthorized_polls();
     broker.receives.workers.check_rights();
     let clients = &broker.clients;
     for group in clients.consumer_groups() {

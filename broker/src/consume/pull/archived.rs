@@ -1,4 +1,5 @@
-//! Pulls whose messages must be loaded from the archive. They wait without a thread.
+//! Serves pulls whose messages are only in the archive, the long-term tier in S3 or a folder. Such a pull waits
+//! asynchronously until its messages are cached, so it occupies no thread.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -13,39 +14,42 @@ use crate::archive_reads::{ARCHIVE_READ_TIMEOUT, archive_read_error};
 use crate::base::spawn;
 
 use super::Pulls;
-use super::plan::Plan;
-use super::read::Got;
+use super::plan::PullPlan;
+use super::read::PullRead;
 
-impl Plan {
+impl PullPlan {
     pub(super) fn needs_archive(&self, pulls: &Pulls) -> bool {
         Seam::of(&pulls.store, &self.topic, self.queue_id).needs_archive(self.offset)
     }
 
     pub(super) fn respond_from_archive(self, pulls: &Arc<Pulls>, responder: Responder) {
-        let most = pulls.config.get().max_held_pulls;
-        if pulls.held_by_archive.fetch_add(1, Ordering::Relaxed) >= most {
-            pulls.held_by_archive.fetch_sub(1, Ordering::Relaxed);
-            let remark = format!("{most} pulls already wait for the archive (maxHeldPulls)");
+        let limit = pulls.config.get().max_held_pulls;
+        if pulls.waiting_for_archive.fetch_add(1, Ordering::Relaxed) >= limit {
+            pulls.waiting_for_archive.fetch_sub(1, Ordering::Relaxed);
+            let remark = format!("{limit} pulls already wait for the archive (maxHeldPulls)");
             return responder.refuse(response::SYSTEM_BUSY, &remark);
         }
         let pulls = pulls.clone();
         spawn(async move {
-            let got = self.read_from_archive(&pulls).await;
-            pulls.held_by_archive.fetch_sub(1, Ordering::Relaxed);
-            self.respond_or_read_from_disk(&pulls, responder, got);
+            let read = self.read_from_archive(&pulls).await;
+            pulls.waiting_for_archive.fetch_sub(1, Ordering::Relaxed);
+            self.respond_or_read_from_disk(&pulls, responder, read);
         });
     }
 
-    async fn read_from_archive(&self, pulls: &Pulls) -> Result<Got, ReadError> {
-        let until = Instant::now() + ARCHIVE_READ_TIMEOUT;
+    /// Loads the messages into the cache and reads them without blocking. Repeats the load if the read still misses the
+    /// cache.
+    async fn read_from_archive(&self, pulls: &Pulls) -> Result<PullRead, ReadError> {
+        let deadline = Instant::now() + ARCHIVE_READ_TIMEOUT;
         loop {
-            let loaded = pulls
-                .archive_reads
-                .load(&self.topic, self.queue_id, self.offset, until);
+            let loaded =
+                pulls
+                    .archive_reads
+                    .load(&self.topic, self.queue_id, self.offset, deadline);
             loaded.await.map_err(archive_read_error)?;
             match self.read(pulls, Blocking::Refused) {
                 Err(ReadError::WouldBlock) if self.needs_archive(pulls) => {}
-                got => return got,
+                read => return read,
             }
         }
     }

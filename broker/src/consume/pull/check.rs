@@ -1,4 +1,5 @@
-//! Whether a group may pull from a queue now, and which messages it gets.
+//! The first step of a pull request: checks that the group may read the queue, chooses the tag or SQL filter, commits
+//! the offset that the request carries, and builds the `PullPlan` for the read.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -20,7 +21,7 @@ use crate::selector::PullFilter;
 use crate::statistics::GetCache;
 
 use super::Pulls;
-use super::plan::Plan;
+use super::plan::PullPlan;
 
 /// A pull, and where it comes from.
 pub(crate) struct PullRequest<'r> {
@@ -38,12 +39,13 @@ impl Pulls {
     pub(crate) fn begin(
         &self,
         request: &PullRequest<'_>,
-        gets: &mut GetCache,
+        stats_cache: &mut GetCache,
         config: &BrokerConfig,
-    ) -> Result<Plan, Refusal> {
+    ) -> Result<PullPlan, Refusal> {
         let header = request.header;
-        let mut plan = checked(self, gets, request, config)?;
+        let mut plan = validate_and_plan(self, stats_cache, request, config)?;
         let queue = GroupQueue::new(header.consumer_group, header.topic, header.queue_id);
+        // An offset is stale if it dates from before the topic was deleted and recreated.
         let is_stale = self
             .positions
             .new_queues
@@ -51,7 +53,8 @@ impl Pulls {
         let mut commit_offset = if is_stale { 0 } else { header.commit_offset };
         let commits = pull_flag::has(header.sys_flag, pull_flag::COMMIT_OFFSET);
         let may_wait = pull_flag::has(header.sys_flag, pull_flag::SUSPEND);
-        // Tools neither commit nor wait, and must get the offset that they ask for.
+        // Clamp offsets from before a failover that lost messages. Admin tools, which neither commit nor wait, must get
+        // the offset that they ask for.
         if commits || may_wait {
             let rewinds = &self.positions.rewinds;
             let member = (!commits).then_some(plan.connection);
@@ -60,7 +63,7 @@ impl Pulls {
             rewinds.mark_synced(queue, plan.connection);
         }
         if commits && !config.is_slave() {
-            // The group is not kept from reading by a table that is full.
+            // Ignore a refusal: a full offset table must not keep the group from reading.
             let _ = self.positions.commit_offset(
                 header.consumer_group,
                 header.topic,
@@ -72,12 +75,12 @@ impl Pulls {
     }
 }
 
-fn checked(
+fn validate_and_plan(
     pulls: &Pulls,
-    gets: &mut GetCache,
+    stats_cache: &mut GetCache,
     request: &PullRequest<'_>,
     config: &BrokerConfig,
-) -> Result<Plan, Refusal> {
+) -> Result<PullPlan, Refusal> {
     let PullRequest { header, peer, .. } = *request;
     let group = header.consumer_group;
     let topic = header.topic;
@@ -93,16 +96,16 @@ fn checked(
             header.max_msg_nums
         ))
     })?;
-    let brought = pull_flag::has(header.sys_flag, pull_flag::SUBSCRIPTION);
-    let early = if brought {
+    let has_subscription = pull_flag::has(header.sys_flag, pull_flag::SUBSCRIPTION);
+    let interim_filter = if has_subscription {
         None
     } else {
         filter_before_heartbeat(pulls, config, header)
     };
-    let sub_version = (!brought && early.is_none()).then_some(header.sub_version);
-    let filter = if let Some(filter) = early {
+    let sub_version = (!has_subscription && interim_filter.is_none()).then_some(header.sub_version);
+    let filter = if let Some(filter) = interim_filter {
         Arc::new(filter)
-    } else if brought {
+    } else if has_subscription {
         let class_filter = pull_flag::has(header.sys_flag, pull_flag::CLASS_FILTER);
         filter_for(
             header.subscription.unwrap_or_default(),
@@ -113,7 +116,7 @@ fn checked(
     } else {
         filter_of_group(pulls, config, (group, topic), header.sub_version, &settings)?
     };
-    Ok(Plan {
+    Ok(PullPlan {
         group: group.into(),
         for_group: (group == name::FILTERSRV_CONSUMER_GROUP)
             .then(|| request.for_group.map(Into::into))
@@ -133,26 +136,27 @@ fn checked(
             .unwrap_or(usize::MAX),
         filter,
         sub_version,
-        figures: gets.items(
+        stats: stats_cache.items(
             &pulls.stats,
             group,
             topic,
             header.queue_id,
             config.broker.enable_detail_stat,
         ),
-        suggested: suggested(&settings),
+        suggested_brokers: suggested_brokers(&settings),
     })
 }
 
-fn suggested(settings: &SubscriptionGroupConfig) -> (i64, i64) {
+fn suggested_brokers(settings: &SubscriptionGroupConfig) -> (i64, i64) {
     (
         settings.broker_id,
         settings.which_broker_when_consume_slowly,
     )
 }
 
-/// Stock consumers send a heartbeat only every 30 s, also to a broker that has restarted. A group that has read the queue before need
-/// not wait for that.
+/// The filter for a group whose heartbeat, which carries its subscription, has not arrived yet. Apache RocketMQ's
+/// consumers send one only every 30 s, even to a restarted broker. A group that has read the queue before need not wait
+/// for it.
 fn filter_before_heartbeat(
     pulls: &Pulls,
     config: &BrokerConfig,
@@ -164,7 +168,7 @@ fn filter_before_heartbeat(
     }
     pulls.offsets.get(group, topic, header.queue_id)?;
     if header.expression_type != Some(TYPE_SQL92) {
-        // Clients compare tags themselves, because a broker compares only their hashes.
+        // Passing everything is safe: clients filter by tag again, because a broker compares only tag hashes.
         return Some(PullFilter::All);
     }
     let is_current =
@@ -174,7 +178,7 @@ fn filter_before_heartbeat(
         .then_some(PullFilter::Sql(selector))
 }
 
-/// The filter that the group's heartbeats named.
+/// The filter of the subscription that the group has registered by heartbeat.
 fn filter_of_group(
     pulls: &Pulls,
     config: &BrokerConfig,
@@ -215,9 +219,10 @@ fn filter_of_group(
     })
 }
 
-impl Plan {
-    /// Checks a held pull again, because the broker, the topic, the group or its subscription may have changed.
-    pub(super) fn check_again(
+impl PullPlan {
+    /// Checks a pull again after it has waited, because the broker, the topic, the group or its subscription may have
+    /// changed.
+    pub(super) fn revalidate(
         &mut self,
         pulls: &Arc<Pulls>,
         peer: SocketAddr,
@@ -237,7 +242,7 @@ impl Plan {
             }
             None => {}
         }
-        self.suggested = suggested(&settings);
+        self.suggested_brokers = suggested_brokers(&settings);
         Ok(())
     }
 }

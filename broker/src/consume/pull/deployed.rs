@@ -1,4 +1,5 @@
-//! Answers the pull of a group that has a deployed filter.
+//! Answers the pull of a group that has a deployed filter. The messages that were read go to a filter server, a
+//! separate process, whose verdicts (keep or drop) decide which of them the consumer gets.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -13,16 +14,18 @@ use tokio::time::Instant;
 use crate::base::{Refusal, may_block};
 
 use super::Pulls;
-use super::plan::Plan;
-use super::read::{Got, SCAN_TIMEOUT};
+use super::plan::PullPlan;
+use super::read::{PullRead, SCAN_TIMEOUT};
 
 /// While nothing matches, up to this many batches are read.
 const MAX_EMPTY_BATCHES: usize = 16;
-/// How long a pull waits for its first verdict. A missing or silent filter server is reported sooner, and stock clients wait 10 s.
+/// How long a pull waits for its first verdict. A missing or silent filter server is reported sooner, and Apache
+/// RocketMQ's clients wait 10 s.
 const VERDICT_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// The length of a slave's journal, if it may not have applied all of it. A message must not overtake an attachment before it.
-fn unapplied(pulls: &Pulls) -> Option<i64> {
+/// On a slave that may not have applied all of its replicated journal, returns the journal's length. The journal must
+/// be applied first, so that no message bypasses a filter that was attached before it was stored.
+fn unapplied_journal_length(pulls: &Pulls) -> Option<i64> {
     let length = || {
         pulls
             .store
@@ -34,26 +37,28 @@ fn unapplied(pulls: &Pulls) -> Option<i64> {
     (length != pulls.journal_applied.load(Ordering::SeqCst)).then_some(length)
 }
 
-impl Plan {
-    pub(super) fn consumer(&self) -> &str {
+impl PullPlan {
+    pub(super) fn consumer_group(&self) -> &str {
         self.for_group.as_ref().unwrap_or(&self.group)
     }
 
-    pub(crate) fn needs_verdicts(&self, pulls: &Pulls, got: &Got) -> bool {
-        // In this order, since another pull may apply the journal in between.
-        !got.records.is_empty()
-            && (unapplied(pulls).is_some()
-                || pulls.filters.applies_to_topic(self.consumer(), &self.topic))
+    pub(crate) fn needs_verdicts(&self, pulls: &Pulls, read: &PullRead) -> bool {
+        // Check the journal before the filters, since another pull may apply the journal between the two checks.
+        !read.records.is_empty()
+            && (unapplied_journal_length(pulls).is_some()
+                || pulls
+                    .filters
+                    .applies_to_topic(self.consumer_group(), &self.topic))
     }
 
     pub(super) async fn filter_and_respond(
         mut self,
         pulls: Arc<Pulls>,
         responder: Responder,
-        got: Got,
+        read: PullRead,
     ) {
-        match self.read_until_kept(&pulls, got).await {
-            Ok(got) => self.respond_if_allowed(&pulls, responder, got),
+        match self.read_until_kept(&pulls, read).await {
+            Ok(read) => self.respond_if_allowed(&pulls, responder, read),
             Err(refusal) => responder.refuse(refusal.code, &refusal.remark),
         }
     }
@@ -62,85 +67,88 @@ impl Plan {
     pub(crate) async fn read_until_kept(
         &mut self,
         pulls: &Arc<Pulls>,
-        got: Got,
-    ) -> Result<Got, Refusal> {
-        let begun = Instant::now();
-        let deadline = begun + SCAN_TIMEOUT;
-        let mut got = self.filtered(pulls, got, begun + VERDICT_TIMEOUT).await?;
+        read: PullRead,
+    ) -> Result<PullRead, Refusal> {
+        let started = Instant::now();
+        let deadline = started + SCAN_TIMEOUT;
+        let mut read = self
+            .apply_filter(pulls, read, started + VERDICT_TIMEOUT)
+            .await?;
         for _ in 1..MAX_EMPTY_BATCHES {
-            if !got.records.is_empty() || Instant::now() >= deadline {
+            if !read.records.is_empty() || Instant::now() >= deadline {
                 break;
             }
-            self.record_progress(pulls, &got);
-            // Whatever goes wrong now, the consumer first learns how far it is.
-            self.offset = got.result.next_begin_offset.get();
+            self.record_progress(pulls, &read);
+            // From here on, errors only end the loop, so that the consumer still learns the offset reached so far.
+            self.offset = read.result.next_begin_offset.get();
             let more = self.read(pulls, Blocking::Refused).ok();
             let Some(more) = more.filter(|more| !more.records.is_empty()) else {
                 break;
             };
-            match self.filtered(pulls, more, deadline).await {
-                Ok(more) => got = more,
+            match self.apply_filter(pulls, more, deadline).await {
+                Ok(more) => read = more,
                 Err(_) => break,
             }
         }
-        Ok(got)
+        Ok(read)
     }
 
     /// Adds the next messages to a full read if the filter will probably drop many. The limits on the bytes of an answer still hold.
-    fn read_ahead(&self, pulls: &Pulls, got: &mut Got) {
+    fn read_ahead(&self, pulls: &Pulls, read: &mut PullRead) {
         let count = pulls
             .filters
-            .count_to_read(self.consumer(), &self.topic, self.max_count);
-        let has_more = got.result.next_begin_offset < got.result.max_offset;
-        if count == self.max_count || got.result.count < self.max_count || !has_more {
+            .count_to_read(self.consumer_group(), &self.topic, self.max_count);
+        let has_more = read.result.next_begin_offset < read.result.max_offset;
+        if count == self.max_count || read.result.count < self.max_count || !has_more {
             return;
         }
-        let keys = &pulls.config.get().store;
-        let configured = keys
+        let store_config = &pulls.config.get().store;
+        let configured = store_config
             .max_transfer_bytes_on_message_in_memory
-            .min(keys.max_transfer_bytes_on_message_in_disk);
+            .min(store_config.max_transfer_bytes_on_message_in_disk);
         let max_bytes = self.max_bytes.min(configured as usize);
         let rest = Self {
-            offset: got.result.next_begin_offset.get(),
+            offset: read.result.next_begin_offset.get(),
             max_count: count - self.max_count,
-            max_bytes: max_bytes.saturating_sub(got.result.bytes),
+            max_bytes: max_bytes.saturating_sub(read.result.bytes),
             ..self.clone()
         };
-        // The next pull waits for the disk, or reports an error. A read returns its first message whatever its size.
+        // Ignore a failure: the next pull waits for the disk, or reports the error. Check the size, because a read
+        // returns its first message however large it is.
         if let Ok(more) = rest.read(pulls, Blocking::Refused)
             && (1..=rest.max_bytes).contains(&more.result.bytes)
         {
-            got.result.next_begin_offset = more.result.next_begin_offset;
-            got.result.max_offset = more.result.max_offset;
-            got.records.extend(more.records);
+            read.result.next_begin_offset = more.result.next_begin_offset;
+            read.result.max_offset = more.result.max_offset;
+            read.records.extend(more.records);
         }
     }
 
-    /// Leaves the messages that the group gets. The result ends before the first one that is not evaluated.
-    async fn filtered(
+    /// Removes the messages that the filter drops. The result ends before the first message that was not evaluated.
+    async fn apply_filter(
         &self,
         pulls: &Arc<Pulls>,
-        mut got: Got,
+        mut read: PullRead,
         deadline: Instant,
-    ) -> Result<Got, Refusal> {
-        self.read_ahead(pulls, &mut got);
-        let Got {
+    ) -> Result<PullRead, Refusal> {
+        self.read_ahead(pulls, &mut read);
+        let PullRead {
             mut result,
             records,
-        } = got;
+        } = read;
         let messages: Result<Vec<MessageView>, _> =
             records.into_iter().flat_map(split_records).collect();
         let messages = messages
             .map(Arc::new)
             .map_err(|error| Refusal::error(format!("a message cannot be filtered: {error}")))?;
-        if let Some(length) = unapplied(pulls) {
+        if let Some(length) = unapplied_journal_length(pulls) {
             may_block(|| pulls.log.journal.catch_up())?;
             pulls.journal_applied.store(length, Ordering::SeqCst);
         }
         pulls.log.refuse_while_damaged()?;
         let verdicts = pulls
             .filters
-            .apply(self.consumer(), &messages, self.max_count, deadline)
+            .apply(self.consumer_group(), &messages, self.max_count, deadline)
             .await?;
         if let Some(next) = messages.get(verdicts.len()) {
             result.next_begin_offset = QueueOffset(next.queue_offset());
@@ -155,6 +163,6 @@ impl Plan {
         if records.is_empty() {
             result.status = GetStatus::NoMatchedMessage;
         }
-        Ok(Got { result, records })
+        Ok(PullRead { result, records })
     }
 }

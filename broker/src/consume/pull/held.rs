@@ -1,5 +1,5 @@
-//! Pulls that wait for messages, by topic and queue. The caller reports arrivals and the time, and gets the pulls that are
-//! to be answered.
+//! The table of long polls: pull requests that the broker holds until a message arrives, by topic and queue. The caller
+//! reports arrivals and the current time, and gets back the polls that are ready to be answered.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,25 +14,27 @@ use crate::clients::Admission;
 use crate::selector::PullFilter;
 use crate::selector::sql::Selector;
 
-use super::plan::Plan;
+use super::plan::PullPlan;
 
-/// A pull whose queue has only grown by messages that it filters out is answered after this, so that its offset advances.
-const MOVE_ON: Duration = Duration::from_secs(5);
-/// With more pulls than this, those of all closed connections are dropped together, at the next check of the timeouts.
-const MOST_SEARCHED: usize = 1024;
+/// A poll whose queue has grown only by messages that it filters out is answered after this time, so that its offset
+/// advances.
+const ADVANCE_OFFSET_AFTER: Duration = Duration::from_secs(5);
+/// With more polls than this, closing a connection does not scan the table. Its polls are dropped at the next timeout
+/// check instead.
+const MAX_SCANNED_ON_CLOSE: usize = 1024;
 
-/// A pull that waits.
-pub(crate) struct Held {
-    pub(crate) plan: Plan,
+/// A pull request that waits for messages.
+pub(crate) struct LongPoll {
+    pub(crate) plan: PullPlan,
     pub(crate) responder: Responder,
     deadline: Instant,
     since: Instant,
     _admission: Admission,
 }
 
-impl Held {
+impl LongPoll {
     pub(crate) fn new(
-        plan: Plan,
+        plan: PullPlan,
         admission: Admission,
         responder: Responder,
         deadline: Instant,
@@ -47,16 +49,16 @@ impl Held {
     }
 }
 
-type Queues = HashMap<i32, Vec<Held>>;
+type Queues = HashMap<i32, Vec<LongPoll>>;
 
-/// All held pulls.
+/// All long polls of the broker.
 #[derive(Default)]
 pub struct HeldPulls {
     topics: Mutex<HashMap<Arc<str>, Queues>>,
     count: AtomicUsize,
 }
 
-/// A new message in a queue on which pulls with selectors wait.
+/// A new message in a queue on which polls with SQL selectors wait.
 pub(crate) struct SqlArrival {
     pub(crate) topic: Arc<str>,
     pub(crate) queue_id: i32,
@@ -64,39 +66,39 @@ pub(crate) struct SqlArrival {
 }
 
 impl HeldPulls {
-    /// How many there are.
+    /// The number of long polls.
     pub fn len(&self) -> usize {
         self.count.load(Ordering::SeqCst)
     }
 
-    /// Whether there is none.
+    /// Whether no long poll is waiting.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Pulls held for each queue: topic, queue id, how many, the longest wait.
+    /// For each queue: topic, queue id, number of long polls, and the longest wait so far.
     pub fn snapshot(&self) -> Vec<(String, i32, usize, Duration)> {
         let topics = self.topics.lock();
         let now = Instant::now();
         let mut all = Vec::new();
         for (topic, queues) in topics.iter() {
-            for (queue_id, held) in queues {
-                let longest = held
+            for (queue_id, polls) in queues {
+                let longest = polls
                     .iter()
                     .map(|pull| now.duration_since(pull.since))
                     .max()
                     .unwrap_or_default();
-                all.push((topic.to_string(), *queue_id, held.len(), longest));
+                all.push((topic.to_string(), *queue_id, polls.len(), longest));
             }
         }
         all
     }
 
-    pub(super) fn add(&self, held: Held) {
+    pub(super) fn add(&self, poll: LongPoll) {
         let mut topics = self.topics.lock();
         self.count.fetch_add(1, Ordering::SeqCst);
-        let queues = topics.entry(held.plan.topic.clone()).or_default();
-        queues.entry(held.plan.queue_id).or_default().push(held);
+        let queues = topics.entry(poll.plan.topic.clone()).or_default();
+        queues.entry(poll.plan.queue_id).or_default().push(poll);
     }
 
     /// Called for a new message. Moves the pulls that may match it to `ready`. Pulls with selectors are not moved;
@@ -105,76 +107,81 @@ impl HeldPulls {
         &self,
         topic: &str,
         queue_id: i32,
-        max: i64,
+        queue_end: i64,
         tags_code: i64,
-        ready: &mut Vec<Held>,
+        ready: &mut Vec<LongPoll>,
     ) -> bool {
-        let mut selectors = false;
-        self.take_from(topic, queue_id, ready, |held| {
-            if matches!(*held.plan.filter, PullFilter::Sql(_)) {
-                selectors = true;
+        let mut has_selectors = false;
+        self.take_from(topic, queue_id, ready, |poll| {
+            if matches!(*poll.plan.filter, PullFilter::Sql(_)) {
+                has_selectors = true;
                 return false;
             }
-            max > held.plan.offset && held.plan.filter.may_match(tags_code)
+            queue_end > poll.plan.offset && poll.plan.filter.may_match(tags_code)
         });
-        selectors
+        has_selectors
     }
 
     /// Moves the pulls whose selector matches the message to `ready`; each distinct selector is evaluated once.
-    pub(crate) fn arrived_for_selectors(&self, arrival: &SqlArrival, ready: &mut Vec<Held>) {
+    pub(crate) fn arrived_for_selectors(&self, arrival: &SqlArrival, ready: &mut Vec<LongPoll>) {
         let properties = minimq_protocol::properties::Properties::from_bytes(&arrival.properties);
-        let mut asked: BTreeMap<*const Selector, bool> = BTreeMap::new();
-        self.take_from(&arrival.topic, arrival.queue_id, ready, |held| {
-            let PullFilter::Sql(selector) = &*held.plan.filter else {
+        let mut results: BTreeMap<*const Selector, bool> = BTreeMap::new();
+        self.take_from(&arrival.topic, arrival.queue_id, ready, |poll| {
+            let PullFilter::Sql(selector) = &*poll.plan.filter else {
                 return false;
             };
             let key = Arc::as_ptr(selector);
-            *asked
+            *results
                 .entry(key)
                 .or_insert_with(|| selector.matches_properties(properties))
         });
     }
 
-    /// Moves the wanted pulls of one queue to `ready`.
+    /// Moves the polls of one queue that match `predicate` to `ready`.
     pub(super) fn take_from(
         &self,
         topic: &str,
         queue_id: i32,
-        ready: &mut Vec<Held>,
-        wanted: impl FnMut(&mut Held) -> bool,
+        ready: &mut Vec<LongPoll>,
+        predicate: impl FnMut(&mut LongPoll) -> bool,
     ) {
         let mut topics = self.topics.lock();
         let queues = topics.get_mut(topic);
         if let Some(waiting) = queues.and_then(|queues| queues.get_mut(&queue_id)) {
             let before = ready.len();
-            ready.extend(waiting.extract_if(.., wanted));
+            ready.extend(waiting.extract_if(.., predicate));
             self.count.fetch_sub(ready.len() - before, Ordering::SeqCst);
         }
     }
 
-    /// Removes the pulls that have timed out or lost their connection, and those that may skip messages.
-    pub(super) fn due(&self, now: Instant, max_of: impl Fn(&str, i32) -> i64) -> Vec<Held> {
-        self.take(|held| {
-            held.deadline <= now
-                || held.responder.connection().is_closed()
-                || (now.duration_since(held.since) >= MOVE_ON
-                    && max_of(&held.plan.topic, held.plan.queue_id) > held.plan.offset)
+    /// Removes the polls that have timed out or lost their connection, and those whose offset can advance past filtered
+    /// messages.
+    pub(super) fn take_due(
+        &self,
+        now: Instant,
+        queue_end_of: impl Fn(&str, i32) -> i64,
+    ) -> Vec<LongPoll> {
+        self.take(|poll| {
+            poll.deadline <= now
+                || poll.responder.connection().is_closed()
+                || (now.duration_since(poll.since) >= ADVANCE_OFFSET_AFTER
+                    && queue_end_of(&poll.plan.topic, poll.plan.queue_id) > poll.plan.offset)
         })
     }
 
     /// Drops the pulls of a closed connection.
     pub(crate) fn connection_closed(&self, connection: u64) {
-        if (1..=MOST_SEARCHED).contains(&self.len()) {
-            drop(self.take(|held| held.responder.connection().id() == connection));
+        if (1..=MAX_SCANNED_ON_CLOSE).contains(&self.len()) {
+            drop(self.take(|poll| poll.responder.connection().id() == connection));
         }
     }
 
-    pub(super) fn take(&self, mut wanted: impl FnMut(&Held) -> bool) -> Vec<Held> {
+    pub(super) fn take(&self, mut predicate: impl FnMut(&LongPoll) -> bool) -> Vec<LongPoll> {
         let mut taken = Vec::new();
         let mut topics = self.topics.lock();
         topics.retain(|_, queues| {
             queues.retain(|_, waiting| {
-                taken.extend(waiting.extract_if(.., |held| wanted(held)));
+                taken.extend(waiting.extract_if(.., |poll| predicate(poll)));
                 !waiting.is_empty()
             });
             !queues.is_empty()

@@ -1,5 +1,6 @@
-//! Shortens or holds the pulls of a consumer that has a quota. They are never refused, because stock consumers pause for 3 s after an
-//! error. A pull keeps no messages while it waits, and reads them again.
+//! Enforces consumption quotas on pulls, by returning fewer messages or by delaying the answer. A pull over quota is
+//! never refused, because Apache RocketMQ's consumers pause for 3 s after an error. A delayed pull keeps no messages in
+//! memory, and reads them again afterwards.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -16,16 +17,17 @@ use tokio::time::{Instant, sleep_until};
 use crate::quota::Exceeded;
 
 use super::Pulls;
-use super::plan::Plan;
-use super::read::Got;
+use super::plan::PullPlan;
+use super::read::PullRead;
 
-/// Even a pull that does not wait for messages waits so long for its quota. Its consumer would otherwise ask again at once.
-const SHORTEST_HOLD: Duration = Duration::from_secs(1);
+/// Even a pull that is not a long poll waits up to this long for its quota. Its consumer would otherwise ask again at
+/// once.
+const MIN_QUOTA_WAIT: Duration = Duration::from_secs(1);
 
 /// The header of a pull that comes back empty because of a quota.
-struct HeldByQuota(PullMessageResponse);
+struct ThrottledResponse(PullMessageResponse);
 
-impl<'a> Header<'a> for HeldByQuota {
+impl<'a> Header<'a> for ThrottledResponse {
     fn decode(ext: &'a ExtFields) -> Result<Self, HeaderError> {
         PullMessageResponse::decode(ext).map(Self)
     }
@@ -36,16 +38,16 @@ impl<'a> Header<'a> for HeldByQuota {
     }
 }
 
-impl Plan {
-    /// Reserves what was read. Returns whether the consumer may have all of it now.
-    pub(crate) fn claim_quota(&mut self, pulls: &Pulls, got: &Got) -> bool {
-        let count = got.result.count;
+impl PullPlan {
+    /// Reserves quota for the messages that were read. Returns whether the consumer may have all of them now.
+    pub(crate) fn claim_quota(&mut self, pulls: &Pulls, read: &PullRead) -> bool {
+        let count = read.result.count;
         count == 0
             || (self.reserve(pulls, count).is_ok()
                 && self.grant.as_ref().is_none_or(|grant| count <= grant.count))
     }
 
-    fn reserve(&mut self, pulls: &Pulls, wanted: usize) -> Result<(), Exceeded> {
+    fn reserve(&mut self, pulls: &Pulls, requested: usize) -> Result<(), Exceeded> {
         if self.grant.is_some() {
             return Ok(());
         }
@@ -53,7 +55,10 @@ impl Plan {
             .for_account
             .as_deref()
             .or(self.rights.caller().map(Caller::name));
-        if let Some(grant) = pulls.quotas.grant(self.consumer(), account, wanted)? {
+        if let Some(grant) = pulls
+            .quotas
+            .grant(self.consumer_group(), account, requested)?
+        {
             self.max_count = grant.count;
             self.grant = Some(Arc::new(grant));
         }
@@ -67,46 +72,47 @@ impl Plan {
         responder: Responder,
         mut found: GetResult,
     ) {
-        pulls.held_by_quotas.fetch_add(1, Ordering::SeqCst);
+        pulls.waiting_for_quota.fetch_add(1, Ordering::SeqCst);
         let is_granted = self.wait_for_quota(&pulls, &responder).await;
-        pulls.held_by_quotas.fetch_sub(1, Ordering::SeqCst);
+        pulls.waiting_for_quota.fetch_sub(1, Ordering::SeqCst);
         if let Err(denied) = self.rights.require(self.needed_rights()) {
             return responder.refuse(denied.code(), &denied.remark());
         }
-        if let Err(refusal) = self.check_again(&pulls, responder.connection().peer()) {
+        if let Err(refusal) = self.revalidate(&pulls, responder.connection().peer()) {
             return responder.refuse(refusal.code, &refusal.remark);
         }
         if is_granted {
-            let got = self.read(&pulls, Blocking::Refused);
-            return self.respond_or_read_from_disk(&pulls, responder, got);
+            let read = self.read(&pulls, Blocking::Refused);
+            return self.respond_or_read_from_disk(&pulls, responder, read);
         }
         // With this status the consumer pulls again, and does not take its offset for the end of the queue.
         found.status = GetStatus::NoMatchedMessage;
         found.next_begin_offset = QueueOffset(self.offset);
         found.count = 0;
         found.bytes = 0;
-        let nothing = Got {
+        let empty_read = PullRead {
             result: found,
             records: Vec::new(),
         };
-        let (code, header) = self.answer(&pulls, &pulls.config.to_arc(), &nothing);
-        responder.respond_head(code, None, Some(&HeldByQuota(header)), &[]);
+        let (code, header) = self.prepare_response(&pulls, &pulls.config.to_arc(), &empty_read);
+        responder.respond_head(code, None, Some(&ThrottledResponse(header)), &[]);
     }
 
-    /// Returns false if the pull cannot wait any longer.
+    /// Waits until quota is granted. Returns false if the pull cannot wait any longer.
     async fn wait_for_quota(&mut self, pulls: &Pulls, responder: &Responder) -> bool {
         let Err(mut exceeded) = self.reserve(pulls, self.max_count) else {
             return true;
         };
         exceeded.count_limited();
         let config = pulls.config.to_arc();
-        if pulls.held.len() + pulls.held_by_quotas.load(Ordering::SeqCst) > config.max_held_pulls {
+        if pulls.held.len() + pulls.waiting_for_quota.load(Ordering::SeqCst) > config.max_held_pulls
+        {
             return false;
         }
         let Ok(_admission) = pulls.pending_requests.admit_filter(&self.filter, &config) else {
             return false;
         };
-        let earliest = Instant::now() + SHORTEST_HOLD;
+        let earliest = Instant::now() + MIN_QUOTA_WAIT;
         let deadline = self
             .waits_until
             .map_or(earliest, |until| until.max(earliest));
@@ -121,7 +127,7 @@ impl Plan {
             }
             match self.reserve(pulls, self.max_count) {
                 Ok(()) => return true,
-                Err(still) => exceeded = still,
+                Err(still_exceeded) => exceeded = still_exceeded,
             }
         }
         false

@@ -1,7 +1,15 @@
-//! Pulling (`PullMessageProcessor` of RocketMQ 4.9.8). `check` decides whether a pull is allowed and chooses its filter, `read` reads
-//! messages and answers, `held` keeps pulls that wait for messages, `wake` reads again for them, `old_reads` paces consumers that catch
-//! up, `archived` waits for the archive, `limited` applies quotas, `deployed` answers a group that has a deployed filter, and
-//! `withheld` answers for a slave that is behind.
+//! Serves pull requests, which read a queue from a given offset (`PullMessageProcessor` of RocketMQ 4.9.8).
+//!
+//! | module | what |
+//! |---|---|
+//! | `check`, `plan` | validates a pull and chooses its filter |
+//! | `read` | reads the messages and answers |
+//! | `held`, `wake` | holds long polls, and answers them when messages arrive |
+//! | `old_reads` | throttles consumers that are far behind |
+//! | `archived` | loads messages from the archive |
+//! | `limited` | enforces quotas |
+//! | `deployed` | has a filter server evaluate a group's deployed filter |
+//! | `withheld` | redirects consumers from a lagging slave to the master |
 
 mod archived;
 mod check;
@@ -37,10 +45,10 @@ use crate::state::OffsetTable;
 use crate::statistics::Stats;
 
 pub(crate) use check::PullRequest;
-pub(crate) use held::{Held, HeldPulls, SqlArrival};
+pub(crate) use held::{HeldPulls, LongPoll, SqlArrival};
 pub(crate) use old_reads::OldReads;
-pub(crate) use plan::Plan;
-pub(crate) use read::{Got, status_name, unreadable};
+pub(crate) use plan::PullPlan;
+pub(crate) use read::{PullRead, read_refusal, status_name};
 
 /// Serves the groups that pull.
 pub(crate) struct Pulls {
@@ -60,13 +68,13 @@ pub(crate) struct Pulls {
     pub(crate) held: Arc<HeldPulls>,
     pub(crate) quotas: Arc<Quotas>,
     /// How many pulls wait for the archive.
-    pub(crate) held_by_archive: AtomicUsize,
+    pub(crate) waiting_for_archive: AtomicUsize,
     /// How many pulls wait for a quota.
-    pub(crate) held_by_quotas: AtomicUsize,
+    pub(crate) waiting_for_quota: AtomicUsize,
     pub(crate) pending_requests: Arc<PendingRequests>,
     pub(crate) old_reads: Arc<OldReads>,
     pub(crate) stopping: CancellationToken,
     pub(crate) tasks: TaskTracker,
-    /// On a slave: the length of the journal's queue when a pull last had it applied.
+    /// On a slave: the number of journal records that were known to be applied when a pull last checked.
     pub(crate) journal_applied: AtomicI64,
 }

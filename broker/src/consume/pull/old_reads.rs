@@ -1,8 +1,9 @@
-//! The budget for pulls of old messages. A consumer that catches up reads as fast as it can, and takes the processors from
-//! sends. So while messages arrive, these pulls take turns on a thread that serves no connection, and a rest follows each.
+//! Throttles pulls of old messages. A consumer that catches up reads as fast as it can, and takes CPU time from sends.
+//! So while messages are arriving, these pulls run one at a time on a thread that serves no connection, with a delay
+//! after each.
 //!
-//! A rest grows with the time that the read took, so the budget shrinks when the processors are busy. Waiting for the disk does not
-//! count.
+//! The delay grows with the duration of the read, so the budget shrinks when the CPUs are busy. Time spent waiting for
+//! the disk does not count.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,59 +16,63 @@ use tokio::time::Instant;
 use crate::config::BrokerConfig;
 
 use super::Pulls;
-use super::plan::Plan;
+use super::plan::PullPlan;
 
-/// Old reads get one of this many parts of the threads' time. Writing their answers comes on top.
-const PARTS: u32 = 6;
-/// The budget holds until no message has arrived for this long, ms.
+/// Old reads get the worker threads' total time divided by this number. Writing their answers is not counted.
+const CPU_SHARE_DIVISOR: u32 = 6;
+/// Throttling ends when no message has arrived for this long.
 const QUIET_MS: i64 = 100;
-/// A timer fires up to this much late. That time counts as rest.
-const LATE: Duration = Duration::from_millis(1);
-/// The longest rest, for a read that the system has interrupted.
-const LONGEST: Duration = Duration::from_millis(10);
-/// For each byte that is appended, this many may be read without a rest. Otherwise a consumer might never catch up.
-const CATCH_UP: i64 = 2;
-/// At most this many such bytes are saved up.
-const MOST_CREDIT: i64 = 4 << 20;
-/// What a byte from the archive counts, ns. Other threads fetch and unpack it, so its pull cannot measure that time.
+/// A timer fires up to this much late. That time counts towards the next delay.
+const TIMER_SLACK: Duration = Duration::from_millis(1);
+/// Caps the delay, since a read that the OS has preempted appears to take very long.
+const MAX_DELAY: Duration = Duration::from_millis(10);
+/// For each appended byte, this many bytes may be read without a delay. Otherwise a consumer might never catch up.
+const CREDIT_PER_APPENDED_BYTE: i64 = 2;
+/// Maximum accumulated credit.
+const MAX_CREDIT_BYTES: i64 = 4 << 20;
+/// Assumed CPU cost of one archived byte. Other threads fetch and decompress it, so the pull cannot measure that time.
 const ARCHIVED_BYTE_NS: u64 = 5;
 
-/// Pulls wait for the lock in the order of their arrival.
+/// The shared budget. Pulls acquire the lock in arrival order.
 pub(crate) type OldReads = Mutex<Budget>;
 
-/// What old reads have spent.
+/// The state of the throttle.
 #[derive(Debug, Default)]
 pub struct Budget {
-    /// When the last rest ends.
-    rested: Option<Instant>,
-    /// Bytes that may be read without a rest.
+    /// When the current delay ends.
+    next_read_at: Option<Instant>,
+    /// Bytes that may be read without a delay.
     credit: i64,
-    /// Where the log ended at the last turn.
+    /// The end of the commit log at the previous read.
     log_end: i64,
 }
 
 impl Budget {
-    /// Begins a turn. Returns until when it must wait.
-    fn begin(&mut self, log_end: i64) -> Option<Instant> {
+    /// Adds credit for newly appended bytes. Returns the time until which the read must wait, if any.
+    fn begin_read(&mut self, log_end: i64) -> Option<Instant> {
         let appended = log_end - std::mem::replace(&mut self.log_end, log_end);
-        self.credit = (self.credit + CATCH_UP * appended.max(0)).min(MOST_CREDIT);
-        self.rested.filter(|_| self.credit <= 0)
+        self.credit =
+            (self.credit + CREDIT_PER_APPENDED_BYTE * appended.max(0)).min(MAX_CREDIT_BYTES);
+        self.next_read_at.filter(|_| self.credit <= 0)
     }
 
-    /// Ends a turn that has read `bytes` in the time `took`, on a machine with so many `threads`.
-    fn end(&mut self, bytes: usize, (begun, took): (Instant, Duration), threads: u32) {
+    /// Charges a finished read to the credit, or else sets the next delay. `threads` is the runtime's number of worker
+    /// threads.
+    fn end_read(&mut self, bytes: usize, (started, took): (Instant, Duration), threads: u32) {
         if self.credit > 0 {
             self.credit -= bytes as i64;
             return;
         }
-        let from = self.rested.map_or(begun, |rested| rested.max(begun - LATE));
-        self.rested = Some(from + (took * PARTS / threads).min(LONGEST));
+        let from = self.next_read_at.map_or(started, |next_read_at| {
+            next_read_at.max(started - TIMER_SLACK)
+        });
+        self.next_read_at = Some(from + (took * CPU_SHARE_DIVISOR / threads).min(MAX_DELAY));
     }
 }
 
-impl Plan {
+impl PullPlan {
     /// Whether this pull has to wait for the budget.
-    pub(crate) fn takes_turns(&self, pulls: &Pulls, config: &BrokerConfig) -> bool {
+    pub(crate) fn is_throttled(&self, pulls: &Pulls, config: &BrokerConfig) -> bool {
         let since_ms = pulls.clock.now_ms() - pulls.store.log().last_store_timestamp();
         let reader = pulls.store.reader();
         config.broker.cold_data_flow_control_enable
@@ -76,15 +81,17 @@ impl Plan {
                 || self.needs_archive(pulls))
     }
 
-    pub(crate) async fn read_in_turn(self, pulls: Arc<Pulls>, responder: Responder) {
+    pub(crate) async fn read_throttled(self, pulls: Arc<Pulls>, responder: Responder) {
         let mut budget = pulls.old_reads.lock().await;
-        let rested = budget.begin(pulls.store.log().max_offset().get());
-        if let Some(rested) = rested.filter(|rested| *rested > Instant::now()) {
-            tokio::time::sleep_until(rested).await;
+        let next_read_at = budget.begin_read(pulls.store.log().max_offset().get());
+        if let Some(next_read_at) =
+            next_read_at.filter(|next_read_at| *next_read_at > Instant::now())
+        {
+            tokio::time::sleep_until(next_read_at).await;
         }
-        let begun = Instant::now();
+        let started = Instant::now();
         let is_archived = self.needs_archive(&pulls);
-        let got = if is_archived {
+        let read = if is_archived {
             self.read(&pulls, Blocking::Refused)
         } else {
             // Even a read that does not wait makes the kernel find memory for reading ahead, which can take milliseconds.
@@ -92,18 +99,18 @@ impl Plan {
             let shared = pulls.clone();
             let reading =
                 tokio::task::spawn_blocking(move || plan.read(&shared, Blocking::Refused));
-            let Ok(got) = reading.await else { return };
-            got
+            let Ok(read) = reading.await else { return };
+            read
         };
-        let bytes = got.as_ref().map_or(0, |got| got.result.bytes);
-        let mut took = begun.elapsed();
+        let bytes = read.as_ref().map_or(0, |read| read.result.bytes);
+        let mut took = started.elapsed();
         if is_archived {
             took = took.max(Duration::from_nanos(bytes as u64 * ARCHIVED_BYTE_NS));
         }
         let threads = tokio::runtime::Handle::current().metrics().num_workers() as u32;
-        budget.end(bytes, (begun, took), threads);
+        budget.end_read(bytes, (started, took), threads);
         drop(budget);
-        self.respond_or_read_from_disk(&pulls, responder, got);
+        self.respond_or_read_from_disk(&pulls, responder, read);
     }
 }
 
@@ -120,15 +127,15 @@ mod tests {
             (MS, 2, 3 * MS),
             (2 * MS, 2, 6 * MS),
             (2 * MS, 6, 2 * MS),
-            (900 * MS, 2, LONGEST),
+            (900 * MS, 2, MAX_DELAY),
         ] {
             let mut budget = Budget::default();
-            assert_eq!(budget.begin(0), None);
-            budget.end(1000, (now, took), threads);
-            assert_eq!(budget.begin(0), Some(now + next));
+            assert_eq!(budget.begin_read(0), None);
+            budget.end_read(1000, (now, took), threads);
+            assert_eq!(budget.begin_read(0), Some(now + next));
             // A pause earns no more than a timer loses.
-            budget.end(1000, (now + 1000 * MS, took), threads);
-            assert_eq!(budget.begin(0), Some(now + 999 * MS + next));
+            budget.end_read(1000, (now + 1000 * MS, took), threads);
+            assert_eq!(budget.begin_read(0), Some(now + 999 * MS + next));
         }
     }
 
@@ -136,13 +143,13 @@ mod tests {
     fn twice_as_much_as_is_appended_is_read_without_a_rest() {
         let mut budget = Budget::default();
         let now = Instant::now();
-        budget.end(0, (now, MS), 2);
+        budget.end_read(0, (now, MS), 2);
         let mut free_reads = |log_end| {
             let read = || {
                 budget
-                    .begin(log_end)
+                    .begin_read(log_end)
                     .is_none()
-                    .then(|| budget.end(1024, (now, MS), 2))
+                    .then(|| budget.end_read(1024, (now, MS), 2))
             };
             std::iter::from_fn(read).count()
         };

@@ -1,4 +1,5 @@
-//! What is read for a pull. A held pull is kept as this.
+//! `PullPlan`: a validated pull request, with everything needed to read its messages. A long poll keeps its plan while
+//! it waits.
 
 use std::sync::Arc;
 
@@ -14,7 +15,7 @@ use crate::statistics::GetItems;
 
 /// The data needed to read messages for a pull, without its connection.
 #[derive(Debug, Clone)]
-pub(crate) struct Plan {
+pub(crate) struct PullPlan {
     pub(crate) group: Arc<str>,
     /// The consumer's group, if a filter server pulls for it under a group of its own.
     pub(crate) for_group: Option<Arc<str>>,
@@ -25,7 +26,7 @@ pub(crate) struct Plan {
     pub(crate) for_account: Option<Arc<str>>,
     /// Until when the consumer is willing to wait for messages.
     pub(crate) waits_until: Option<Instant>,
-    /// What its quotas allow, once it has found messages.
+    /// The quota reserved for this pull, once it has found messages.
     pub(crate) grant: Option<Arc<Grant>>,
     pub(crate) topic: Arc<str>,
     pub(crate) queue_id: i32,
@@ -35,19 +36,19 @@ pub(crate) struct Plan {
     pub(crate) filter: Arc<PullFilter>,
     /// Version of the group's subscription that the client knows; `None` if the pull contains its filter.
     pub(crate) sub_version: Option<i64>,
-    pub(crate) figures: Arc<GetItems>,
-    /// Brokers to pull from next: usually, and when this one has much to read.
-    pub(crate) suggested: (i64, i64),
+    pub(crate) stats: Arc<GetItems>,
+    /// The broker ids to suggest for the next pull: normally, and when the consumer is far behind.
+    pub(crate) suggested_brokers: (i64, i64),
 }
 
-impl Plan {
-    /// What the consumer needs for as long as the pull lasts.
+impl PullPlan {
+    /// The access rights that the consumer needs for as long as the pull lasts.
     pub(super) fn needed_rights(&self) -> [Right<'_>; 2] {
         AccessLevel::Consume.on_both(&self.group, &self.topic)
     }
 
-    /// The response code for what a read brought.
-    pub(crate) fn code_of(&self, status: GetStatus) -> i32 {
+    /// Maps the status of a store read to the pull's response code.
+    pub(crate) fn response_code(&self, status: GetStatus) -> i32 {
         match status {
             GetStatus::Found => response::SUCCESS,
             GetStatus::NoMatchedMessage | GetStatus::MessageWasRemoving => {

@@ -1,4 +1,5 @@
-//! Reading for a pull, and its answer.
+//! Reads the messages for a validated pull request and sends the response. Also corrects offsets that lie outside the
+//! queue, and moves reads that would block to another thread or to the archive's loader.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,18 +22,18 @@ use crate::log::records::{append_one, own_message};
 use crate::selector::stored_bits::Wanted;
 
 use super::Pulls;
-use super::plan::Plan;
+use super::plan::PullPlan;
 
 /// How long a pull looks through messages that its filters reject.
 pub(super) const SCAN_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// What a read brought.
-pub(crate) struct Got {
+/// The result of one read: the store's status and offsets, and the encoded records.
+pub(crate) struct PullRead {
     pub(crate) result: GetResult,
     pub(crate) records: Vec<Bytes>,
 }
 
-pub(crate) fn unreadable(error: &ReadError) -> Refusal {
+pub(crate) fn read_refusal(error: &ReadError) -> Refusal {
     Refusal::error(format!("store getMessage return null: {error}"))
 }
 
@@ -50,37 +51,41 @@ pub(crate) fn status_name(status: GetStatus) -> &'static str {
     }
 }
 
-impl Plan {
-    pub(crate) fn read(&self, pulls: &Pulls, blocking: Blocking) -> Result<Got, ReadError> {
+impl PullPlan {
+    pub(crate) fn read(&self, pulls: &Pulls, blocking: Blocking) -> Result<PullRead, ReadError> {
         let queue = GroupQueue::new(&self.group, &self.topic, self.queue_id);
         let new_queues = &pulls.positions.new_queues;
         let is_stale = new_queues.is_stale(queue, self.connection, self.offset);
         let request = GetRequest {
             topic: &self.topic,
             queue_id: self.queue_id,
-            // An offset of a deleted topic is outside of this queue, however long that is.
+            // An offset from before the topic was deleted and recreated must count as out of range, however long the
+            // new queue is.
             offset: QueueOffset(if is_stale { i64::MAX } else { self.offset }),
             max_count: self.max_count,
             max_bytes: self.max_bytes,
         };
         let mut records = Vec::new();
-        let keys = pulls.config.get();
+        let config = pulls.config.get();
         let registered = &*pulls.registered_filters;
-        let mut wanted = Wanted::new(&self.filter);
-        if keys.store.enable_consume_queue_ext {
-            wanted = wanted.with_bits(registered, &self.topic, &self.group);
+        let mut matcher = Wanted::new(&self.filter);
+        if config.store.enable_consume_queue_ext {
+            matcher = matcher.with_bits(registered, &self.topic, &self.group);
         }
-        if keys.broker.filter_support_retry {
-            wanted = wanted.with_retry(registered, &self.topic);
+        if config.broker.filter_support_retry {
+            matcher = matcher.with_retry(registered, &self.topic);
         }
-        let begun = Instant::now();
-        let deadline = begun + SCAN_TIMEOUT;
+        let started = Instant::now();
+        let deadline = started + SCAN_TIMEOUT;
         let mut result =
-            wanted.read_until(deadline, &pulls.store, &request, blocking, &mut records)?;
-        if !wanted.holds(registered, &self.topic, &self.group) {
+            matcher.read_until(deadline, &pulls.store, &request, blocking, &mut records)?;
+        // If the group's registered filter changed during the read, its precomputed bloom bits were invalid: read again
+        // without them.
+        if !matcher.holds(registered, &self.topic, &self.group) {
             records.clear();
-            let mut wanted = Wanted::new(&self.filter);
-            result = wanted.read_until(deadline, &pulls.store, &request, blocking, &mut records)?;
+            let mut matcher = Wanted::new(&self.filter);
+            result =
+                matcher.read_until(deadline, &pulls.store, &request, blocking, &mut records)?;
         }
         pulls
             .positions
@@ -101,17 +106,18 @@ impl Plan {
             result.next_begin_offset = if is_stale || was_deleted() {
                 result.min_offset
             } else {
-                self.offset_within(pulls, &result)
+                self.corrected_offset(pulls, &result)
             };
         }
-        let time = begun.elapsed();
+        let time = started.elapsed();
         pulls.stats.store.get_took(result.count, time);
-        self.figures.took(time.as_millis() as i64);
-        Ok(Got { result, records })
+        self.stats.took(time.as_millis() as i64);
+        Ok(PullRead { result, records })
     }
 
-    /// Where a consumer goes on that has asked for an offset beyond the end of its queue, so that its group skips no message.
-    fn offset_within(&self, pulls: &Pulls, result: &GetResult) -> QueueOffset {
+    /// The offset at which a consumer resumes after asking for one beyond the end of its queue, chosen so that its
+    /// group skips no message.
+    fn corrected_offset(&self, pulls: &Pulls, result: &GetResult) -> QueueOffset {
         let next = pulls
             .store
             .log_store()
@@ -120,7 +126,8 @@ impl Plan {
             && !pulls
                 .positions
                 .is_stored_beyond_end(&self.group, &self.topic, self.queue_id);
-        // The messages up to its offset may exist, and only be missing in this queue so far.
+        // The messages up to the requested offset may exist, and just not be dispatched or replicated to this queue
+        // yet.
         if self.offset <= next.get() || may_be_behind {
             return result.max_offset;
         }
@@ -136,10 +143,10 @@ impl Plan {
     }
 
     /// Records how far the group has read, and what its filters have dropped before and after the messages that it gets.
-    pub(super) fn record_progress(&self, pulls: &Pulls, got: &Got) {
-        let (progress, next) = (&self.figures.pulled, got.result.next_begin_offset.get());
+    pub(super) fn record_progress(&self, pulls: &Pulls, read: &PullRead) {
+        let (progress, next) = (&self.stats.pulled, read.result.next_begin_offset.get());
         progress.record_read(self.offset..next);
-        if next.saturating_sub(self.offset) <= got.result.count as i64 {
+        if next.saturating_sub(self.offset) <= read.result.count as i64 {
             return;
         }
         let offsets_in = |records: &Bytes| {
@@ -147,11 +154,11 @@ impl Plan {
                 .map_while(Result::ok)
                 .map(|message| message.queue_offset())
         };
-        let first = got
+        let first = read
             .records
             .first()
             .and_then(|records| offsets_in(records).next());
-        let last = got
+        let last = read
             .records
             .last()
             .and_then(|records| offsets_in(records).last());
@@ -165,21 +172,22 @@ impl Plan {
         }
     }
 
-    pub(crate) fn answer(
+    /// Records statistics, quota use and progress, and returns the response's code and header.
+    pub(crate) fn prepare_response(
         &self,
         pulls: &Arc<Pulls>,
         config: &BrokerConfig,
-        got: &Got,
+        read: &PullRead,
     ) -> (i32, PullMessageResponse) {
-        let result = &got.result;
+        let result = &read.result;
         if result.count > 0 {
-            pulls.stats.got(&self.figures, result.count, result.bytes);
+            pulls.stats.got(&self.stats, result.count, result.bytes);
         }
         if let Some(grant) = &self.grant {
             grant.note_used(result.count);
         }
-        self.record_progress(pulls, got);
-        let (normal, slow) = self.suggested;
+        self.record_progress(pulls, read);
+        let (normal, slow) = self.suggested_brokers;
         let mut suggested = match (
             config.broker.slave_read_enable,
             result.suggest_pulling_from_slave,
@@ -188,13 +196,13 @@ impl Plan {
             (true, true) => slow,
             (true, false) => normal,
         };
-        let mut code = self.code_of(result.status);
+        let mut code = self.response_code(result.status);
         let mut next_begin_offset = result.next_begin_offset.get();
         if code == response::PULL_OFFSET_MOVED {
             if config.is_slave() && !config.store.offset_check_in_slave {
                 code = response::PULL_RETRY_IMMEDIATELY;
                 suggested = normal;
-                // The master may still have what this slave lacks, but not what lies below the floor.
+                // The master may still have what this slave lacks, but nothing below the topic's low watermark.
                 if result.status == GetStatus::OffsetTooSmall {
                     next_begin_offset = next_begin_offset.max(
                         pulls
@@ -206,7 +214,7 @@ impl Plan {
                 // The consumer keeps its offset, and tries again after a pause.
                 code = response::SERVICE_NOT_AVAILABLE;
             } else {
-                self.tell_offset_moved(pulls, result.next_begin_offset.get());
+                self.publish_offset_moved(pulls, result.next_begin_offset.get());
             }
         }
         let header = PullMessageResponse {
@@ -218,8 +226,8 @@ impl Plan {
         (code, header)
     }
 
-    /// An event for operators in `OFFSET_MOVED_EVENT`.
-    fn tell_offset_moved(&self, pulls: &Arc<Pulls>, offset_new: i64) {
+    /// Stores an event for operators in the topic `OFFSET_MOVED_EVENT`.
+    fn publish_offset_moved(&self, pulls: &Arc<Pulls>, offset_new: i64) {
         if pulls.config.get().is_slave() {
             return;
         }
@@ -251,9 +259,9 @@ impl Plan {
     /// Reads on this thread, which may wait for the disk, and answers.
     fn read_and_respond(self, pulls: &Arc<Pulls>, responder: Responder) {
         match self.read(pulls, Blocking::Allowed) {
-            Ok(got) => self.respond(pulls, responder, got),
+            Ok(read) => self.respond(pulls, responder, read),
             Err(error) => {
-                let refusal = unreadable(&error);
+                let refusal = read_refusal(&error);
                 responder.refuse(refusal.code, &refusal.remark);
             }
         }
@@ -264,10 +272,10 @@ impl Plan {
         self,
         pulls: &Arc<Pulls>,
         responder: Responder,
-        got: Result<Got, ReadError>,
+        read: Result<PullRead, ReadError>,
     ) {
-        match got {
-            Ok(got) => self.respond(pulls, responder, got),
+        match read {
+            Ok(read) => self.respond(pulls, responder, read),
             Err(ReadError::WouldBlock) if self.needs_archive(pulls) => {
                 self.respond_from_archive(pulls, responder)
             }
@@ -284,12 +292,12 @@ impl Plan {
         }
     }
 
-    /// Ends a result before the first retry or dead letter of a topic that the consumer may not read.
-    fn consumable(&self, mut got: Got) -> Result<Got, Refusal> {
+    /// Truncates a result before the first retry or dead letter whose original topic the consumer may not read.
+    fn truncate_to_authorized(&self, mut read: PullRead) -> Result<PullRead, Refusal> {
         if !self.rights.checks_each_message_of(&self.topic) {
-            return Ok(got);
+            return Ok(read);
         }
-        let messages: Result<Vec<_>, _> = got
+        let messages: Result<Vec<_>, _> = read
             .records
             .iter()
             .cloned()
@@ -299,44 +307,50 @@ impl Plan {
             messages.map_err(|error| Refusal::error(format!("a message is damaged: {error}")))?;
         let count = self.rights.consumable_prefix_len(&messages)?;
         if let Some(next) = messages.get(count) {
-            got.result.next_begin_offset = QueueOffset(next.queue_offset());
-            got.records = messages
+            read.result.next_begin_offset = QueueOffset(next.queue_offset());
+            read.records = messages
                 .into_iter()
                 .take(count)
                 .map(|message| message.into_raw())
                 .collect();
-            got.result.count = count;
-            got.result.bytes = got.records.iter().map(Bytes::len).sum();
+            read.result.count = count;
+            read.result.bytes = read.records.iter().map(Bytes::len).sum();
         }
-        Ok(got)
+        Ok(read)
     }
 
-    pub(crate) fn respond(mut self, pulls: &Arc<Pulls>, responder: Responder, got: Got) {
-        if !self.claim_quota(pulls, &got) {
-            spawn(self.respond_within_quota(pulls.clone(), responder.held(), got.result));
-        } else if self.needs_verdicts(pulls, &got) {
-            spawn(self.filter_and_respond(pulls.clone(), responder, got));
+    pub(crate) fn respond(mut self, pulls: &Arc<Pulls>, responder: Responder, read: PullRead) {
+        if !self.claim_quota(pulls, &read) {
+            spawn(self.respond_within_quota(pulls.clone(), responder.held(), read.result));
+        } else if self.needs_verdicts(pulls, &read) {
+            spawn(self.filter_and_respond(pulls.clone(), responder, read));
         } else {
-            self.respond_if_allowed(pulls, responder, got);
+            self.respond_if_allowed(pulls, responder, read);
         }
     }
 
-    /// A right may have been withdrawn while the pull waited for messages, for the disk or for a filter server.
-    pub(super) fn respond_if_allowed(&self, pulls: &Arc<Pulls>, responder: Responder, got: Got) {
+    /// Checks the access rights again and responds. A right may have been revoked while the pull waited for messages,
+    /// the disk or a filter server.
+    pub(super) fn respond_if_allowed(
+        &self,
+        pulls: &Arc<Pulls>,
+        responder: Responder,
+        read: PullRead,
+    ) {
         let allowed = self
             .rights
             .require(self.needed_rights())
             .map_err(Refusal::from);
-        let got = match allowed.and_then(|()| self.consumable(got)) {
-            Ok(got) => got,
+        let read = match allowed.and_then(|()| self.truncate_to_authorized(read)) {
+            Ok(read) => read,
             Err(refusal) => return responder.refuse(refusal.code, &refusal.remark),
         };
-        let (code, header) = self.answer(pulls, &pulls.config.to_arc(), &got);
+        let (code, header) = self.prepare_response(pulls, &pulls.config.to_arc(), &read);
         responder.respond_head(
             code,
-            Some(status_name(got.result.status)),
+            Some(status_name(read.result.status)),
             Some(&header),
-            &got.records,
+            &read.records,
         );
     }
 }

@@ -1,5 +1,5 @@
-//! Answers held pulls: when a matching message arrives, at their timeout, and when their queue has grown only by messages that
-//! their filter rejects.
+//! Holds and wakes long polls (pull requests that wait for messages). A poll is answered when a matching message
+//! arrives, at its timeout, or when its queue has grown only by messages that its filter rejects.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,42 +12,43 @@ use crate::base::runs_after;
 use crate::config::BrokerConfig;
 
 use super::Pulls;
-use super::held::Held;
+use super::held::LongPoll;
 
 /// Interval at which timeouts are checked.
 const TIMEOUT_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 impl Pulls {
-    /// Holds a pull until a message for it arrives. If one arrived since the pull looked, the pull is answered at once.
-    pub(crate) fn hold(self: &Arc<Self>, held: Held, config: &BrokerConfig) {
+    /// Holds a pull until a message for it arrives. If a message has arrived since the pull's read, answers at once.
+    pub(crate) fn hold(self: &Arc<Self>, poll: LongPoll, config: &BrokerConfig) {
         if self.stopping.is_cancelled() {
-            return self.run_again(held);
+            return self.resume_poll(poll);
         }
         if self.held.len() >= config.max_held_pulls {
             let remark = format!(
                 "the broker already holds {} pulls (maxHeldPulls)",
                 config.max_held_pulls
             );
-            return held.responder.refuse(response::SYSTEM_BUSY, &remark);
+            return poll.responder.refuse(response::SYSTEM_BUSY, &remark);
         }
-        let topic = held.plan.topic.clone();
-        let queue_id = held.plan.queue_id;
-        let offset = held.plan.offset;
-        self.held.add(held);
-        let max = self.readable_end(&topic, queue_id);
-        if max <= offset {
+        let topic = poll.plan.topic.clone();
+        let queue_id = poll.plan.queue_id;
+        let offset = poll.plan.offset;
+        self.held.add(poll);
+        let queue_end = self.readable_end(&topic, queue_id);
+        if queue_end <= offset {
             return;
         }
-        let mut behind = Vec::new();
-        self.held
-            .take_from(&topic, queue_id, &mut behind, |held| held.plan.offset < max);
-        for held in behind {
-            self.run_again(held);
+        let mut ready = Vec::new();
+        self.held.take_from(&topic, queue_id, &mut ready, |poll| {
+            poll.plan.offset < queue_end
+        });
+        for poll in ready {
+            self.resume_poll(poll);
         }
     }
 
-    /// Where a queue ends. 0 while the store hides messages that slaves do not have yet: a pull may wait for one of them, and must
-    /// not be answered because the queue is longer than its offset.
+    /// A queue's end offset, or 0 while the store hides messages that the slaves do not have yet. A poll may be waiting
+    /// for a hidden message, and must not be woken merely because the queue extends past its offset.
     fn readable_end(&self, topic: &str, queue_id: i32) -> i64 {
         if self.store.hides_messages() {
             0
@@ -58,57 +59,57 @@ impl Pulls {
 
     /// Checks the pull and reads again, and answers with the result even if no message was found, as `PullRequestHoldService` of
     /// RocketMQ 4.9.8 does.
-    pub(crate) fn run_again(self: &Arc<Self>, held: Held) {
-        let Held {
+    pub(crate) fn resume_poll(self: &Arc<Self>, poll: LongPoll) {
+        let LongPoll {
             mut plan,
             responder,
             ..
-        } = held;
+        } = poll;
         if responder.connection().is_closed() {
             return;
         }
-        if let Err(refusal) = plan.check_again(self, responder.connection().peer()) {
+        if let Err(refusal) = plan.revalidate(self, responder.connection().peer()) {
             return responder.refuse(refusal.code, &refusal.remark);
         }
-        let got = plan.read(self, Blocking::Refused);
-        plan.respond_or_read_from_disk(self, responder, got);
+        let read = plan.read(self, Blocking::Refused);
+        plan.respond_or_read_from_disk(self, responder, read);
     }
 
     /// Answers pulls at their timeout. Ends when the broker stops.
     pub(crate) async fn answer_due_pulls(self: Arc<Self>) {
         while runs_after(&self.stopping, TIMEOUT_CHECK_INTERVAL).await {
             let end = |topic: &str, queue_id| self.readable_end(topic, queue_id);
-            let due = self.held.due(Instant::now(), end);
-            for held in due {
-                self.run_again(held);
+            let due = self.held.take_due(Instant::now(), end);
+            for poll in due {
+                self.resume_poll(poll);
             }
         }
     }
 
     /// Answers all held pulls at once: because the broker stops, or because hidden messages may be read now.
     pub(crate) fn release_pulls(self: &Arc<Self>) {
-        for held in self.held.take(|_| true) {
-            self.run_again(held);
+        for poll in self.held.take(|_| true) {
+            self.resume_poll(poll);
         }
     }
 
     /// Refuses the held pulls whose right was withdrawn.
-    pub(crate) fn refuse_without_right(self: &Arc<Self>) {
-        let lacks_right = |held: &Held| !held.plan.rights.allows(held.plan.needed_rights());
-        for held in self.held.take(lacks_right) {
-            self.run_again(held);
+    pub(crate) fn refuse_unauthorized_polls(self: &Arc<Self>) {
+        let lacks_right = |poll: &LongPoll| !poll.plan.rights.allows(poll.plan.needed_rights());
+        for poll in self.held.take(lacks_right) {
+            self.resume_poll(poll);
         }
     }
 
-    /// Answers the held pulls of a deleted topic. If it is made again, its first messages lie before their offsets and would not
-    /// wake them.
+    /// Answers the long polls of a deleted topic. If the topic is recreated, its first messages lie below the polls'
+    /// offsets and would not wake them.
     pub(crate) fn release_pulls_of(self: &Arc<Self>, topic: &str) {
         let pulls = self.clone();
-        let taken = self.held.take(|held| *held.plan.topic == *topic);
-        // The caller holds the journal's lock.
+        let taken = self.held.take(|poll| *poll.plan.topic == *topic);
+        // Answer from another task, because the caller holds the journal's lock.
         self.tasks.spawn(async move {
-            for held in taken {
-                pulls.run_again(held);
+            for poll in taken {
+                pulls.resume_poll(poll);
             }
         });
     }

@@ -1,4 +1,5 @@
-//! Answers a pull without messages, so that its consumer keeps its offset and turns to the master.
+//! Lets a slave that is behind answer a pull with no messages, so that the consumer keeps its offset and pulls from the
+//! master (broker id 0) next.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,16 +9,17 @@ use minimq_protocol::header::PullMessageResponse;
 use minimq_remoting::Responder;
 use minimq_store::GetStatus;
 
-use super::plan::Plan;
+use super::plan::PullPlan;
 use super::{Pulls, status_name};
 
-/// A consumer whose route takes this broker for the master asks again at once.
-const PAUSE: Duration = Duration::from_millis(50);
+/// Prevents a busy loop: a consumer whose route still lists this broker as the master pulls again at once.
+const RESPONSE_DELAY: Duration = Duration::from_millis(50);
 
-impl Plan {
-    /// A refusal would not do: a stock consumer would pause for seconds, and then ask the same broker again.
-    pub(crate) async fn withhold(self, pulls: Arc<Pulls>, responder: Responder) {
-        tokio::time::sleep(PAUSE).await;
+impl PullPlan {
+    /// Sends an empty response that suggests the master. After an error response, an Apache RocketMQ consumer would
+    /// pause for seconds, and then ask the same broker again.
+    pub(crate) async fn redirect_to_master(self, pulls: Arc<Pulls>, responder: Responder) {
+        tokio::time::sleep(RESPONSE_DELAY).await;
         let reader = pulls.store.reader();
         let header = PullMessageResponse {
             suggest_which_broker_id: 0,
