@@ -45,7 +45,8 @@ impl ArrivalListener {
 impl DispatchListener for ArrivalListener {
     fn is_waiting(&self) -> bool {
         let broker = self.broker.upgrade();
-        broker.is_some_and(|broker| !broker.held.is_empty() || broker.receives.workers.is_waiting())
+        broker
+            .is_some_and(|broker| !broker.held.is_empty() || broker.receives.workers.has_waiters())
     }
 
     fn delayed_messages(&self) {
@@ -71,7 +72,7 @@ impl DispatchListener for ArrivalListener {
         let Some(broker) = self.broker.upgrade() else {
             return;
         };
-        if broker.receives.workers.is_waiting() && message.topic != name::JOURNAL_TOPIC {
+        if broker.receives.workers.has_waiters() && message.topic != name::JOURNAL_TOPIC {
             let mut ready = self.ready.lock();
             if let Some(origin) =
                 origin_in(message.topic, Properties::from_bytes(message.properties))

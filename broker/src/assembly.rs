@@ -23,7 +23,7 @@ use crate::consume::Locking;
 use crate::consume::filters::{FilterRunner, Filters};
 use crate::consume::positions::Positions;
 use crate::consume::pull::{HeldPulls, OldReads, Pulls};
-use crate::consume::receive::Receives;
+use crate::consume::receive::ReceiveService;
 use crate::consume::retries::Retries;
 use crate::dedup::Dedup;
 use crate::ha::{Forwarding, Replication, Role, RoleFiles, SetUsers};
@@ -226,7 +226,7 @@ pub(crate) fn assemble(parts: Parts, others: Others) -> Arc<Broker> {
         starts_empty [waiting_for_archive, waiting_for_quota, journal_applied],
         registered_filters: tables.filters.clone(),
     });
-    let receives = service!(Receives {
+    let receives = service!(ReceiveService {
         uses [config, clock, store, log, archive_reads, topics, groups, offsets, delay_levels,
             clients, stats, metadata, positions, retries, filters, stopping, quotas],
         starts_empty [workers],

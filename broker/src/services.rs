@@ -24,7 +24,7 @@ use crate::consume::Locking;
 use crate::consume::filters::Filters;
 use crate::consume::positions::{LagHistory, Positions};
 use crate::consume::pull::{HeldPulls, OldReads, Pulls};
-use crate::consume::receive::Receives;
+use crate::consume::receive::ReceiveService;
 use crate::consume::retries::Retries;
 use crate::ha::{Forwarding, Master, Replication, Role};
 use crate::log::Log;
@@ -168,7 +168,7 @@ pub struct Broker {
     pub(crate) retries: Arc<Retries>,
     pub(crate) filters: Arc<Filters>,
     pub(crate) pulls: Arc<Pulls>,
-    pub(crate) receives: Arc<Receives>,
+    pub(crate) receives: Arc<ReceiveService>,
     pub(crate) replication: Arc<Replication>,
     pub(crate) registrar: Arc<Registrar>,
     pub(crate) catalog: Arc<Catalog>,

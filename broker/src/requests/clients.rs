@@ -42,7 +42,7 @@ pub(crate) fn unregister(cx: &RequestContext<'_, '_>, request: &Command) -> Hand
             .is_none_or(|g| g.notify_consumer_ids_changed_enable);
         let workers = &broker.receives.workers;
         let consumer = match sdk_identity(request) {
-            Some(identity) => Consumer::BehindProxy(workers.sdk_clients.open(identity)),
+            Some(identity) => Consumer::BehindProxy(workers.sdk_clients.get_or_register(identity)),
             None => Consumer::Connected(connection.clone()),
         };
         workers.member_left(group, &consumer);

@@ -20,7 +20,8 @@ use tokio::time::Instant;
 use crate::base::Refusal;
 use crate::clients::{Admission, filter_for};
 use crate::consume::receive::{
-    Handle, MOST_ACKNOWLEDGED, Outcome, ReceiveRequest, ReceivedBatch, Settled, Settlement, Start,
+    DeliveryHandle, MAX_ACKS_PER_REQUEST, ReceiveRequest, ReceivedBatch, SettleReceiver,
+    SettleResult, Settlement, Start,
 };
 use crate::services::Broker;
 use crate::state::MAX_QUEUES;
@@ -109,14 +110,19 @@ pub(crate) fn receive(cx: &mut RequestContext<'_, '_>, request: &Command) -> Res
             &broker.config.get(),
         )?,
         in_order: header.order,
-        renews: header.auto_renew,
-        retries: header.max_reconsume_times,
+        auto_renew: header.auto_renew,
+        max_retries: header.max_reconsume_times,
         attempt_id: header
             .attempt_id
             .filter(|id| (1..=128).contains(&id.len()))
             .map(str::to_owned),
-        sdk_client: sdk_identity(request)
-            .map(|identity| broker.receives.workers.sdk_clients.open(identity)),
+        sdk_client: sdk_identity(request).map(|identity| {
+            broker
+                .receives
+                .workers
+                .sdk_clients
+                .get_or_register(identity)
+        }),
     };
     let admission = broker
         .pending_requests
@@ -143,7 +149,7 @@ pub(crate) fn receive(cx: &mut RequestContext<'_, '_>, request: &Command) -> Res
 fn respond(responder: Responder, invisible_time: i64, revive_qid: i32, batch: &ReceivedBatch) {
     let mut starts = Vec::new();
     let mut offsets = Vec::new();
-    for queue in batch.places.chunk_by(|a, b| a.0 == b.0) {
+    for queue in batch.positions.chunk_by(|a, b| a.0 == b.0) {
         let id = queue[0].0;
         let all = queue.iter().map(|(_, offset)| *offset);
         starts.push(format!("0 {id} {}", all.clone().min().unwrap_or(0)));
@@ -160,7 +166,7 @@ fn respond(responder: Responder, invisible_time: i64, revive_qid: i32, batch: &R
         pop_time: batch.pop_ms,
         invisible_time,
         revive_qid,
-        rest_num: batch.rest,
+        rest_num: batch.remaining,
         start_offset_info: Some(&starts),
         msg_offset_info: Some(&offsets),
     };
@@ -211,7 +217,7 @@ fn check_origin(
     }
 }
 
-fn handle_of(broker: &Broker, header: &AckMessageRequest<'_>) -> Result<Handle, Refusal> {
+fn handle_of(broker: &Broker, header: &AckMessageRequest<'_>) -> Result<DeliveryHandle, Refusal> {
     let handle =
         ReceiptHandle::parse(header.extra_info).ok_or_else(|| wrong_handle("is damaged"))?;
     check_origin(
@@ -223,7 +229,7 @@ fn handle_of(broker: &Broker, header: &AckMessageRequest<'_>) -> Result<Handle, 
     if (handle.queue_id, handle.offset) != (header.queue_id, header.offset) {
         return Err(wrong_handle("is that of another message"));
     }
-    Ok(Handle {
+    Ok(DeliveryHandle {
         queue_id: handle.queue_id,
         offset: handle.offset,
         pop_ms: handle.pop_time,
@@ -234,8 +240,8 @@ fn handle_of(broker: &Broker, header: &AckMessageRequest<'_>) -> Result<Handle, 
 fn settle(
     cx: &mut RequestContext<'_, '_>,
     request: &Command,
-    jobs: impl FnOnce(&Arc<Broker>) -> Result<(Vec<Outcome>, Admission), Refusal>,
-    answer: impl FnOnce(Command, Settled) -> Result<Command, Refusal> + Send + 'static,
+    jobs: impl FnOnce(&Arc<Broker>) -> Result<(Vec<SettleReceiver>, Admission), Refusal>,
+    answer: impl FnOnce(Command, SettleResult) -> Result<Command, Refusal> + Send + 'static,
 ) -> Result<(), Refusal> {
     note_sign_of_life(cx.broker, request);
     let id = request.id();
@@ -245,7 +251,7 @@ fn settle(
     let responder = cx.answers.later(id);
     tokio::spawn(async move {
         let handled = async {
-            let mut all = Settled::default();
+            let mut all = SettleResult::default();
             for outcome in outcomes {
                 all.add(outcome.await.map_err(|_| {
                     Refusal::error("the request's work failed, see the broker's log")
@@ -253,7 +259,7 @@ fn settle(
             }
             drop(admission);
             let answer = answer(Command::response(id, response::SUCCESS), all)?;
-            PendingResponse::after(durability.until(all.end), answer)
+            PendingResponse::after(durability.until(all.journal_end), answer)
                 .finish(&broker)
                 .await
         };
@@ -271,7 +277,7 @@ const CAME_AGAIN: &str =
 const NOT_IN_FLIGHT: &str = "the receipt handle is stale: the message is not in flight, since the group was reset, the topic deleted or the master changed";
 
 /// Stock clients expect 0 for a late acknowledgement, so a field and the remark say that it had no effect.
-fn with_stale(answer: Command, settled: Settled) -> Command {
+fn with_stale(answer: Command, settled: SettleResult) -> Command {
     match settled.stale + settled.unknown {
         0 => answer,
         count => answer
@@ -313,8 +319,8 @@ pub(crate) fn acknowledge_batch(
     let jobs = |broker: &Arc<Broker>| {
         let batch = BatchAckRequest::from_json(&request.body)
             .map_err(|error| Refusal::error(error.to_string()))?;
-        let mut lanes = BTreeMap::<_, Vec<Handle>>::new();
-        let mut left = MOST_ACKNOWLEDGED + 1;
+        let mut lanes = BTreeMap::<_, Vec<DeliveryHandle>>::new();
+        let mut left = MAX_ACKS_PER_REQUEST + 1;
         for item in &batch.acks {
             let names = (&*item.group, &*item.topic);
             check_origin(broker, names, &batch.broker_name, item.revive_qid)?;
@@ -324,7 +330,7 @@ pub(crate) fn acknowledge_batch(
                 .ok_or_else(|| wrong_handle("is damaged"))?
                 .take(left)
             {
-                handles.push(Handle {
+                handles.push(DeliveryHandle {
                     queue_id: item.queue_id,
                     offset,
                     pop_ms: item.pop_time,
@@ -334,9 +340,9 @@ pub(crate) fn acknowledge_batch(
         }
         match left {
             0 => Err(Refusal::error(format!(
-                "one request acknowledges at most {MOST_ACKNOWLEDGED} messages"
+                "one request acknowledges at most {MAX_ACKS_PER_REQUEST} messages"
             ))),
-            _ if left > MOST_ACKNOWLEDGED => Err(Refusal::new(
+            _ if left > MAX_ACKS_PER_REQUEST => Err(Refusal::new(
                 response::NO_MESSAGE,
                 "the request names no message",
             )),
@@ -363,7 +369,7 @@ pub(crate) fn passed_on(cx: &RequestContext<'_, '_>, request: &Command) -> Handl
     let header: AckMessageRequest<'_> = request.header()?;
     let first = handle_of(cx.broker, &header)?;
     let names = (header.consumer_group, header.topic);
-    cx.broker.receives.workers.passed_on(names, first);
+    cx.broker.receives.workers.notify_forwarded(names, first);
     Ok(success(request))
 }
 
@@ -390,16 +396,16 @@ pub(crate) fn change_invisible_time(
         let settlement = match change.outcome {
             None => Settlement::Delay {
                 ms: ms()?,
-                counts: !change.suspend,
+                counts_as_attempt: !change.suspend,
             },
             Some("retry") => Settlement::Retry {
                 ms: (change.invisible_time >= 0).then(ms).transpose()?,
-                retries: change.max_reconsume_times,
+                max_retries: change.max_reconsume_times,
                 why,
             },
             Some("reject") => Settlement::Retry {
                 ms: None,
-                retries: Some(-1),
+                max_retries: Some(-1),
                 why,
             },
             Some(_) => {
@@ -419,12 +425,12 @@ pub(crate) fn change_invisible_time(
     };
     settle(cx, request, jobs, move |answer, settled| {
         let why = match settled {
-            Settled { stale: 1.., .. } => CAME_AGAIN,
-            Settled { unknown: 1.., .. } => NOT_IN_FLIGHT,
-            Settled { ended: 1.., .. } => {
+            SettleResult { stale: 1.., .. } => CAME_AGAIN,
+            SettleResult { unknown: 1.., .. } => NOT_IN_FLIGHT,
+            SettleResult { ended: 1.., .. } => {
                 "the receipt handle is stale: the message is acknowledged, or a dead letter"
             }
-            Settled { renewed, .. } => {
+            SettleResult { renewed, .. } => {
                 return Ok(answer.with_header(&PopMessageResponse {
                     pop_time: renewed.pop_ms,
                     invisible_time: renewed.invisible_ms,

@@ -20,7 +20,10 @@ pub(crate) fn received_queues(broker: &Arc<Broker>, request: &Command, rights: &
     let mut queues = Vec::new();
     topics.retain(|topic| rights.sees_group_in_topic(group, topic));
     topics.sort();
-    let at_limit = broker.receives.room(group, &broker.config.get()) <= 0;
+    let at_limit = broker
+        .receives
+        .remaining_capacity(group, &broker.config.get())
+        <= 0;
     for topic in topics {
         let unordered = broker
             .receives

@@ -12,7 +12,7 @@ use tokio::runtime::Handle;
 
 use crate::base::Refusal;
 use crate::clients::filter_for;
-use crate::consume::receive::pause_ms;
+use crate::consume::receive::retry_backoff_ms;
 use crate::metadata::Wanted;
 use crate::services::Broker;
 
@@ -88,7 +88,8 @@ fn describe(broker: &Arc<Broker>, request: &Command) -> Result<PendingResponse, 
             .unwrap_or_else(|| (*made).clone().into());
         answer.in_order = settings.extras.consume_message_orderly == Some(true);
         answer.attempts = settings.retry_max_times.max(0).saturating_add(1);
-        let pause = |attempt| pause_ms(&settings, &broker.delay_levels, attempt as u32).to_string();
+        let pause =
+            |attempt| retry_backoff_ms(&settings, &broker.delay_levels, attempt as u32).to_string();
         pauses = (1..=answer.attempts.min(MOST_PAUSES))
             .map(pause)
             .collect::<Vec<_>>()

@@ -18,6 +18,6 @@ pub(super) fn sdk_identity(request: &Command) -> Option<SdkIdentity<'_>> {
 /// Keeps the messages of that client renewed.
 pub(super) fn note_sign_of_life(broker: &Broker, request: &Command) {
     if let Some(identity) = sdk_identity(request) {
-        broker.receives.workers.sdk_clients.note_call(identity);
+        broker.receives.workers.sdk_clients.record_call(identity);
     }
 }

@@ -1,4 +1,5 @@
-//! The connection of a consumer, and who is behind it.
+//! Identifies a POP consumer, connected directly or through a proxy, and tracks whether it is alive. The broker renews
+//! (extends) the invisible time of a consumer's unacknowledged messages only while it is.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -9,9 +10,9 @@ use minimq_remoting::Connection;
 use super::exchange::ReceiveRequest;
 use super::sdk_clients::SdkClient;
 
-/// Who asks for messages.
+/// The sender of a receive request.
 pub(crate) enum Consumer {
-    /// It lives no longer than its connection.
+    /// A directly connected client, which counts as gone when its connection closes.
     Connected(Connection),
     BehindProxy(Arc<SdkClient>),
 }
@@ -24,8 +25,9 @@ impl Consumer {
         }
     }
 
-    /// The number by which runs name it. That is never 0.
-    pub(super) fn number(&self) -> u32 {
+    /// The id that marks this consumer as the holder of in-flight messages: odd for a connection, even for a proxy's
+    /// client. It is never 0, which means no holder.
+    pub(super) fn holder_id(&self) -> u32 {
         let (number, kind) = match self {
             Self::Connected(connection) => (connection.id(), 1),
             Self::BehindProxy(client) => (client.number, 2),
@@ -33,8 +35,8 @@ impl Consumer {
         (number % u64::from(u32::MAX / 2)) as u32 * 2 + kind
     }
 
-    /// Grows while it lives. `None`: it has gone.
-    pub(super) fn signs_of_life(&self) -> Option<u64> {
+    /// A counter that grows while the consumer is active. `None` if its connection is closed.
+    pub(super) fn activity_counter(&self) -> Option<u64> {
         match self {
             Self::Connected(connection) if connection.is_closed() => None,
             Self::Connected(connection) => Some(connection.received_bytes()),
@@ -47,6 +49,6 @@ impl Consumer {
 pub(super) struct Holder {
     pub(super) consumer: Consumer,
     pub(super) rights: Rights,
-    pub(super) signs_of_life: Option<u64>,
-    pub(super) seen_ms: i64,
+    pub(super) activity_counter: Option<u64>,
+    pub(super) last_active_ms: i64,
 }

@@ -1,4 +1,6 @@
-//! Where a group stands in each queue: it begins new queues, and follows those that have lost their first or last messages.
+//! Maintains a POP group's cursor in each queue: the offset of the first message that the group has not taken yet.
+//! Initializes the cursors of new queues, resets a cursor beyond its queue's end, and drops pending (unacknowledged)
+//! messages that have expired. Each change is written to the journal as a `Step`.
 
 use std::ops::Range;
 
@@ -8,18 +10,20 @@ use crate::state::{Queue, Queues, Step};
 
 use super::exchange::Start;
 use super::queue_ref::{PlannedSteps, QueueRef};
-use super::read::unreadable;
+use super::read::read_refusal;
 use super::worker_state::GroupWorker;
 
 impl GroupWorker {
-    /// Begins those of the topic's `count` queues from which the group does not receive yet.
-    pub(super) fn begin_new_queues(&self, count: i32, start: &Start) -> Result<(), Refusal> {
-        let receives = &self.receives;
+    /// Initializes those of the topic's `count` queues that have no POP state, or whose state does not match the
+    /// group's committed offset.
+    pub(super) fn init_new_queues(&self, count: i32, start: &Start) -> Result<(), Refusal> {
+        let receives = &self.service;
         let group = &*self.group;
         let topic = &*self.topic;
-        let (ids, version) = receives.log.tables().received.look(group, topic, |lane| {
+        let (ids, version) = receives.log.tables().received.look(group, topic, |state| {
             let is_new = |offsets: &Queues, id: &i32| {
-                lane.queues
+                state
+                    .queues
                     .get(id)
                     .is_none_or(|queue| offsets.get(id) != Some(&queue.lowest()))
             };
@@ -28,51 +32,54 @@ impl GroupWorker {
                     .filter(|id| is_new(offsets, id))
                     .collect::<Vec<_>>()
             });
-            (new.unwrap_or_else(|| (0..count).collect()), lane.version)
+            (new.unwrap_or_else(|| (0..count).collect()), state.version)
         });
-        self.begin_queues(
+        self.init_queues(
             ids.into_iter().map(QueueRef::Topic).collect(),
             version,
             start,
         )
     }
 
-    /// The queues of the retry topic that may have messages for this worker. Begins them if necessary.
+    /// The queues of the group's retry topic that may have messages for this worker. Initializes them if necessary.
     pub(super) fn retry_queues(&self) -> Result<Vec<QueueRef>, Refusal> {
-        let receives = &self.receives;
+        let receives = &self.service;
         let group = &*self.group;
         let topic = &*self.retry_topic;
         if *self.topic == *topic {
             return Ok(Vec::new());
         }
         let unfinished = receives.unfinished_retry_queues(group, topic);
-        if unfinished.is_empty() || !receives.hands_out_retries(group, topic) {
+        if unfinished.is_empty() || !receives.delivers_retries(group, topic) {
             return Ok(Vec::new());
         }
         let ids: Vec<_> = unfinished.into_iter().map(QueueRef::Retry).collect();
         let version = self.version_of(topic);
-        let new = ids.iter().filter(|id| self.queue(**id, |_| ()).is_none());
-        self.begin_queues(new.copied().collect(), version, &Start::Beginning)?;
+        let new = ids
+            .iter()
+            .filter(|id| self.with_queue(**id, |_| ()).is_none());
+        self.init_queues(new.copied().collect(), version, &Start::Beginning)?;
         Ok(ids)
     }
 
-    /// Begins queues of one lane, unless it has another version by now. They begin at the group's ordinary offset if it has one.
-    fn begin_queues(&self, ids: Vec<QueueRef>, version: u64, start: &Start) -> Result<(), Refusal> {
-        let Some((topic, _)) = ids.first().map(|id| self.stored_as(*id)) else {
+    /// Initializes queues of one topic, unless that topic's POP state has changed since `version`. A queue starts at
+    /// the group's committed offset, if there is one.
+    fn init_queues(&self, ids: Vec<QueueRef>, version: u64, start: &Start) -> Result<(), Refusal> {
+        let Some((topic, _)) = ids.first().map(|id| self.topic_and_queue_id(*id)) else {
             return Ok(());
         };
-        let receives = &self.receives;
+        let receives = &self.service;
         let group = &*self.group;
         let mut steps = PlannedSteps::default();
         for id in ids {
-            let (_, queue_id) = self.stored_as(id);
+            let (_, queue_id) = self.topic_and_queue_id(id);
             let offset = match receives.offsets.get(group, topic, queue_id) {
-                Some(offset @ 0..) => self.corrected(id, offset).unwrap_or(offset),
+                Some(offset @ 0..) => self.corrected_offset(id, offset).unwrap_or(offset),
                 _ => {
                     receives
                         .positions
                         .check_new_offset(group, topic, queue_id)?;
-                    self.first_offset(id, start)?
+                    self.initial_offset(id, start)?
                 }
             };
             steps.push(id, Step::Begin(offset));
@@ -82,47 +89,48 @@ impl GroupWorker {
     }
 
     /// Where the group begins in a queue in which it has no offset.
-    fn first_offset(&self, id: QueueRef, start: &Start) -> Result<i64, Refusal> {
-        let (topic, queue_id) = self.stored_as(id);
+    fn initial_offset(&self, id: QueueRef, start: &Start) -> Result<i64, Refusal> {
+        let (topic, queue_id) = self.topic_and_queue_id(id);
         let latest = match start {
             Start::Beginning => 0,
             Start::End => i64::MAX,
             // A queue that is not listed was added after the consumer's start.
             Start::EarlierEnds(ends) => ends.get(queue_id as usize).copied().unwrap_or(0),
         };
-        let first = self.kept(id).start;
+        let first = self.readable_offsets(id).start;
         if latest <= first {
             return Ok(first);
         }
-        let positions = &self.receives.positions;
-        let usual = may_block(|| positions.exact_start_offset(&self.group, topic, queue_id))
-            .map_err(|error| unreadable(topic, queue_id, &error))?;
-        Ok(usual.min(latest))
+        let positions = &self.service.positions;
+        let default_start =
+            may_block(|| positions.exact_start_offset(&self.group, topic, queue_id))
+                .map_err(|error| read_refusal(topic, queue_id, &error))?;
+        Ok(default_start.min(latest))
     }
 
     /// The offsets that can be read.
-    pub(super) fn kept(&self, id: QueueRef) -> Range<i64> {
-        let reader = self.receives.store.reader();
-        let (topic, id) = self.stored_as(id);
-        self.receives.positions.first_offset(topic, id)..reader.max_offset(topic, id).get()
+    pub(super) fn readable_offsets(&self, id: QueueRef) -> Range<i64> {
+        let reader = self.service.store.reader();
+        let (topic, id) = self.topic_and_queue_id(id);
+        self.service.positions.first_offset(topic, id)..reader.max_offset(topic, id).get()
     }
 
-    /// What counts in the place of an offset beyond the end of a queue. Nothing tells which of its messages the group has had, so
-    /// it gets them all. `None`: the offset is right.
-    fn corrected(&self, id: QueueRef, offset: i64) -> Option<i64> {
-        let store = &self.receives.store;
-        let (topic, queue) = self.stored_as(id);
+    /// The replacement for an offset beyond the end of a queue, or `None` if the offset is valid. It is unknown which
+    /// messages the group has had, so it restarts at the first one.
+    fn corrected_offset(&self, id: QueueRef, offset: i64) -> Option<i64> {
+        let store = &self.service.store;
+        let (topic, queue) = self.topic_and_queue_id(id);
         if offset <= store.reader().max_offset(topic, queue).get() {
             return None;
         }
-        // A new master may not show the last messages yet.
+        // On a new master, the last messages of the commit log may not be readable yet.
         let end = store.log_store().next_queue_offset(topic, queue).get();
         if offset <= end {
             return None;
         }
         let group = &*self.group;
         let topic = &**topic;
-        let first = self.kept(id).start.min(end);
+        let first = self.readable_offsets(id).start.min(end);
         tracing::warn!(
             group,
             topic,
@@ -137,48 +145,52 @@ impl GroupWorker {
 
     /// Lets a queue begin again if the cursor is beyond its end. What is in flight then belongs to messages that are gone.
     pub(super) fn correct_cursor(&self, id: QueueRef) -> Result<(), Refusal> {
-        let cursor = self.queue(id, Queue::cursor);
-        let Some(first) = cursor.and_then(|cursor| self.corrected(id, cursor)) else {
+        let cursor = self.with_queue(id, Queue::cursor);
+        let Some(first) = cursor.and_then(|cursor| self.corrected_offset(id, cursor)) else {
             return Ok(());
         };
         let mut steps = PlannedSteps::default();
         steps.push(id, Step::Begin(first));
-        self.write(steps, || self.queue(id, Queue::cursor) == cursor)
+        self.write(steps, || self.with_queue(id, Queue::cursor) == cursor)
             .map(drop)
     }
 
-    /// Ends the pending messages that have expired or were purged. They would take room, and hold back later ones of an order.
-    pub(super) fn end_below_floors(&self, ids: &[QueueRef]) -> Result<(), Refusal> {
-        let floors = &self.receives.log.tables().floors;
-        if floors.below(&self.topic) == 0 && floors.below(&self.retry_topic) == 0 {
+    /// Drops the pending messages that have expired or were purged. They would count against the in-flight limits, and
+    /// block later messages of an ordered group.
+    pub(super) fn drop_expired_pending(&self, ids: &[QueueRef]) -> Result<(), Refusal> {
+        let low_watermarks = &self.service.log.tables().floors;
+        if low_watermarks.below(&self.topic) == 0 && low_watermarks.below(&self.retry_topic) == 0 {
             return Ok(());
         }
         for &id in ids {
-            let (topic, queue_id) = self.stored_as(id);
-            let floor = self
-                .receives
-                .positions
-                .low_watermark_offset(topic, queue_id);
-            let gone = self.queue(id, |queue| {
-                Vec::from_iter(queue.pending_below(floor).map(|(offsets, _)| offsets))
+            let (topic, queue_id) = self.topic_and_queue_id(id);
+            let low_watermark = self.service.positions.low_watermark_offset(topic, queue_id);
+            let expired = self.with_queue(id, |queue| {
+                Vec::from_iter(
+                    queue
+                        .pending_below(low_watermark)
+                        .map(|(offsets, _)| offsets),
+                )
             });
-            let gone = gone.unwrap_or_default();
-            if gone.is_empty() {
+            let expired = expired.unwrap_or_default();
+            if expired.is_empty() {
                 continue;
             }
-            self.receives.positions.count_deleted(self.group_queue(id));
+            self.service.positions.count_deleted(self.group_queue(id));
             let mut steps = PlannedSteps::default();
-            for offsets in gone {
+            for offsets in expired {
                 steps.push(id, Step::End(offsets));
             }
             // The topic may have been deleted meanwhile.
-            self.write(steps, || floors.first(topic, queue_id) >= floor)?;
+            self.write(steps, || {
+                low_watermarks.first(topic, queue_id) >= low_watermark
+            })?;
         }
         Ok(())
     }
 
     pub(super) fn group_queue(&self, id: QueueRef) -> GroupQueue<'_> {
-        let (topic, queue_id) = self.stored_as(id);
+        let (topic, queue_id) = self.topic_and_queue_id(id);
         GroupQueue::new(&self.group, topic, queue_id)
     }
 }

@@ -1,4 +1,7 @@
-//! Hands out what a search has found. All its steps are written at once, unless the queues have changed meanwhile.
+//! The last phase of a POP receive: marks the messages that a search of the queues has selected as in flight, and
+//! builds the response. All state changes (`Step`s) go to the journal in one write, provided that the queue state that
+//! the search saw is unchanged. A `Run` is a range of consecutive pending (unacknowledged) messages with the same
+//! state.
 
 use std::sync::LazyLock;
 
@@ -16,21 +19,21 @@ use super::exchange::{ReceiveRequest, ReceivedBatch};
 use super::queue_ref::{PlannedSteps, QueueRef};
 use super::worker_state::GroupWorker;
 
-/// Stock clients take this property for the receipt handle. A forwarded message may have an old one.
+/// Apache RocketMQ's clients read the receipt handle from this property. A forwarded message may carry a stale one.
 const HANDLE_PROPERTY: &str = "POP_CK";
 static HANDLE_FINDER: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(HANDLE_PROPERTY));
 
 /// A message to hand out.
-pub(super) struct Chosen {
+pub(super) struct SelectedMessage {
     pub(super) queue: QueueRef,
     pub(super) message: MessageView,
     pub(super) failures: u32,
-    /// As [`Run::key`].
+    /// The hash of the message group for ordered delivery, or 0 without order.
     pub(super) key: u32,
 }
 
-/// What a search has seen of a queue, and relies on.
-pub(super) enum Premise {
+/// Queue state that a search has seen, and that must be unchanged when its result is written.
+pub(super) enum Precondition {
     Cursor {
         queue: QueueRef,
         cursor: i64,
@@ -45,52 +48,53 @@ pub(super) enum Premise {
 /// What a search has found.
 #[derive(Default)]
 pub(super) struct Delivery {
-    /// Their steps are made last, when the time of the answer is known.
-    pub(super) chosen: Vec<Chosen>,
+    /// The messages to deliver. Their steps are created last, when the delivery time is known.
+    pub(super) selected: Vec<SelectedMessage>,
     /// The steps for all other messages.
     pub(super) steps: PlannedSteps,
-    pub(super) premises: Vec<Premise>,
+    pub(super) preconditions: Vec<Precondition>,
     /// How many messages become pending.
-    pub(super) added: i64,
-    /// As [`ReceivedBatch::rest`].
-    pub(super) rest: i64,
+    pub(super) newly_pending: i64,
+    /// The number of new messages left in the searched queues.
+    pub(super) remaining: i64,
     pub(super) is_in_order: bool,
 }
 
 impl GroupWorker {
-    /// `None`: acknowledgements, resets or other workers have changed the queues or taken the room during the search.
+    /// Writes a delivery and returns its batch. Returns `None` if acknowledgements, resets or other workers have
+    /// changed the queues or used up the in-flight limit during the search.
     pub(super) fn deliver(
         &mut self,
         delivery: Delivery,
         request: &ReceiveRequest,
     ) -> Result<Option<ReceivedBatch>, Refusal> {
         let Delivery {
-            chosen,
+            selected,
             mut steps,
-            premises,
-            added,
-            rest,
+            preconditions,
+            newly_pending,
+            remaining,
             is_in_order,
         } = delivery;
         let mut batch = ReceivedBatch {
-            records: Vec::with_capacity(chosen.len()),
-            places: Vec::with_capacity(chosen.len()),
-            pop_ms: self.receives.clock.now_ms(),
-            rest,
+            records: Vec::with_capacity(selected.len()),
+            positions: Vec::with_capacity(selected.len()),
+            pop_ms: self.service.clock.now_ms(),
+            remaining,
             is_in_order,
-            end: 0,
+            journal_end: 0,
         };
-        let holder = if request.renews {
-            Consumer::of(request).number()
+        let holder = if request.auto_renew {
+            Consumer::of(request).holder_id()
         } else {
             0
         };
-        for Chosen {
+        for SelectedMessage {
             queue,
             message,
             failures,
             key,
-        } in chosen
+        } in selected
         {
             let run = Run {
                 len: 1,
@@ -102,7 +106,7 @@ impl GroupWorker {
             };
             let (id, offset) = (queue.to_wire(), message.queue_offset());
             steps.push(queue, Step::Take(offset, run));
-            batch.places.push((id, offset));
+            batch.positions.push((id, offset));
             batch
                 .records
                 .push(as_delivered((&self.topic, id), message, failures));
@@ -111,44 +115,55 @@ impl GroupWorker {
             return Ok(Some(batch));
         }
         steps.put_takes_first();
-        // The search may have waited for a filter server.
+        // Check the rights again, since the search may have waited for a filter server.
         request.rights.require(self.needed_rights())?;
-        let holds = || {
-            let room = || self.receives.room(&self.group, &self.receives.config.get());
-            (added == 0 || added <= room()) && premises.iter().all(|premise| self.holds(premise))
+        let is_still_valid = || {
+            let room = || {
+                self.service
+                    .remaining_capacity(&self.group, &self.service.config.get())
+            };
+            (newly_pending == 0 || newly_pending <= room())
+                && preconditions
+                    .iter()
+                    .all(|precondition| self.is_still_valid(precondition))
         };
-        let Some(end) = self.write(steps, holds)? else {
+        let Some(end) = self.write(steps, is_still_valid)? else {
             return Ok(None);
         };
-        batch.end = end;
-        self.count(&batch);
+        batch.journal_end = end;
+        self.record_stats(&batch);
         Ok(Some(batch))
     }
 
-    fn holds(&self, premise: &Premise) -> bool {
-        match *premise {
-            Premise::Cursor { queue, cursor } => self.queue(queue, Queue::cursor) == Some(cursor),
-            Premise::Run { queue, start, run } => {
-                self.queue(queue, |queue| queue.run_from(start)) == Some(Some(run))
+    fn is_still_valid(&self, precondition: &Precondition) -> bool {
+        match *precondition {
+            Precondition::Cursor { queue, cursor } => {
+                self.with_queue(queue, Queue::cursor) == Some(cursor)
+            }
+            Precondition::Run { queue, start, run } => {
+                self.with_queue(queue, |queue| queue.run_from(start)) == Some(Some(run))
             }
         }
     }
 
-    fn count(&mut self, batch: &ReceivedBatch) {
-        let Some(&(id, _)) = batch.places.first() else {
+    fn record_stats(&mut self, batch: &ReceivedBatch) {
+        let Some(&(id, _)) = batch.positions.first() else {
             return;
         };
-        let stats = &self.receives.stats;
+        let stats = &self.service.stats;
         let bytes = batch.records.iter().map(Bytes::len).sum();
         stats.got(
-            &self.gets.items(stats, &self.group, &self.topic, id, false),
+            &self
+                .stats_cache
+                .items(stats, &self.group, &self.topic, id, false),
             batch.records.len(),
             bytes,
         );
     }
 }
 
-/// The record with the topic and queue id of its worker and its number of failed deliveries, and without an old receipt handle.
+/// Rewrites a record for the consumer: sets the given topic and queue id and the number of failed deliveries, and
+/// removes any stale receipt handle.
 fn as_delivered((topic, queue_id): (&str, i32), message: MessageView, failures: u32) -> Bytes {
     let reconsume_times = failures as i32;
     let stored = message.properties();

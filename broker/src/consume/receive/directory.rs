@@ -1,4 +1,5 @@
-//! Finds the workers that an event concerns, without a look at the others.
+//! A map from (group, topic) to the mailbox of its POP worker task. It is indexed both ways, so that an event finds the
+//! workers of one group or one topic without scanning the others.
 
 use std::sync::Arc;
 
@@ -36,7 +37,7 @@ impl<T> Directory<T> {
     pub(super) fn remove(&mut self, group: &str, topic: &str, entry: &Arc<T>) {
         if !self
             .get(group, topic)
-            .is_some_and(|known| Arc::ptr_eq(known, entry))
+            .is_some_and(|current| Arc::ptr_eq(current, entry))
         {
             return;
         }
@@ -64,8 +65,9 @@ impl<T> Directory<T> {
             .flat_map(HashMap::values)
     }
 
-    /// Visits those that can hand out a message of this topic. `origin` is the first topic of a retry that names one.
-    pub(super) fn each_concerned(
+    /// Visits the entries whose workers can deliver a message stored in `topic`. For a message in a retry topic,
+    /// `origin` is its original topic, if it names one.
+    pub(super) fn for_each_affected(
         &self,
         topic: &str,
         origin: Option<&str>,
@@ -102,7 +104,7 @@ mod tests {
             ("T7", None, 3),
         ] {
             let mut visits = 0;
-            directory.each_concerned(topic, origin, |_| visits += 1);
+            directory.for_each_affected(topic, origin, |_| visits += 1);
             assert_eq!(visits, expected, "{topic} {origin:?}");
         }
         for (group, topic) in names() {

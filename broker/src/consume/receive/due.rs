@@ -1,10 +1,12 @@
-//! What a pending message waits for. The journal stores that as one number, the due time of its run.
+//! When a pending (unacknowledged) message of a POP group can be delivered. The journal stores this condition as one
+//! number, `due_ms`, for each `Run` (a range of consecutive pending messages): positive for a time, 0 for ordering, and
+//! negative for a topic.
 
 use sha2::{Digest, Sha256};
 
 use crate::state::{Queue, Run};
 
-/// Stands for a topic. The journal stores it, so it must be the same in every release.
+/// A 56-bit hash of a topic's name. The journal stores it, so it must be the same in every release.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct TopicHash(i64);
 
@@ -20,9 +22,10 @@ pub(super) enum Due {
     /// After this time, in ms since 1970.
     At(i64),
     /// As soon as no earlier message of its message group is pending.
-    InTurn,
-    /// When the worker of this topic asks. It is stored as a time before 1970, so the message is also due for a consumer that
-    /// names the retry topic itself.
+    AfterPredecessors,
+    /// The message is in the group's shared retry topic, and is reserved for the worker of its original topic, which
+    /// has this hash. The stored value is a time before 1970, so the message is also due for a consumer that receives
+    /// from the retry topic directly.
     Parked(TopicHash),
 }
 
@@ -30,7 +33,7 @@ impl Due {
     pub(super) fn from_stored(due_ms: i64) -> Self {
         match due_ms {
             ..0 => Self::Parked(TopicHash(!due_ms)),
-            0 => Self::InTurn,
+            0 => Self::AfterPredecessors,
             1.. => Self::At(due_ms),
         }
     }
@@ -38,7 +41,7 @@ impl Due {
     pub(super) fn to_stored(self) -> i64 {
         match self {
             Self::At(ms) => ms,
-            Self::InTurn => 0,
+            Self::AfterPredecessors => 0,
             Self::Parked(TopicHash(hash)) => !hash,
         }
     }
@@ -51,10 +54,10 @@ pub(super) fn due_retries(
     now_ms: i64,
 ) -> impl Iterator<Item = (i64, Run)> {
     let parked = Due::Parked(topic).to_stored();
-    let in_turn = Due::InTurn.to_stored();
+    let after_predecessors = Due::AfterPredecessors.to_stored();
     queue
         .due_within(parked..parked + 1)
-        .chain(queue.due_within(in_turn..now_ms.max(in_turn)))
+        .chain(queue.due_within(after_predecessors..now_ms.max(after_predecessors)))
 }
 
 #[cfg(test)]
@@ -66,7 +69,7 @@ mod tests {
         for (due, stored) in [
             // The SHA-256 of "abc" begins with these seven bytes.
             (Due::Parked(TopicHash::of("abc")), !0x00ba_7816_bf8f_01cf),
-            (Due::InTurn, 0),
+            (Due::AfterPredecessors, 0),
             (Due::At(7), 7),
         ] {
             assert_eq!(due.to_stored(), stored);

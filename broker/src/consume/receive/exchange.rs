@@ -1,4 +1,5 @@
-//! A request for messages, and its answer.
+//! The request and the result of a POP receive, in which the broker picks messages for a consumer and keeps them
+//! invisible to others until they are acknowledged or time out.
 
 use std::sync::Arc;
 
@@ -10,22 +11,25 @@ use crate::selector::PullFilter;
 
 use super::sdk_clients::SdkClient;
 
-/// What a request asks for.
+/// The parameters of a receive request.
 pub(crate) struct ReceiveRequest {
     pub(crate) connection: Connection,
     pub(crate) rights: Rights,
-    /// `None`: all queues.
+    /// The queue to read, or `None` for all queues.
     pub(crate) queue_id: Option<i32>,
-    /// 0: the request only stores where a new group begins.
+    /// Maximum number of messages. With 0, the request only stores where a new group begins.
     pub(crate) count: usize,
     pub(crate) invisible_ms: i64,
     pub(crate) start: Start,
     pub(crate) filter: Arc<PullFilter>,
     pub(crate) in_order: bool,
-    pub(crate) renews: bool,
-    pub(crate) retries: Option<i32>,
+    /// Whether the broker extends the invisible time while the consumer is alive.
+    pub(crate) auto_renew: bool,
+    /// Overrides the group's retry limit.
+    pub(crate) max_retries: Option<i32>,
+    /// An id that the client repeats when it retries a request whose answer it did not get.
     pub(crate) attempt_id: Option<String>,
-    /// The client for which a proxy asks.
+    /// The client on whose behalf a proxy sends the request.
     pub(crate) sdk_client: Option<Arc<SdkClient>>,
 }
 
@@ -33,20 +37,22 @@ pub(crate) struct ReceiveRequest {
 pub(crate) enum Start {
     Beginning,
     End,
-    /// As `End`, but not behind these offsets, which are by queue id. So a late request skips no message that has come meanwhile.
+    /// Like `End`, but no later than these offsets, indexed by queue id: the queue ends when the consumer started. So a
+    /// late request skips no message that has arrived since.
     EarlierEnds(Vec<i64>),
 }
 
-/// What a request gets.
+/// The messages delivered for one request.
 #[derive(Default)]
 pub(crate) struct ReceivedBatch {
     pub(crate) records: Vec<Bytes>,
-    /// Queue id on the wire and offset of each. Those of a queue are neighbours.
-    pub(crate) places: Vec<(i32, i64)>,
+    /// The queue id, as the client sees it, and the offset of each record. The entries of one queue are adjacent.
+    pub(crate) positions: Vec<(i32, i64)>,
+    /// The delivery time, which is part of each receipt handle.
     pub(crate) pop_ms: i64,
-    /// New messages that are left in the queues that were looked at.
-    pub(crate) rest: i64,
+    /// The number of new messages left in the searched queues.
+    pub(crate) remaining: i64,
     pub(crate) is_in_order: bool,
-    /// End of the journal.
-    pub(crate) end: i64,
+    /// The log offset up to which the journal must be durable for this delivery to be.
+    pub(crate) journal_end: i64,
 }

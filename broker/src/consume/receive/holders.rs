@@ -1,4 +1,5 @@
-//! The consumers whose messages the broker renews, and what becomes of those messages when a consumer goes.
+//! Tracks "holders": POP consumers whose unacknowledged messages the broker keeps invisible by automatic renewal. When
+//! a holder leaves or dies, its messages are released for redelivery.
 
 use minimq_common::acl::internal::Rights;
 
@@ -8,56 +9,58 @@ use crate::state::Step;
 use super::queue_ref::PlannedSteps;
 use super::worker_state::GroupWorker;
 
-/// A consumer that sends nothing for this long no longer lives.
-const SILENCE_MS: i64 = 60_000;
-/// Its messages then come again after this time.
-const RELEASE_MS: i64 = 1_000;
+/// A consumer that sends nothing for this long is considered dead.
+const LIVENESS_TIMEOUT_MS: i64 = 60_000;
+/// Released messages are redelivered after this delay.
+const REDELIVERY_DELAY_MS: i64 = 1_000;
 
 /// Why a consumer loses its messages.
 #[derive(Clone, Copy)]
 pub(super) enum Departure {
-    /// It has stopped in good order, or lost its right. Its messages keep their attempts.
+    /// The consumer shut down cleanly, or lost its access right. The delivery does not count as an attempt.
     Left,
-    /// One of its messages may be the cause, so each loses an attempt.
+    /// The consumer disconnected or fell silent. One of its messages may be the cause, so the delivery counts as an
+    /// attempt.
     Died,
 }
 
 impl GroupWorker {
-    pub(super) fn hold(&mut self, consumer: Consumer, rights: Rights, now_ms: i64) {
+    pub(super) fn add_holder(&mut self, consumer: Consumer, rights: Rights, now_ms: i64) {
         let holder = Holder {
-            signs_of_life: consumer.signs_of_life(),
+            activity_counter: consumer.activity_counter(),
             consumer,
             rights,
-            seen_ms: now_ms,
+            last_active_ms: now_ms,
         };
-        self.holders.insert(holder.consumer.number(), holder);
+        self.holders.insert(holder.consumer.holder_id(), holder);
     }
 
-    pub(super) fn release_the_dead(&mut self) {
-        let now_ms = self.receives.clock.now_ms();
+    pub(super) fn release_dead_holders(&mut self) {
+        let now_ms = self.service.clock.now_ms();
         let mut dead = Vec::new();
-        for (number, holder) in &mut self.holders {
-            let signs = holder.consumer.signs_of_life();
-            if std::mem::replace(&mut holder.signs_of_life, signs) != signs {
-                holder.seen_ms = now_ms;
+        for (holder_id, holder) in &mut self.holders {
+            let activity = holder.consumer.activity_counter();
+            if std::mem::replace(&mut holder.activity_counter, activity) != activity {
+                holder.last_active_ms = now_ms;
             }
-            if signs.is_none() || now_ms - holder.seen_ms > SILENCE_MS {
-                dead.push(*number);
+            if activity.is_none() || now_ms - holder.last_active_ms > LIVENESS_TIMEOUT_MS {
+                dead.push(*holder_id);
             }
         }
-        for number in dead {
-            self.release(number, Departure::Died);
+        for holder_id in dead {
+            self.release(holder_id, Departure::Died);
         }
     }
 
-    /// Lets the messages of a consumer come again soon. If that cannot be written, they come when their last renewal ends.
+    /// Schedules a holder's messages for redelivery. If the journal write fails, they are redelivered when their last
+    /// renewal ends.
     pub(super) fn release(&mut self, holder: u32, departure: Departure) {
         if self.holders.remove(&holder).is_none() {
             return;
         }
-        let due_ms = self.receives.clock.now_ms() + RELEASE_MS;
+        let due_ms = self.service.clock.now_ms() + REDELIVERY_DELAY_MS;
         self.plan_and_write(|steps| {
-            self.each_queue(|id, queue| {
+            self.for_each_queue(|id, queue| {
                 for (start, run) in queue.runs().filter(|(_, run)| run.holder == holder) {
                     let step = Step::Delay {
                         offsets: start..start + i64::from(run.len),
@@ -74,7 +77,8 @@ impl GroupWorker {
         });
     }
 
-    /// Plans again if another worker of the group has changed the retry topic meanwhile. Nobody waits for the outcome.
+    /// Writes the state changes that `plan` produces to the journal. Plans again if another worker of the group has
+    /// changed the shared retry topic's state meanwhile. Errors are ignored.
     pub(super) fn plan_and_write(&self, plan: impl Fn(&mut PlannedSteps)) {
         loop {
             let version = self.version();

@@ -1,4 +1,5 @@
-//! The jobs that wait for each worker.
+//! The job queues of the POP workers. Each group and topic has one worker task, to which request handlers post jobs
+//! through its `Mailbox`.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -15,37 +16,38 @@ use super::directory::Directory;
 use super::exchange::{ReceiveRequest, ReceivedBatch};
 use super::recent_answers::Answer;
 use super::sdk_clients::SdkClients;
-use super::settlement::{Handle, Settling};
+use super::settlement::{DeliveryHandle, SettleJob};
 
-/// While there is more to look through, even a request that does not wait gets this much time. With a round on top, that is less
-/// than the second that a proxy keeps in reserve.
+/// While unsearched messages remain, even a request that does not long-poll gets this much time. Together with one more
+/// search round, that stays below the one second that a proxy keeps in reserve.
 pub(super) const MIN_SEARCH_TIME: Duration = Duration::from_millis(600);
 
 pub(crate) enum Job {
     Receive(Waiter),
-    Settle(Settling),
-    /// A proxy has passed on the answer that began with this message.
-    PassedOn(Handle),
-    /// The disk and the slaves have the delivery of this answer.
+    /// Acknowledge, delay or retry delivered messages.
+    Settle(SettleJob),
+    /// A proxy has forwarded to its client the answer that began with this message.
+    Forwarded(DeliveryHandle),
+    /// The journal record of this delivery is durable on the disk and the slaves.
     Confirmed(Answer),
-    /// The consumer has got a refusal in the place of this answer.
+    /// The delivery was not confirmed, so the consumer got a refusal instead of this answer.
     Withheld(Answer),
-    /// The consumer with this number has left the group.
+    /// The consumer with this holder id has left the group.
     Leave(u32),
-    /// Accounts have changed.
+    /// Accounts have changed, so access rights must be checked again.
     CheckRights,
 }
 
-/// Gets the answer to a request for messages.
+/// The callback that takes the answer to a receive request.
 pub(crate) type Reply = Box<dyn FnOnce(Result<&ReceivedBatch, Refusal>) + Send + Sync>;
 
-/// A request for messages.
+/// A receive request that waits for messages.
 pub(crate) struct Waiter {
     pub(super) request: ReceiveRequest,
     pub(super) arrived: Instant,
     pub(super) until: Instant,
     pub(super) reply: Reply,
-    pub(super) _counted: Counted,
+    pub(super) _count_guard: WaiterCountGuard,
 }
 
 impl Waiter {
@@ -62,9 +64,10 @@ impl Waiter {
     }
 }
 
-pub(super) struct Counted(pub(super) Arc<AtomicUsize>);
+/// Decrements the broker's count of waiting requests when dropped.
+pub(super) struct WaiterCountGuard(pub(super) Arc<AtomicUsize>);
 
-impl Drop for Counted {
+impl Drop for WaiterCountGuard {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::SeqCst);
     }
@@ -82,16 +85,16 @@ impl Mailbox {
         self.wake.notify_one();
     }
 
-    pub(super) fn take_settlings(&self) -> Vec<Settling> {
+    pub(super) fn take_settle_jobs(&self) -> Vec<SettleJob> {
         let mut jobs = self.jobs.lock();
-        let mut settlings = Vec::new();
+        let mut settle_jobs = Vec::new();
         for job in std::mem::take(&mut *jobs) {
             match job {
-                Job::Settle(settling) => settlings.push(settling),
+                Job::Settle(settle_job) => settle_jobs.push(settle_job),
                 other => jobs.push(other),
             }
         }
-        settlings
+        settle_jobs
     }
 }
 
@@ -101,19 +104,20 @@ pub(crate) struct Workers {
     pub(super) mailboxes: Mutex<Directory<Mailbox>, { rank::TABLE }>,
     pub(crate) sdk_clients: SdkClients,
     pub(super) waiters: Arc<AtomicUsize>,
-    /// The groups that have received a topic of type FIFO without order, with that topic.
+    /// The (group, topic) pairs in which a FIFO topic was consumed without ordering.
     pub(crate) unordered: Mutex<HashSet<(Arc<str>, Arc<str>)>>,
 }
 
 impl Workers {
-    pub(crate) fn is_waiting(&self) -> bool {
+    pub(crate) fn has_waiters(&self) -> bool {
         self.waiters.load(Ordering::SeqCst) > 0
     }
 
-    /// A topic has new messages. `origin` is the first topic of retries that name one.
+    /// Wakes the workers for a topic's new messages. For retried messages, `origin` is their original topic, if they
+    /// name one.
     pub(crate) fn arrived(&self, topic: &str, origin: Option<&str>) {
         let mailboxes = self.mailboxes.lock();
-        mailboxes.each_concerned(topic, origin, |mailbox| mailbox.wake.notify_one());
+        mailboxes.for_each_affected(topic, origin, |mailbox| mailbox.wake.notify_one());
     }
 
     /// Refuses the waiting requests whose right was withdrawn, and stops renewing the messages of their consumers.
@@ -125,14 +129,14 @@ impl Workers {
 
     pub(crate) fn member_left(&self, group: &str, consumer: &Consumer) {
         for mailbox in self.mailboxes.lock().of_group(group) {
-            mailbox.post(Job::Leave(consumer.number()));
+            mailbox.post(Job::Leave(consumer.holder_id()));
         }
     }
 
-    /// A proxy has passed on the answer that began with this message.
-    pub(crate) fn passed_on(&self, (group, topic): (&str, &str), first: Handle) {
+    /// Reports that a proxy has forwarded the answer that began with this message.
+    pub(crate) fn notify_forwarded(&self, (group, topic): (&str, &str), first: DeliveryHandle) {
         if let Some(mailbox) = self.mailboxes.lock().get(group, topic) {
-            mailbox.post(Job::PassedOn(first));
+            mailbox.post(Job::Forwarded(first));
         }
     }
 }

@@ -1,4 +1,5 @@
-//! In a topic of type PRIORITY, each queue is one priority. A message that comes again stays in its queue, and so keeps its priority.
+//! Orders the queues that a POP receive searches in a topic of type PRIORITY, where each queue is one priority level. A
+//! redelivered message stays in its queue, and so keeps its priority.
 
 use std::cmp::Reverse;
 
@@ -11,19 +12,20 @@ use super::due::due_retries;
 use super::queue_ref::QueueRef;
 use super::worker_state::GroupWorker;
 
-/// A queue of the retry topic mixes priorities. So many of its next messages decide when it has its turn.
+/// A queue of the group's retry topic mixes priorities. It is ranked by the most urgent among this many of its next
+/// messages.
 const LOOK_AHEAD: usize = 32;
 
 impl GroupWorker {
     /// Puts the most urgent queue first. The topic has `count` queues.
-    pub(super) fn sort_by_priority(&self, ids: &mut [QueueRef], count: i32) {
-        let ascends = self.receives.config.get().priority_order_asc;
+    pub(super) fn sort_by_priority(&self, ids: &mut [QueueRef], queue_count: i32) {
+        let ascends = self.service.config.get().priority_order_asc;
         let urgency = |priority: i32| {
-            let queue_id = priority.min(count - 1);
+            let queue_id = priority.min(queue_count - 1);
             if ascends {
                 queue_id
             } else {
-                count - 1 - queue_id
+                queue_count - 1 - queue_id
             }
         };
         ids.sort_by_cached_key(|&id| {
@@ -36,32 +38,32 @@ impl GroupWorker {
                     .unwrap_or(0),
                 QueueRef::Topic(priority) => urgency(priority),
             };
-            // Among equals, retries have waited longer.
+            // At equal urgency, retry queues go first, since their messages have waited longer.
             Reverse((highest, id.is_retry()))
         });
     }
 
     /// The priorities of the next new and the next due messages in a queue of the retry topic.
     fn next_priorities(&self, id: QueueRef) -> Vec<i32> {
-        let now_ms = self.receives.clock.now_ms();
-        let ranges = self.queue(id, |queue| {
+        let now_ms = self.service.clock.now_ms();
+        let ranges = self.with_queue(id, |queue| {
             let due = due_retries(queue, self.topic_hash, now_ms);
             let offsets = due.flat_map(|(start, run)| start..start + i64::from(run.len));
-            let single = offsets.take(LOOK_AHEAD).map(|offset| (offset, 1));
-            single
+            let due_reads = offsets.take(LOOK_AHEAD).map(|offset| (offset, 1));
+            due_reads
                 .chain([(queue.cursor(), LOOK_AHEAD)])
                 .collect::<Vec<_>>()
         });
-        // The search reports a queue that cannot be read.
+        // Ignore read errors here: the search that follows reports them.
         ranges
             .into_iter()
             .flatten()
-            .filter_map(|(offset, count)| {
-                self.read(id, offset, count, &PullFilter::All, Instant::now())
+            .filter_map(|(offset, max_count)| {
+                self.read(id, offset, max_count, &PullFilter::All, Instant::now())
                     .ok()?
             })
             .flat_map(|read| read.messages)
-            .filter(|message| self.parking(id, message).is_none())
+            .filter(|message| self.park_target(id, message).is_none())
             .filter_map(|message| priority_of(message.properties().get(property::PRIORITY)?))
             .collect()
     }

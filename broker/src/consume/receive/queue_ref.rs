@@ -1,8 +1,9 @@
-//! The queues of a worker: those of its topic, and those of its group's retry topic.
+//! Identifies the queues that a POP worker (the task for one group and topic) reads: those of its topic, and those of
+//! the group's retry topic. Consumers see the retry queues as extra queues of the topic, with high ids.
 
 use crate::state::{MAX_QUEUES, Step, Steps};
 
-/// The id under which consumers see queue 0 of the retry topic. Their acknowledgements bring it back.
+/// The id under which consumers see queue 0 of the retry topic. Their acknowledgements carry the same id.
 const FIRST_RETRY_QUEUE: i32 = 1_000_000;
 const _: () = assert!(FIRST_RETRY_QUEUE >= MAX_QUEUES);
 
@@ -34,7 +35,8 @@ impl QueueRef {
     }
 }
 
-/// Steps that are not written yet, for each of the two topics.
+/// Changes to the queues' in-flight state that are not written to the journal yet, for the topic and for the retry
+/// topic.
 #[derive(Default)]
 pub(super) struct PlannedSteps {
     pub(super) topic: Steps,
@@ -53,7 +55,9 @@ impl PlannedSteps {
         self.topic.0.is_empty() && self.retry.0.is_empty()
     }
 
-    /// A snapshot or a crash may come between two records, and must not find the cursor past a message that is not pending yet.
+    /// Sorts each queue's `Take` steps, which mark messages as pending, before its other steps. The steps may span
+    /// several journal records, and a snapshot or crash between two must not find the cursor past a message that is not
+    /// pending yet.
     pub(super) fn put_takes_first(&mut self) {
         for steps in [&mut self.topic, &mut self.retry] {
             steps.0.sort_by_key(|(id, step)| match step {

@@ -1,7 +1,8 @@
-//! Reads the queues of a worker, from the log or from the archive.
+//! Reads messages for a POP worker (the task that serves one group and topic), from the commit log or from the archive.
 //!
-//! A search never waits for the archive, because a proxy takes a broker that answers a poll late for failed. The worker waits between
-//! two searches instead, and meanwhile serves other queues, acknowledgements and timeouts.
+//! A search for messages never blocks on the archive, because a proxy treats a broker that answers a poll late as
+//! failed. The worker waits between two searches instead, and meanwhile serves other queues, acknowledgements and
+//! timeouts.
 
 use std::fmt;
 use std::time::Duration;
@@ -19,15 +20,15 @@ use crate::selector::stored_bits::Wanted;
 use super::queue_ref::QueueRef;
 use super::worker_state::GroupWorker;
 
-/// An answer is full with so many bytes.
-pub(super) const MAX_BYTES: usize = 1 << 20;
-/// A worker waits for one load at a time, and looks at its other queues after this time.
-const PAUSE: Duration = Duration::from_millis(50);
+/// The size at which an answer is full.
+pub(super) const MAX_ANSWER_BYTES: usize = 1 << 20;
+/// How long a worker waits for one archive load before it checks its other queues.
+const ARCHIVE_WAIT: Duration = Duration::from_millis(50);
 
-/// What a read brings.
-pub(super) struct Read {
+/// The result of reading one queue.
+pub(super) struct QueueRead {
     pub(super) messages: Vec<MessageView>,
-    /// The offset after the messages that were looked at or are gone.
+    /// The offset at which to continue, after all messages that were examined or no longer exist.
     pub(super) next: i64,
 }
 
@@ -40,21 +41,21 @@ impl GroupWorker {
         max_count: usize,
         filter: &PullFilter,
         deadline: Instant,
-    ) -> Result<Option<Read>, Refusal> {
-        let (topic, queue_id) = self.stored_as(id);
+    ) -> Result<Option<QueueRead>, Refusal> {
+        let (topic, queue_id) = self.topic_and_queue_id(id);
         let request = GetRequest {
             topic,
             queue_id,
             offset: QueueOffset(offset),
             max_count,
-            max_bytes: MAX_BYTES,
+            max_bytes: MAX_ANSWER_BYTES,
         };
         let mut records = Vec::new();
-        let begun = Instant::now();
+        let started = Instant::now();
         let mut get = |blocking| {
             Wanted::new(filter).read_until(
                 deadline,
-                &self.receives.store,
+                &self.service.store,
                 &request,
                 blocking,
                 &mut records,
@@ -62,7 +63,7 @@ impl GroupWorker {
         };
         let result = match get(Blocking::Refused) {
             Err(ReadError::WouldBlock)
-                if Seam::of(&self.receives.store, topic, queue_id).needs_archive(offset) =>
+                if Seam::of(&self.service.store, topic, queue_id).needs_archive(offset) =>
             {
                 if self.archive_loads.lock().may_wait((id, offset)) {
                     return Ok(None);
@@ -72,28 +73,28 @@ impl GroupWorker {
             Err(ReadError::WouldBlock) => may_block(|| get(Blocking::Allowed)),
             other => other,
         };
-        let result = result.map_err(|error| unreadable(topic, queue_id, &error))?;
-        self.archive_loads.lock().tried.remove(&(id, offset));
-        self.receives
+        let result = result.map_err(|error| read_refusal(topic, queue_id, &error))?;
+        self.archive_loads.lock().attempts.remove(&(id, offset));
+        self.service
             .stats
             .store
-            .get_took(result.count, begun.elapsed());
-        self.receives
+            .get_took(result.count, started.elapsed());
+        self.service
             .positions
             .count_skipped(self.group_queue(id), offset, filter, &result);
-        // A new master may not show the last messages yet.
-        let is_shown = !matches!(
+        // On a new master the last messages may not be readable yet. Stay at `offset` then.
+        let is_readable = !matches!(
             result.status,
             GetStatus::OffsetOverflowBadly | GetStatus::NoMessageInQueue
         );
         let messages: Result<_, _> = records.into_iter().map(MessageView::parse).collect();
-        let next = if is_shown {
+        let next = if is_readable {
             result.next_begin_offset.get().max(offset)
         } else {
             offset
         };
-        Ok(Some(Read {
-            messages: messages.map_err(|error| unreadable(topic, queue_id, &error))?,
+        Ok(Some(QueueRead {
+            messages: messages.map_err(|error| read_refusal(topic, queue_id, &error))?,
             next,
         }))
     }
@@ -103,17 +104,17 @@ impl GroupWorker {
         let Some((id, offset)) = self.archive_loads.lock().take_awaited() else {
             return;
         };
-        let (topic, queue_id) = self.stored_as(id);
+        let (topic, queue_id) = self.topic_and_queue_id(id);
         let loading =
-            self.receives
+            self.service
                 .archive_reads
-                .load(topic, queue_id, offset, Instant::now() + PAUSE);
+                .load(topic, queue_id, offset, Instant::now() + ARCHIVE_WAIT);
         // The next search reports a failure.
         let _ = self.settle_during(loading).await;
     }
 }
 
-pub(super) fn unreadable(topic: &str, queue_id: i32, error: &dyn fmt::Display) -> Refusal {
+pub(super) fn read_refusal(topic: &str, queue_id: i32, error: &dyn fmt::Display) -> Refusal {
     Refusal::error(format!(
         "queue {queue_id} of {topic} cannot be read: {error}"
     ))

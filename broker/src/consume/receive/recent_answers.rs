@@ -1,67 +1,72 @@
-//! The answers that may not have reached their consumers yet.
+//! Remembers the answers to POP receive requests that may not have reached their consumers yet, so that their messages
+//! can be requeued if an answer turns out to be lost.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use minimq_remoting::Connection;
 
 use super::exchange::{ReceiveRequest, ReceivedBatch};
-use super::settlement::Handle;
+use super::settlement::DeliveryHandle;
 
-/// How many requests with an id are remembered.
-pub(super) const MAX_IDS: usize = 1024;
+/// Maximum number of answers that are remembered by their request's attempt id.
+pub(super) const MAX_ATTEMPT_IDS: usize = 1024;
 
-/// A proxy closes the connection of a client that leaves an answer unread for two minutes. After this time the proxy itself hangs.
-pub(super) const PASSING_MS: i64 = 150_000;
+/// A proxy that has not forwarded an answer within this time is assumed to hang. A working proxy disconnects a client
+/// that leaves an answer unread for two minutes.
+pub(super) const FORWARD_TIMEOUT_MS: i64 = 150_000;
 
 /// A queue id and an offset.
-pub(super) type Place = (i32, i64);
+pub(super) type MessagePosition = (i32, i64);
 
+/// The messages of one answer, and the time of their delivery (`pop_ms`).
 pub(crate) struct Answer {
     pub(super) pop_ms: i64,
     /// The end of the invisible time, unless the messages are renewed.
     pub(super) due_ms: Option<i64>,
-    pub(super) places: Vec<Place>,
+    pub(super) positions: Vec<MessagePosition>,
 }
 
 impl Answer {
-    pub(super) fn to(request: &ReceiveRequest, batch: &ReceivedBatch) -> Self {
+    pub(super) fn new(request: &ReceiveRequest, batch: &ReceivedBatch) -> Self {
         Self {
             pop_ms: batch.pop_ms,
-            due_ms: (!request.renews).then_some(batch.pop_ms + request.invisible_ms),
-            places: batch.places.clone(),
+            due_ms: (!request.auto_renew).then_some(batch.pop_ms + request.invisible_ms),
+            positions: batch.positions.clone(),
         }
     }
 }
 
-pub(super) struct AtProxy {
+/// An answer that a proxy has not yet reported as forwarded to its client.
+pub(super) struct ProxiedAnswer {
     pub(super) answer: Answer,
     pub(super) connection: Connection,
-    /// At the last look. The proxy's last word may still have been in the mailbox then.
+    /// Whether the connection was closed at the previous check. The answer counts as lost only one check later, since
+    /// the proxy's report may still have been in the worker's mailbox.
     pub(super) was_closed: bool,
 }
 
 /// The answers that may turn out to be lost.
 #[derive(Default)]
 pub(super) struct RecentAnswers {
-    /// With the ids of their requests, the newest first.
-    pub(super) with_id: VecDeque<(String, Answer)>,
-    /// By their time and their first message.
-    pub(super) at_proxies: BTreeMap<(i64, Place), AtProxy>,
+    /// Answers with the attempt ids of their requests, the newest first.
+    pub(super) by_attempt_id: VecDeque<(String, Answer)>,
+    /// Answers sent to proxies, by delivery time and first message.
+    pub(super) at_proxies: BTreeMap<(i64, MessagePosition), ProxiedAnswer>,
     /// The messages whose delivery waits for the disk or the slaves. No consumer has them yet, so they must not become due.
-    pub(super) unconfirmed: BTreeSet<Place>,
+    pub(super) unconfirmed: BTreeSet<MessagePosition>,
 }
 
 impl RecentAnswers {
     pub(super) fn add(&mut self, request: &ReceiveRequest, batch: &ReceivedBatch) {
-        let answer = || Answer::to(request, batch);
+        let answer = || Answer::new(request, batch);
         if let Some(id) = &request.attempt_id {
-            self.with_id.truncate(MAX_IDS - 1);
-            self.with_id.push_front((id.clone(), answer()));
+            self.by_attempt_id.truncate(MAX_ATTEMPT_IDS - 1);
+            self.by_attempt_id.push_front((id.clone(), answer()));
         }
         if request.sdk_client.is_some()
-            && let Some(first) = batch.places.first()
+            && let Some(first) = batch.positions.first()
         {
-            let at_proxy = AtProxy {
+            let at_proxy = ProxiedAnswer {
                 answer: answer(),
                 connection: request.connection.clone(),
                 was_closed: false,
@@ -70,14 +75,14 @@ impl RecentAnswers {
         }
     }
 
-    pub(super) fn passed_on(&mut self, first: Handle) {
+    pub(super) fn mark_forwarded(&mut self, first: DeliveryHandle) {
         self.at_proxies
             .remove(&(first.pop_ms, (first.queue_id, first.offset)));
     }
 
-    pub(super) fn end_wait(&mut self, answer: &Answer) {
-        for place in &answer.places {
-            self.unconfirmed.remove(place);
+    pub(super) fn remove_unconfirmed(&mut self, answer: &Answer) {
+        for position in &answer.positions {
+            self.unconfirmed.remove(position);
         }
     }
 

@@ -1,8 +1,10 @@
-//! A group's retry topic has the dead letters that were sent again, and what its members gave back while they pulled. The worker of each
-//! topic hands out those that were first sent to that topic, as if they were in further queues of it.
+//! Delivers a group's retry topic to POP consumers. That topic holds replayed dead letters, and messages that members
+//! sent back while they used pull. Each (group, topic) worker delivers the retries that were originally sent to its
+//! topic, as if they were in extra queues of that topic.
 //!
-//! All workers of a group share one lane for the retry topic. So the group has an ordinary offset there, from which it can pull again.
-//! A worker that meets a message of another topic *parks* it: the message is pending, and its due time stands for its topic.
+//! All workers of a group share one in-flight state for the retry topic, so the group has an ordinary offset there and
+//! can switch back to pull. A worker that reads a message of another topic *parks* it: the message becomes pending,
+//! reserved for that topic's worker.
 
 use minimq_common::acl::internal::{AccessLevel, Rights};
 use minimq_protocol::message::MessageView;
@@ -16,10 +18,11 @@ use crate::state::{MAX_QUEUES, Step, step_changes};
 
 use super::due::TopicHash;
 use super::queue_ref::QueueRef;
-use super::service::Receives;
+use super::service::ReceiveService;
 use super::worker_state::GroupWorker;
 
-/// The topic to which a message of a retry topic was first sent. `None`: it does not say, and any request of the group gets it.
+/// The original topic of a message in a retry topic. `None`: the message names none, and any request of the group may
+/// get it.
 pub(super) fn origin_of(message: &MessageView) -> Option<&str> {
     origin_in(message.topic(), message.properties())
 }
@@ -32,9 +35,10 @@ pub(crate) fn origin_in<'p>(topic: &str, properties: Properties<'p>) -> Option<&
     (!is_of_group).then_some(origin)
 }
 
-impl Receives {
-    /// Checks the rights on retries and dead letters that a consumer names by their handles. They may be of any topic of the group.
-    pub(crate) fn require_handles(
+impl ReceiveService {
+    /// Checks the access rights for the retries and dead letters that a consumer names by receipt handle. They may
+    /// originate from any topic of the group.
+    pub(crate) fn authorize_handles(
         &self,
         rights: &Rights,
         (group, topic): (&str, &str),
@@ -56,7 +60,8 @@ impl Receives {
         })
     }
 
-    /// Moves a group that receives, with these steps by queue id. Returns the end of the journal.
+    /// Moves a POP group's position by writing these state changes, each with its queue id. Returns the end of the
+    /// journal.
     pub(crate) fn move_received(
         &self,
         group: &str,
@@ -73,7 +78,8 @@ impl Receives {
         Ok(writer.end())
     }
 
-    /// `None` if stock consumers pull. Otherwise with how many other members each shares its queues.
+    /// The mode that the broker assigns to Apache RocketMQ's consumers: `None` for pull, or for POP the number of other
+    /// members with which each shares its queues.
     pub(crate) fn receive_mode(&self, group: &str, topic: &str) -> Option<i32> {
         let by_default =
             || (self.config.get().default_message_request_mode == RequestMode::Pop).then_some(0);
@@ -86,7 +92,7 @@ impl Receives {
         mode.filter(|_| !topic.starts_with(name::RETRY_PREFIX))
     }
 
-    /// The queues of a group's retry topic whose end is not the group's offset.
+    /// The queues of a group's retry topic in which the group's offset is not at the end.
     pub(super) fn unfinished_retry_queues(&self, group: &str, retry_topic: &str) -> Vec<i32> {
         let topic = self.topics.get(retry_topic);
         let count = topic.map_or(0, |topic| topic.read_queue_nums.min(MAX_QUEUES));
@@ -97,15 +103,16 @@ impl Receives {
         (0..count).filter(is_unfinished).collect()
     }
 
-    /// A group's retry topic, if it has such a queue.
+    /// The name of a group's retry topic, if any of its queues is unfinished.
     pub(crate) fn unfinished_retry_topic(&self, group: &str) -> Option<String> {
         Some(name::retry_topic(group))
             .filter(|topic| !self.unfinished_retry_queues(group, topic).is_empty())
     }
 
-    /// Whether requests for other topics get the messages of the retry topic. They do not while the members ask for it themselves.
-    /// Stock push consumers pull it even if they receive, and would get each message twice.
-    pub(super) fn hands_out_retries(&self, group: &str, retry_topic: &str) -> bool {
+    /// Whether requests for other topics also get the messages of the retry topic. They do not while the members
+    /// subscribe to it themselves: Apache RocketMQ's push consumers pull it even in POP mode, and would get each
+    /// message twice.
+    pub(super) fn delivers_retries(&self, group: &str, retry_topic: &str) -> bool {
         let topic = self.topics.get(retry_topic);
         topic.is_some_and(|topic| perm::is_readable(topic.perm))
             && self.clients.subscribes(group, retry_topic) != Some(true)
@@ -113,8 +120,8 @@ impl Receives {
 }
 
 impl GroupWorker {
-    /// The topic for which a message of this queue is parked. `None`: it is for this worker.
-    pub(super) fn parking(&self, id: QueueRef, message: &MessageView) -> Option<TopicHash> {
+    /// The other topic for which a message must be parked, or `None` if this worker delivers it.
+    pub(super) fn park_target(&self, id: QueueRef, message: &MessageView) -> Option<TopicHash> {
         let origin = id.is_retry().then(|| origin_of(message))??;
         (*origin != *self.topic).then(|| TopicHash::of(origin))
     }

@@ -1,4 +1,5 @@
-//! Whether the clients of proxies live. A balancer may give each call to another proxy, so no connection tells that.
+//! Tracks the liveness of SDK clients that consume through a proxy, by counting their calls. A load balancer may route
+//! each call through a different proxy, so no single connection shows whether a client is alive.
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -6,15 +7,16 @@ use std::sync::{Arc, Weak};
 
 use crate::base::{HashMap, Mutex};
 
-/// The account and the id of a client. A client chooses its id, so one of another account is another client.
+/// A client's account and client id. Clients choose their own ids, so the same id under another account is a different
+/// client.
 pub(crate) type SdkIdentity<'a> = (Option<&'a str>, &'a str);
 
 type Table = Mutex<HashMap<u64, Weak<SdkClient>>>;
 
-/// A client that waits for messages or holds some.
+/// A client that waits for messages or holds unacknowledged ones.
 pub(crate) struct SdkClient {
     pub(super) number: u64,
-    /// Grows while it lives.
+    /// The number of calls seen. The client counts as alive while this grows.
     pub(super) calls: AtomicU64,
     key: u64,
     table: Arc<Table>,
@@ -34,23 +36,24 @@ impl Drop for SdkClient {
 
 #[derive(Default)]
 pub(crate) struct SdkClients {
-    /// By a hash of the identity, so that a long one takes no memory.
+    /// Clients by the hash of their identity, so that a long identity takes no extra memory.
     table: Arc<Table>,
     hasher: RandomState,
     next_number: AtomicU64,
 }
 
 impl SdkClients {
-    /// Notes a sign of life, and returns the client if it is known.
-    pub(crate) fn note_call(&self, identity: SdkIdentity<'_>) -> Option<Arc<SdkClient>> {
+    /// Counts a call and returns the client, if it is registered.
+    pub(crate) fn record_call(&self, identity: SdkIdentity<'_>) -> Option<Arc<SdkClient>> {
         let key = self.hasher.hash_one(identity);
         let client = self.table.lock().get(&key)?.upgrade()?;
         client.calls.fetch_add(1, Ordering::Relaxed);
         Some(client)
     }
 
-    /// Notes a sign of life. The client is known for as long as the result is kept.
-    pub(crate) fn open(&self, identity: SdkIdentity<'_>) -> Arc<SdkClient> {
+    /// Counts a call, or registers the client if it is new. It stays registered for as long as the returned `Arc` is
+    /// kept.
+    pub(crate) fn get_or_register(&self, identity: SdkIdentity<'_>) -> Arc<SdkClient> {
         let key = self.hasher.hash_one(identity);
         let mut table = self.table.lock();
         if let Some(client) = table.get(&key).and_then(Weak::upgrade) {

@@ -1,4 +1,5 @@
-//! What all workers share.
+//! The service for POP consumers, which receive and acknowledge single messages. It holds the dependencies that its
+//! worker tasks, one for each group and topic, share.
 
 use std::sync::Arc;
 
@@ -21,8 +22,8 @@ use crate::quota::Quotas;
 use crate::state::{GroupTable, OffsetTable, TopicTable};
 use crate::statistics::Stats;
 
-/// Serves the groups that receive.
-pub(crate) struct Receives {
+/// Serves the receive and acknowledge requests of POP consumers.
+pub(crate) struct ReceiveService {
     pub(crate) config: Arc<Config<BrokerConfig>>,
     pub(crate) clock: Clock,
     pub(crate) store: Arc<Store>,

@@ -1,11 +1,13 @@
-//! Acknowledges messages, puts them off, and makes dead letters of them.
+//! Settles messages that POP consumers have received: acknowledges them, changes their invisible time, schedules a
+//! retry, or dead-letters them. Each receipt handle is checked against the message's in-flight state (its `Run`), and
+//! yields a state change (a `Step`) that is written to the journal.
 
 use std::collections::HashSet;
 
 use minimq_protocol::body::FullGroup;
 use minimq_protocol::delay_level::DelayLevels;
 
-use super::settlement::{Handle, RenewedTimes, Settled, Settlement, Settling};
+use super::settlement::{DeliveryHandle, RenewedTimes, SettleJob, SettleResult, Settlement};
 use crate::base::{Refusal, may_block};
 use crate::consume::retries::Attempts;
 use crate::state::{Claim, Run, Step};
@@ -17,28 +19,29 @@ use super::worker_state::GroupWorker;
 const DEAD_LETTER_RETRY_MS: i64 = 30_000;
 
 impl GroupWorker {
-    /// Does these jobs with one write.
-    pub(super) fn settle(&self, jobs: Vec<Settling>) {
+    /// Processes a batch of settle requests with one journal write, and answers each. Plans again if the in-flight
+    /// state changes in between.
+    pub(super) fn settle(&self, jobs: Vec<SettleJob>) {
         if jobs.is_empty() {
             return;
         }
         let (end, outcomes) = loop {
             let version = self.version();
             let mut steps = PlannedSteps::default();
-            let mut gone = HashSet::new();
-            // A slave must not tell from its tables that a handle is stale.
-            if let Err(refusal) = self.receives.log.writer().map(drop) {
-                break (Err(refusal), vec![Ok(Settled::default()); jobs.len()]);
+            let mut finished = HashSet::new();
+            // Refuse first if this broker cannot write: a slave must not declare a handle stale from its own tables.
+            if let Err(refusal) = self.service.log.writer().map(drop) {
+                break (Err(refusal), vec![Ok(SettleResult::default()); jobs.len()]);
             }
-            let has_others = jobs
+            let has_non_acks = jobs
                 .iter()
                 .any(|(_, settlement, _)| !matches!(settlement, Settlement::Acknowledge));
-            let mut plan = |(handles, settlement, _): &(Vec<Handle>, Settlement, _)| {
-                self.plan(
+            let mut plan = |(handles, settlement, _): &(Vec<DeliveryHandle>, Settlement, _)| {
+                self.plan_settlement(
                     handles,
                     settlement,
                     &mut steps,
-                    has_others.then_some(&mut gone),
+                    has_non_acks.then_some(&mut finished),
                 )
             };
             let outcomes: Vec<_> = jobs.iter().map(&mut plan).collect();
@@ -47,38 +50,45 @@ impl GroupWorker {
             }
         };
         for ((.., answer), outcome) in jobs.into_iter().zip(outcomes) {
-            let _ = answer.send(end.clone().and_then(|end| Ok(Settled { end, ..outcome? })));
+            let _ = answer.send(end.clone().and_then(|journal_end| {
+                Ok(SettleResult {
+                    journal_end,
+                    ..outcome?
+                })
+            }));
         }
     }
 
-    /// `gone` has the messages that the steps so far end.
-    fn plan(
+    /// Adds the steps for one request to `steps`. `finished` tracks the messages that earlier steps of the batch have
+    /// ended; it is `None` if the batch has only acknowledgements.
+    fn plan_settlement(
         &self,
-        handles: &[Handle],
+        handles: &[DeliveryHandle],
         settlement: &Settlement,
         steps: &mut PlannedSteps,
-        mut gone: Option<&mut HashSet<(QueueRef, i64)>>,
-    ) -> Result<Settled, Refusal> {
-        let mut settled = Settled::default();
-        for same in handles.chunk_by(|a, b| a.queue_id == b.queue_id) {
-            let id = QueueRef::from_wire(same[0].queue_id);
-            let claims = self.queue(id, |queue| {
-                same.iter()
+        mut finished: Option<&mut HashSet<(QueueRef, i64)>>,
+    ) -> Result<SettleResult, Refusal> {
+        let mut settled = SettleResult::default();
+        for same_queue in handles.chunk_by(|a, b| a.queue_id == b.queue_id) {
+            let id = QueueRef::from_wire(same_queue[0].queue_id);
+            let claims = self.with_queue(id, |queue| {
+                same_queue
+                    .iter()
                     .map(|handle| queue.claim(handle.offset, handle.pop_ms))
                     .collect::<Vec<_>>()
             });
-            for (handle, claim) in same
+            for (handle, claim) in same_queue
                 .iter()
-                .zip(claims.unwrap_or_else(|| vec![Claim::Unknown; same.len()]))
+                .zip(claims.unwrap_or_else(|| vec![Claim::Unknown; same_queue.len()]))
             {
-                let is_gone = gone
+                let is_finished = finished
                     .as_ref()
-                    .is_some_and(|gone| gone.contains(&(id, handle.offset)));
+                    .is_some_and(|finished| finished.contains(&(id, handle.offset)));
                 match claim {
-                    Claim::Current(run) if !is_gone => {
-                        let step = self.step(*handle, run, settlement, &mut settled)?;
-                        if let (Step::End(_), Some(gone)) = (&step, &mut gone) {
-                            gone.insert((id, handle.offset));
+                    Claim::Current(run) if !is_finished => {
+                        let step = self.settlement_step(*handle, run, settlement, &mut settled)?;
+                        if let (Step::End(_), Some(finished)) = (&step, &mut finished) {
+                            finished.insert((id, handle.offset));
                         }
                         steps.push(id, step);
                     }
@@ -91,22 +101,33 @@ impl GroupWorker {
         Ok(settled)
     }
 
-    fn step(
+    /// The step that applies a settlement to one in-flight message. For a delay or a retry, also stores the new
+    /// handle's times in `settled`.
+    fn settlement_step(
         &self,
-        handle: Handle,
+        handle: DeliveryHandle,
         run: Run,
         settlement: &Settlement,
-        settled: &mut Settled,
+        settled: &mut SettleResult,
     ) -> Result<Step, Refusal> {
         let offsets = handle.offset..handle.offset + 1;
         let (ms, attempts) = match settlement {
             Settlement::Acknowledge => return Ok(Step::End(offsets)),
-            Settlement::Delay { ms, counts } => {
-                (*ms, run.attempts.saturating_sub((!counts).into()))
-            }
-            Settlement::Retry { ms, retries, why } => {
+            Settlement::Delay {
+                ms,
+                counts_as_attempt,
+            } => (
+                *ms,
+                run.attempts.saturating_sub((!counts_as_attempt).into()),
+            ),
+            Settlement::Retry {
+                ms,
+                max_retries,
+                why,
+            } => {
                 let settings = self.settings();
-                if i64::from(run.attempts) > retries.unwrap_or(settings.retry_max_times).into() {
+                if i64::from(run.attempts) > max_retries.unwrap_or(settings.retry_max_times).into()
+                {
                     return self.dead_letter(
                         QueueRef::from_wire(handle.queue_id),
                         handle.offset,
@@ -114,16 +135,16 @@ impl GroupWorker {
                         why.as_deref().unwrap_or_default(),
                     );
                 }
-                self.receives.stats.sent_back(&self.topic, &self.group);
+                self.service.stats.sent_back(&self.topic, &self.group);
                 (
                     ms.unwrap_or_else(|| {
-                        pause_ms(&settings, &self.receives.delay_levels, run.attempts)
+                        retry_backoff_ms(&settings, &self.service.delay_levels, run.attempts)
                     }),
                     run.attempts,
                 )
             }
         };
-        let now_ms = self.receives.clock.now_ms().max(run.taken_ms);
+        let now_ms = self.service.clock.now_ms().max(run.taken_ms);
         let due_ms = now_ms.saturating_add(ms);
         settled.renewed = RenewedTimes {
             pop_ms: run.taken_ms,
@@ -137,7 +158,8 @@ impl GroupWorker {
         })
     }
 
-    /// Appends a dead letter, and returns the step that ends its message. If that step is lost, the next call finds the letter.
+    /// Appends a dead letter, and returns the step that ends the original message. If that step is lost, a repeated
+    /// call finds the existing dead letter and stores no duplicate.
     pub(super) fn dead_letter(
         &self,
         id: QueueRef,
@@ -146,15 +168,16 @@ impl GroupWorker {
         why: &str,
     ) -> Result<Step, Refusal> {
         let cause = Attempts::Exhausted(run.attempts.max(1) as i32);
-        let (topic, queue_id) = self.stored_as(id);
-        let retries = &self.receives.retries;
-        // The step comes later in the log, so waiting for it covers the letter.
+        let (topic, queue_id) = self.topic_and_queue_id(id);
+        let retries = &self.service.retries;
+        // No need to await durability here: the step comes later in the log, so waiting for it covers the dead letter.
         let _ =
             may_block(|| retries.dead_letter(&self.group, (topic, queue_id, offset), cause, why))?;
         Ok(Step::End(offset..offset + 1))
     }
 
-    pub(super) fn dead_letter_later(&self, offset: i64, run: Run, refusal: &Refusal) -> Step {
+    /// Logs that a dead letter could not be stored, and returns the step that schedules another try.
+    pub(super) fn postpone_dead_letter(&self, offset: i64, run: Run, refusal: &Refusal) -> Step {
         let group = &*self.group;
         let topic = &*self.topic;
         tracing::warn!(
@@ -164,7 +187,7 @@ impl GroupWorker {
             "a message has not become a dead letter yet: {}",
             refusal.remark
         );
-        let due_ms = self.receives.clock.now_ms() + DEAD_LETTER_RETRY_MS;
+        let due_ms = self.service.clock.now_ms() + DEAD_LETTER_RETRY_MS;
         Step::Delay {
             offsets: offset..offset + 1,
             due_ms,
@@ -174,31 +197,34 @@ impl GroupWorker {
     }
 }
 
-/// The pause after an attempt, by the group's policy. The default list is that of the delay levels.
-pub(crate) fn pause_ms(settings: &FullGroup, levels: &DelayLevels, attempt: u32) -> i64 {
+/// The backoff after a failed attempt, by the group's retry policy. The default policy uses the broker's delay levels.
+pub(crate) fn retry_backoff_ms(settings: &FullGroup, levels: &DelayLevels, attempt: u32) -> i64 {
     let policy = settings
         .extras
         .group_retry_policy
         .clone()
         .unwrap_or_default();
-    let before = attempt.saturating_sub(1);
+    let earlier_attempts = attempt.saturating_sub(1);
     if policy.kind.as_deref() == Some("EXPONENTIAL") {
-        let growing = policy.exponential.unwrap_or_default();
-        let factor = growing.multiplier.unwrap_or(2).saturating_pow(before);
-        return growing
+        let exponential = policy.exponential.unwrap_or_default();
+        let factor = exponential
+            .multiplier
+            .unwrap_or(2)
+            .saturating_pow(earlier_attempts);
+        return exponential
             .initial
             .unwrap_or(5_000)
             .saturating_mul(factor)
-            .min(growing.max.unwrap_or(7_200_000))
+            .min(exponential.max.unwrap_or(7_200_000))
             .max(0);
     }
-    let listed = policy
+    let custom = policy
         .customized
-        .and_then(|listed| listed.next)
+        .and_then(|custom| custom.next)
         .unwrap_or_default();
-    let listed = listed.get(before as usize).or(listed.last());
+    let custom = custom.get(earlier_attempts as usize).or(custom.last());
     let level = attempt.clamp(1, levels.max_level().max(1) as u32) as i32;
-    listed
+    custom
         .copied()
         .or_else(|| levels.delay_ms(level))
         .unwrap_or(0)

@@ -1,4 +1,5 @@
-//! One attempt to answer a request: checks it, puts its queues in order, searches them, and delivers what was found.
+//! One attempt of a POP worker (the task for one group and topic) to answer a receive request: validates the request,
+//! orders the queues, searches them, and delivers the messages found.
 
 use minimq_protocol::body::GroupExtras;
 use minimq_protocol::code::response;
@@ -12,13 +13,13 @@ use crate::state::MAX_QUEUES;
 
 use super::exchange::{ReceiveRequest, ReceivedBatch};
 use super::queue_ref::QueueRef;
-use super::search::{Findings, Search, Terms};
+use super::search::{Search, SearchLimits, SearchOutcome};
 use super::worker_state::GroupWorker;
 
-/// What an attempt brings.
-pub(super) enum Taken {
+/// The result of one attempt.
+pub(super) enum TakeOutcome {
     Messages(ReceivedBatch),
-    /// Nothing yet, but there is more to look through.
+    /// No message yet, but the search is incomplete and should be repeated at once.
     Paused,
     Nothing,
 }
@@ -26,31 +27,35 @@ pub(super) enum Taken {
 /// One pass of a worker over its waiting requests.
 #[derive(Clone, Copy)]
 pub(super) struct Round {
-    /// When its searches pause.
+    /// When the searches of this round must pause.
     pub(super) deadline: Instant,
-    /// Finding new queues takes a look at each queue of the topic, so the requests for single queues do not all repeat it.
-    pub(super) has_begun_queues: bool,
+    /// Whether new queues were already initialized in this round. That checks every queue of the topic, so requests for
+    /// single queues do not each repeat it.
+    pub(super) queues_initialized: bool,
 }
 
-/// The queues of a search, in their order, and its terms.
+/// The queues to search, in order, and the search's limits.
 struct SearchPlan {
     queues: Vec<QueueRef>,
-    terms: Terms,
+    limits: SearchLimits,
     /// Why the retry queues are left out. A full table of offsets must not keep the group from its other messages.
     retry_error: Option<Refusal>,
 }
 
 impl GroupWorker {
     /// Answers a request that only stores where a new group begins.
-    pub(super) fn begin_only(&self, request: &ReceiveRequest) -> Result<ReceivedBatch, Refusal> {
-        self.check(request)?;
+    pub(super) fn init_cursors_only(
+        &self,
+        request: &ReceiveRequest,
+    ) -> Result<ReceivedBatch, Refusal> {
+        self.check_request(request)?;
         let round = Round {
             deadline: Instant::now(),
-            has_begun_queues: false,
+            queues_initialized: false,
         };
         self.prepare_search(request, 0, round)?;
         Ok(ReceivedBatch {
-            pop_ms: self.receives.clock.now_ms(),
+            pop_ms: self.service.clock.now_ms(),
             ..ReceivedBatch::default()
         })
     }
@@ -60,55 +65,56 @@ impl GroupWorker {
         request: &ReceiveRequest,
         grant: Option<Grant>,
         round: Round,
-    ) -> Result<Taken, Refusal> {
-        self.check(request)?;
+    ) -> Result<TakeOutcome, Refusal> {
+        self.check_request(request)?;
         let count = grant.as_ref().map_or(request.count, |grant| grant.count);
         let SearchPlan {
             queues,
-            terms,
+            limits,
             retry_error,
         } = self.prepare_search(request, count, round)?;
-        let Findings {
+        let SearchOutcome {
             delivery,
             has_more,
             resume_at,
             error,
-        } = Search::new(self, request, terms).run(&queues).await?;
+        } = Search::new(self, request, limits).run(&queues).await?;
         if request.queue_id.is_none() {
-            // If empty searches counted too, a regular pattern of them could keep some queues from ever being first.
-            let passed = resume_at.unwrap_or(usize::from(!delivery.chosen.is_empty()));
-            self.turn = (self.turn + passed) % queues.len();
+            // Rotate the first queue only after a delivery or a timeout. If empty searches counted too, a regular
+            // pattern of them could keep some queues from ever being first.
+            let advance = resume_at.unwrap_or(usize::from(!delivery.selected.is_empty()));
+            self.next_queue = (self.next_queue + advance) % queues.len();
         }
-        // If failing takes all the time, no search ever gets through all queues.
+        // If a failing queue uses up the whole deadline, no search ever completes, so its error must be reported now.
         let is_stuck = resume_at.is_some() && delivery.steps.is_empty();
-        let is_full = delivery.added >= terms.room;
+        let is_full = delivery.newly_pending >= limits.pending_capacity;
         let Some(batch) = self.deliver(delivery, request)? else {
-            return Ok(Taken::Paused);
+            return Ok(TakeOutcome::Paused);
         };
         if !batch.records.is_empty() {
             if let Some(grant) = grant {
                 grant.note_used(batch.records.len());
             }
-            return Ok(Taken::Messages(batch));
+            return Ok(TakeOutcome::Messages(batch));
         }
         match (error, retry_error) {
             (Some(NoVerdict::NoServer(refusal)), _) => {
-                // Otherwise each of them would wait as long again, one after the other.
+                // Refuse all waiting requests, or each would wait for the missing filter server in turn.
                 self.refuse_all(&refusal);
                 Err(refusal)
             }
             (Some(NoVerdict::Refused(refusal)), _) if is_stuck || !has_more => Err(refusal),
-            _ if has_more => Ok(Taken::Paused),
+            _ if has_more => Ok(TakeOutcome::Paused),
             (_, Some(refusal)) => Err(refusal),
             _ if is_full => Err(self
-                .receives
-                .no_room(&self.group, &self.receives.config.get())),
-            _ => Ok(Taken::Nothing),
+                .service
+                .limit_refusal(&self.group, &self.service.config.get())),
+            _ => Ok(TakeOutcome::Nothing),
         }
     }
 
-    fn check(&self, request: &ReceiveRequest) -> Result<(), Refusal> {
-        let receives = &self.receives;
+    fn check_request(&self, request: &ReceiveRequest) -> Result<(), Refusal> {
+        let receives = &self.service;
         let config = receives.config.to_arc();
         request.rights.require(self.needed_rights())?;
         receives.log.refuse_changes()?;
@@ -119,14 +125,14 @@ impl GroupWorker {
         Ok(())
     }
 
-    /// Also brings the cursors up to date.
+    /// Brings the group's cursors up to date, and chooses the order of the queues and the limits of the search.
     fn prepare_search(
         &self,
         request: &ReceiveRequest,
         max_count: usize,
         round: Round,
     ) -> Result<SearchPlan, Refusal> {
-        let receives = &self.receives;
+        let receives = &self.service;
         let topic = receives.topics.entry(&self.topic).unwrap_or_default();
         let count = topic.read_queue_nums.clamp(1, MAX_QUEUES);
         if let Some(id) = request.queue_id.filter(|id| *id >= count) {
@@ -135,11 +141,13 @@ impl GroupWorker {
                 format!("queueId is {id}, topic {} has {count} queues", self.topic),
             ));
         }
-        let named = request.queue_id.map(QueueRef::Topic);
-        if !round.has_begun_queues || named.is_none_or(|id| self.queue(id, |_| ()).is_none()) {
-            self.begin_new_queues(count, &request.start)?;
+        let requested_queue = request.queue_id.map(QueueRef::Topic);
+        if !round.queues_initialized
+            || requested_queue.is_none_or(|id| self.with_queue(id, |_| ()).is_none())
+        {
+            self.init_new_queues(count, &request.start)?;
         }
-        let mut queues = match named {
+        let mut queues = match requested_queue {
             Some(id) => vec![id],
             None => (0..count).map(QueueRef::Topic).collect(),
         };
@@ -150,40 +158,42 @@ impl GroupWorker {
         let settings = self.settings();
         let is_in_order = request.in_order || settings.extras.consume_message_orderly == Some(true);
         if topic.extras.message_type() == Some("FIFO") {
-            self.note_order(is_in_order);
+            self.warn_if_unordered(is_in_order);
         }
-        self.end_below_floors(&queues)?;
+        self.drop_expired_pending(&queues)?;
         let is_by_priority = topic.extras.message_type() == Some("PRIORITY")
             && !is_in_order
             && fastrand::u8(..100) < priority_factor(&settings.extras);
         if is_by_priority {
             self.sort_by_priority(&mut queues, count);
         } else if request.queue_id.is_none() {
-            // In turn, so that the queues stay near each other in the log, and a block that is read for one also serves the others.
-            let first = self.turn % queues.len();
+            // Round-robin, so that the queues' cursors stay near each other in the commit log, and a block read for one
+            // queue also serves the others.
+            let first = self.next_queue % queues.len();
             queues.rotate_left(first);
         } else {
-            // By chance, so that no queue starves, and neither do new messages or those that come again.
+            // Start at random, so that neither the requested queue nor the retry queues starve.
             let first = fastrand::usize(..queues.len());
             queues.rotate_left(first);
         }
-        let terms = Terms {
+        let limits = SearchLimits {
             deadline: round.deadline,
             max_count,
-            room: receives.room(&self.group, &receives.config.get()),
-            max_attempts: i64::from(request.retries.unwrap_or(settings.retry_max_times)) + 1,
+            pending_capacity: receives.remaining_capacity(&self.group, &receives.config.get()),
+            max_attempts: i64::from(request.max_retries.unwrap_or(settings.retry_max_times)) + 1,
             is_in_order,
             is_by_priority,
         };
         Ok(SearchPlan {
             queues,
-            terms,
+            limits,
             retry_error,
         })
     }
 
-    fn note_order(&self, is_in_order: bool) {
-        let mut unordered = self.receives.workers.unordered.lock();
+    /// Warns once if a group consumes a FIFO topic without ordering.
+    fn warn_if_unordered(&self, is_in_order: bool) {
+        let mut unordered = self.service.workers.unordered.lock();
         let names = (self.group.clone(), self.topic.clone());
         if is_in_order {
             unordered.remove(&names);

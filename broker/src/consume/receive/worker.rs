@@ -1,5 +1,7 @@
-//! One task for each group and topic does its requests in turn, so that no message is handed out twice. It ends when it is idle.
-//! Acknowledgements that arrive while it works go into one record. While it waits for a filter server, it does them at once.
+//! The event loop of a POP worker. Each group and topic has one worker task, which processes receive and settle
+//! (acknowledge, delay, retry) requests serially, so that no message is handed out twice. It is spawned on demand and
+//! ends when idle. Acknowledgements that arrive while it works are batched into one journal record; while it waits for
+//! a filter server, it processes them at once.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -15,7 +17,7 @@ use minimq_protocol::refusal::RefusalKind;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::mailbox::{Counted, Job, Mailbox, Reply, Waiter};
+use super::mailbox::{Job, Mailbox, Reply, Waiter, WaiterCountGuard};
 use super::worker_state::GroupWorker;
 use crate::base::{HashMap, Mutex, Refusal, spawn};
 use crate::log::Durability;
@@ -28,21 +30,24 @@ use super::exchange::{ReceiveRequest, ReceivedBatch};
 use super::holders::Departure;
 use super::queue_ref::PlannedSteps;
 use super::recent_answers::{Answer, RecentAnswers};
-use super::service::Receives;
-use super::settlement::{Handle, Outcome, Settlement};
-use super::take::{Round, Taken};
+use super::service::ReceiveService;
+use super::settlement::{DeliveryHandle, SettleReceiver, Settlement};
+use super::take::{Round, TakeOutcome};
 
-/// How often a worker looks for what nobody tells it: closed connections, new queues, a change of the role or of the clock.
-const TICK: Duration = Duration::from_millis(500);
-/// Searches pause after this time, so that the worker can admit new requests and answer those whose time is over.
-const ROUND_TIME: Duration = Duration::from_millis(200);
-/// How much of that second an answer may wait for the disk and the slaves. Other clients wait longer than these can take.
-const PROXY_RESERVE: Duration = Duration::from_millis(900);
-/// Finding the requests whose time is over takes a look at all. For each so many, a millisecond passes between two such looks.
+/// How often a worker polls for changes that send no notification: closed connections, new queues, and a change of the
+/// broker's role or of the clock.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// Searches pause after this time, so that the worker can admit new requests and answer those that have timed out.
+const MAX_ROUND_TIME: Duration = Duration::from_millis(200);
+/// A proxy waits one second beyond a request's deadline. An answer may spend this much of it waiting for the disk and
+/// the slaves. Direct clients wait longer than those can take.
+const PROXY_DURABILITY_TIMEOUT: Duration = Duration::from_millis(900);
+/// Finding timed-out requests scans all waiters, so scans are one millisecond apart for every this many waiters.
 const WAITERS_PER_MS: usize = 256;
 
-impl Receives {
-    /// Calls `reply` with messages, or with a refusal. That is `POLLING_TIMEOUT` if none has come `until` then.
+impl ReceiveService {
+    /// Queues a receive request. `reply` is called with messages or a refusal, which is `POLLING_TIMEOUT` if no message
+    /// arrives before `until`.
     pub(crate) fn receive(
         self: &Arc<Self>,
         (group, topic): (&str, &str),
@@ -51,7 +56,7 @@ impl Receives {
         reply: Reply,
     ) {
         self.workers.waiters.fetch_add(1, Ordering::SeqCst);
-        let _counted = Counted(self.workers.waiters.clone());
+        let _count_guard = WaiterCountGuard(self.workers.waiters.clone());
         self.submit(
             group,
             topic,
@@ -60,18 +65,18 @@ impl Receives {
                 arrived: Instant::now(),
                 until,
                 reply,
-                _counted,
+                _count_guard,
             }),
         );
     }
 
-    /// Acknowledges messages or puts them off. The outcome comes before the change is durable.
+    /// Queues a request to acknowledge, delay or retry messages. The result arrives before the change is durable.
     pub(crate) fn settle(
         self: &Arc<Self>,
         (group, topic): (&str, &str),
-        handles: Vec<Handle>,
+        handles: Vec<DeliveryHandle>,
         settlement: Settlement,
-    ) -> Outcome {
+    ) -> SettleReceiver {
         let (answer, outcome) = oneshot::channel();
         self.submit(group, topic, Job::Settle((handles, settlement, answer)));
         outcome
@@ -88,7 +93,7 @@ impl Receives {
         mailboxes.insert(&group, &topic, &mailbox);
         drop(mailboxes);
         let worker = GroupWorker {
-            receives: self.clone(),
+            service: self.clone(),
             retry_topic: name::retry_topic(&group).into(),
             topic_hash: TopicHash::of(&topic),
             group,
@@ -96,11 +101,11 @@ impl Receives {
             mailbox,
             waiters: VecDeque::new(),
             next_timeout: Instant::now(),
-            turn: fastrand::usize(..MAX_QUEUES as usize),
-            limited: Vec::new(),
+            next_queue: fastrand::usize(..MAX_QUEUES as usize),
+            throttled: Vec::new(),
             holders: HashMap::default(),
             answers: RecentAnswers::default(),
-            gets: GetCache::default(),
+            stats_cache: GetCache::default(),
             archive_loads: Mutex::default(),
         };
         spawn(worker.run());
@@ -109,35 +114,35 @@ impl Receives {
 
 impl GroupWorker {
     pub(super) fn settings(&self) -> FullGroup {
-        self.receives.groups.entry(&self.group).unwrap_or_default()
+        self.service.groups.entry(&self.group).unwrap_or_default()
     }
 
-    /// Writes steps, and returns the end of the journal. `None`, and nothing is written, if what they were planned for no longer
-    /// `holds`, or a topic was deleted meanwhile.
+    /// Writes changes of the in-flight state to the journal, and returns the journal's end. Writes nothing and returns
+    /// `None` if `is_still_valid`, called under the journal's lock, returns false, or if a topic was deleted meanwhile.
     pub(super) fn write(
         &self,
         steps: PlannedSteps,
-        holds: impl FnOnce() -> bool,
+        is_still_valid: impl FnOnce() -> bool,
     ) -> Result<Option<i64>, Refusal> {
-        let lanes = [
+        let steps_by_topic = [
             (&self.topic, steps.topic.0),
             (&self.retry_topic, steps.retry.0),
         ];
-        let mut writer = self.receives.log.writer()?;
+        let mut writer = self.service.log.writer()?;
         let is_deleted = |(topic, steps): &(&Arc<str>, Vec<_>)| {
-            !steps.is_empty() && !self.receives.topics.contains(topic)
+            !steps.is_empty() && !self.service.topics.contains(topic)
         };
-        if !holds() || lanes.iter().any(is_deleted) {
+        if !is_still_valid() || steps_by_topic.iter().any(is_deleted) {
             return Ok(None);
         }
-        let most = writer.most_queues();
-        writer.write(lanes.into_iter().flat_map(|(topic, steps)| {
-            step_changes((&self.group, topic), steps.into_iter(), most)
+        let max_queues = writer.most_queues();
+        writer.write(steps_by_topic.into_iter().flat_map(|(topic, steps)| {
+            step_changes((&self.group, topic), steps.into_iter(), max_queues)
         }))?;
         Ok(Some(writer.end()))
     }
 
-    /// Waits for another server, and meanwhile acknowledges and puts off messages, which needs no other server.
+    /// Awaits a call to another server, and meanwhile processes settle requests, which need no other server.
     pub(super) async fn settle_during<R>(&self, call: impl Future<Output = R>) -> R {
         let mut call = std::pin::pin!(call);
         let mut was_woken = false;
@@ -147,9 +152,9 @@ impl GroupWorker {
                 result = &mut call => break result,
                 () = self.mailbox.wake.notified() => was_woken = true,
             }
-            self.settle(self.mailbox.take_settlings());
+            self.settle(self.mailbox.take_settle_jobs());
         };
-        // The other reasons for a wake-up are still to be looked at.
+        // Pass the wake-up on to the main loop, since it may have been for another kind of job.
         if was_woken {
             self.mailbox.wake.notify_one();
         }
@@ -163,10 +168,10 @@ impl GroupWorker {
     }
 
     async fn run(mut self) {
-        let stopping = self.receives.stopping.clone();
-        let mut looked = Instant::now();
+        let stopping = self.service.stopping.clone();
+        let mut last_poll = Instant::now();
         let mut is_idle = false;
-        let mut no_timeouts_before = looked;
+        let mut no_timeouts_before = last_poll;
         loop {
             let jobs = std::mem::take(&mut *self.mailbox.jobs.lock());
             let mut settlements = Vec::new();
@@ -174,48 +179,48 @@ impl GroupWorker {
             for job in jobs {
                 match job {
                     Job::Receive(waiter) => self.admit(waiter),
-                    Job::Settle(settling) => settlements.push(settling),
+                    Job::Settle(settle_job) => settlements.push(settle_job),
                     Job::CheckRights => self.check_rights(),
-                    Job::PassedOn(first) => self.answers.passed_on(first),
-                    Job::Confirmed(answer) => self.answers.end_wait(&answer),
+                    Job::Forwarded(first) => self.answers.mark_forwarded(first),
+                    Job::Confirmed(answer) => self.answers.remove_unconfirmed(&answer),
                     Job::Withheld(answer) => {
-                        self.answers.end_wait(&answer);
-                        self.take_back_at_once(&answer);
+                        self.answers.remove_unconfirmed(&answer);
+                        self.requeue_now(&answer);
                     }
                     Job::Leave(consumer) => {
-                        // What it has said about its messages before it left still counts.
+                        // First apply the settlements that the consumer sent before it left.
                         self.settle(std::mem::take(&mut settlements));
-                        self.let_go(consumer);
+                        self.remove_consumer(consumer);
                     }
                 }
             }
             self.settle(settlements);
-            if looked.elapsed() >= TICK {
-                looked = Instant::now();
+            if last_poll.elapsed() >= POLL_INTERVAL {
+                last_poll = Instant::now();
                 self.waiters
                     .retain(|waiter| !waiter.request.connection.is_closed());
-                self.take_back_from_lost_proxies();
-                self.release_the_dead();
+                self.requeue_from_lost_proxies();
+                self.release_dead_holders();
             }
-            // Before the search, so that what becomes due during it is not missed.
-            let now_ms = self.receives.clock.now_ms();
+            // Read the clock before the search, so that a message that becomes due during it is not missed.
+            let now_ms = self.service.clock.now_ms();
             let has_more = self.serve().await;
             let is_stopping = stopping.is_cancelled();
             let now = Instant::now();
             if is_stopping || now >= self.next_timeout.max(no_timeouts_before) {
-                self.dismiss(now, has_more);
+                self.expire_waiters(now, has_more);
                 self.next_timeout = self
                     .waiters
                     .iter()
                     .map(|waiter| waiter.until)
-                    .fold(now + TICK, Instant::min);
+                    .fold(now + POLL_INTERVAL, Instant::min);
                 no_timeouts_before =
                     now + Duration::from_millis((self.waiters.len() / WAITERS_PER_MS) as u64);
             }
             if is_stopping || is_idle {
-                let mut mailboxes = self.receives.workers.mailboxes.lock();
+                let mut mailboxes = self.service.workers.mailboxes.lock();
                 if self.mailbox.jobs.lock().is_empty() {
-                    return self.leave(&mut mailboxes);
+                    return self.unregister(&mut mailboxes);
                 }
             }
             is_idle =
@@ -226,20 +231,20 @@ impl GroupWorker {
                 continue;
             }
             let mut due_ms = None;
-            self.each_queue(|_, queue| {
+            self.for_each_queue(|_, queue| {
                 due_ms = due_ms.into_iter().chain(queue.next_due_ms(now_ms)).min();
             });
             let due = due_ms.map(|due_ms: i64| {
-                Duration::from_millis((due_ms - self.receives.clock.now_ms()).max(0) as u64)
+                Duration::from_millis((due_ms - self.service.clock.now_ms()).max(0) as u64)
             });
             let due = due
                 .filter(|_| !self.waiters.is_empty())
-                .map_or(TICK, |due| due.min(TICK));
+                .map_or(POLL_INTERVAL, |due| due.min(POLL_INTERVAL));
             let mut next = now + due;
             if !self.waiters.is_empty() {
                 next = next.min(self.next_timeout.max(no_timeouts_before));
                 next = self
-                    .limited
+                    .throttled
                     .iter()
                     .map(|(_, until)| *until)
                     .fold(next, Instant::min);
@@ -250,96 +255,99 @@ impl GroupWorker {
     }
 
     fn admit(&mut self, waiter: Waiter) {
-        let most = self.receives.config.get().max_held_pulls;
-        if self.receives.workers.waiters.load(Ordering::SeqCst) > most {
+        let limit = self.service.config.get().max_held_pulls;
+        if self.service.workers.waiters.load(Ordering::SeqCst) > limit {
             let why =
-                format!("the broker already holds {most} requests for messages (maxHeldPulls)");
+                format!("the broker already holds {limit} requests for messages (maxHeldPulls)");
             return waiter.answer(Err(Refusal::new(POLLING_FULL, why)));
         }
         if let Some(id) = &waiter.request.attempt_id {
-            self.take_back_repeated(id);
+            self.requeue_if_repeated(id);
         }
-        // It needs no search, so it waits neither for a quota nor behind other requests.
+        // A request for 0 messages needs no search, so it waits neither for a quota nor behind other requests.
         if waiter.request.count == 0 {
-            let begun = self.begin_only(&waiter.request);
-            return waiter.answer(begun.as_ref().map_err(Refusal::clone));
+            let result = self.init_cursors_only(&waiter.request);
+            return waiter.answer(result.as_ref().map_err(Refusal::clone));
         }
         self.next_timeout = self.next_timeout.min(waiter.until);
         self.waiters.push_back(waiter);
     }
 
-    /// Answers the waiters that get messages or a refusal. Returns whether there is more to look through.
+    /// Runs one round over the waiting requests, and answers those that get messages or a refusal. Returns whether more
+    /// remains to be searched.
     async fn serve(&mut self) -> bool {
-        // What one request does not get, another one for the same queues does not get either.
-        let mut empty = BTreeSet::new();
+        // The queue ids (`None` = all queues) that have yielded nothing in this round. Further requests for them are
+        // skipped.
+        let mut empty_queues = BTreeSet::new();
         let mut has_more = false;
-        let deadline = Instant::now() + ROUND_TIME;
-        // A round that finds only empty queues must get to its end, or the worker would never rest.
+        let deadline = Instant::now() + MAX_ROUND_TIME;
+        // A round that finds only empty queues ignores the deadline, or the worker would never sleep.
         let mut has_worked = false;
-        let mut at = 0;
-        self.limited.retain(|(_, until)| *until > Instant::now());
-        while at < self.waiters.len() && !empty.contains(&None) {
-            let request = &self.waiters[at].request;
-            let is_limited = self
-                .limited
+        let mut index = 0;
+        self.throttled.retain(|(_, until)| *until > Instant::now());
+        while index < self.waiters.len() && !empty_queues.contains(&None) {
+            let request = &self.waiters[index].request;
+            let is_throttled = self
+                .throttled
                 .iter()
                 .any(|(rights, _)| rights.is_same_account(&request.rights));
-            if is_limited || empty.contains(&request.queue_id) {
-                at += 1;
+            if is_throttled || empty_queues.contains(&request.queue_id) {
+                index += 1;
                 continue;
             }
             if has_worked && Instant::now() >= deadline {
-                // The next round begins with those that have not had their turn.
-                self.waiters.rotate_left(at);
+                // The next round begins with the requests that this one has not reached.
+                self.waiters.rotate_left(index);
                 return true;
             }
             let account = request.rights.caller().map(Caller::name);
             let grant = match self
-                .receives
+                .service
                 .quotas
                 .grant(&self.group, account, request.count)
             {
                 Ok(grant) => grant,
                 Err(exceeded) => {
                     exceeded.count_limited();
-                    self.limited
+                    self.throttled
                         .push((request.rights.clone(), exceeded.next_try()));
-                    at += 1;
+                    index += 1;
                     continue;
                 }
             };
             let Some(waiter) = self
                 .waiters
-                .remove(at)
+                .remove(index)
                 .filter(|waiter| !waiter.request.connection.is_closed())
             else {
                 continue;
             };
-            let durability = self.receives.log.begin_change().allow_without_slave();
+            let durability = self.service.log.begin_change().allow_without_slave();
             let round = Round {
                 deadline,
-                has_begun_queues: !empty.is_empty(),
+                queues_initialized: !empty_queues.is_empty(),
             };
             let taken = self.take(&waiter.request, grant, round).await;
-            has_more |= matches!(taken, Ok(Taken::Paused));
-            has_worked |= !matches!(taken, Ok(Taken::Nothing));
+            has_more |= matches!(taken, Ok(TakeOutcome::Paused));
+            has_worked |= !matches!(taken, Ok(TakeOutcome::Nothing));
             match taken {
-                Ok(Taken::Paused | Taken::Nothing) => {
-                    empty.insert(waiter.request.queue_id);
-                    self.waiters.insert(at, waiter);
-                    at += 1;
+                Ok(TakeOutcome::Paused | TakeOutcome::Nothing) => {
+                    empty_queues.insert(waiter.request.queue_id);
+                    self.waiters.insert(index, waiter);
+                    index += 1;
                 }
-                Ok(Taken::Messages(batch)) => {
+                Ok(TakeOutcome::Messages(batch)) => {
                     self.answers.add(&waiter.request, &batch);
-                    if waiter.request.renews {
-                        self.hold(
+                    if waiter.request.auto_renew {
+                        self.add_holder(
                             Consumer::of(&waiter.request),
                             waiter.request.rights.clone(),
                             batch.pop_ms,
                         );
                     }
-                    // Without order, a failover that loses the record only delivers the messages again early.
-                    if !batch.is_in_order || durability.is_met(&self.receives.log) {
+                    // An unordered delivery need not be durable: a failover that loses its record only redelivers the
+                    // messages early.
+                    if !batch.is_in_order || durability.is_met(&self.service.log) {
                         waiter.answer(Ok(&batch));
                         continue;
                     }
@@ -357,50 +365,48 @@ impl GroupWorker {
         batch: ReceivedBatch,
         durability: Durability,
     ) {
-        self.answers.unconfirmed.extend(&batch.places);
-        let (receives, group, topic) = (
-            self.receives.clone(),
-            self.group.clone(),
-            self.topic.clone(),
-        );
+        self.answers.unconfirmed.extend(&batch.positions);
+        let (service, group, topic) =
+            (self.service.clone(), self.group.clone(), self.topic.clone());
         spawn(async move {
-            let durable = durability.wait(&receives.log, batch.end);
+            let durable = durability.wait(&service.log, batch.journal_end);
             let outcome = if waiter.request.sdk_client.is_some() {
                 let why = "The disk or the slaves have not confirmed the delivery within the time of the request: try again";
-                tokio::time::timeout_at(waiter.until + PROXY_RESERVE, durable)
+                tokio::time::timeout_at(waiter.until + PROXY_DURABILITY_TIMEOUT, durable)
                     .await
                     .unwrap_or_else(|_| Err(Refusal::unavailable(RefusalKind::Unconfirmed, why)))
             } else {
                 durable.await
             };
             // While this master's disk hung, a successor may have delivered later messages.
-            let outcome = outcome.and_then(|()| receives.log.refuse_changes());
-            let answer = Answer::to(&waiter.request, &batch);
+            let outcome = outcome.and_then(|()| service.log.refuse_changes());
+            let answer = Answer::new(&waiter.request, &batch);
             let job = match outcome {
                 Ok(()) => Job::Confirmed(answer),
                 Err(_) => Job::Withheld(answer),
             };
-            receives.submit(&group, &topic, job);
+            service.submit(&group, &topic, job);
             waiter.answer(outcome.map(|()| &batch));
         });
     }
 
-    fn remove_waiters(&mut self, is_meant: impl Fn(&Waiter) -> bool) -> VecDeque<Waiter> {
-        if !self.waiters.iter().any(&is_meant) {
+    fn remove_waiters(&mut self, predicate: impl Fn(&Waiter) -> bool) -> VecDeque<Waiter> {
+        if !self.waiters.iter().any(&predicate) {
             return VecDeque::new();
         }
-        let (meant, others) = std::mem::take(&mut self.waiters)
+        let (removed, others) = std::mem::take(&mut self.waiters)
             .into_iter()
-            .partition(is_meant);
+            .partition(predicate);
         self.waiters = others;
-        meant
+        removed
     }
 
-    fn let_go(&mut self, consumer: u32) {
+    fn remove_consumer(&mut self, consumer: u32) {
         for waiter in
-            self.remove_waiters(|waiter| Consumer::of(&waiter.request).number() == consumer)
+            self.remove_waiters(|waiter| Consumer::of(&waiter.request).holder_id() == consumer)
         {
-            // The client may have told another proxy. After a timeout, this one would ask again.
+            // The client may have left through another proxy. On a timeout code, the proxy of this request would poll
+            // again.
             let code = match waiter.request.sdk_client {
                 Some(_) => response::CONSUMER_NOT_ONLINE,
                 None => POLLING_TIMEOUT,
@@ -410,9 +416,9 @@ impl GroupWorker {
         self.release(consumer, Departure::Left);
     }
 
-    /// Answers the waiters whose time is over, or all of them if the broker stops.
-    fn dismiss(&mut self, now: Instant, has_more: bool) {
-        if self.receives.stopping.is_cancelled() {
+    /// Answers the requests that have timed out, or all of them if the broker is stopping.
+    fn expire_waiters(&mut self, now: Instant, has_more: bool) {
+        if self.service.stopping.is_cancelled() {
             return self.refuse_all(&Refusal::unavailable(
                 RefusalKind::Stopping,
                 "The broker is stopping",
@@ -420,13 +426,13 @@ impl GroupWorker {
         }
         for waiter in self.remove_waiters(|waiter| now >= waiter.deadline(has_more)) {
             // Messages that wait for a filter server must not look like an empty topic.
-            let outage = has_more.then(|| self.receives.filters.outage(&self.group, &self.topic));
+            let outage = has_more.then(|| self.service.filters.outage(&self.group, &self.topic));
             let timeout = || Refusal::new(POLLING_TIMEOUT, "no message came in time");
             waiter.answer(Err(outage.flatten().unwrap_or_else(timeout)));
         }
     }
 
-    /// What a consumer needs for as long as it waits or holds messages.
+    /// The access rights that a consumer needs for as long as it waits or holds messages.
     pub(super) fn needed_rights(&self) -> [Right<'_>; 2] {
         AccessLevel::Consume.on_both(&self.group, &self.topic)
     }

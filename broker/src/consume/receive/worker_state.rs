@@ -1,4 +1,5 @@
-//! What the worker of one group and topic knows. `worker` runs it.
+//! The state of a POP worker, the task that serves all receive and acknowledge requests of one group and topic, and its
+//! accessors for the queues' in-flight state. The event loop is in `worker`.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -17,86 +18,89 @@ use super::directory::Directory;
 use super::due::TopicHash;
 use super::queue_ref::QueueRef;
 use super::recent_answers::RecentAnswers;
-use super::service::Receives;
+use super::service::ReceiveService;
 
 pub(super) struct GroupWorker {
-    pub(super) receives: Arc<Receives>,
+    pub(super) service: Arc<ReceiveService>,
     pub(super) group: Arc<str>,
     pub(super) topic: Arc<str>,
     pub(super) retry_topic: Arc<str>,
-    /// Marks the retries that are parked for this worker.
+    /// The hash of `topic`. It marks the messages in the group's shared retry topic that are reserved for this worker.
     pub(super) topic_hash: TopicHash,
     pub(super) mailbox: Arc<Mailbox>,
     pub(super) waiters: VecDeque<Waiter>,
     /// Earliest deadline of the waiting long polls.
     pub(super) next_timeout: Instant,
-    /// Where the next search through all queues begins.
-    pub(super) turn: usize,
+    /// The index of the queue at which the next search through all queues begins.
+    pub(super) next_queue: usize,
     /// The accounts whose requests wait for a quota, and until when.
-    pub(super) limited: Vec<(Rights, Instant)>,
+    pub(super) throttled: Vec<(Rights, Instant)>,
+    /// The consumers whose messages' invisible time the broker renews, by holder id.
     pub(super) holders: HashMap<u32, Holder>,
     pub(super) answers: RecentAnswers,
-    pub(super) gets: GetCache,
+    pub(super) stats_cache: GetCache,
     pub(super) archive_loads: Mutex<ArchiveLoads>,
 }
 
-/// Also after a panic, the next request gets a new worker.
+/// Unregisters the worker even after a panic, so that the next request spawns a new one.
 impl Drop for GroupWorker {
     fn drop(&mut self) {
-        self.leave(&mut self.receives.workers.mailboxes.lock());
+        self.unregister(&mut self.service.workers.mailboxes.lock());
     }
 }
 
 impl GroupWorker {
-    pub(super) fn leave(&self, mailboxes: &mut Directory<Mailbox>) {
+    pub(super) fn unregister(&self, mailboxes: &mut Directory<Mailbox>) {
         mailboxes.remove(&self.group, &self.topic, &self.mailbox);
     }
 
     /// The topic and queue id in the store of a queue of this worker.
-    pub(super) fn stored_as(&self, id: QueueRef) -> (&Arc<str>, i32) {
+    pub(super) fn topic_and_queue_id(&self, id: QueueRef) -> (&Arc<str>, i32) {
         match id {
             QueueRef::Topic(id) => (&self.topic, id),
             QueueRef::Retry(id) => (&self.retry_topic, id),
         }
     }
 
-    /// Calls `look` with a queue of this worker, if the group receives from it.
-    pub(super) fn queue<R>(&self, id: QueueRef, look: impl FnOnce(&Queue) -> R) -> Option<R> {
-        let (topic, id) = self.stored_as(id);
-        self.receives
+    /// Calls `read` with a queue's in-flight state. Returns `None` if the group does not consume that queue by POP.
+    pub(super) fn with_queue<R>(&self, id: QueueRef, read: impl FnOnce(&Queue) -> R) -> Option<R> {
+        let (topic, id) = self.topic_and_queue_id(id);
+        self.service
             .log
             .tables()
-            .received_queue((&self.group, topic), id, look)
+            .received_queue((&self.group, topic), id, read)
     }
 
     /// Calls `visit` with each queue of this worker from which the group receives.
-    pub(super) fn each_queue(&self, mut visit: impl FnMut(QueueRef, &Queue)) {
-        let receives = &self.receives;
+    pub(super) fn for_each_queue(&self, mut visit: impl FnMut(QueueRef, &Queue)) {
+        let service = &self.service;
         let group = &*self.group;
-        let mut visit_lane = |topic: &str, queue_ref: fn(i32) -> QueueRef| {
-            receives.log.tables().received.look(group, topic, |lane| {
-                for (id, queue) in &lane.queues {
-                    if receives.offsets.get(group, topic, *id) == Some(queue.lowest()) {
+        let mut visit_topic = |topic: &str, queue_ref: fn(i32) -> QueueRef| {
+            service.log.tables().received.look(group, topic, |state| {
+                for (id, queue) in &state.queues {
+                    // The in-flight state is valid only while it matches the group's committed offset.
+                    if service.offsets.get(group, topic, *id) == Some(queue.lowest()) {
                         visit(queue_ref(*id), queue);
                     }
                 }
             });
         };
-        visit_lane(&self.topic, QueueRef::Topic);
+        visit_topic(&self.topic, QueueRef::Topic);
         if self.topic != self.retry_topic {
-            visit_lane(&self.retry_topic, QueueRef::Retry);
+            visit_topic(&self.retry_topic, QueueRef::Retry);
         }
     }
 
     pub(super) fn version_of(&self, topic: &str) -> u64 {
-        self.receives
+        self.service
             .log
             .tables()
             .received
-            .look(&self.group, topic, |lane| lane.version)
+            .look(&self.group, topic, |state| state.version)
     }
 
-    /// Differs after every change of a queue of this worker.
+    /// The versions of the in-flight state of the topic and the retry topic. They change with every change to a queue
+    /// of this worker.
     pub(super) fn version(&self) -> [u64; 2] {
         [&self.topic, &self.retry_topic].map(|topic| self.version_of(topic))
     }

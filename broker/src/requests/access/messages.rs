@@ -16,7 +16,7 @@ use minimq_store::consume_queue::entry::entries;
 use minimq_store::{Blocking, PhysicalOffset};
 
 use crate::base::{Refusal, may_block};
-use crate::consume::receive::MOST_ACKNOWLEDGED;
+use crate::consume::receive::MAX_ACKS_PER_REQUEST;
 use crate::log::records::log_offset;
 use crate::services::Broker;
 
@@ -66,7 +66,7 @@ pub(super) fn require(
         request::ACK_MESSAGE | request::CHANGE_MESSAGE_INVISIBLETIME => {
             let header: AckMessageRequest<'_> = command.header()?;
             let names = (header.consumer_group, header.topic);
-            return broker.receives.require_handles(
+            return broker.receives.authorize_handles(
                 rights,
                 names,
                 header.queue_id,
@@ -85,7 +85,7 @@ pub(super) fn require(
 
 /// The handler refuses a batch that is damaged or too long.
 fn require_batch(broker: &Broker, rights: &Rights, command: &Command) -> Result<(), Refusal> {
-    let mut left = MOST_ACKNOWLEDGED;
+    let mut left = MAX_ACKS_PER_REQUEST;
     for ack in BatchAckRequest::from_json(&command.body)
         .unwrap_or_default()
         .acks
@@ -96,9 +96,12 @@ fn require_batch(broker: &Broker, rights: &Rights, command: &Command) -> Result<
             .flatten()
             .take(left)
             .inspect(|_| left -= 1);
-        broker
-            .receives
-            .require_handles(rights, (&ack.group, &ack.topic), ack.queue_id, offsets)?;
+        broker.receives.authorize_handles(
+            rights,
+            (&ack.group, &ack.topic),
+            ack.queue_id,
+            offsets,
+        )?;
     }
     Ok(())
 }

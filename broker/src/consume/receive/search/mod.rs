@@ -1,10 +1,12 @@
-//! Looks through queues for the messages of one request: those that come `again`, and `fresh` ones.
+//! Searches queues for the messages of one POP receive request: unacknowledged messages that are due again
+//! (`redelivery`), and new ones (`fresh`). The search plans changes to the in-flight state as `Step`s, which the caller
+//! writes to the journal.
 //!
-//! A search has one deadline for all its reads and its calls to filter servers. It then returns what it has, with the queue at which
-//! the next search resumes. Within a queue, that search goes on at the cursor.
+//! A search has one deadline for all its reads and calls to filter servers. At the deadline it returns what it has, and
+//! the queue at which the next search resumes. Within a queue, the next search continues at the group's cursor.
 
-mod again;
 mod fresh;
+mod redelivery;
 
 use std::sync::Arc;
 
@@ -16,20 +18,20 @@ use crate::consume::filters::NoVerdict;
 use crate::selector::PullFilter;
 use crate::state::Step;
 
-use super::delivery::{Chosen, Delivery};
+use super::delivery::{Delivery, SelectedMessage};
 use super::due::TopicHash;
 use super::exchange::ReceiveRequest;
 use super::queue_ref::QueueRef;
-use super::read::{MAX_BYTES, Read};
+use super::read::{MAX_ANSWER_BYTES, QueueRead};
 use super::worker_state::GroupWorker;
 
 /// The limits and rules of a search.
 #[derive(Clone, Copy)]
-pub(super) struct Terms {
+pub(super) struct SearchLimits {
     pub(super) deadline: Instant,
     pub(super) max_count: usize,
     /// How many more messages may be pending.
-    pub(super) room: i64,
+    pub(super) pending_capacity: i64,
     pub(super) max_attempts: i64,
     pub(super) is_in_order: bool,
     pub(super) is_by_priority: bool,
@@ -37,11 +39,11 @@ pub(super) struct Terms {
 
 /// The result of a search.
 #[derive(Default)]
-pub(super) struct Findings {
+pub(super) struct SearchOutcome {
     pub(super) delivery: Delivery,
     /// Another search may find more at once.
     pub(super) has_more: bool,
-    /// If the deadline has ended the search: the index of the queue whose turn is next.
+    /// If the deadline has ended the search: the index of the queue to search next.
     pub(super) resume_at: Option<usize>,
     /// The lack of a filter server, or else the error of the first queue that has failed.
     pub(super) error: Option<NoVerdict>,
@@ -51,68 +53,73 @@ pub(super) struct Findings {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Verdict {
     Kept,
-    /// By the group's deployed filter.
+    /// The group's deployed filter rejects the message.
     Dropped,
-    /// It is a retry of this other topic.
+    /// The message is a retry of another topic, and is set aside for that topic's worker.
     Parked(TopicHash),
 }
 
-/// A search under way.
+/// A search in progress.
 pub(super) struct Search<'w> {
     worker: &'w GroupWorker,
     request: &'w ReceiveRequest,
-    terms: Terms,
-    found: Findings,
+    limits: SearchLimits,
+    outcome: SearchOutcome,
     /// The size of the chosen messages.
     bytes: usize,
-    begun: Instant,
+    started: Instant,
     /// The first read ignores the deadline, so that an overloaded broker still makes progress.
     has_read: bool,
-    /// Whether the present queue has brought a message, a step or an error.
-    has_had_turn: bool,
+    /// Whether the current queue has yielded a message, a step or an error.
+    made_progress: bool,
     is_out_of_time: bool,
 }
 
 impl<'w> Search<'w> {
-    pub(super) fn new(worker: &'w GroupWorker, request: &'w ReceiveRequest, terms: Terms) -> Self {
-        let mut found = Findings::default();
-        found.delivery.is_in_order = terms.is_in_order;
+    pub(super) fn new(
+        worker: &'w GroupWorker,
+        request: &'w ReceiveRequest,
+        limits: SearchLimits,
+    ) -> Self {
+        let mut outcome = SearchOutcome::default();
+        outcome.delivery.is_in_order = limits.is_in_order;
         Self {
             worker,
             request,
-            terms,
-            found,
+            limits,
+            outcome,
             bytes: 0,
-            begun: Instant::now(),
+            started: Instant::now(),
             has_read: false,
-            has_had_turn: false,
+            made_progress: false,
             is_out_of_time: false,
         }
     }
 
-    pub(super) async fn run(mut self, queues: &[QueueRef]) -> Result<Findings, Refusal> {
+    pub(super) async fn run(mut self, queues: &[QueueRef]) -> Result<SearchOutcome, Refusal> {
         for (index, &id) in queues.iter().enumerate() {
-            // Lower priorities must not pass a queue whose search has only paused.
-            if self.wanted() == 0 || self.terms.is_by_priority && self.found.has_more {
+            // Lower priorities must not overtake a queue that still has messages to search.
+            if self.remaining_count() == 0 || self.limits.is_by_priority && self.outcome.has_more {
                 break;
             }
             self.worker.correct_cursor(id)?;
-            if let Err(outage) = self.visit(id).await {
-                self.found.error = Some(outage);
+            if let Err(outage) = self.search_queue(id).await {
+                self.outcome.error = Some(outage);
                 break;
             }
             if self.is_out_of_time {
-                self.found.has_more = true;
-                self.found.resume_at = Some(index + usize::from(self.has_had_turn));
+                self.outcome.has_more = true;
+                self.outcome.resume_at = Some(index + usize::from(self.made_progress));
                 break;
             }
         }
-        Ok(self.found)
+        Ok(self.outcome)
     }
 
-    /// Fails only for lack of a filter server. After any other error, other messages may still be found.
-    async fn visit(&mut self, id: QueueRef) -> Result<(), NoVerdict> {
-        self.has_had_turn = false;
+    /// Searches one queue. Fails only if no filter server answers; other errors are recorded, since other messages may
+    /// still be found.
+    async fn search_queue(&mut self, id: QueueRef) -> Result<(), NoVerdict> {
+        self.made_progress = false;
         let is_due_first = fastrand::bool();
         for is_due in [is_due_first, !is_due_first] {
             let result = if is_due {
@@ -122,8 +129,8 @@ impl<'w> Search<'w> {
             };
             match result {
                 Err(error @ NoVerdict::Refused(_)) => {
-                    self.has_had_turn = true;
-                    self.found.error.get_or_insert(error);
+                    self.made_progress = true;
+                    self.outcome.error.get_or_insert(error);
                 }
                 other => other?,
             }
@@ -131,22 +138,23 @@ impl<'w> Search<'w> {
         Ok(())
     }
 
-    fn wanted(&self) -> usize {
-        if self.bytes < MAX_BYTES {
-            self.terms
+    /// How many more messages fit into the answer.
+    fn remaining_count(&self) -> usize {
+        if self.bytes < MAX_ANSWER_BYTES {
+            self.limits
                 .max_count
-                .saturating_sub(self.found.delivery.chosen.len())
+                .saturating_sub(self.outcome.delivery.selected.len())
         } else {
             0
         }
     }
 
-    /// Adds a message to the answer. It has had so many `attempts` from this queue.
-    fn choose(&mut self, queue: QueueRef, message: MessageView, attempts: u32, key: u32) {
-        self.has_had_turn = true;
+    /// Adds a message to the answer. `attempts` is the number of its earlier deliveries from this queue.
+    fn select(&mut self, queue: QueueRef, message: MessageView, attempts: u32, key: u32) {
+        self.made_progress = true;
         self.bytes += message.size();
         let failures = attempts.max(message.reconsume_times().max(0) as u32);
-        self.found.delivery.chosen.push(Chosen {
+        self.outcome.delivery.selected.push(SelectedMessage {
             queue,
             message,
             failures,
@@ -154,33 +162,34 @@ impl<'w> Search<'w> {
         });
     }
 
-    fn plan(&mut self, id: QueueRef, step: Step) {
-        self.has_had_turn = true;
-        self.found.delivery.steps.push(id, step);
+    fn plan_step(&mut self, id: QueueRef, step: Step) {
+        self.made_progress = true;
+        self.outcome.delivery.steps.push(id, step);
     }
 
-    /// `None`: the time is over, or the messages are being loaded from the archive.
+    /// Reads from a queue. Returns `None` if the deadline has passed, or the messages are being loaded from the
+    /// archive.
     fn read(
         &mut self,
         id: QueueRef,
         offset: i64,
         max_count: usize,
         filter: &PullFilter,
-    ) -> Result<Option<Read>, Refusal> {
-        let deadline = self.terms.deadline;
+    ) -> Result<Option<QueueRead>, Refusal> {
+        let deadline = self.limits.deadline;
         self.is_out_of_time |= self.has_read && Instant::now() >= deadline;
         if self.is_out_of_time {
             return Ok(None);
         }
         self.has_read = true;
         let read = self.worker.read(id, offset, max_count, filter, deadline)?;
-        self.found.has_more |= read.is_none();
+        self.outcome.has_more |= read.is_none();
         Ok(read)
     }
 
-    /// Leaves the messages before the first one that the consumer may not get. Those of a further retry queue need no check, because
-    /// the ones of other topics are parked.
-    fn keep_consumable(
+    /// Truncates `messages` before the first one that the consumer has no right to read. A `QueueRef::Retry` queue
+    /// needs no check, because its messages of other topics are parked.
+    fn truncate_to_authorized(
         &self,
         id: QueueRef,
         messages: &mut Vec<MessageView>,
@@ -192,29 +201,30 @@ impl<'w> Search<'w> {
         Ok(())
     }
 
-    /// The first messages, each with its verdict. At most `max_kept` of them are kept.
-    async fn filtered(
+    /// Returns a prefix of `messages`, each with its verdict. At most `max_kept` of them are kept.
+    async fn apply_filter(
         &mut self,
         id: QueueRef,
         messages: Vec<MessageView>,
         max_kept: usize,
     ) -> Result<Vec<(MessageView, Verdict)>, NoVerdict> {
         let worker = self.worker;
-        let filters = &worker.receives.filters;
+        let filters = &worker.service.filters;
         let mut kept = vec![true; max_kept];
         if filters.applies_to_group(&worker.group) {
-            let own = messages
+            let own_messages = messages
                 .iter()
-                .filter(|message| worker.parking(id, message).is_none());
-            let own = Arc::new(Vec::from_iter(own.cloned()));
-            let call = filters.apply(&worker.group, &own, max_kept, self.terms.deadline);
+                .filter(|message| worker.park_target(id, message).is_none());
+            let own_messages = Arc::new(Vec::from_iter(own_messages.cloned()));
+            let call = filters.apply(&worker.group, &own_messages, max_kept, self.limits.deadline);
             kept = worker.settle_during(call).await?;
-            self.is_out_of_time |= kept.is_empty() && !own.is_empty();
+            self.is_out_of_time |= kept.is_empty() && !own_messages.is_empty();
         }
         Ok(self.with_verdicts(id, messages, kept))
     }
 
-    /// `kept` says for the first messages of this worker's topic whether the group gets them.
+    /// Pairs messages with verdicts. `kept` has the filter's results for the messages of this worker's topic; the
+    /// output ends where they run out.
     fn with_verdicts(
         &self,
         id: QueueRef,
@@ -222,14 +232,14 @@ impl<'w> Search<'w> {
         kept: Vec<bool>,
     ) -> Vec<(MessageView, Verdict)> {
         let mut kept = kept.into_iter();
-        let filtered = messages.into_iter().map_while(|message| {
-            let verdict = match self.worker.parking(id, &message) {
+        let classified = messages.into_iter().map_while(|message| {
+            let verdict = match self.worker.park_target(id, &message) {
                 Some(topic) => Verdict::Parked(topic),
                 None if kept.next()? => Verdict::Kept,
                 None => Verdict::Dropped,
             };
             Some((message, verdict))
         });
-        filtered.collect()
+        classified.collect()
     }
 }

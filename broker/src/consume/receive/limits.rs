@@ -1,34 +1,38 @@
-//! The limits on messages in flight: for each group, and for the whole broker.
+//! The limits on pending (unacknowledged) messages of POP consumers: `maxInFlightPerGroup` for each group, and
+//! `maxInFlight` for the whole broker.
 
 use minimq_protocol::header::POLLING_FULL;
 
 use crate::base::Refusal;
 use crate::config::BrokerConfig;
 
-use super::service::Receives;
+use super::service::ReceiveService;
 
 enum Limit {
     OfGroup,
     OfBroker,
 }
 
-impl Receives {
-    /// The limit that leaves the group the least room, and that room.
+impl ReceiveService {
+    /// The limit that the group will reach first, and how many more messages it allows.
     fn nearest_limit(&self, group: &str, config: &BrokerConfig) -> (Limit, i64) {
-        let (of_group, of_all) = self.log.tables().received.pending(group);
+        let (group_pending, total_pending) = self.log.tables().received.pending(group);
         std::cmp::min_by_key(
-            (Limit::OfGroup, config.max_in_flight_per_group - of_group),
-            (Limit::OfBroker, config.max_in_flight - of_all),
-            |(_, room)| *room,
+            (
+                Limit::OfGroup,
+                config.max_in_flight_per_group - group_pending,
+            ),
+            (Limit::OfBroker, config.max_in_flight - total_pending),
+            |(_, remaining)| *remaining,
         )
     }
 
     /// How many more messages of the group may be pending.
-    pub(crate) fn room(&self, group: &str, config: &BrokerConfig) -> i64 {
+    pub(crate) fn remaining_capacity(&self, group: &str, config: &BrokerConfig) -> i64 {
         self.nearest_limit(group, config).1
     }
 
-    pub(super) fn no_room(&self, group: &str, config: &BrokerConfig) -> Refusal {
+    pub(super) fn limit_refusal(&self, group: &str, config: &BrokerConfig) -> Refusal {
         let why = match self.nearest_limit(group, config).0 {
             Limit::OfGroup => format!(
                 "group {group} has {} messages that are in flight or wait for their turn in a message group: acknowledge some, or raise maxInFlightPerGroup",
