@@ -207,7 +207,7 @@ pub(crate) fn assemble(parts: Parts, others: Others) -> Arc<Broker> {
         is_master_away: master.watch_away(),
     });
     let retention = service!(Retention {
-        uses [clock, store, log, topics, floors, metadata, positions, stopping],
+        uses [clock, store, log, topics, low_watermarks, metadata, positions, stopping],
         starts_empty [rounds],
     });
     let retries = service!(Retries {

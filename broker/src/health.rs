@@ -102,7 +102,7 @@ impl Broker {
             (Kind::Archive, self.archiver.problem()),
             (Kind::Archive, self.archiver.corruption_problem()),
             (Kind::Archive, self.archive_reads.failure()),
-            (Kind::Retention, self.retention.trouble()),
+            (Kind::Retention, self.retention.problem()),
             (Kind::Offsets, self.positions.new_sets.problem()),
             // A filter server may be started only when its broker is ready.
             (Kind::Filters, self.filters.problem()),

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use super::Measurement;
 use crate::consume::positions::Backlog;
 use crate::selector::PullFilter;
-use crate::selector::stored_bits::Wanted;
+use crate::selector::stored_bits::PullMatcher;
 use crate::services::Broker;
 
 /// After this time, the ages of the smaller lags stay unknown.
@@ -74,7 +74,7 @@ fn first_kept(broker: &Broker, lag: &Measurement<'_>, backlog: &Backlog) -> i64 
             max_bytes: 1,
         };
         let mut records = Vec::new();
-        let read = Wanted::new(filter).read_until(
+        let read = PullMatcher::new(filter).read_until(
             deadline,
             &broker.store,
             &request,

@@ -205,7 +205,7 @@ impl Counter<'_> {
     fn kept(&mut self, topics: &FirstQueues) -> Result<(), Refusal> {
         for (topic, &first) in topics {
             if let Some(group) = name::group_of_dlq_topic(topic) {
-                let open = self.broker.retries.open_letters(group)?;
+                let open = self.broker.retries.unhandled_letters(group)?;
                 let mut remainder = Remainder::default();
                 remainder.kind = RemainsKind::DeadLetters;
                 remainder.topic = Some(topic.clone());

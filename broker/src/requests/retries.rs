@@ -40,7 +40,7 @@ pub(super) fn send_back(
 /// Code 31005.
 pub(super) fn dead_letters(broker: &Arc<Broker>, request: &Command) -> Handled {
     let header: GetDeadLettersRequest<'_> = request.header()?;
-    let open = broker.retries.open_letters(header.group)?;
+    let open = broker.retries.unhandled_letters(header.group)?;
     Ok(success(request).with_body(ranges_text(&open)))
 }
 

@@ -1,4 +1,6 @@
-//! The periodic look at topics with `reserve.time`. Only a master looks; its slaves follow through the journal.
+//! Periodically expires the messages of topics that have their own retention time (the `reserve.time` attribute), by
+//! raising the topic's low watermark, below which messages are hidden. Only a master does this; its slaves follow
+//! through the replicated journal.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,11 +16,12 @@ use crate::state::{Ages, Change, LowWatermark, Tenure, own_hours};
 use super::{Retention, count_below};
 
 /// How soon a changed `reserve.time` or a new role is noticed, and a failure is tried again.
-const TICK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const MINUTE_MS: i64 = 60_000;
 const HOUR_MS: i64 = 60 * MINUTE_MS;
 
-/// Where the oldest messages of a topic are. Each tier has its own task, so that a stalled archive does not keep local messages.
+/// Where the oldest messages of a topic are. Each tier has its own task, so that a stalled archive does not delay the
+/// expiry of local messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Tier {
     Local,
@@ -26,7 +29,7 @@ pub(crate) enum Tier {
 }
 
 impl Tier {
-    /// The time between two looks at a topic. A look at the archive costs requests for each queue.
+    /// The interval between two checks of a topic. A check in the archive costs storage requests for each queue.
     fn period_ms(self) -> i64 {
         match self {
             Self::Local => MINUTE_MS,
@@ -41,12 +44,12 @@ pub(crate) struct Round {
     at_ms: i64,
     topics_version: DataVersion,
     /// For each topic, the time before which its messages are removed.
-    limits_ms: BTreeMap<String, i64>,
+    cutoffs_ms: BTreeMap<String, i64>,
     failure: Option<String>,
 }
 
-fn is_same_period(period_ms: i64, one_ms: i64, other_ms: i64) -> bool {
-    one_ms.div_euclid(period_ms) == other_ms.div_euclid(period_ms)
+fn is_same_period(period_ms: i64, first_ms: i64, second_ms: i64) -> bool {
+    first_ms.div_euclid(period_ms) == second_ms.div_euclid(period_ms)
 }
 
 fn oldest_kept_ms(ages: &Ages, hours: i64) -> i64 {
@@ -64,7 +67,7 @@ pub(crate) fn log_expiry(log: &Log, topic: &str, count: i64) {
 
 impl Retention {
     /// Removes expired messages until the broker stops.
-    pub(crate) async fn keep_expiring(self: Arc<Self>, tier: Tier) {
+    pub(crate) async fn run_expiry_loop(self: Arc<Self>, tier: Tier) {
         let work = async {
             loop {
                 if self.log.config().is_slave() {
@@ -74,7 +77,7 @@ impl Retention {
                     // It fails only if the runtime ends.
                     let _ = in_thread(move || retention.expire(tier)).await;
                 }
-                tokio::time::sleep(TICK).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
         self.stopping.run_until_cancelled(work).await;
@@ -90,8 +93,8 @@ impl Retention {
         })
     }
 
-    /// Why expired messages are still served.
-    pub(crate) fn trouble(&self) -> Option<String> {
+    /// The health problem, if expired messages are still being served.
+    pub(crate) fn problem(&self) -> Option<String> {
         let failure = || {
             self.rounds
                 .lock()
@@ -101,7 +104,7 @@ impl Retention {
         self.log.expiry_clock.trouble().or_else(failure)
     }
 
-    /// The topics that have a time of their own, each with its hours.
+    /// The topics that have a `reserve.time`, each with its effective retention in hours.
     pub(crate) fn reserve_times(&self) -> impl Iterator<Item = (String, i64)> {
         self.topics
             .entries()
@@ -113,20 +116,22 @@ impl Retention {
             })
     }
 
-    /// How many messages of a topic a time would remove now. Waits for the disk or the archive.
+    /// How many messages of a topic a retention time of `hours` would remove now. Blocks on the disk or the archive.
     pub(crate) fn count_older(&self, topic: &str, hours: i64) -> Result<i64, Refusal> {
         let ages = self
             .log
             .expiry_clock
             .ages()
             .map_err(|suspension| Refusal::error(suspension.to_string()))?;
-        let floor = self.floor_at(topic, oldest_kept_ms(&ages, hours), &ages.corrections)?;
-        Ok(count_below(&self.store, topic, &floor))
+        let low_watermark =
+            self.watermark_at(topic, oldest_kept_ms(&ages, hours), &ages.corrections)?;
+        Ok(count_below(&self.store, topic, &low_watermark))
     }
 
-    /// Whether the times of archived topics come from a backup. They may have been raised since, so they wait for the adoption.
+    /// Whether this store was restored from a backup. Retention times may have been raised since the backup, so
+    /// archived topics do not expire until an operator adopts the archive.
     fn is_restored(&self) -> bool {
-        // The file first: it is removed when the journal knows of the restore.
+        // Check the flag file first: it is removed once the journal has recorded the restore.
         self.log
             .config()
             .store
@@ -141,13 +146,13 @@ impl Retention {
                 .is_some_and(|owner| owner.tenure == Tenure::Restored)
     }
 
-    /// One round. Waits for the disk or the archive.
+    /// Runs one expiry pass over the topics of a tier. Blocks on the disk or the archive.
     pub(crate) fn expire(&self, tier: Tier) {
-        // What a master with hidden messages would find is not complete.
+        // A master that still hides unconfirmed messages would search incomplete queues.
         if self.log.refuse_changes().is_err() || self.log.awaits_messages() {
             return;
         }
-        // The catalog may have longer times.
+        // Wait until this broker has caught up with the cluster's catalog, which may have longer retention times.
         if !self.log.catch_up.is_current() {
             return;
         }
@@ -169,19 +174,19 @@ impl Retention {
             if self.stopping.is_cancelled() {
                 return;
             }
-            let limit_ms = oldest_kept_ms(&ages, hours);
-            if let Some(&done_ms) = last.limits_ms.get(&topic)
-                && is_same_period(tier.period_ms(), done_ms, limit_ms)
+            let cutoff_ms = oldest_kept_ms(&ages, hours);
+            if let Some(&previous_cutoff_ms) = last.cutoffs_ms.get(&topic)
+                && is_same_period(tier.period_ms(), previous_cutoff_ms, cutoff_ms)
             {
-                round.limits_ms.insert(topic, done_ms);
+                round.cutoffs_ms.insert(topic, previous_cutoff_ms);
                 continue;
             }
-            match self.remove(&topic, Some(limit_ms), &ages.corrections) {
+            match self.remove(&topic, Some(cutoff_ms), &ages.corrections) {
                 Ok((_, count)) => {
                     log_expiry(&self.log, &topic, count);
-                    round.limits_ms.insert(topic, limit_ms);
+                    round.cutoffs_ms.insert(topic, cutoff_ms);
                 }
-                // The broker hands over or stops.
+                // The broker is handing over the master role, or stopping.
                 Err(_) if self.log.writer().is_err() => return,
                 Err(refusal) => {
                     round.failure = Some(format!(
@@ -203,7 +208,7 @@ impl Retention {
         let queues = self.store.queues().of_topic(topic);
         if queues
             .iter()
-            .any(|queue| self.start_of(topic, queue.queue_id()) < queue.min_offset())
+            .any(|queue| self.queue_start(topic, queue.queue_id()) < queue.min_offset())
         {
             Tier::Archive
         } else {
@@ -211,13 +216,14 @@ impl Retention {
         }
     }
 
-    /// Forgets the floors of deleted topics once they hide nothing in the log.
+    /// Removes the low watermarks of deleted topics once they hide nothing in the log.
     fn forget_deleted_topics(&self) -> Result<(), Refusal> {
-        let mut topics = self.floors.topics();
+        let mut topics = self.low_watermarks.topics();
         let log_start = self.store.log().min_offset().get();
         let mut writer = self.log.writer()?;
-        topics
-            .retain(|topic| !self.topics.contains(topic) && self.floors.below(topic) <= log_start);
+        topics.retain(|topic| {
+            !self.topics.contains(topic) && self.low_watermarks.below(topic) <= log_start
+        });
         writer.write(
             topics
                 .into_iter()

@@ -1,9 +1,11 @@
-//! Raises the floors of topics: when messages are older than `reserve.time`, and when an operator purges them.
+//! Per-topic retention. All topics share the commit log, so a topic's messages are removed by raising its low
+//! watermark, below which readers see nothing. That happens when messages are older than the topic's `reserve.time`,
+//! and when an operator purges them.
 //!
 //! | module | what |
 //! |---|---|
-//! | `search` | finds the floor that stands for a time |
-//! | `expiry` | the periodic look at topics with `reserve.time` |
+//! | `search` | finds the low watermark that corresponds to a time |
+//! | `expiry` | the periodic check of topics with `reserve.time` |
 
 mod expiry;
 mod search;
@@ -29,7 +31,7 @@ pub(crate) struct Retention {
     pub(crate) store: Arc<Store>,
     pub(crate) log: Arc<Log>,
     pub(crate) topics: Arc<TopicTable>,
-    pub(crate) floors: Arc<Floors>,
+    pub(crate) low_watermarks: Arc<Floors>,
     pub(crate) metadata: Arc<Metadata>,
     pub(crate) positions: Arc<Positions>,
     pub(crate) stopping: CancellationToken,
@@ -56,50 +58,55 @@ impl Retention {
         Ok((change, count))
     }
 
+    /// Raises a topic's low watermark to `before_ms`, or past all messages. Also returns the number of removed
+    /// messages.
     fn remove(
         &self,
         topic: &str,
         before_ms: Option<i64>,
         corrections: &Corrections,
     ) -> Result<(PendingChange, i64), Refusal> {
-        // With the writer, no deletion is half done.
-        let begun_at = self.log.writer().map(|_writer| self.log.end())?;
-        let floor = match before_ms {
-            Some(time_ms) => self.floor_at(topic, time_ms, corrections)?,
-            None => self.floor_at_end(topic),
+        // Read the log's end under the journal's lock, so that no topic deletion is half done.
+        let log_end_before = self.log.writer().map(|_writer| self.log.end())?;
+        let low_watermark = match before_ms {
+            Some(time_ms) => self.watermark_at(topic, time_ms, corrections)?,
+            None => self.watermark_at_end(topic),
         };
         let durability = self.log.begin_change().synced();
         let mut writer = self.log.writer()?;
-        // The queue offsets of a topic that was deleted during the search would hide messages of its successor.
-        if floor.first_offsets.is_empty() || self.store.is_deleted(topic, PhysicalOffset(begun_at))
+        // If the topic was deleted during the search, its queue offsets would hide messages of a new topic with the
+        // same name.
+        if low_watermark.first_offsets.is_empty()
+            || self.store.is_deleted(topic, PhysicalOffset(log_end_before))
         {
             return Ok((durability.until(writer.end()), 0));
         }
-        let count = count_below(&self.store, topic, &floor);
-        let changes = Change::raising(&floor, topic, writer.most_queues());
+        let count = count_below(&self.store, topic, &low_watermark);
+        let changes = Change::raising(&low_watermark, topic, writer.most_queues());
         writer.write(changes)?;
         Ok((durability.until(writer.end()), count))
     }
 
-    /// The floor above all messages, also those that consumers cannot see yet, or that only a slave still has.
-    fn floor_at_end(&self, topic: &str) -> LowWatermark {
-        let (mut firsts, end) = internal::next_offsets_at_end(&self.store, topic);
-        firsts.retain(|(id, next)| *next > self.floors.first(topic, *id));
+    /// The low watermark above all messages, including those that consumers cannot see yet, or that only a slave still
+    /// has.
+    fn watermark_at_end(&self, topic: &str) -> LowWatermark {
+        let (mut first_offsets, end) = internal::next_offsets_at_end(&self.store, topic);
+        first_offsets.retain(|(id, next)| *next > self.low_watermarks.first(topic, *id));
         LowWatermark {
             below: end.get(),
             before_ms: self.clock.now_ms(),
-            first_offsets: firsts.into_iter().collect(),
+            first_offsets: first_offsets.into_iter().collect(),
         }
     }
 
-    fn start_of(&self, topic: &str, queue_id: i32) -> i64 {
+    fn queue_start(&self, topic: &str, queue_id: i32) -> i64 {
         self.store.reader().min_offset(topic, queue_id).get()
     }
 }
 
-/// How many messages a topic loses if it is raised to this floor.
-pub(crate) fn count_below(store: &Store, topic: &str, floor: &LowWatermark) -> i64 {
+/// How many messages a topic loses if its low watermark is raised to this one.
+pub(crate) fn count_below(store: &Store, topic: &str, low_watermark: &LowWatermark) -> i64 {
     let removed =
         |(&id, first): (&i32, &i64)| (first - store.reader().min_offset(topic, id).get()).max(0);
-    floor.first_offsets.iter().map(removed).sum()
+    low_watermark.first_offsets.iter().map(removed).sum()
 }

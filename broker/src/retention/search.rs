@@ -1,4 +1,6 @@
-//! Finds the floor that stands for a time, in the local log or in the archive.
+//! Converts a cutoff time into a topic's low watermark: the commit log offset and the queue offsets below which
+//! messages are removed. Searches the local log and the archive, and allows for store times that are out of order after
+//! a clock change.
 
 use std::collections::BTreeMap;
 use std::ops::{Range, RangeInclusive};
@@ -11,12 +13,14 @@ use crate::state::{Corrections, LowWatermark};
 
 use super::Retention;
 
-/// A step of [`Retention::first_young`] skips one message for so many that it has passed. To read each would cost as much as a consumer.
+/// `first_unexpired` skips one message per step for every this many that it has passed. Reading every message would
+/// cost as much as a consumer.
 const PASSED_PER_SKIPPED: i64 = 8;
 
 impl Retention {
-    /// The floor at the first message that was stored at or after a time. It names no queue if it would hide nothing.
-    pub(super) fn floor_at(
+    /// The low watermark at the first message stored at or after `time_ms`. It names no queue if it would hide nothing.
+    /// `corrections` adjusts store times for known clock jumps.
+    pub(super) fn watermark_at(
         &self,
         topic: &str,
         time_ms: i64,
@@ -26,7 +30,7 @@ impl Retention {
             |at: i64, stored_ms| corrections.corrected_ms(at..at + 1, stored_ms) < time_ms;
         let is_old =
             |message: &MessageView| is_old_at(message.physical_offset(), message.store_timestamp());
-        // An archive that is younger than the time need not be asked.
+        // If even the oldest archived message is newer than the cutoff, nothing expires.
         let segments = self.log.tables().archived.segments(topic);
         if segments
             .first()
@@ -34,72 +38,77 @@ impl Retention {
         {
             return Ok(LowWatermark::default());
         }
-        // Read first, so that the queues have every message below it.
+        // Read the dispatch position first, so that the consume queues have every message below it.
         let dispatched = self.store.dispatcher().position();
         let mut below = dispatched.min(self.store.log().dispatch_limit()).get();
-        // Store times that fall mislead the search, and this member may have no correction for them.
-        let young = time_ms..=self.clock.now_ms();
-        let mut old = Vec::new();
+        // Store times that go backwards mislead a binary search, and this broker may have no correction for them. So
+        // also look for times in this range.
+        let unexpired = time_ms..=self.clock.now_ms();
+        let mut expired_ranges = Vec::new();
         for queue in self.store.queues().of_topic(topic) {
             let id = queue.queue_id();
-            let start = self.start_of(topic, id);
+            let start = self.queue_start(topic, id);
             let mut end = start;
             let mut first = self.message_from(topic, id, start)?;
             if first.as_ref().is_some_and(is_old) {
                 end = self.positions.first_since(topic, id, time_ms)?;
                 let local = start.max(queue.min_offset())..end;
-                end = self.first_young(topic, id, local, &young)?;
+                end = self.first_unexpired(topic, id, local, &unexpired)?;
                 if !corrections.is_empty() {
                     end = self.partition_point(topic, id, start..end, is_old)?;
                 }
                 first = self.message_from(topic, id, end)?;
             }
-            old.push((id, start..end));
+            expired_ranges.push((id, start..end));
             below = first.map_or(below, |kept| below.min(kept.physical_offset()));
         }
-        if let Some(passed) = segments
+        if let Some(unexpired_segment) = segments
             .iter()
-            .find(|segment| segment.to <= below && young.contains(&segment.last_ms))
+            .find(|segment| segment.to <= below && unexpired.contains(&segment.last_ms))
         {
-            below = passed.from;
+            below = unexpired_segment.from;
         }
-        // A slave may still have messages that this log has dropped.
+        // A slave may still have messages that this log has deleted, so the watermark must cover them too if they are
+        // old.
         let log_begins_ms = self.store.reader().earliest_time_of_all()?;
         let log_start = self.store.log().min_offset().get();
-        let are_dropped_old = log_begins_ms
+        let are_deleted_expired = log_begins_ms
             .is_some_and(|begins_ms| is_old_at(log_start, begins_ms))
             && log_start <= below;
-        let mut firsts = BTreeMap::new();
-        for (id, offsets) in old {
+        let mut first_offsets = BTreeMap::new();
+        for (id, offsets) in expired_ranges {
             let first = self.partition_point(topic, id, offsets.clone(), |message| {
                 message.physical_offset() < below
             })?;
-            if first > offsets.start || are_dropped_old && first > self.floors.first(topic, id) {
-                firsts.insert(id, first);
+            if first > offsets.start
+                || are_deleted_expired && first > self.low_watermarks.first(topic, id)
+            {
+                first_offsets.insert(id, first);
             }
         }
         Ok(LowWatermark {
             below,
             before_ms: time_ms.min(self.clock.now_ms()),
-            first_offsets: firsts,
+            first_offsets,
         })
     }
 
-    /// The first of these offsets with a `young` store time, or their end. Unlike a bisection, it walks from the start in growing steps,
-    /// so it misses young messages only if they are few compared with the old ones before them.
-    fn first_young(
+    /// The first of `offsets` whose store time is in `unexpired`, or their end. Unlike a binary search, it walks from
+    /// the start in growing steps, so it misses unexpired messages only if they are few compared with the expired ones
+    /// before them.
+    fn first_unexpired(
         &self,
         topic: &str,
         queue_id: i32,
         mut offsets: Range<i64>,
-        young: &RangeInclusive<i64>,
+        unexpired: &RangeInclusive<i64>,
     ) -> Result<i64, Refusal> {
         let reader = self.store.reader();
         let mut passed = 0;
         while !offsets.is_empty() {
             let probe = (offsets.start + passed / PASSED_PER_SKIPPED).min(offsets.end - 1);
             let stored_ms = reader.store_time(topic, queue_id, QueueOffset(probe))?;
-            if stored_ms.is_some_and(|stored_ms| young.contains(&stored_ms)) {
+            if stored_ms.is_some_and(|stored_ms| unexpired.contains(&stored_ms)) {
                 offsets.end = probe;
                 passed = 0;
             } else {
@@ -110,18 +119,19 @@ impl Retention {
         Ok(offsets.end)
     }
 
-    /// The offset after the last of these messages that `goes` accepts. That is their end, unless a clock was set back.
+    /// Binary-searches for the offset after the last message for which `is_removed` holds. The last offset is probed
+    /// first, since the result is the range's end unless a clock was set back.
     fn partition_point(
         &self,
         topic: &str,
         queue_id: i32,
         mut offsets: Range<i64>,
-        goes: impl Fn(&MessageView) -> bool,
+        is_removed: impl Fn(&MessageView) -> bool,
     ) -> Result<i64, Refusal> {
         let mut probe = offsets.end - 1;
         while !offsets.is_empty() {
             let message = self.message_from(topic, queue_id, probe)?;
-            if message.as_ref().is_some_and(&goes) {
+            if message.as_ref().is_some_and(&is_removed) {
                 offsets.start = probe + 1;
             } else {
                 offsets.end = probe;
@@ -131,7 +141,7 @@ impl Retention {
         Ok(offsets.start)
     }
 
-    /// The first sound message of a queue from an offset on.
+    /// The first intact message of a queue from an offset on.
     fn message_from(
         &self,
         topic: &str,

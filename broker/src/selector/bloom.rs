@@ -1,5 +1,5 @@
-//! Bloom bits of registered filters (`ConsumerFilterManager` of RocketMQ 4.9.8), bit for bit as RocketMQ stores them in
-//! the consume queue's extension file. What is evaluated against them lives elsewhere.
+//! The bloom filter that records which consumer groups' SQL filters match a message (`ConsumerFilterManager` of
+//! RocketMQ 4.9.8). The bits are exactly those that RocketMQ stores in the consume queue's extension file.
 
 /// Parameters of the filter bits: `k` positions out of `m` bits for each name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -29,12 +29,12 @@ impl BloomParameters {
         })
     }
 
-    /// Positions a name.
+    /// The number of bit positions for each name.
     pub fn k(&self) -> u32 {
         self.k
     }
 
-    /// Bits in all, a multiple of 8.
+    /// The total number of bits, a multiple of 8.
     pub fn m(&self) -> u32 {
         self.m
     }

@@ -2,11 +2,11 @@
 //! that let the queue index pre-select messages for them.
 
 pub mod bloom;
+mod matcher;
 mod pull_filter;
 pub mod registered;
 pub mod stored_bits;
 pub(crate) mod timed;
-mod wanted;
 
 pub use minimq_protocol::internal::sql;
 pub use pull_filter::{PullFilter, filter_of, selector_of};

@@ -1,4 +1,5 @@
-//! What a subscription or a pull lets pass: codes of its tags, or its compiled selector.
+//! Compiles a subscription's expression into a `PullFilter`: a list of tag hashes, or an SQL92 selector. Compiled
+//! selectors are cached.
 
 use std::collections::HashMap;
 use std::sync::{Arc, LazyLock};
@@ -10,19 +11,19 @@ use crate::base::Mutex;
 
 use super::sql::{Selector, SelectorError};
 
-/// Selectors kept for pulls that bring their expression along.
-const KEPT_SELECTORS: usize = 1000;
-/// The memory that they may take.
-const KEPT_BYTES: usize = 32 << 20;
-/// Bytes of a list of tags.
-const LONGEST_TAGS: usize = 1 << 20;
+/// Maximum number of cached selectors. The cache serves pulls that carry their expression in each request.
+const MAX_CACHED_SELECTORS: usize = 1000;
+/// Maximum memory of the cached selectors.
+const MAX_CACHE_BYTES: usize = 32 << 20;
+/// Maximum length of a tag expression.
+const MAX_TAG_LIST_BYTES: usize = 1 << 20;
 
-/// What a pull lets pass.
+/// Which messages a pull returns.
 #[derive(Debug, Clone)]
 pub enum PullFilter {
     /// Everything.
     All,
-    /// Messages whose tags have one of these codes, which are sorted.
+    /// Messages whose tag has one of these hash codes, which are sorted.
     Tags(Vec<i32>),
     /// Messages for which the selector is true.
     Sql(Arc<Selector>),
@@ -33,12 +34,13 @@ impl PullFilter {
     pub fn may_match(&self, tags_code: i64) -> bool {
         match self {
             Self::All | Self::Sql(_) => true,
-            // The low 32 bits are the hash; the cast cuts on purpose.
+            // The low 32 bits are the hash; the cast truncates on purpose.
             Self::Tags(codes) => codes.binary_search(&(tags_code as i32)).is_ok(),
         }
     }
 
-    /// By the whole record; of tags nothing more is known here than their hash.
+    /// Evaluates an SQL selector on a record. Other filters always match here, since tags are compared only by hash, in
+    /// `may_match`.
     pub fn matches_record(&self, record: &[u8]) -> bool {
         let Self::Sql(selector) = self else {
             return true;
@@ -48,7 +50,7 @@ impl PullFilter {
     }
 }
 
-/// The filter of an expression.
+/// Compiles a tag or SQL92 expression. With `class_filter`, the broker passes all messages.
 ///
 /// # Errors
 /// The expression is invalid.
@@ -61,9 +63,9 @@ pub fn filter_of(
         return Ok(PullFilter::All);
     }
     if is_tag_type(expression_type) {
-        if text.len() > LONGEST_TAGS {
+        if text.len() > MAX_TAG_LIST_BYTES {
             return Err(format!(
-                "a list of tags has at most {LONGEST_TAGS} bytes, not {}",
+                "a list of tags has at most {MAX_TAG_LIST_BYTES} bytes, not {}",
                 text.len()
             ));
         }
@@ -89,24 +91,24 @@ pub fn filter_of(
 /// A compiled selector; the same text is compiled once while it is in use.
 ///
 /// # Errors
-/// Why it does not compile.
+/// The text is not a valid selector.
 pub fn selector_of(text: &str) -> Result<Arc<Selector>, SelectorError> {
-    static KEPT: LazyLock<Mutex<HashMap<String, Arc<Selector>>>> = LazyLock::new(Mutex::default);
-    if let Some(known) = KEPT.lock().get(text) {
-        return Ok(known.clone());
+    static CACHE: LazyLock<Mutex<HashMap<String, Arc<Selector>>>> = LazyLock::new(Mutex::default);
+    if let Some(cached) = CACHE.lock().get(text) {
+        return Ok(cached.clone());
     }
     let selector = Arc::new(Selector::parse(text)?);
-    let mut kept = KEPT.lock();
-    let is_full = |kept: &HashMap<String, Arc<Selector>>| {
-        kept.len() >= KEPT_SELECTORS
-            || kept.values().map(|one| one.bytes).sum::<usize>() >= KEPT_BYTES
+    let mut cache = CACHE.lock();
+    let is_full = |cache: &HashMap<String, Arc<Selector>>| {
+        cache.len() >= MAX_CACHED_SELECTORS
+            || cache.values().map(|cached| cached.bytes).sum::<usize>() >= MAX_CACHE_BYTES
     };
-    if is_full(&kept) {
-        kept.retain(|_, selector| Arc::strong_count(selector) > 1);
-        if is_full(&kept) {
-            kept.clear();
+    if is_full(&cache) {
+        cache.retain(|_, selector| Arc::strong_count(selector) > 1);
+        if is_full(&cache) {
+            cache.clear();
         }
     }
-    kept.insert(text.to_owned(), selector.clone());
+    cache.insert(text.to_owned(), selector.clone());
     Ok(selector)
 }

@@ -1,5 +1,7 @@
-//! Filters that heartbeats registered, their file `consumerFilter.json`, and the bloom bits of each message for them
-//! (`ConsumerFilterManager` of RocketMQ 4.9.8).
+//! The SQL filters that consumer groups register by heartbeat, saved in `consumerFilter.json` (`ConsumerFilterManager`
+//! of RocketMQ 4.9.8). When a message is dispatched, its topic's filters are evaluated and the matches are stored as
+//! bloom bits, so that pulls can skip the message without reading it. A filter that no consumer uses is "dead", and is
+//! removed after a while.
 
 use std::collections::{HashMap, HashSet};
 use std::path::Path;
@@ -26,10 +28,10 @@ use super::stored_bits::StoredBits;
 
 /// After a restart, filters that were in use count as unused since this long before it.
 const DEAD_BEFORE_START_MS: i64 = 30_000;
-/// The memory of all filters. They outlive their consumers, and each snapshot of the journal has them. A filter that finds no room
-/// works all the same, but without stored bits.
-const MOST_BYTES: usize = 128 << 20;
-/// Roughly what a filter takes beside its selector.
+/// Memory limit for all filters, which outlive their consumers and are part of each journal snapshot. A filter beyond
+/// the limit still works, but without stored bits.
+const MAX_TOTAL_BYTES: usize = 128 << 20;
+/// Approximate memory of a filter, excluding its selector.
 const ENTRY_BYTES: usize = 1 << 10;
 
 #[derive(Debug)]
@@ -39,8 +41,8 @@ struct Registered {
     positions: Arc<[u32]>,
     /// Bits of messages stored later than this were computed for this filter and no other.
     bits_after_ms: i64,
-    /// Distinguishes it from earlier filters of the same group.
-    number: i64,
+    /// Distinguishes this filter from earlier filters of the same group.
+    generation: i64,
     _charge: Charge,
 }
 
@@ -56,19 +58,19 @@ pub struct RegisteredFilters {
     bytes: ByteCount,
     bloom: Option<BloomParameters>,
     file: SavedFile,
-    /// Latest store time of any message whose bits were computed, or that was there before.
+    /// The latest store time of any message whose bits were computed, or that was stored before the broker started.
     newest_ms: AtomicI64,
     /// Number of filters created so far.
-    made: AtomicI64,
+    next_generation: AtomicI64,
 }
 
 /// What is known about the messages in the store when the broker starts.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct StoredBefore {
-    /// Store time of the last of them.
+    /// The store time of the newest message.
     pub newest_ms: i64,
-    /// The file of filters was written after the last of them: the last stop was a clean one. Else their bits may
-    /// have been computed for filters that the file does not have.
+    /// Whether the filter file was written after the newest message, as in a clean shutdown. Otherwise stored bits may
+    /// have been computed for filters that the file lacks.
     pub file_is_newer: bool,
 }
 
@@ -94,7 +96,7 @@ impl RegisteredFilters {
             bloom,
             file,
             newest_ms: AtomicI64::new(before.newest_ms),
-            made: AtomicI64::new(0),
+            next_generation: AtomicI64::new(0),
         };
         let mut topics = Topics::new();
         for (topic, groups) in saved.filter_data_by_topic {
@@ -113,7 +115,7 @@ impl RegisteredFilters {
                 if !data.is_dead() {
                     data.dead_time = data.born_time.max(now_ms - DEAD_BEFORE_START_MS);
                 }
-                let mut registered = match this.compiled(data) {
+                let mut registered = match this.compile(data) {
                     Ok(registered) => registered,
                     Err(why) => {
                         tracing::warn!(
@@ -148,7 +150,7 @@ impl RegisteredFilters {
             bloom: None,
             file: SavedFile::new(Path::new(""), "unsaved"),
             newest_ms: AtomicI64::new(0),
-            made: AtomicI64::new(0),
+            next_generation: AtomicI64::new(0),
         }
     }
 
@@ -165,7 +167,7 @@ impl RegisteredFilters {
         })
     }
 
-    fn compiled(&self, mut data: ConsumerFilterData) -> Result<Registered, String> {
+    fn compile(&self, mut data: ConsumerFilterData) -> Result<Registered, String> {
         let expression = data.expression.as_deref().unwrap_or_default();
         let selector = selector_of(expression).map_err(|why| format!("\"{expression}\": {why}"))?;
         let positions = self.positions(&data.consumer_group, &data.topic);
@@ -176,11 +178,12 @@ impl RegisteredFilters {
             data,
             selector,
             positions: positions.into(),
-            number: self.made.fetch_add(1, Ordering::Relaxed),
+            generation: self.next_generation.fetch_add(1, Ordering::Relaxed),
         })
     }
 
-    /// What stored bits say for this selector, if it is the one a group registered for a topic.
+    /// The data for testing stored bits against `selector`, if that is the selector that the group has registered for
+    /// the topic.
     pub fn stored_bits(
         &self,
         topic: &str,
@@ -195,7 +198,7 @@ impl RegisteredFilters {
             positions: registered.positions.clone(),
             bytes: (bloom.m() / 8) as usize,
             after_ms: registered.bits_after_ms,
-            filter: registered.number,
+            generation: registered.generation,
         })
     }
 
@@ -214,7 +217,7 @@ impl RegisteredFilters {
             .map(|found| found.data.clone())
     }
 
-    /// How many there are.
+    /// The number of registered filters.
     pub fn len(&self) -> usize {
         self.topics.read().values().map(HashMap::len).sum()
     }
@@ -243,18 +246,19 @@ impl RegisteredFilters {
         all.collect()
     }
 
-    /// Registers a filter of the journal, unless this one or a newer one is known. It is unused until a heartbeat names it.
+    /// Registers a filter read from the journal, unless the same or a newer version is known. It counts as dead until a
+    /// heartbeat names it.
     pub(crate) fn adopt(&self, group: &str, subscription: &SubscriptionData) {
         let mut topics = self.topics.write();
         if version_of(&topics, group, subscription) < Some(subscription.sub_version) {
-            // Bits that were computed up to now do not know this filter.
+            // The bits computed so far do not include this filter.
             let newest_ms = self.newest_ms.load(Ordering::SeqCst).max(1);
             self.register(&mut topics, group, subscription, newest_ms);
             if let Some(registered) = topics
                 .get_mut(&subscription.topic)
                 .and_then(|groups| groups.get_mut(group))
             {
-                registered.die(newest_ms);
+                registered.mark_dead(newest_ms);
             }
         }
     }
@@ -266,21 +270,21 @@ impl RegisteredFilters {
         subscriptions: impl Iterator<Item = &'s SubscriptionData> + Clone,
         now_ms: i64,
     ) -> Vec<&'s SubscriptionData> {
-        let wanted = subscriptions.clone().filter(|subscription| {
+        let sql_subscriptions = subscriptions.clone().filter(|subscription| {
             !is_tag_type(Some(&subscription.expression_type)) && !subscription.sub_string.is_empty()
         });
         // The usual case: the group has no filter, and none is registered.
-        if wanted.clone().next().is_none() && !self.in_use.lock().contains_key(group) {
+        if sql_subscriptions.clone().next().is_none() && !self.in_use.lock().contains_key(group) {
             return Vec::new();
         }
         let mut topics = self.topics.write();
         let mut changed = Vec::new();
         let mut in_use = self.in_use.lock().remove(group).unwrap_or_default();
-        for subscription in wanted {
+        for subscription in sql_subscriptions {
             if !self.has_room(&topics, group, subscription) {
                 tracing::warn!(
                     group,
-                    "an SQL filter gets no stored bits: the registered ones take {MOST_BYTES} bytes, until unused ones expire (filterDataCleanTimeSpan)"
+                    "an SQL filter gets no stored bits: the registered ones take {MAX_TOTAL_BYTES} bytes, until unused ones expire (filterDataCleanTimeSpan)"
                 );
                 continue;
             }
@@ -291,9 +295,11 @@ impl RegisteredFilters {
                 changed.push(subscription);
             }
         }
-        let subscribed: HashSet<&String> = subscriptions.map(|one| &one.topic).collect();
-        let left = in_use.extract_if(|topic| !subscribed.contains(topic));
-        mark_unused(&mut topics, group, left, now_ms);
+        let subscribed: HashSet<&String> = subscriptions
+            .map(|subscription| &subscription.topic)
+            .collect();
+        let unsubscribed = in_use.extract_if(|topic| !subscribed.contains(topic));
+        mark_unused(&mut topics, group, unsubscribed, now_ms);
         if !in_use.is_empty() {
             self.in_use.lock().insert(group.to_owned(), in_use);
         }
@@ -301,12 +307,12 @@ impl RegisteredFilters {
     }
 
     fn has_room(&self, topics: &Topics, group: &str, subscription: &SubscriptionData) -> bool {
-        let known = topics
+        let existing = topics
             .get(&subscription.topic)
             .and_then(|groups| groups.get(group));
-        let before = known.map_or(0, |known| ENTRY_BYTES + known.selector.bytes);
+        let before = existing.map_or(0, |existing| ENTRY_BYTES + existing.selector.bytes);
         let after = ENTRY_BYTES + compiled_bytes(&subscription.sub_string);
-        after <= before || self.bytes.get() + after - before <= MOST_BYTES
+        after <= before || self.bytes.get() + after - before <= MAX_TOTAL_BYTES
     }
 
     fn register(
@@ -317,8 +323,8 @@ impl RegisteredFilters {
         now_ms: i64,
     ) {
         let groups = topics.entry(subscription.topic.clone()).or_default();
-        let made = || {
-            self.compiled(ConsumerFilterData {
+        let new_filter = || {
+            self.compile(ConsumerFilterData {
                 // Messages that are already dispatched are not newer than this, even if the clock was changed.
                 born_time: now_ms.max(self.newest_ms.load(Ordering::SeqCst)),
                 client_version: subscription.sub_version,
@@ -329,24 +335,24 @@ impl RegisteredFilters {
                 ..Default::default()
             })
         };
-        let Some(known) = groups.get_mut(group) else {
-            groups.extend(made().map(|made| (group.to_owned(), made)));
+        let Some(existing) = groups.get_mut(group) else {
+            groups.extend(new_filter().map(|filter| (group.to_owned(), filter)));
             return;
         };
         let version = subscription.sub_version;
-        if version <= known.data.client_version {
-            if version == known.data.client_version && known.data.is_dead() {
-                known.live();
+        if version <= existing.data.client_version {
+            if version == existing.data.client_version && existing.data.is_dead() {
+                existing.mark_alive();
             }
             return;
         }
-        let same = known.data.expression.as_deref() == Some(&subscription.sub_string)
-            && known.data.expression_type.as_deref() == Some(&subscription.expression_type);
+        let same = existing.data.expression.as_deref() == Some(&subscription.sub_string)
+            && existing.data.expression_type.as_deref() == Some(&subscription.expression_type);
         if same {
-            known.data.client_version = version;
-            known.live();
-        } else if let Ok(made) = made() {
-            *known = made;
+            existing.data.client_version = version;
+            existing.mark_alive();
+        } else if let Ok(filter) = new_filter() {
+            *existing = filter;
         } else {
             groups.remove(group);
         }
@@ -358,11 +364,11 @@ impl RegisteredFilters {
             return;
         }
         let mut topics = self.topics.write();
-        let left = self.in_use.lock().remove(group).unwrap_or_default();
-        mark_unused(&mut topics, group, left.into_iter(), now_ms);
+        let unsubscribed = self.in_use.lock().remove(group).unwrap_or_default();
+        mark_unused(&mut topics, group, unsubscribed.into_iter(), now_ms);
     }
 
-    /// Drops what has been dead for long, and writes the file if its content changed.
+    /// Removes the filters that have been dead for `clean_after_ms`, and writes the file if its content has changed.
     pub fn save(&self, now_ms: i64, clean_after_ms: i64) {
         self.topics.write().retain(|_, groups| {
             groups.retain(|_, registered| {
@@ -402,13 +408,18 @@ impl RegisteredFilters {
     }
 }
 
-fn mark_unused(topics: &mut Topics, group: &str, left: impl Iterator<Item = String>, now_ms: i64) {
-    for topic in left {
+fn mark_unused(
+    topics: &mut Topics,
+    group: &str,
+    unsubscribed: impl Iterator<Item = String>,
+    now_ms: i64,
+) {
+    for topic in unsubscribed {
         if let Some(registered) = topics
             .get_mut(&topic)
             .and_then(|groups| groups.get_mut(group))
         {
-            registered.die(now_ms);
+            registered.mark_dead(now_ms);
         }
     }
 }
@@ -425,13 +436,13 @@ fn version_of(topics: &Topics, group: &str, subscription: &SubscriptionData) -> 
 }
 
 impl Registered {
-    fn die(&mut self, now_ms: i64) {
+    fn mark_dead(&mut self, now_ms: i64) {
         if !self.data.is_dead() {
             self.data.dead_time = now_ms.max(self.data.born_time);
         }
     }
 
-    fn live(&mut self) {
+    fn mark_alive(&mut self) {
         self.data.dead_time = 0;
     }
 }

@@ -1,5 +1,6 @@
-//! Bits in the queue's extension that rule messages out for a registered filter (`ExpressionMessageFilter` of RocketMQ
-//! 4.9.8).
+//! Tests the bloom bits that the consume queue's extension file stores for each message (`ExpressionMessageFilter` of
+//! RocketMQ 4.9.8). They record which registered SQL filters matched, so a pull can rule a message out without reading
+//! it.
 
 use std::sync::Arc;
 
@@ -7,22 +8,22 @@ use minimq_store::consume_queue::ExtUnit;
 
 use super::bloom::all_set;
 
-pub use super::wanted::Wanted;
+pub use super::matcher::PullMatcher;
 
-/// The bits of one registered filter.
+/// The bloom bit positions of one registered filter, and the messages for which they are valid.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoredBits {
     pub(super) positions: Arc<[u32]>,
-    /// Length of a bit map with the parameters of now.
+    /// The length of a bitmap under the current bloom parameters.
     pub(super) bytes: usize,
     /// Bits of messages stored later than this were computed for this filter.
     pub(super) after_ms: i64,
-    /// Which filter: two of one group are not the same, even with equal times.
-    pub(super) filter: i64,
+    /// Distinguishes successive filters of one group, even if their times are equal.
+    pub(super) generation: i64,
 }
 
 impl StoredBits {
-    /// Whether the selector is not true for a message with this unit.
+    /// Whether the bits in a message's extension entry prove that the filter does not match it.
     pub fn rule_out(&self, unit: &ExtUnit) -> bool {
         unit.store_timestamp > self.after_ms
             && unit.bit_map.len() == self.bytes
@@ -48,7 +49,7 @@ mod tests {
             positions: Arc::from([0, 9]),
             bytes: 2,
             after_ms: 100,
-            filter: 0,
+            generation: 0,
         };
         assert!(bits.rule_out(&unit(101, &[0, 0])));
         assert!(bits.rule_out(&unit(101, &[1, 0])), "one bit of two");

@@ -1,4 +1,5 @@
-//! Ends a filtered read at a deadline. The store limits only the number of messages, and a long selector can take milliseconds for each.
+//! Ends a filtered read of a queue at a deadline. The store limits only the number of messages, and a long SQL selector
+//! can take milliseconds for each.
 
 use bytes::Bytes;
 use minimq_protocol::message::RecordRef;
@@ -6,12 +7,13 @@ use minimq_store::consume_queue::ExtUnit;
 use minimq_store::{Blocking, GetRequest, GetResult, MessageFilter, QueueOffset, ReadError, Store};
 use tokio::time::Instant;
 
-use super::wanted::Wanted;
+use super::matcher::PullMatcher;
 
-/// A look at the clock costs nearly as much as a short selector. Only the first records are checked more often.
+/// Records between two deadline checks, since reading the clock costs nearly as much as a short selector. The first
+/// records are checked more often.
 const RECORDS_PER_CHECK: usize = 16;
 
-impl Wanted<'_> {
+impl PullMatcher<'_> {
     /// Reads with this filter. After the deadline, the result ends before the first message that was not evaluated.
     pub(crate) fn read_until(
         &mut self,
@@ -24,7 +26,7 @@ impl Wanted<'_> {
         if self.matches_all() {
             return store.reader().get(request, self, blocking, records);
         }
-        let mut timed = Timed {
+        let mut timed = DeadlineFilter {
             filter: self,
             deadline,
             evaluated: 0,
@@ -36,15 +38,16 @@ impl Wanted<'_> {
     }
 }
 
-/// Rejects everything after its deadline, so that the store reads no further records. The first one is always evaluated.
-struct Timed<'a, 'f> {
-    filter: &'a mut Wanted<'f>,
+/// Wraps a filter and rejects everything after the deadline, so that the store reads no further records. The first
+/// record is always evaluated.
+struct DeadlineFilter<'a, 'f> {
+    filter: &'a mut PullMatcher<'f>,
     deadline: Instant,
     evaluated: usize,
     stopped_at: Option<QueueOffset>,
 }
 
-impl MessageFilter for Timed<'_, '_> {
+impl MessageFilter for DeadlineFilter<'_, '_> {
     fn matches_entry(&mut self, tags_code: Option<i64>, unit: Option<&ExtUnit>) -> bool {
         self.stopped_at.is_none() && self.filter.matches_entry(tags_code, unit)
     }

@@ -19,7 +19,7 @@ use crate::base::{Refusal, in_thread, spawn};
 use crate::config::BrokerConfig;
 use crate::consume::positions::GroupQueue;
 use crate::log::records::{append_one, own_message};
-use crate::selector::stored_bits::Wanted;
+use crate::selector::stored_bits::PullMatcher;
 
 use super::Pulls;
 use super::plan::PullPlan;
@@ -68,7 +68,7 @@ impl PullPlan {
         let mut records = Vec::new();
         let config = pulls.config.get();
         let registered = &*pulls.registered_filters;
-        let mut matcher = Wanted::new(&self.filter);
+        let mut matcher = PullMatcher::new(&self.filter);
         if config.store.enable_consume_queue_ext {
             matcher = matcher.with_bits(registered, &self.topic, &self.group);
         }
@@ -83,7 +83,7 @@ impl PullPlan {
         // without them.
         if !matcher.holds(registered, &self.topic, &self.group) {
             records.clear();
-            let mut matcher = Wanted::new(&self.filter);
+            let mut matcher = PullMatcher::new(&self.filter);
             result =
                 matcher.read_until(deadline, &pulls.store, &request, blocking, &mut records)?;
         }

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use crate::archive_reads::{archive_read_error, archive_timeout_error};
 use crate::base::{Refusal, may_block};
 use crate::selector::PullFilter;
-use crate::selector::stored_bits::Wanted;
+use crate::selector::stored_bits::PullMatcher;
 
 use super::queue_ref::QueueRef;
 use super::worker_state::GroupWorker;
@@ -53,7 +53,7 @@ impl GroupWorker {
         let mut records = Vec::new();
         let started = Instant::now();
         let mut get = |blocking| {
-            Wanted::new(filter).read_until(
+            PullMatcher::new(filter).read_until(
                 deadline,
                 &self.service.store,
                 &request,

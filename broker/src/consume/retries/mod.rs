@@ -1,8 +1,9 @@
-//! Stores failed messages again: in their group's retry topic (`back`), or as dead letters (`dead_letters`, `recent_letters`).
+//! Stores copies of messages that a consumer group has failed to process. `send_back` writes them to the group's retry
+//! or dead-letter topic, `dead_letters` replays and discards dead letters, and `recent_letters` deduplicates them.
 
-mod back;
 mod dead_letters;
 mod recent_letters;
+mod send_back;
 
 use std::sync::Arc;
 
@@ -19,10 +20,10 @@ use crate::metadata::Metadata;
 use crate::state::{GroupTable, OffsetTable, TopicTable};
 use crate::statistics::Stats;
 
-pub(crate) use back::{Attempts, SendBack};
 pub(crate) use recent_letters::RecentLetters;
+pub(crate) use send_back::{Attempts, SendBack};
 
-/// Retries and dead letters.
+/// The service for retries and dead letters.
 pub(crate) struct Retries {
     pub(crate) config: Arc<Config<BrokerConfig>>,
     pub(crate) identity: Arc<Identity>,
@@ -36,7 +37,8 @@ pub(crate) struct Retries {
     pub(crate) clients: Arc<ClientRegistry>,
     pub(crate) stats: Arc<Stats>,
     pub(crate) metadata: Arc<Metadata>,
-    /// Held while dead letters are handled or one queue is moved, so that two operators do not copy the same message.
+    /// Held while dead letters are replayed or discarded, or one queue is moved, so that two operators do not copy the
+    /// same message.
     pub(crate) dead_letter_lock: Mutex<(), { rank::DEAD_LETTERS }>,
     pub(crate) recent_letters: RecentLetters,
 }

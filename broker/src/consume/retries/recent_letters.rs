@@ -1,5 +1,6 @@
-//! Stores a dead letter once. A message becomes one again when a consumer repeats a request or a pull, and when a crash or a failover
-//! has lost the record that ended it. The letters themselves tell which messages are dead, so nothing else has to be stored.
+//! Deduplicates dead letters ("letters" below). A message can be dead-lettered twice when a consumer repeats a request
+//! or a pull, or when a crash or failover loses the record that marked it as finished. A cache of each group's latest
+//! letters detects that. It is rebuilt from the dead-letter topic, so nothing else has to be stored.
 
 use std::collections::{HashMap, VecDeque};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -19,21 +20,21 @@ use crate::log::records::{
 };
 
 use super::Retries;
-use super::dead_letters::is_open;
+use super::dead_letters::is_unhandled;
 
-/// So many letters of a group are remembered.
-const MOST_LETTERS: usize = 1024;
-/// At most so many bytes of them are read, after a start or a failover.
-const MOST_BYTES: usize = 32 << 20;
+/// Maximum number of cached letters for each group.
+const MAX_CACHED_LETTERS: usize = 1024;
+/// Maximum bytes of letters that are read to rebuild a group's cache after a start or a failover.
+const MAX_REBUILD_BYTES: usize = 32 << 20;
 
-/// The last letters of each dead-letter topic. They are only hints: a letter counts if the log has it.
+/// The latest letters of each dead-letter topic. Entries are only hints: a match is verified against the commit log.
 #[derive(Default)]
-pub(crate) struct RecentLetters(Mutex<HashMap<String, Recent>, { rank::RECENT_LETTERS }>);
+pub(crate) struct RecentLetters(Mutex<HashMap<String, LetterCache>, { rank::RECENT_LETTERS }>);
 
 #[derive(Default)]
-struct Recent {
+struct LetterCache {
     letters: VecDeque<Entry>,
-    /// The queue offset after the last one that was looked at.
+    /// The queue offset up to which the cache is current.
     next: i64,
 }
 
@@ -42,7 +43,7 @@ struct Entry {
     fingerprint: u64,
     id_hash: u64,
     /// Where the letter is in the log.
-    place: Range<i64>,
+    log_range: Range<i64>,
 }
 
 /// Properties that a broker or a consumer sets when a message has failed.
@@ -61,14 +62,15 @@ const SET_ON_FAILURE: [&str; 12] = [
     property::CLUSTER,
 ];
 
-/// Stands for the id that the producer gave a message.
+/// The hash of the unique id that the producer gave a message.
 fn id_hash(properties: Properties<'_>) -> u64 {
     let mut hasher = DefaultHasher::new();
     properties.get(property::UNIQ_KEY).hash(&mut hasher);
     hasher.finish()
 }
 
-/// Whether a consumer's copy has the content of this letter. Its time and host of birth are the consumer's, so they tell nothing.
+/// Whether a copy that a consumer has sent has the content of this letter. The copy's born time and born host are the
+/// consumer's, so they are not compared.
 fn is_copy_of(letter: &MessageView, copy: Properties<'_>, body: &[u8]) -> bool {
     let copied: HashMap<_, _> = copy.iter().collect();
     let is_copied =
@@ -78,7 +80,7 @@ fn is_copy_of(letter: &MessageView, copy: Properties<'_>, body: &[u8]) -> bool {
         && letter.properties().iter().all(is_copied)
 }
 
-/// The same for a message and all its letters, if `properties` are those of a letter.
+/// A hash that is equal for a message and all dead letters made from it. `properties` must be those of the dead letter.
 fn fingerprint<B: AsRef<[u8]>>(message: &MessageView<B>, properties: Properties<'_>) -> u64 {
     let names = [
         property::ORIGIN_MESSAGE_ID,
@@ -87,7 +89,7 @@ fn fingerprint<B: AsRef<[u8]>>(message: &MessageView<B>, properties: Properties<
     ];
     let mut hasher = DefaultHasher::new();
     names.map(|name| properties.get(name)).hash(&mut hasher);
-    // A program that forwards a message may keep its properties.
+    // The properties alone are not unique, since a program that forwards a message may keep them.
     (
         message.born_timestamp(),
         message.born_host(),
@@ -102,13 +104,13 @@ fn entry<B: AsRef<[u8]>>(letter: &MessageView<B>) -> Entry {
     Entry {
         fingerprint: fingerprint(letter, letter.properties()),
         id_hash: id_hash(letter.properties()),
-        place: at..at + letter.size() as i64,
+        log_range: at..at + letter.size() as i64,
     }
 }
 
-impl Recent {
+impl LetterCache {
     fn push(&mut self, entry: Entry) {
-        if self.letters.len() == MOST_LETTERS {
+        if self.letters.len() == MAX_CACHED_LETTERS {
             self.letters.pop_front();
         }
         self.letters.push_back(entry);
@@ -121,25 +123,26 @@ impl Recent {
         if end < self.next {
             *self = Self::default();
         }
-        // In this order, each letter is in the queue or in the rest of the log.
+        // Read the dispatch position before the queue's range, so that each letter is either in that range or in the
+        // log after the position.
         let dispatched = store.dispatcher().position().get();
-        // New letters must not wait for the archive.
+        // Read only local letters: storing a new one must not wait for the archive.
         let local = Seam::of(store, topic, 0).local();
-        let shown = local.start.max(self.next)..local.end;
+        let unread = local.start.max(self.next)..local.end;
         let mut found = Vec::new();
         let mut bytes = 0;
-        for offset in shown.clone().rev().take(MOST_LETTERS) {
+        for offset in unread.clone().rev().take(MAX_CACHED_LETTERS) {
             let at = local_log_offset(&retries.store, topic, 0, offset)?;
             if let Some(Ok(Some(letter))) = at.map(|at| message_at(&retries.store, at)) {
                 found.push(entry(&letter));
                 bytes += letter.size();
             }
-            if bytes > MOST_BYTES {
+            if bytes > MAX_REBUILD_BYTES {
                 break;
             }
         }
         found.into_iter().rev().for_each(|entry| self.push(entry));
-        let next = self.next.max(shown.end);
+        let next = self.next.max(unread.end);
         if next < end {
             scan(store, dispatched..retries.log.end(), |record| {
                 if record.topic() == topic && record.queue_offset() >= next {
@@ -154,8 +157,8 @@ impl Recent {
 }
 
 impl Retries {
-    /// Calls `append`, unless the group has a letter of this message that is not handled. `properties` are those of the new letter.
-    /// Returns the end of the letter in the log.
+    /// Calls `append`, unless the group already has a letter of this message that was neither replayed nor discarded.
+    /// `properties` are those of the new letter. Returns the letter's end offset in the commit log.
     pub(crate) fn store_letter_once(
         &self,
         group: &str,
@@ -164,23 +167,24 @@ impl Retries {
         append: impl FnOnce() -> Result<AppendResult, Refusal>,
     ) -> Result<i64, Refusal> {
         let topic = name::dlq_topic(group);
-        let wanted = fingerprint(message, properties);
+        let new_fingerprint = fingerprint(message, properties);
         let mut all = self.recent_letters.0.lock();
-        let recent = self.recent_of(&mut all, &topic)?;
-        if let Some(known) = recent.letters.iter().rfind(|known| known.fingerprint == wanted)
-            && let Some(letter) = self.letter_of(known, &topic)?
-            // A letter that was sent again keeps its attempts, and may fail before it counts as handled.
+        let recent = self.updated_cache(&mut all, &topic)?;
+        if let Some(cached) = recent.letters.iter().rfind(|cached| cached.fingerprint == new_fingerprint)
+            && let Some(letter) = self.read_letter(cached, &topic)?
+            // A replayed letter keeps its attempt count, and may fail again before it is marked as handled. That
+            // failure needs a new letter.
             && message.reconsume_times() < letter.reconsume_times()
-            && self.is_waiting(group, &letter)?
+            && self.awaits_handling(group, &letter)?
         {
-            return Ok(known.place.end);
+            return Ok(cached.log_range.end);
         }
         let stored = append()?;
         let end = stored.end().get();
         recent.push(Entry {
-            fingerprint: wanted,
+            fingerprint: new_fingerprint,
             id_hash: id_hash(properties),
-            place: stored.physical_offset.get()..end,
+            log_range: stored.physical_offset.get()..end,
         });
         recent.next += i64::from(stored.queue_offset.get() == recent.next);
         Ok(end)
@@ -196,14 +200,17 @@ impl Retries {
     ) -> Result<Option<AppendResult>, Refusal> {
         let topic = name::dlq_topic(group);
         let properties = Properties::new(header.properties.unwrap_or_default());
-        let wanted = id_hash(properties);
+        let copy_id_hash = id_hash(properties);
         let mut all = self.recent_letters.0.lock();
-        let recent = self.recent_of(&mut all, &topic)?;
-        if let Some(known) = recent.letters.iter().rfind(|known| known.id_hash == wanted)
-            && let Some(letter) = self.letter_of(known, &topic)?
+        let recent = self.updated_cache(&mut all, &topic)?;
+        if let Some(cached) = recent
+            .letters
+            .iter()
+            .rfind(|cached| cached.id_hash == copy_id_hash)
+            && let Some(letter) = self.read_letter(cached, &topic)?
             && is_copy_of(&letter, properties, body)
             && header.reconsume_times == Some(letter.reconsume_times())
-            && self.is_waiting(group, &letter)?
+            && self.awaits_handling(group, &letter)?
         {
             return Ok(Some(place_of(&letter)));
         }
@@ -213,11 +220,11 @@ impl Retries {
     }
 
     /// The last letters of a dead-letter topic, up to the end of the log.
-    fn recent_of<'a>(
+    fn updated_cache<'a>(
         &self,
-        all: &'a mut HashMap<String, Recent>,
+        all: &'a mut HashMap<String, LetterCache>,
         topic: &str,
-    ) -> Result<&'a mut Recent, Refusal> {
+    ) -> Result<&'a mut LetterCache, Refusal> {
         if !all.contains_key(topic) {
             all.retain(|topic, _| self.topics.contains(topic));
         }
@@ -227,24 +234,25 @@ impl Retries {
     }
 
     /// The letter that an entry stands for, if the log still has it.
-    fn letter_of(&self, known: &Entry, topic: &str) -> Result<Option<MessageView>, Refusal> {
-        let bytes = read_bytes(&self.store, known.place.clone())?;
-        let record = bytes.and_then(|bytes| sound_record(&self.store, known.place.start, bytes));
+    fn read_letter(&self, cached: &Entry, topic: &str) -> Result<Option<MessageView>, Refusal> {
+        let bytes = read_bytes(&self.store, cached.log_range.clone())?;
+        let record =
+            bytes.and_then(|bytes| sound_record(&self.store, cached.log_range.start, bytes));
         Ok(record.filter(|letter| {
             letter.topic() == topic
-                && entry(letter) == *known
+                && entry(letter) == *cached
                 && !is_below_floor(&self.store, letter)
         }))
     }
 
-    /// Whether operators see this letter in their list, now or as soon as it is dispatched.
-    fn is_waiting(&self, group: &str, letter: &MessageView) -> Result<bool, Refusal> {
+    /// Whether this letter is listed to operators as unhandled, now or as soon as it is dispatched.
+    fn awaits_handling(&self, group: &str, letter: &MessageView) -> Result<bool, Refusal> {
         let at = letter.physical_offset();
         let offset = letter.queue_offset();
-        // No change of the handled ranges is half applied meanwhile.
+        // Hold the journal's lock, so that no update of the handled ranges is seen half applied.
         let _writer = self.log.writer()?;
         Ok(at >= self.store.dispatcher().position().get()
             || local_log_offset(&self.store, letter.topic(), 0, offset)? == Some(at)
-                && is_open(self, group, offset)?)
+                && is_unhandled(self, group, offset)?)
     }
 }

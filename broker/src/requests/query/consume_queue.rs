@@ -11,7 +11,7 @@ use minimq_store::{Blocking, MessageFilter, ReadError};
 
 use crate::base::Refusal;
 use crate::clients::Subscription;
-use crate::selector::stored_bits::Wanted;
+use crate::selector::stored_bits::PullMatcher;
 use crate::services::Broker;
 
 use super::super::context::{Handled, success};
@@ -60,7 +60,7 @@ pub(crate) fn consume_queue(broker: &Arc<Broker>, request: &Command) -> Handled 
         .map_err(unreadable)?;
     let mut wanted = filter.as_deref().map(|filter| {
         let registered = &broker.registered_filters;
-        Wanted::new(filter).with_bits(registered, topic, group.unwrap_or_default())
+        PullMatcher::new(filter).with_bits(registered, topic, group.unwrap_or_default())
     });
     let listed = entries(&bytes).map(|entry| describe(&queue, entry, wanted.as_mut()));
     body.queue_data = Some(listed.collect());
@@ -77,7 +77,7 @@ fn filter_text(broker: &Broker, group: &str, topic: &str) -> String {
 fn describe(
     queue: &ConsumeQueue,
     entry: QueueEntry,
-    wanted: Option<&mut Wanted<'_>>,
+    wanted: Option<&mut PullMatcher<'_>>,
 ) -> ConsumeQueueData {
     let mut data = ConsumeQueueData {
         physic_offset: entry.physical_offset,

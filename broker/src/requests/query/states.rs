@@ -109,7 +109,7 @@ fn state_of_copy(
         }
     } else if broker
         .retries
-        .is_open_letter(group, record.queue_offset())?
+        .is_unhandled_letter(group, record.queue_offset())?
     {
         Consumption::DeadLetter
     } else {

@@ -1,4 +1,6 @@
-//! A consumer sends a message back to get it again later (`SendMessageProcessor` of RocketMQ 4.9.8).
+//! Handles a failed message that a consumer sends back (`SendMessageProcessor` of RocketMQ 4.9.8). A copy goes to the
+//! group's retry topic after a delay, or to its dead-letter topic once the retries are used up. The broker uses the
+//! same path to create and replay dead letters.
 
 use minimq_common::acl::internal::is_retry_or_dlq_topic;
 use minimq_protocol::code::response;
@@ -24,31 +26,32 @@ use super::Retries;
 const READ_WRITE: i32 = perm::READ | perm::WRITE;
 const NO_DELAY: i32 = 0;
 
-/// A message that a group is to get again.
+/// A request to retry or dead-letter a message for a group.
 pub(crate) struct SendBack<'s> {
     pub(crate) group: &'s str,
-    /// Where the message is in the log.
+    /// The message's commit log offset.
     pub(crate) offset: i64,
     /// The topic in whose archive to look first.
     pub(crate) likely_topic: Option<&'s str>,
-    /// 0: by its attempts. Below 0: it becomes a dead letter.
+    /// The delay level of the retry. 0 derives it from the number of attempts, and a negative level makes the message a
+    /// dead letter.
     pub(crate) delay_level: i32,
-    /// `None`: the group's limit.
+    /// The retry limit, or `None` to use the group's.
     pub(crate) max_reconsume_times: Option<i32>,
     pub(crate) unit_mode: bool,
-    /// Why it has failed.
+    /// Why processing has failed.
     pub(crate) error: Option<&'s str>,
     pub(crate) attempts: Attempts,
 }
 
-/// The failed attempts of a copy.
+/// How the copy's count of failed attempts follows from the original's.
 #[derive(Clone, Copy)]
 pub(crate) enum Attempts {
-    AsBefore,
+    Unchanged,
     OneMore,
-    /// The group has received the message so often, and not acknowledged it.
+    /// The group has received the message this many times without acknowledging it.
     Exhausted(i32),
-    /// One more, in which the group's filter has failed. No handler has had the message.
+    /// One more attempt, in which the group's filter has failed. No handler has seen the message.
     FilterFailed,
 }
 
@@ -60,7 +63,7 @@ impl Attempts {
 
     fn count(self, message: &MessageView) -> i32 {
         match self {
-            Self::AsBefore => message.reconsume_times(),
+            Self::Unchanged => message.reconsume_times(),
             Self::OneMore | Self::FilterFailed => message.reconsume_times().saturating_add(1),
             Self::Exhausted(attempts) => attempts,
         }
@@ -71,11 +74,11 @@ impl Retries {
     pub(crate) fn send_back(&self, request: &SendBack<'_>) -> Result<PendingChange, Refusal> {
         let attempts = request.attempts;
         let durability = match attempts {
-            // Its queue must not stop while the master takes messages.
+            // Do not require a slave: the message's queue must not stall while the master still accepts sends.
             Attempts::Exhausted(_) | Attempts::FilterFailed => {
                 self.log.begin_change().allow_without_slave()
             }
-            Attempts::AsBefore | Attempts::OneMore => self.log.begin_change(),
+            Attempts::Unchanged | Attempts::OneMore => self.log.begin_change(),
         };
         let group = request.group;
         let settings = self
@@ -88,7 +91,8 @@ impl Retries {
                 format!("the {what} sending message is forbidden"),
             )
         };
-        // A consumer that is refused sends its copy to another broker. Replays and the broker's own letters have no such way.
+        // Only a consumer is refused, since it then sends its copy to another broker. Replays and the broker's own dead
+        // letters have no such fallback.
         if !perm::is_writable(self.config.get().broker.broker_permission)
             && matches!(attempts, Attempts::OneMore)
         {
@@ -97,7 +101,8 @@ impl Retries {
                 self.identity.store_host.ip()
             )));
         }
-        // The message waits until its letter is stored, and that needs no retry topic.
+        // A message that the broker has given up on is not dropped here: it stays pending until its dead letter is
+        // stored, which needs no retry queue.
         if settings.retry_queue_nums <= 0 && !attempts.is_given_up() {
             tracing::warn!(
                 group,
@@ -123,7 +128,8 @@ impl Retries {
             .max_reconsume_times
             .unwrap_or(settings.retry_max_times);
         let is_last_attempt = message.reconsume_times() >= limit || request.delay_level < 0;
-        // After any answer but 0, clients send the message to the retry topic themselves. A copy here would be a second one.
+        // Refuse before storing. After any error code, clients send the message to the retry topic themselves, so a
+        // copy stored here would be a duplicate.
         if durability.lacks_slave(&self.log) {
             return Err(Refusal::unavailable(
                 RefusalKind::TooFewInSync,
@@ -166,20 +172,21 @@ impl Retries {
             message: &message,
             destination,
         };
-        let properties = copy.make_fit(self);
+        let properties = copy.fit_properties(self);
         Ok(durability.until(self.store_copy(&copy, &properties)?))
     }
 
-    /// Returns the end of the copy in the log.
+    /// Appends the copy, and returns its end offset in the commit log.
     fn store_copy(
         &self,
         copy: &Redelivery<'_>,
         properties: &PropertiesBuf,
     ) -> Result<i64, Refusal> {
         let config = self.config.to_arc();
-        let (group, message, target) = (copy.request.group, copy.message, copy.target());
+        let (group, message, target) = (copy.request.group, copy.message, copy.target_topic());
         let append = || {
-            // `maxMessageSize` may have been lowered since the message was taken.
+            // `maxMessageSize` may have been lowered since the message was accepted, so an oversized copy is appended
+            // as the broker's own write.
             let is_oversized = message.body().len() as i64 > config.store.max_message_size;
             let author = if is_oversized && self.log.refuse_messages().is_ok() {
                 Author::Timer
@@ -199,7 +206,7 @@ impl Retries {
                 }
             })
         };
-        let topic = copy.first_topic();
+        let topic = copy.original_topic();
         let end = match copy.destination {
             Destination::DeadLetter => {
                 self.metadata.topic_or_create(&target, 1, READ_WRITE, 0)?;
@@ -260,20 +267,21 @@ struct Redelivery<'c> {
 
 impl Redelivery<'_> {
     /// The topic of the destination.
-    fn target(&self) -> String {
+    fn target_topic(&self) -> String {
         match self.destination {
             Destination::Retry { .. } => name::retry_topic(self.request.group),
             Destination::DeadLetter => name::dlq_topic(self.request.group),
         }
     }
 
-    /// Returns the properties to store. A delay takes further properties, so a retry without room for them gets another destination.
-    fn make_fit(&mut self, retries: &Retries) -> PropertiesBuf {
+    /// Returns the properties to store, shortened to fit. A delay needs extra properties. If they do not fit, a replay
+    /// is stored without a delay, and any other retry becomes a dead letter.
+    fn fit_properties(&mut self, retries: &Retries) -> PropertiesBuf {
         let mut properties = self.properties(retries);
         if let Destination::Retry { queue_id, .. } = self.destination
             && properties.as_str().len() > room_for_properties(&retries.store, self.message.body())
         {
-            self.destination = if matches!(self.request.attempts, Attempts::AsBefore) {
+            self.destination = if matches!(self.request.attempts, Attempts::Unchanged) {
                 Destination::Retry {
                     queue_id,
                     level: NO_DELAY,
@@ -288,24 +296,26 @@ impl Redelivery<'_> {
             };
             properties = self.properties(retries);
         }
-        let target = self.target();
+        let target = self.target_topic();
         shrink_to_fit(properties.properties(), |len| {
             fits(self.message, &target, len, &retries.store)
         })
     }
 
-    /// The topic for which the group gets the copy.
-    fn first_topic(&self) -> &str {
+    /// The original topic, under which the group gets the copy.
+    fn original_topic(&self) -> &str {
         let topic = self.message.topic();
         match self.request.attempts {
-            // It may be another group's dead letter, or a forwarded retry, and then names a topic that this group does not receive.
+            // Ignore the `RETRY_TOPIC` property: the message may be another group's dead letter or a forwarded retry,
+            // and then names a topic that this group does not consume.
             Attempts::Exhausted(_) | Attempts::FilterFailed
                 if !topic.starts_with(name::RETRY_PREFIX) =>
             {
                 topic
             }
             _ if is_retry_or_dlq_topic(topic) => first_topic(self.message.properties(), topic),
-            // The rights on the copy follow this name, so the producer must not choose it.
+            // Access rights on the copy follow this name, so a producer must not be able to choose it through a
+            // property.
             _ => topic,
         }
     }
@@ -313,14 +323,14 @@ impl Redelivery<'_> {
     fn properties(&self, retries: &Retries) -> PropertiesBuf {
         let old: Properties<'_> = self.message.properties();
         let level = delay_place(&retries.delay_levels, self.destination.level())
-            .map_or(0, |place| place.level)
+            .map_or(0, |delay_queue| delay_queue.level)
             .to_string();
         let offset_id = self.message.message_id().to_string();
         let queue_id = self.destination.queue_id().to_string();
         let attempts = self.request.attempts.count(self.message).to_string();
-        let target = self.target();
+        let target = self.target_topic();
         let mut added = vec![
-            (property::RETRY_TOPIC, self.first_topic()),
+            (property::RETRY_TOPIC, self.original_topic()),
             (
                 property::ORIGIN_MESSAGE_ID,
                 old.get(property::ORIGIN_MESSAGE_ID).unwrap_or(&offset_id),
@@ -328,7 +338,7 @@ impl Redelivery<'_> {
             (property::DELAY, &level),
         ];
         if self.request.attempts.is_given_up() {
-            added.push(("DLQ_ORIGIN_TOPIC", self.first_topic()));
+            added.push(("DLQ_ORIGIN_TOPIC", self.original_topic()));
             added.push((
                 "DLQ_ORIGIN_MESSAGE_ID",
                 self.message.unique_key().unwrap_or(&offset_id),
@@ -355,7 +365,7 @@ impl Redelivery<'_> {
         properties: &'m PropertiesBuf,
     ) -> AppendMessage<'m> {
         let (topic, queue_id) = match delay_place(&retries.delay_levels, self.destination.level()) {
-            Some(place) => (place.topic, place.queue_id),
+            Some(delay_queue) => (delay_queue.topic, delay_queue.queue_id),
             None => (target, self.destination.queue_id()),
         };
         AppendMessage {

@@ -1,5 +1,6 @@
-//! Skips messages that cannot match a pull's selector according to their stored bits (`ExpressionMessageFilter` of
-//! RocketMQ 4.9.8), and applies the filters of retry topics (`filterSupportRetry`).
+//! Decides which messages the store returns for a pull (`ExpressionMessageFilter` of RocketMQ 4.9.8). Besides applying
+//! the pull's tag or SQL filter, it skips messages by their stored bits: bloom bits that record which registered SQL
+//! filters matched at dispatch. It also filters retry topics (`filterSupportRetry`).
 //!
 //! Stored bits only count for messages that were stored after the group's filter was created, and only while the pull's
 //! selector is that filter. This is checked again after the read, so that no message is skipped because of bits that
@@ -15,26 +16,26 @@ use super::pull_filter::PullFilter;
 use super::registered::RegisteredFilters;
 use super::stored_bits::StoredBits;
 
-/// A pull's filter, with what stored bits add to it.
+/// The message matcher of one pull: its filter, optionally sped up by stored bits.
 #[derive(Debug)]
-pub struct Wanted<'f> {
+pub struct PullMatcher<'f> {
     filter: &'f PullFilter,
     bits: Option<StoredBits>,
     /// Registered filters and the group whose retry topic is read.
-    retried: Option<(&'f RegisteredFilters, &'f str)>,
+    retry_filters: Option<(&'f RegisteredFilters, &'f str)>,
 }
 
-impl<'f> Wanted<'f> {
-    /// By the filter alone.
+impl<'f> PullMatcher<'f> {
+    /// Creates a matcher that uses only the filter.
     pub fn new(filter: &'f PullFilter) -> Self {
         Self {
             filter,
             bits: None,
-            retried: None,
+            retry_filters: None,
         }
     }
 
-    /// With stored bits, if the filter is the one that the group registered for the topic.
+    /// Also uses stored bits, if the filter is the one that the group has registered for the topic.
     #[must_use]
     pub fn with_bits(mut self, registered: &RegisteredFilters, topic: &str, group: &str) -> Self {
         self.bits = match self.filter {
@@ -47,7 +48,7 @@ impl<'f> Wanted<'f> {
     /// For a retry topic: uses the filter that the group has registered for the original topic of a message.
     #[must_use]
     pub fn with_retry(mut self, registered: &'f RegisteredFilters, topic: &'f str) -> Self {
-        self.retried = name::group_of_retry_topic(topic).map(|group| (registered, group));
+        self.retry_filters = name::group_of_retry_topic(topic).map(|group| (registered, group));
         self
     }
 
@@ -61,7 +62,7 @@ impl<'f> Wanted<'f> {
     }
 }
 
-impl MessageFilter for Wanted<'_> {
+impl MessageFilter for PullMatcher<'_> {
     fn matches_entry(&mut self, tags_code: Option<i64>, unit: Option<&ExtUnit>) -> bool {
         if let (Some(bits), Some(unit)) = (&self.bits, unit)
             && bits.rule_out(unit)
@@ -72,11 +73,11 @@ impl MessageFilter for Wanted<'_> {
     }
 
     fn matches_all(&self) -> bool {
-        matches!(self.filter, PullFilter::All) && self.retried.is_none()
+        matches!(self.filter, PullFilter::All) && self.retry_filters.is_none()
     }
 
     fn matches_record(&mut self, record: &[u8]) -> bool {
-        let Some((registered, group)) = self.retried else {
+        let Some((registered, group)) = self.retry_filters else {
             return self.filter.matches_record(record);
         };
         let Ok(message) = RecordRef::parse_slice(record) else {
