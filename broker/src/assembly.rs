@@ -180,7 +180,7 @@ pub(crate) fn assemble(parts: Parts, others: Others) -> Arc<Broker> {
     let waiting = service!(Waiting {
         uses [config, identity, clock, store, log, topics, delay, delay_levels, stats, metadata,
             stopping],
-        starts_empty [timers, waits],
+        starts_empty [timers, state],
     });
     let dedup = service!(Dedup {
         uses [clock, store, log, slaves, waiting],

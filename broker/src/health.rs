@@ -77,7 +77,7 @@ impl Broker {
         for (kind, reason) in [
             (Kind::Store, self.log.trouble()),
             (Kind::Catalog, self.catalog.why_closed()),
-            (Kind::Timers, self.waiting.waits.trouble()),
+            (Kind::Timers, self.waiting.state.problem()),
             (Kind::Replication, rival),
             (Kind::Access, unreadable),
             (Kind::Access, access),

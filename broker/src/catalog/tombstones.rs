@@ -163,7 +163,7 @@ impl Catalog {
     /// wait queues, not yet in the topic's own queues.
     fn has_waiting_after(&self, topic: &str, cutoff_ms: i64) -> Result<bool, Refusal> {
         for queue in WaitQueue::all(&self.store) {
-            let waiting = queue.waiting(self.log.tables());
+            let waiting = queue.waiting_offsets(self.log.tables());
             for offset in waiting.clone().rev() {
                 let timers = queue
                     .range(offset..offset + 1)?

@@ -124,7 +124,7 @@ fn delayed(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
         "Messages that wait for their time",
     )?;
     for (level, queue) in WaitQueue::levels(&broker.store) {
-        let waiting = queue.waiting(broker.log.tables());
+        let waiting = queue.waiting_offsets(broker.log.tables());
         let level = level.to_string();
         family.add([("level", &level)], (waiting.end - waiting.start).max(0))?;
     }

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use minimq_common::monitoring::{Histogram, Series};
 
 use crate::services::Broker;
-use crate::waiting::LATE_ENDS_MS;
+use crate::waiting::LATENESS_BUCKETS_MS;
 
 pub(super) fn figures(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
     // Dashboards add up the series of all brokers.
@@ -25,16 +25,16 @@ pub(super) fn figures(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
         timers.recalled.load(Ordering::Relaxed),
     )?;
     let seconds = |ms: f64| ms / 1000.0;
-    let ends = LATE_ENDS_MS
+    let ends = LATENESS_BUCKETS_MS
         .iter()
         .map(|end| seconds(*end as f64))
         .chain([f64::INFINITY]);
     let late = Histogram {
-        sum: seconds(timers.late_ms.load(Ordering::Relaxed) as f64),
+        sum: seconds(timers.lateness_sum_ms.load(Ordering::Relaxed) as f64),
         classes: ends
             .zip(
                 timers
-                    .late
+                    .lateness_counts
                     .iter()
                     .map(|count| count.load(Ordering::Relaxed)),
             )

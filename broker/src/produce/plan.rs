@@ -25,7 +25,7 @@ use crate::log::records::{
     delay_place, illegal_message, room_for_properties, room_in_file, shrink_to_fit,
 };
 use crate::metadata::Wanted;
-use crate::waiting::{due_of, refuse_timer};
+use crate::waiting::{refuse_timer, validated_due_ms};
 
 use super::properties::rewrite;
 use super::{Sends, topic_rules};
@@ -444,7 +444,7 @@ impl Planner<'_> {
         {
             refuse_timer(properties, self.now_ms, "a transaction")?;
         }
-        let Some(due_ms) = due_of(properties, self.config, self.now_ms)? else {
+        let Some(due_ms) = validated_due_ms(properties, self.config, self.now_ms)? else {
             return Ok(());
         };
         self.sends.waiting.reserve_for_waiting();

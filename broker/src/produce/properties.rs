@@ -8,7 +8,7 @@ use minimq_protocol::properties::{NAME_SEPARATOR, PAIR_SEPARATOR, name, priority
 use minimq_protocol::timer::{WISHES, Wish as TimerProperty};
 
 use crate::base::Refusal;
-use crate::waiting::no_number;
+use crate::waiting::invalid_timer_value;
 
 /// What was found while rewriting.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -59,7 +59,7 @@ pub(crate) fn rewrite(
         let value = &piece[at + 1..];
         if name.is_empty() || value.is_empty() {
             if let Some(asked) = WISHES.iter().find(|asked| asked.as_bytes() == name) {
-                return Err(no_number(TimerProperty { name: asked, value }));
+                return Err(invalid_timer_value(TimerProperty { name: asked, value }));
             }
             continue;
         }

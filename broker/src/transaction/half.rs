@@ -106,11 +106,11 @@ pub(super) fn moved_copy(
     first: i64,
 ) -> Result<Option<MessageView>, Refusal> {
     let is_deleted = (0..transactions.store.log().min_offset().get()).contains(&at);
-    let Some(queue) = WaitQueue::halves(&transactions.store).filter(|_| is_deleted) else {
+    let Some(queue) = WaitQueue::half_messages(&transactions.store).filter(|_| is_deleted) else {
         return Ok(None);
     };
     let store = &transactions.store;
-    let waiting = queue.waiting(transactions.log.tables());
+    let waiting = queue.waiting_offsets(transactions.log.tables());
     // A round passes a half message as soon as its copy is in the log, which may be before the copy is in the queue.
     let stored = store
         .log_store()

@@ -30,7 +30,7 @@ use crate::log::journal::{Origin, first_half};
 use crate::log::records::{copy_of, with_properties};
 use crate::log::{CopyRoom, Durability};
 use crate::statistics::Ending;
-use crate::waiting::{Work, fits, longest_transaction_ms};
+use crate::waiting::{Work, copy_fits, max_transaction_ms};
 
 use super::decide::{Decision, Half, Rules};
 use super::half::{BATCH, QUEUE};
@@ -83,7 +83,7 @@ impl Transactions {
                 biased;
                 () = self.stopping.cancelled() => return,
                 () = tokio::time::sleep(next_check) => None,
-                () = self.waiting.waits.halves_hold_back.notified() => Some(self.waiting.moves_below().unwrap_or(0)),
+                () = self.waiting.state.half_messages_block_cleanup.notified() => Some(self.waiting.moves_below().unwrap_or(0)),
             };
             if self.check_round(moves_below).await.is_err() {
                 tracing::error!("a round over half messages failed; the next one is tried in time");
@@ -196,8 +196,8 @@ impl Round {
         if self.moves_below.is_some() {
             self.transactions
                 .waiting
-                .waits
-                .report(Work::MovingHalves, self.failure.as_ref());
+                .state
+                .report(Work::MovingHalfMessages, self.failure.as_ref());
             return;
         }
         for (group, transactions) in self.unasked.counts() {
@@ -291,7 +291,7 @@ impl Round {
             immunity_ms: keys.transaction_time_out,
             max_checks: keys.transaction_check_max,
             max_age_ms: match trusted_ms {
-                Some(_) => longest_transaction_ms(&self.config),
+                Some(_) => max_transaction_ms(&self.config),
                 None => i64::MAX,
             },
         };
@@ -361,7 +361,7 @@ impl Round {
             added.push((half::BEGUN_MS, &begun));
         }
         let mut properties = with_properties(own, &added);
-        if !fits(
+        if !copy_fits(
             message,
             topic,
             properties.as_str().len(),

@@ -1,4 +1,5 @@
-//! Counts the messages that wait, by kind and topic.
+//! Counts, by kind and topic, the messages that wait in internal queues and have yet to reach their topic: timed and
+//! delayed messages, retries, and the half messages of open transactions.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -10,21 +11,23 @@ use crate::log::journal::first_half;
 use crate::state::BLOCK;
 
 use super::Waiting;
-use super::accept::longest_transaction_ms;
-use super::queue::{Kind, WaitQueue, WaitingRecord};
+use super::accept::max_transaction_ms;
+use super::queue::{WaitKind, WaitQueue, WaitingRecord};
 use super::schedule::Timer;
 
-/// Only a record names its topic. After so many bytes of one queue, its messages are counted without one. Half messages
-/// are all read, as the next check reads them, because only the record tells whether a transaction is open.
+/// Finding a message's topic means reading its record. After this many bytes of one queue, further messages are counted
+/// without a topic. Half messages are always read, as the next transaction check does anyway, because only the record
+/// shows whether the transaction is open.
 const MAX_READ_BYTES: i64 = 16 << 20;
 
-/// The waiting messages at one time.
+/// Counts of waiting messages, which can be extended incrementally.
 #[derive(Default)]
 pub(crate) struct Census {
     items: BTreeMap<(RemainsKind, Option<String>), Remainder>,
     /// How far each queue was counted.
-    ends: HashMap<Kind, i64>,
-    /// Each check of a transaction makes another copy of its half message.
+    counted_to: HashMap<WaitKind, i64>,
+    /// The transactions already counted, by their first half message. Each check of a transaction makes another copy of
+    /// that message.
     transactions: HashSet<i64>,
 }
 
@@ -49,20 +52,24 @@ impl Census {
 }
 
 impl Waiting {
-    /// Adds the messages for the wanted topics and queue ids that have begun to wait since `census` was last extended.
+    /// Adds the messages that have begun to wait since `census` was last extended, and whose target topic and queue id
+    /// pass `is_included`.
     pub(crate) fn extend_census(
         &self,
         census: &mut Census,
-        is_wanted: &dyn Fn(&str, i32) -> bool,
+        is_included: &dyn Fn(&str, i32) -> bool,
     ) -> Result<(), Refusal> {
         let tables = self.log.tables();
         for queue in WaitQueue::all(&self.store) {
-            let offsets = queue.waiting(tables);
-            let counted = census.ends.insert(queue.kind, offsets.end).unwrap_or(0);
+            let offsets = queue.waiting_offsets(tables);
+            let counted = census
+                .counted_to
+                .insert(queue.kind, offsets.end)
+                .unwrap_or(0);
             let kind = match queue.kind {
-                Kind::Timers => RemainsKind::Timers,
-                Kind::Level(_) => RemainsKind::Delays,
-                Kind::Halves => RemainsKind::Transactions,
+                WaitKind::Timers => RemainsKind::Timers,
+                WaitKind::Level(_) => RemainsKind::Delays,
+                WaitKind::HalfMessages => RemainsKind::Transactions,
             };
             let mut read_bytes = 0;
             for start in (offsets.start.max(counted)..offsets.end).step_by(BLOCK as usize) {
@@ -72,10 +79,10 @@ impl Waiting {
                         continue;
                     }
                     read_bytes += timer.size;
-                    if read_bytes > MAX_READ_BYTES && queue.kind != Kind::Halves {
+                    if read_bytes > MAX_READ_BYTES && queue.kind != WaitKind::HalfMessages {
                         census.add(kind, None, Some(timer.due_ms));
                     } else if let Some(waiting) = queue.messages(&[timer])?.pop().flatten()
-                        && is_wanted(&waiting.topic, waiting.queue_id)
+                        && is_included(&waiting.topic, waiting.queue_id)
                     {
                         self.count_record(census, kind, waiting, timer.due_ms);
                     }
@@ -85,11 +92,12 @@ impl Waiting {
         Ok(())
     }
 
-    fn is_finished(&self, kind: Kind, timer: &Timer) -> bool {
+    fn is_finished(&self, kind: WaitKind, timer: &Timer) -> bool {
         match kind {
-            Kind::Timers => self.log.tables().timers.contains(timer.offset),
-            // The table of ended transactions also has the offset of each copy that a check has made of an open one.
-            Kind::Halves | Kind::Level(_) => false,
+            WaitKind::Timers => self.log.tables().timers.contains(timer.offset),
+            // Half messages are decided in `count_record`: the table of ended transactions also has the offset of each
+            // copy that a check has made of an open one.
+            WaitKind::HalfMessages | WaitKind::Level(_) => false,
         }
     }
 
@@ -104,10 +112,10 @@ impl Waiting {
         if kind == RemainsKind::Transactions {
             let first = first_half(&record);
             if !self.log.tables().ended.contains(first) && census.transactions.insert(first) {
-                let given_up_ms = record
+                let expires_ms = record
                     .born_timestamp()
-                    .saturating_add(longest_transaction_ms(&self.config.get()));
-                census.add(kind, Some(topic), Some(given_up_ms));
+                    .saturating_add(max_transaction_ms(&self.config.get()));
+                census.add(kind, Some(topic), Some(expires_ms));
             }
         } else if topic.starts_with(name::RETRY_PREFIX) {
             census.add(RemainsKind::Retries, Some(topic), Some(due_ms));

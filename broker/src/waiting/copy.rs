@@ -1,5 +1,7 @@
-//! Copies timed and delayed messages: to their topics when they are due, and to the end of the log when their file is to be deleted.
-//! The copy names the message as its origin, so that message is done exactly if the log has the copy.
+//! Copies timed and delayed messages out of their internal queues: to their real topics when they are due, or to the
+//! end of the commit log when their log file is to be deleted. The copy names the original as its origin, so the
+//! original counts as finished exactly if the log has the copy. In this file, `level` is a delayed message's delay
+//! level, and `None` for a timed message.
 
 use minimq_protocol::code::response;
 use minimq_protocol::message::{BLANK_LEN, MessageView};
@@ -15,19 +17,20 @@ use crate::state::Tables;
 use crate::statistics::MessageType;
 
 use super::Waiting;
-use super::queue::{Kind, WaitQueue, WaitingRecord};
+use super::queue::{WaitKind, WaitQueue, WaitingRecord};
 use super::schedule::Timer;
 
 /// Where a message is copied to.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum To {
+pub(crate) enum CopyTarget {
     Topic,
-    /// It goes on waiting as a timer, since a level's queue is in the order of due times.
+    /// The message keeps waiting, as a timed message. It cannot rejoin a delay level's queue, which is ordered by due
+    /// time.
     EndOfLog,
 }
 
 /// Whether a copy of a record can be stored under this topic with properties of this length.
-pub(crate) fn fits(
+pub(crate) fn copy_fits(
     record: &MessageView,
     topic: &str,
     properties_len: usize,
@@ -39,33 +42,33 @@ pub(crate) fn fits(
 }
 
 /// A message that is about to be copied.
-struct Found<'t> {
+struct PendingCopy<'t> {
     timer: &'t Timer,
     message: WaitingRecord,
-    /// Its properties at the end of the log.
-    moved: Option<PropertiesBuf>,
+    /// The copy's properties, if the message is moved to the end of the log.
+    moved_properties: Option<PropertiesBuf>,
 }
 
 impl Waiting {
-    /// Copies messages of a queue at once, and drops those that can never be delivered. Any of them may be refused, so those of a
-    /// level, whose progress has no gaps, must come one by one.
+    /// Copies messages of a queue in one batch, and drops those that can never be delivered. Any single append may be
+    /// refused. A delay level's progress is one offset without gaps, so its messages must be passed one at a time.
     pub(crate) fn copy_waiting(
         &self,
         queue: &WaitQueue<'_>,
         timers: &[Timer],
-        to: To,
+        target: CopyTarget,
     ) -> Result<(), Refusal> {
         let level = match queue.kind {
-            Kind::Level(level) => Some(level),
-            Kind::Timers | Kind::Halves => None,
+            WaitKind::Level(level) => Some(level),
+            WaitKind::Timers | WaitKind::HalfMessages => None,
         };
-        debug_assert!(queue.kind == Kind::Timers || level.is_some() && timers.len() == 1);
+        debug_assert!(queue.kind == WaitKind::Timers || level.is_some() && timers.len() == 1);
         let now_ms = self.clock.now_ms();
         let mut dequeued = PropertiesBuf::new();
         if level.is_none() {
             dequeued.push(property::TIMER_DEQUEUE_MS, &now_ms.to_string());
         }
-        let mut found = Vec::with_capacity(timers.len());
+        let mut pending = Vec::with_capacity(timers.len());
         let mut dropped = Vec::new();
         for (timer, message) in timers.iter().zip(queue.messages(timers)?) {
             let Some(message) = message else {
@@ -77,49 +80,56 @@ impl Waiting {
                 &message.topic,
                 message.queue_id,
             );
-            found.push(Found {
+            pending.push(PendingCopy {
                 timer,
-                moved: (to == To::EndOfLog).then(|| moved(level, timer, &message.record)),
+                moved_properties: (target == CopyTarget::EndOfLog)
+                    .then(|| properties_for_move(level, timer, &message.record)),
                 message,
             });
         }
         let mut writer = self.log.journal.writer()?;
-        // A recall, a deletion or another master may have come since they were read.
-        found.retain(|one| !is_done(level, one.timer, self.log.tables()));
-        let is_deleted = |one: &mut Found<'_>| is_topic_deleted(&one.message.record, &self.store);
-        dropped.extend(found.extract_if(.., is_deleted).map(|one| one.timer));
+        // Since the messages were read, they may have been recalled, lost their topic, or been delivered by another
+        // master.
+        pending.retain(|copy| !is_done(level, copy.timer, self.log.tables()));
+        let is_deleted =
+            |copy: &mut PendingCopy<'_>| is_topic_deleted(&copy.message.record, &self.store);
+        dropped.extend(pending.extract_if(.., is_deleted).map(|copy| copy.timer));
         if let Some(first) = dropped.first() {
             tracing::warn!(
-                at = first.at,
+                at = first.log_offset,
                 "{} timed or delayed messages are dropped: their topic was deleted, or their records are damaged",
                 dropped.len()
             );
         }
-        let copies: Vec<_> = found
+        let copies: Vec<_> = pending
             .iter()
-            .map(|one| AppendMessage {
-                prepared_transaction_offset: origin(level, one.timer).mark(),
-                ..match &one.moved {
-                    Some(moved) => self.copy_at_end(level, &one.message.record, moved),
-                    None => self.copy_in_topic(&one.message, &dequeued),
+            .map(|copy| AppendMessage {
+                prepared_transaction_offset: origin(level, copy.timer).mark(),
+                ..match &copy.moved_properties {
+                    Some(moved) => self.copy_at_end(level, &copy.message.record, moved),
+                    None => self.copy_in_topic(&copy.message, &dequeued),
                 }
             })
             .collect();
-        let newest = timers.iter().map(|timer| timer.at).max().unwrap_or(0);
+        let newest = timers
+            .iter()
+            .map(|timer| timer.log_offset)
+            .max()
+            .unwrap_or(0);
         let outcomes =
             self.log
                 .append_copies_as(self.room_for_copy(newest), &mut writer, &copies)?;
         let mut failure = None;
-        for (Found { timer, .. }, outcome) in found.iter().zip(&outcomes) {
+        for (PendingCopy { timer, .. }, outcome) in pending.iter().zip(&outcomes) {
             match outcome
                 .as_ref()
                 .map_err(|error| Refusal::of_store(&self.store, error))
             {
-                Ok(_) if to == To::Topic => self.count_delivery(level, timer, now_ms),
+                Ok(_) if target == CopyTarget::Topic => self.count_delivery(level, timer, now_ms),
                 Ok(_) => {}
                 Err(refusal) if refusal.code == response::MESSAGE_ILLEGAL => {
                     tracing::error!(
-                        at = timer.at,
+                        at = timer.log_offset,
                         "a timed or delayed message is dropped: {}",
                         refusal.remark
                     );
@@ -134,14 +144,14 @@ impl Waiting {
                 .filter_map(|timer| origin(level, timer).done()),
         );
         drop(writer);
-        if to == To::Topic && self.config.get().store.enable_schedule_message_stats {
+        if target == CopyTarget::Topic && self.config.get().store.enable_schedule_message_stats {
             self.stats
                 .stored_by_broker_as(MessageType::Delay, &copies, &outcomes);
         }
         failure.map_or(Ok(()), Err)
     }
 
-    /// A message without room for the added properties does without them.
+    /// Builds the copy for the real topic. The `added` properties are omitted if they do not fit.
     fn copy_in_topic<'m>(
         &self,
         message: &'m WaitingRecord,
@@ -152,35 +162,36 @@ impl Waiting {
             topic,
             queue_id,
         } = message;
-        let own = record.properties().as_bytes();
+        let original = record.properties().as_bytes();
         let added = added.as_str().as_bytes();
-        let has_room = fits(record, topic, own.len() + 1 + added.len(), &self.store);
+        let has_room = copy_fits(record, topic, original.len() + 1 + added.len(), &self.store);
         AppendMessage {
             appended_properties: if has_room { added } else { &[] },
             ..copy_of(
                 record,
                 topic,
                 self.metadata.queue_now(topic, *queue_id),
-                own,
+                original,
             )
         }
     }
 
-    /// A delayed message without room for its due time waits for its whole level again.
+    /// Builds the copy for the end of the log. A delayed message whose properties have no room for its due time waits
+    /// for its level's whole delay again.
     fn copy_at_end<'m>(
         &self,
         level: Option<i32>,
         record: &'m MessageView,
         moved: &'m PropertiesBuf,
     ) -> AppendMessage<'m> {
-        let own = record.properties().as_bytes();
+        let original = record.properties().as_bytes();
         let moved = moved.as_str().as_bytes();
-        if fits(record, TIMER_TOPIC, moved.len(), &self.store) {
+        if copy_fits(record, TIMER_TOPIC, moved.len(), &self.store) {
             return copy_of(record, TIMER_TOPIC, 0, moved);
         }
         match level {
-            Some(level) => copy_of(record, SCHEDULE_TOPIC, level - 1, own),
-            None => copy_of(record, TIMER_TOPIC, 0, own),
+            Some(level) => copy_of(record, SCHEDULE_TOPIC, level - 1, original),
+            None => copy_of(record, TIMER_TOPIC, 0, original),
         }
     }
 
@@ -207,10 +218,11 @@ fn is_done(level: Option<i32>, timer: &Timer, tables: &Tables) -> bool {
 }
 
 /// The properties of a message that is moved.
-fn moved(level: Option<i32>, timer: &Timer, record: &MessageView) -> PropertiesBuf {
+fn properties_for_move(level: Option<i32>, timer: &Timer, record: &MessageView) -> PropertiesBuf {
     let properties = record.properties();
     if level.is_some() {
-        // A timer comes in the millisecond after its time, a delayed message in that millisecond.
+        // Subtract 1 ms: a timed message is delivered in the millisecond after its due time, a delayed message in that
+        // millisecond.
         let due = (timer.due_ms - 1).to_string();
         return with_properties(properties, &[(property::TIMER_OUT_MS, &due)]);
     }

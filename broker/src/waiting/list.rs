@@ -1,4 +1,5 @@
-//! Lists the timed messages that wait for a topic.
+//! Answers the admin request that lists a topic's undelivered timed messages ("timers"), optionally only those with a
+//! given key. Results are paginated in the order of due time and offset in the internal timer queue.
 
 use std::collections::BTreeSet;
 
@@ -12,126 +13,132 @@ use minimq_protocol::timer::{RecallHandle, stored_due_ms};
 use crate::base::Refusal;
 
 use super::Waiting;
-use super::listings::NextPage;
+use super::listings::PageCursor;
 use super::queue::{WaitQueue, WaitingRecord};
 use super::schedule::Timer;
 
-/// The most messages in an answer.
-const MOST_LISTED: usize = 256;
-/// The most records that one request reads. Timers of all topics share the queue.
-const MOST_READ: usize = 50_000;
-/// The most timers with one key that are remembered for later pages.
-const MOST_FOUND: usize = 100_000;
+/// Maximum number of messages in a page.
+const MAX_PAGE_SIZE: usize = 256;
+/// Maximum number of records that one request reads. The timers of all topics share one queue.
+const MAX_RECORDS_READ: usize = 50_000;
+/// Maximum number of timers with one key that are cached for later pages.
+const MAX_CACHED_MATCHES: usize = 100_000;
 
 impl Waiting {
     pub(crate) fn list(
         &self,
         header: &GetWaitingMessagesRequest<'_>,
     ) -> Result<WaitingMessageList, Refusal> {
+        // Refuse unless this broker can write the journal: only a master has the timer schedule.
         drop(self.log.journal.writer()?);
         let max = usize::try_from(header.max_num)
             .unwrap_or(0)
-            .clamp(1, MOST_LISTED);
+            .clamp(1, MAX_PAGE_SIZE);
         self.metadata.check_topic_length(header.topic)?;
-        let asked = NextPage {
+        let cursor = PageCursor {
             topic: header.topic.to_owned(),
             key: header.key.map(str::to_owned),
             after: (header.after_timestamp, header.after_offset),
         };
         match (WaitQueue::timers(&self.store), header.key) {
             (None, _) => Ok(WaitingMessageList::default()),
-            (Some(queue), Some(key)) => self.with_key(&queue, key, asked, max),
-            (Some(queue), None) => self.in_order(&queue, asked, max),
+            (Some(queue), Some(key)) => self.list_by_key(&queue, key, cursor, max),
+            (Some(queue), None) => self.list_by_due_time(&queue, cursor, max),
         }
     }
 
-    fn with_key(
+    fn list_by_key(
         &self,
         queue: &WaitQueue<'_>,
         key: &str,
-        asked: NextPage,
+        cursor: PageCursor,
         max: usize,
     ) -> Result<WaitingMessageList, Refusal> {
-        let done = &self.log.tables().timers;
-        // One more than a page shows that there is another page. A timer that is done may have moved, and wait at another offset.
-        let fills_page = |rest: &BTreeSet<Timer>| {
-            rest.len() > max
-                && !rest
+        let finished = &self.log.tables().timers;
+        // Reuse the cached matches only if they exceed a page, which shows that another page follows, and none on this
+        // page is finished. A finished timer may have been moved, and wait at another offset.
+        let fills_page = |remaining: &BTreeSet<Timer>| {
+            remaining.len() > max
+                && !remaining
                     .iter()
                     .take(max)
-                    .any(|timer| done.contains(timer.offset))
+                    .any(|timer| finished.contains(timer.offset))
         };
-        let mut rest = match self.timers.listings_by_key.take(&asked).filter(fills_page) {
-            Some(rest) => rest,
-            None => self.find_with_key(key, &asked)?,
+        let mut remaining = match self.timers.listings_by_key.take(&cursor).filter(fills_page) {
+            Some(remaining) => remaining,
+            None => self.find_with_key(key, &cursor)?,
         };
         let mut messages = Vec::new();
-        let mut after = asked.after;
-        for timer in std::iter::from_fn(|| rest.pop_first()).take(max) {
-            messages.extend(self.of_topic(queue, timer, &asked.topic)?);
+        let mut after = cursor.after;
+        for timer in std::iter::from_fn(|| remaining.pop_first()).take(max) {
+            messages.extend(self.read_if_for_topic(queue, timer, &cursor.topic)?);
             after = (timer.due_ms, timer.offset);
         }
-        if rest.is_empty() {
+        if remaining.is_empty() {
             return Ok(page(messages, None));
         }
         self.timers
             .listings_by_key
-            .keep(NextPage { after, ..asked }, rest);
+            .insert(PageCursor { after, ..cursor }, remaining);
         Ok(page(messages, Some(after)))
     }
 
-    fn find_with_key(&self, key: &str, asked: &NextPage) -> Result<BTreeSet<Timer>, Refusal> {
-        let done = &self.log.tables().timers;
-        let mut first = BTreeSet::new();
-        for record in self.by_key(TIMER_TOPIC, key)? {
+    fn find_with_key(&self, key: &str, cursor: &PageCursor) -> Result<BTreeSet<Timer>, Refusal> {
+        let finished = &self.log.tables().timers;
+        let mut matches = BTreeSet::new();
+        for record in self.records_by_key(TIMER_TOPIC, key)? {
             let waiting = WaitingRecord::of(record?, &self.store).filter(|waiting| {
-                waiting.topic == asked.topic && !done.contains(waiting.record.queue_offset())
+                waiting.topic == cursor.topic && !finished.contains(waiting.record.queue_offset())
             });
             let Some(waiting) = waiting else {
                 continue;
             };
-            let one = self.described(&waiting);
-            if (one.id == key || one.keys.split(' ').any(|own| own == key))
-                && place(&one) > asked.after
+            let message = self.describe(&waiting);
+            if (message.id == key
+                || message
+                    .keys
+                    .split(' ')
+                    .any(|message_key| message_key == key))
+                && sort_key(&message) > cursor.after
             {
-                first.insert(Timer {
-                    due_ms: one.due_timestamp,
-                    offset: one.timer_offset,
-                    at: waiting.record.physical_offset(),
+                matches.insert(Timer {
+                    due_ms: message.due_timestamp,
+                    offset: message.timer_offset,
+                    log_offset: waiting.record.physical_offset(),
                     size: waiting.record.size() as i64,
                 });
             }
-            if first.len() > MOST_FOUND {
-                first.pop_last();
+            if matches.len() > MAX_CACHED_MATCHES {
+                matches.pop_last();
             }
         }
-        Ok(first)
+        Ok(matches)
     }
 
-    fn in_order(
+    fn list_by_due_time(
         &self,
         queue: &WaitQueue<'_>,
-        asked: NextPage,
+        cursor: PageCursor,
         max: usize,
     ) -> Result<WaitingMessageList, Refusal> {
-        let done = &self.log.tables().timers;
-        let whole = || self.timers.schedule.lock().clone();
-        let topic = asked.topic.clone();
+        let finished = &self.log.tables().timers;
+        let full_schedule = || self.timers.schedule.lock().clone();
+        let topic = cursor.topic.clone();
         let mut messages = Vec::new();
         let mut read = 0;
-        let last = self
-            .timers
-            .listings_by_time
-            .walk(asked, whole, queue, done, |timer| {
-                messages.extend(self.of_topic(queue, timer, &topic)?);
-                read += 1;
-                Ok(messages.len() == max || read == MOST_READ)
-            })?;
+        let last =
+            self.timers
+                .listings_by_time
+                .walk(cursor, full_schedule, queue, finished, |timer| {
+                    messages.extend(self.read_if_for_topic(queue, timer, &topic)?);
+                    read += 1;
+                    Ok(messages.len() == max || read == MAX_RECORDS_READ)
+                })?;
         Ok(page(messages, last))
     }
 
     /// The message of a timer, if it waits for this topic.
-    fn of_topic(
+    fn read_if_for_topic(
         &self,
         queue: &WaitQueue<'_>,
         timer: Timer,
@@ -139,10 +146,10 @@ impl Waiting {
     ) -> Result<Option<WaitingMessage>, Refusal> {
         let waiting = queue.messages(&[timer])?.pop().flatten();
         let waiting = waiting.filter(|waiting| waiting.topic == topic);
-        Ok(waiting.map(|waiting| self.described(&waiting)))
+        Ok(waiting.map(|waiting| self.describe(&waiting)))
     }
 
-    fn described(
+    fn describe(
         &self,
         WaitingRecord {
             record,
@@ -173,7 +180,7 @@ impl Waiting {
     }
 }
 
-fn place(message: &WaitingMessage) -> (i64, i64) {
+fn sort_key(message: &WaitingMessage) -> (i64, i64) {
     (message.due_timestamp, message.timer_offset)
 }
 

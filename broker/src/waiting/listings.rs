@@ -1,4 +1,5 @@
-//! Where the last listings of timers have stopped. Without that, each page would read all earlier timers again.
+//! Caches the state of paginated listings of timed messages ("timers") between requests. Without it, each page would
+//! read all earlier timers again.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -8,41 +9,43 @@ use tokio::time::Instant;
 use crate::base::{Mutex, Refusal};
 use crate::state::FinishedTimers;
 
-use super::schedule::{Entries, Schedule, Timer};
+use super::schedule::{Schedule, Timer, TimerEntries};
 
-/// So many listings are kept, for so long. Any other one finds its place by reading.
-const MOST_KEPT: usize = 8;
-const LIFE: Duration = Duration::from_secs(60);
+/// Maximum number of cached listings. A listing that is not cached finds its position by reading the timer queue.
+const MAX_CACHED_LISTINGS: usize = 8;
+const CACHE_TTL: Duration = Duration::from_secs(60);
 
-/// What the request for the next page will name.
+/// The parameters with which the next page will be requested. Used as the cache key.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct NextPage {
+pub(super) struct PageCursor {
     pub(super) topic: String,
     pub(super) key: Option<String>,
-    /// Due time and offset.
+    /// The due time and queue offset of the last timer of the previous page.
     pub(super) after: (i64, i64),
 }
 
-/// The timers that each listing has still to show, as `T`.
+/// The cached listings, newest first. `T` holds the timers that a listing has yet to return.
 #[derive(Debug, Default)]
-pub(super) struct Listings<T>(Mutex<VecDeque<(NextPage, Instant, T)>>);
+pub(super) struct ListingCache<T>(Mutex<VecDeque<(PageCursor, Instant, T)>>);
 
-impl<T> Listings<T> {
-    pub(super) fn keep(&self, page: NextPage, rest: T) {
-        let mut all = self.0.lock();
-        all.retain(|(known, ..)| *known != page);
-        all.truncate(MOST_KEPT - 1);
-        all.push_front((page, Instant::now(), rest));
+impl<T> ListingCache<T> {
+    pub(super) fn insert(&self, page: PageCursor, remaining: T) {
+        let mut listings = self.0.lock();
+        listings.retain(|(cached, ..)| *cached != page);
+        listings.truncate(MAX_CACHED_LISTINGS - 1);
+        listings.push_front((page, Instant::now(), remaining));
     }
 
-    pub(super) fn take(&self, page: &NextPage) -> Option<T> {
-        let mut all = self.0.lock();
-        let at = all.iter().position(|(known, ..)| known == page)?;
-        all.remove(at).map(|(.., rest)| rest)
+    pub(super) fn take(&self, page: &PageCursor) -> Option<T> {
+        let mut listings = self.0.lock();
+        let index = listings.iter().position(|(cached, ..)| cached == page)?;
+        listings.remove(index).map(|(.., remaining)| remaining)
     }
 
     pub(super) fn expire(&self) {
-        self.0.lock().retain(|(_, since, _)| since.elapsed() < LIFE);
+        self.0
+            .lock()
+            .retain(|(_, since, _)| since.elapsed() < CACHE_TTL);
     }
 
     pub(super) fn clear(&self) {
@@ -50,30 +53,33 @@ impl<T> Listings<T> {
     }
 }
 
-impl Listings<Schedule> {
-    /// Shows the timers of a page to `ends_page`, in order, until that returns true. Returns the place of that timer, or `None` at
-    /// the end of all. `whole` gives the schedule of all timers.
+impl ListingCache<Schedule> {
+    /// Passes the timers after `page.after` to `ends_page`, in order, until it returns true. Returns that timer's due
+    /// time and offset, or `None` if the timers run out. `full_schedule` supplies all timers if the listing is not
+    /// cached.
     pub(super) fn walk(
         &self,
-        page: NextPage,
-        whole: impl FnOnce() -> Schedule,
-        entries: &impl Entries,
-        done: &FinishedTimers,
+        page: PageCursor,
+        full_schedule: impl FnOnce() -> Schedule,
+        entries: &impl TimerEntries,
+        finished: &FinishedTimers,
         mut ends_page: impl FnMut(Timer) -> Result<bool, Refusal>,
     ) -> Result<Option<(i64, i64)>, Refusal> {
-        let mut rest = self.take(&page).unwrap_or_else(whole);
-        rest.learn(entries, done)?;
-        rest.skip_to(page.after, entries, done)?;
+        let mut remaining = self.take(&page).unwrap_or_else(full_schedule);
+        remaining.load_new(entries, finished)?;
+        remaining.skip_to(page.after, entries, finished)?;
         loop {
-            let timers = rest.take_due(i64::MAX, 1, entries, done)?;
+            let timers = remaining.take_due(i64::MAX, 1, entries, finished)?;
             if timers.is_empty() {
                 return Ok(None);
             }
-            for (at, timer) in timers.iter().enumerate() {
+            for (index, timer) in timers.iter().enumerate() {
                 if ends_page(*timer)? {
                     let after = (timer.due_ms, timer.offset);
-                    timers[at + 1..].chunks(1).for_each(|later| rest.add(later));
-                    self.keep(NextPage { after, ..page }, rest);
+                    timers[index + 1..]
+                        .chunks(1)
+                        .for_each(|later| remaining.add(later));
+                    self.insert(PageCursor { after, ..page }, remaining);
                     return Ok(Some(after));
                 }
             }
@@ -92,7 +98,7 @@ mod tests {
 
     struct CountedReads(Vec<i64>, Cell<usize>);
 
-    impl Entries for CountedReads {
+    impl TimerEntries for CountedReads {
         fn offsets(&self) -> Range<i64> {
             self.0.offsets()
         }
@@ -106,14 +112,14 @@ mod tests {
     #[test]
     fn a_page_of_timers_reads_no_earlier_ones() {
         let queue = CountedReads((0..10_000).collect(), Cell::new(0));
-        let done = FinishedTimers::default();
-        let mut whole = Schedule::default();
-        whole.learn(&queue.0, &done).unwrap();
-        let listings = Listings::default();
+        let finished = FinishedTimers::default();
+        let mut full_schedule = Schedule::default();
+        full_schedule.load_new(&queue.0, &finished).unwrap();
+        let listings = ListingCache::default();
         let mut listed = Vec::new();
         let mut next = Some((-1, 0));
         while let Some(after) = next {
-            let page = NextPage {
+            let page = PageCursor {
                 topic: "T".into(),
                 key: None,
                 after,
@@ -123,7 +129,7 @@ mod tests {
                 Ok(listed.len() % 100 == 0)
             };
             next = listings
-                .walk(page, || whole.clone(), &queue, &done, list)
+                .walk(page, || full_schedule.clone(), &queue, &finished, list)
                 .unwrap();
             assert!(queue.1.take() <= 2);
         }

@@ -1,17 +1,19 @@
-//! The rules for all messages that wait: for a time, for a delay level or a retry, or for the end of their transaction.
+//! Messages that wait in internal queues before they reach their topic: timed messages ("timers"), messages and retries
+//! with a delay level, and the half messages of open transactions. These rules hold for all of them:
 //!
-//! * It outlives retention and the cleaning of a full disk. All members keep its log file, and the master moves it to the end of
-//!   the log when that file is to be deleted. A full disk keeps room for that.
-//! * It is never early, whatever clock stored it.
-//! * It is dropped if its topic is deleted, and never reaches a later topic of that name.
+//! * A waiting message outlives retention and the cleaning of a full disk. Master and slaves keep its log file, and the
+//!   master moves
+//!   the message to the end of the log when that file is to be deleted. Disk space is reserved for that.
+//! * A message is never delivered early, whatever clock stored it.
+//! * A message is dropped if its topic is deleted, and never reaches a later topic of that name.
 //!
 //! | module | what |
 //! |---|---|
 //! | `queue` | reads the queues in which messages wait |
 //! | `copy` | copies timed and delayed messages to their topics, or to the end of the log |
-//! | `keep` | how much of the log and of the disk they need |
+//! | `retention` | how much of the log and of the disk waiting messages need |
 //! | `run` | the master's thread that does what is due |
-//! | `accept` | which time a send asks for |
+//! | `accept` | validates the delivery time that a send requests |
 //! | `schedule`, `timers`, `levels` | which message is delivered or moved next |
 //! | `recall`, `list`, `listings` | recall and list timers |
 //! | `census` | counts what waits |
@@ -22,12 +24,12 @@
 mod accept;
 mod census;
 mod copy;
-mod keep;
 mod levels;
 mod list;
 mod listings;
 mod queue;
 mod recall;
+mod retention;
 mod run;
 mod schedule;
 mod timers;
@@ -49,11 +51,11 @@ use crate::metadata::Metadata;
 use crate::state::{DelayQueue, TopicTable};
 use crate::statistics::Stats;
 
-pub(crate) use accept::{due_of, longest_transaction_ms, no_number, refuse_timer};
+pub(crate) use accept::{invalid_timer_value, max_transaction_ms, refuse_timer, validated_due_ms};
 pub(crate) use census::Census;
-pub(crate) use copy::fits;
+pub(crate) use copy::copy_fits;
 pub(crate) use queue::WaitQueue;
-pub(crate) use timers::{LATE_ENDS_MS, Timers};
+pub(crate) use timers::{LATENESS_BUCKETS_MS, Timers};
 
 /// Keeps, delivers and moves the messages that wait.
 pub(crate) struct Waiting {
@@ -69,58 +71,58 @@ pub(crate) struct Waiting {
     pub(crate) metadata: Arc<Metadata>,
     pub(crate) stopping: CancellationToken,
     pub(crate) timers: Timers,
-    pub(crate) waits: Waits,
+    pub(crate) state: WaitingState,
 }
 
-/// What a broker knows of waiting messages beside the journal.
+/// The in-memory state for waiting messages, which is not in the journal.
 #[derive(Debug, Default)]
-pub(crate) struct Waits {
-    kept: Mutex<keep::Kept>,
-    reserve: keep::Reserve,
-    /// What does not work, why, and how many attempts in a row have failed.
-    troubles: Mutex<BTreeMap<Work, (String, u64)>>,
-    /// Half messages keep a file that is to be deleted.
-    pub(crate) halves_hold_back: Notify,
+pub(crate) struct WaitingState {
+    retained: Mutex<retention::RetainedLog>,
+    reserve: retention::DiskReserve,
+    /// For each failing kind of work: the last error, and the number of consecutive failures.
+    problems: Mutex<BTreeMap<Work, (String, u64)>>,
+    /// Notified when half messages block the deletion of a log file, and so have to be moved.
+    pub(crate) half_messages_block_cleanup: Notify,
 }
 
-/// What may fail.
+/// The kinds of background work whose failures are tracked separately.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Work {
     Timers,
     Levels,
-    MovingHalves,
+    MovingHalfMessages,
 }
 
-impl Waits {
+impl WaitingState {
     /// Why messages are not delivered or not moved.
-    pub(crate) fn trouble(&self) -> Option<String> {
-        self.troubles
+    pub(crate) fn problem(&self) -> Option<String> {
+        self.problems
             .lock()
             .values()
             .next()
             .map(|(why, _)| why.clone())
     }
 
-    /// Notes how the last attempt went. Of several failures in a row, the first is logged, and their number when they end.
+    /// Records the outcome of an attempt. The first of consecutive failures is logged, and their number when they end.
     pub(crate) fn report(&self, work: Work, failure: Option<&Refusal>) {
         let Some(refusal) = failure.filter(|refusal| !refusal.is_transient()) else {
-            if let Some((trouble, count)) = self.troubles.lock().remove(&work) {
-                tracing::warn!(count, "this has ended: {trouble}");
+            if let Some((problem, count)) = self.problems.lock().remove(&work) {
+                tracing::warn!(count, "this has ended: {problem}");
             }
             return;
         };
         let what = match work {
             Work::Timers => "timed messages are not delivered",
             Work::Levels => "delayed messages and retries are not delivered",
-            Work::MovingHalves => "open transactions keep old log files",
+            Work::MovingHalfMessages => "open transactions keep old log files",
         };
-        let trouble = format!("{what}: {}", refusal.remark);
-        let mut troubles = self.troubles.lock();
-        let (last, count) = troubles.entry(work).or_default();
+        let problem = format!("{what}: {}", refusal.remark);
+        let mut problems = self.problems.lock();
+        let (last, count) = problems.entry(work).or_default();
         if *count == 0 {
-            tracing::error!("{trouble}");
+            tracing::error!("{problem}");
         }
-        *last = trouble;
+        *last = problem;
         *count += 1;
     }
 }
@@ -141,11 +143,11 @@ mod tests {
         };
         let (subscriber, output) = logging::build(&config, "broker").unwrap();
         tracing::subscriber::with_default(subscriber, || {
-            let waits = Waits::default();
+            let state = WaitingState::default();
             for _ in 0..50 {
-                waits.report(Work::Levels, Some(&Refusal::error("full")));
+                state.report(Work::Levels, Some(&Refusal::error("full")));
             }
-            waits.report(Work::Levels, None);
+            state.report(Work::Levels, None);
         });
         drop(output);
         let log = std::fs::read_to_string(folder.path().join("broker.log")).unwrap();

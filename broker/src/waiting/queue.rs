@@ -1,4 +1,6 @@
-//! Reads the queues in which messages wait.
+//! Reads the internal consume queues in which messages wait before they reach their real topic: one for timed messages,
+//! one for each delay level, and one for the half messages of transactions. For the first two kinds, a queue entry's
+//! tag code holds the due time.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -17,73 +19,78 @@ use minimq_store::{Blocking, PhysicalOffset, ReadError, Store, StoreError};
 use crate::log::is_topic_deleted;
 use crate::state::{BLOCK, Tables};
 
-use super::schedule::{Entries, Timer};
+use super::schedule::{Timer, TimerEntries};
 
 /// What the messages of a queue wait for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Kind {
+pub(crate) enum WaitKind {
     Timers,
     Level(i32),
-    Halves,
+    HalfMessages,
 }
 
-/// A queue that has had a waiting message.
+/// One internal queue of waiting messages. It exists only once it has had a message.
 pub(crate) struct WaitQueue<'s> {
-    pub(crate) kind: Kind,
+    pub(crate) kind: WaitKind,
     store: &'s Store,
     queue: Arc<ConsumeQueue>,
 }
 
 impl<'s> WaitQueue<'s> {
     pub(crate) fn timers(store: &'s Store) -> Option<Self> {
-        let kind = Kind::Timers;
+        let kind = WaitKind::Timers;
         let queue = store.queues().get(TIMER_TOPIC, 0)?;
         Some(Self { kind, store, queue })
     }
 
-    pub(crate) fn halves(store: &'s Store) -> Option<Self> {
-        let kind = Kind::Halves;
+    pub(crate) fn half_messages(store: &'s Store) -> Option<Self> {
+        let kind = WaitKind::HalfMessages;
         let queue = store.queues().get(TRANS_HALF_TOPIC, 0)?;
         Some(Self { kind, store, queue })
     }
 
-    /// With their levels, also those that `messageDelayLevel` no longer has.
+    /// The queues of all delay levels, each with its level, including levels that `messageDelayLevel` no longer
+    /// defines.
     pub(crate) fn levels(store: &'s Store) -> impl Iterator<Item = (i32, Self)> {
         let queues = store.queues().of_topic(SCHEDULE_TOPIC).into_iter();
         queues
             .filter(|queue| (0..u16::MAX.into()).contains(&queue.queue_id()))
             .map(move |queue| {
                 let level = queue.queue_id() + 1;
-                let kind = Kind::Level(level);
+                let kind = WaitKind::Level(level);
                 (level, Self { kind, store, queue })
             })
     }
 
     pub(crate) fn all(store: &'s Store) -> impl Iterator<Item = Self> {
         let levels = Self::levels(store).map(|(_, queue)| queue);
-        levels.chain(Self::timers(store)).chain(Self::halves(store))
+        levels
+            .chain(Self::timers(store))
+            .chain(Self::half_messages(store))
     }
 
     /// The offsets from the first message that may still wait to the end of the queue.
-    pub(crate) fn waiting(&self, tables: &Tables) -> Range<i64> {
+    pub(crate) fn waiting_offsets(&self, tables: &Tables) -> Range<i64> {
         let Range { start, end } = self.offsets();
         let first = match self.kind {
-            Kind::Timers => Some(tables.timers.first_waiting(start)),
-            Kind::Level(level) => tables.delay.offset(level),
-            Kind::Halves => tables
-                .offsets
-                .get(name::TRANS_CONSUMER_GROUP, TRANS_HALF_TOPIC, 0),
+            WaitKind::Timers => Some(tables.timers.first_waiting(start)),
+            WaitKind::Level(level) => tables.delay.offset(level),
+            WaitKind::HalfMessages => {
+                tables
+                    .offsets
+                    .get(name::TRANS_CONSUMER_GROUP, TRANS_HALF_TOPIC, 0)
+            }
         };
         first.unwrap_or(start).max(start)..end
     }
 
     /// The log offset of a message. `None` if it is lost.
-    pub(super) fn place(&self, offset: i64) -> Result<Option<i64>, StoreError> {
+    pub(super) fn log_offset(&self, offset: i64) -> Result<Option<i64>, StoreError> {
         let entry = self.store.reader().checked_entry(&self.queue, offset)?;
         Ok((!entry.is_filler()).then_some(entry.physical_offset))
     }
 
-    /// The messages at these offsets, each with its due time. That of a half message means nothing.
+    /// The entries at these offsets, each with its due time. The due time of a half message is meaningless.
     pub(crate) fn range(
         &self,
         offsets: Range<i64>,
@@ -94,16 +101,16 @@ impl<'s> WaitQueue<'s> {
             .map(|(offset, entry)| self.timer(offset, &entry)))
     }
 
-    /// The records of messages. `None` if one is lost, or if its topic was deleted.
+    /// Reads the record of each timer. An item is `None` if the record is lost, or its topic was deleted.
     pub(crate) fn messages(
         &self,
         timers: &[Timer],
     ) -> Result<Vec<Option<WaitingRecord>>, StoreError> {
-        let places = timers.iter().filter(|timer| timer.size > 0);
-        let places: Vec<_> = places
-            .map(|timer| (PhysicalOffset(timer.at), timer.size as usize))
+        let locations = timers.iter().filter(|timer| timer.size > 0);
+        let locations: Vec<_> = locations
+            .map(|timer| (PhysicalOffset(timer.log_offset), timer.size as usize))
             .collect();
-        let mut records = sound_records(self.store, &places)?.into_iter();
+        let mut records = sound_records(self.store, &locations)?.into_iter();
         let message = |timer: &Timer| {
             let found = (timer.size > 0).then(|| records.next()?).flatten();
             let record = self.checked_record(timer, found)?;
@@ -113,7 +120,8 @@ impl<'s> WaitQueue<'s> {
         timers.iter().map(message).collect()
     }
 
-    /// Fails if the due time came from a damaged entry. That is corrected, so the next attempt has the right time.
+    /// Verifies a record against its queue entry. Fails if the due time came from a corrupt entry. The entry is
+    /// repaired, so the next attempt has the right time.
     fn checked_record(
         &self,
         timer: &Timer,
@@ -125,7 +133,7 @@ impl<'s> WaitQueue<'s> {
         };
         // A timer gets the time 0 if its record cannot be read.
         let is_doubtful = timer.due_ms == 0 || !reader.may_be_due_at(&record, timer.due_ms);
-        if self.kind != Kind::Halves && is_doubtful {
+        if self.kind != WaitKind::HalfMessages && is_doubtful {
             let entry = reader.checked_entry(&self.queue, timer.offset)?;
             if self.timer(timer.offset, &entry)?.due_ms != timer.due_ms {
                 let why = std::io::Error::other("a damaged due time has been corrected. Try again");
@@ -145,14 +153,14 @@ impl<'s> WaitQueue<'s> {
             return Ok(Timer {
                 due_ms: 0,
                 offset,
-                at: -1,
+                log_offset: -1,
                 size: 0,
             });
         }
         Ok(Timer {
             due_ms: self.due_ms(entry).map_err(ReadError::into_store_error)?,
             offset,
-            at: entry.physical_offset,
+            log_offset: entry.physical_offset,
             size: entry.size.into(),
         })
     }
@@ -160,8 +168,9 @@ impl<'s> WaitQueue<'s> {
     fn due_ms(&self, entry: &QueueEntry) -> Result<i64, ReadError> {
         let unit = self.queue.ext_unit(entry.tags_code, Blocking::Allowed)?;
         let code = unit.map_or(entry.tags_code, |unit| unit.tags_code);
-        // RocketMQ 4.9.8 builds the entry of a timer with the hash of its tag.
-        if self.kind != Kind::Timers || code > i32::MAX.into() {
+        // RocketMQ 4.9.8 puts the tag's 32-bit hash into a timer's entry instead of the due time. The time must then be
+        // read from the record.
+        if self.kind != WaitKind::Timers || code > i32::MAX.into() {
             return Ok(code);
         }
         let at = PhysicalOffset(entry.physical_offset);
@@ -172,7 +181,7 @@ impl<'s> WaitQueue<'s> {
     }
 }
 
-impl Entries for WaitQueue<'_> {
+impl TimerEntries for WaitQueue<'_> {
     fn offsets(&self) -> Range<i64> {
         self.queue.min_offset()..self.queue.max_offset()
     }
@@ -190,7 +199,7 @@ impl Entries for WaitQueue<'_> {
     }
 }
 
-/// The record of a waiting message, and where it is to go.
+/// The record of a waiting message, and the real topic and queue to which it will be delivered.
 pub(crate) struct WaitingRecord {
     pub(crate) record: MessageView,
     pub(crate) topic: String,
@@ -198,7 +207,7 @@ pub(crate) struct WaitingRecord {
 }
 
 impl WaitingRecord {
-    /// `None` if it names no topic that could take it, or if that topic was deleted.
+    /// Returns `None` if the record names no valid destination, or its topic was deleted.
     pub(crate) fn of(record: MessageView, store: &Store) -> Option<Self> {
         let topic = added(record.properties(), property::REAL_TOPIC)?.to_owned();
         let queue_id = added(record.properties(), property::REAL_QID)?

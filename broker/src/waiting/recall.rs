@@ -1,4 +1,6 @@
-//! Recalls a timed message. Success means that the message will never come.
+//! Recalls (cancels) a timed message before it is due. Success guarantees that the message is never delivered. A
+//! message can have several copies in the internal timer queue, from retried sends and from moves to the end of the
+//! commit log. All are found through the key index, and marked as finished in the journal.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -20,23 +22,24 @@ use crate::state::{BLOCK, Change};
 use super::Waiting;
 use super::queue::WaitQueue;
 
-/// How long a request waits until the index has the whole log.
-const INDEX_WAIT: Duration = Duration::from_secs(2);
-/// The most records with one key that are looked at. Timers of all topics share the keys of the index.
-const MOST_WITH_KEY: usize = 1_000_000;
-/// The most records of one topic with one id that a recall considers.
-const MOST_RECORDS: usize = 1024;
-/// A producer repeats a send within this time, ms.
-const REPEATED_WITHIN: u64 = 60_000;
-/// The clocks of two masters are taken to differ by less than this, ms.
-const MOST_CLOCK_ERROR: i64 = 24 * 3_600_000;
+/// How long a request waits for the key index to catch up with the commit log.
+const INDEX_TIMEOUT: Duration = Duration::from_secs(2);
+/// Maximum number of records with one key that are examined. The timers of all topics share one key space in the index.
+const MAX_RECORDS_PER_KEY: usize = 1_000_000;
+/// Maximum number of records with the same topic and id that a recall considers.
+const MAX_COPIES: usize = 1024;
+/// A producer is assumed to retry a send within this time.
+const SEND_RETRY_WINDOW_MS: u64 = 60_000;
+/// The clocks of two masters are assumed to differ by less than this.
+const MAX_CLOCK_SKEW_MS: i64 = 24 * 3_600_000;
 
-fn failed(why: impl std::fmt::Display) -> Refusal {
+fn recall_refusal(why: impl std::fmt::Display) -> Refusal {
     Refusal::new(response::ILLEGAL_OPERATION, format!("recall failed, {why}"))
 }
 
 impl Waiting {
-    /// Returns the id of the message.
+    /// Recalls the message that the request's handle names. Returns the change whose durability to await, and the
+    /// message's id.
     pub(crate) fn recall(
         &self,
         header: &RecallMessageRequest<'_>,
@@ -51,54 +54,59 @@ impl Waiting {
             let remark = format!("recall failed, the topic[{}] not exist", header.topic);
             return Err(Refusal::new(response::TOPIC_NOT_EXIST, remark));
         }
-        let handle: RecallHandle = header.recall_handle.parse().map_err(failed)?;
+        let handle: RecallHandle = header.recall_handle.parse().map_err(recall_refusal)?;
         if handle.topic != header.topic || handle.broker_name != self.identity.name {
-            return Err(failed(format!(
+            return Err(recall_refusal(format!(
                 "the handle is for topic {} at {}",
                 handle.topic, handle.broker_name
             )));
         }
-        let done = &self.log.tables().timers;
-        let is_done = |copies: &[MessageView]| -> Vec<(i64, bool)> {
+        let finished = &self.log.tables().timers;
+        let finished_states = |copies: &[MessageView]| -> Vec<(i64, bool)> {
             copies
                 .iter()
-                .map(|copy| (copy.queue_offset(), done.contains(copy.queue_offset())))
+                .map(|copy| (copy.queue_offset(), finished.contains(copy.queue_offset())))
                 .collect()
         };
-        let mut before = is_done(&self.copies(&handle)?);
-        // The index has what became of each copy that was done before the search. If another one ends meanwhile, the search is repeated.
+        let mut previous_states = finished_states(&self.find_copies(&handle)?);
+        // For each copy that finished before the search, the index shows whether it was delivered or moved. If another
+        // copy finishes meanwhile, the search is repeated.
         let (mut writer, waiting) = loop {
             if self.clock.now_ms() > handle.due_ms {
-                return Err(failed("timestamp invalid: the message is due already"));
+                return Err(recall_refusal(
+                    "timestamp invalid: the message is due already",
+                ));
             }
-            let copies = self.copies(&handle)?;
-            // A master with a faster clock may have delivered it, and retention may have deleted every trace of that.
-            let may_have_been_due = handle.due_ms - self.clock.now_ms() < MOST_CLOCK_ERROR;
+            let copies = self.find_copies(&handle)?;
+            // A master with a faster clock may have delivered the message, and retention may have deleted every trace
+            // of that.
+            let may_have_been_due = handle.due_ms - self.clock.now_ms() < MAX_CLOCK_SKEW_MS;
             if copies.is_empty() && may_have_been_due && self.store.log().min_offset().get() > 0 {
-                return Err(failed(
+                return Err(recall_refusal(
                     "the message does not wait at this broker, and retention has deleted the part of the log that tells whether it was delivered",
                 ));
             }
-            let is_of_a_copy = |message: &MessageView| match Origin::of(message) {
+            let is_delivery_of_copy = |message: &MessageView| match Origin::of(message) {
                 Some(Origin::Timed(origin)) => {
                     let properties = message.properties();
                     let is_named = properties.get(property::UNIQ_KEY) == Some(&handle.id)
                         && stored_due_ms(properties) == Some(handle.due_ms);
-                    is_named || before.iter().any(|(offset, _)| *offset == origin)
+                    is_named || previous_states.iter().any(|(offset, _)| *offset == origin)
                 }
                 _ => false,
             };
-            for message in self.by_key(&handle.topic, &handle.id)? {
-                if is_of_a_copy(&message?) {
-                    return Err(failed("the message has been delivered"));
+            for message in self.records_by_key(&handle.topic, &handle.id)? {
+                if is_delivery_of_copy(&message?) {
+                    return Err(recall_refusal("the message has been delivered"));
                 }
             }
             let writer = self.log.writer()?;
-            let now = is_done(&copies);
-            if now == std::mem::replace(&mut before, now.clone()) {
+            let current_states = finished_states(&copies);
+            if current_states == std::mem::replace(&mut previous_states, current_states.clone()) {
                 break (
                     writer,
-                    now.into_iter()
+                    current_states
+                        .into_iter()
                         .filter(|(_, is_done)| !is_done)
                         .map(|(offset, _)| offset)
                         .collect::<Vec<_>>(),
@@ -117,19 +125,19 @@ impl Waiting {
         ) {
             waiting
                 .iter()
-                .for_each(|offset| schedule.refresh(offset / BLOCK, &queue, done));
+                .for_each(|offset| schedule.refresh(offset / BLOCK, &queue, finished));
         }
         Ok((durability.until(end), handle.id))
     }
 
     /// Whether a timer has ended without reaching its topic. May wait for the disk and for the index.
     pub(crate) fn is_recalled(&self, timer: &MessageView, topic: &str) -> Result<bool, Refusal> {
-        // A recall needs both.
+        // Without a unique id and the key index, the timer cannot have been recalled.
         let (Some(id), Some(_)) = (timer.unique_key(), self.store.indexer()) else {
             return Ok(false);
         };
         let copy_in = |topic: &str, offset: i64| -> Result<Option<MessageView>, Refusal> {
-            for record in self.by_key(topic, id)? {
+            for record in self.records_by_key(topic, id)? {
                 let record = record?;
                 if record.topic() == topic && Origin::of(&record) == Some(Origin::Timed(offset)) {
                     return Ok(Some(record));
@@ -147,17 +155,17 @@ impl Waiting {
         Ok(false)
     }
 
-    /// The records of the handle's message: those of a repeated send, and those from which it was moved. A program may also give one
-    /// id to different messages, by sending one object again.
-    fn copies(&self, handle: &RecallHandle) -> Result<Vec<MessageView>, Refusal> {
-        let is_own = |record: &MessageView| {
+    /// The timer records of the handle's message, including those of retried sends and those left behind by moves. The
+    /// id alone is not enough: a program that sends one message object again gives the same id to different messages.
+    fn find_copies(&self, handle: &RecallHandle) -> Result<Vec<MessageView>, Refusal> {
+        let matches_handle = |record: &MessageView| {
             let has = |name, value: &str| record.properties().get(name) == Some(value);
             has(property::UNIQ_KEY, &handle.id) && has(property::REAL_TOPIC, &handle.topic)
         };
-        let records = self.by_key(TIMER_TOPIC, &handle.id)?;
-        let own = records.filter(|record| record.as_ref().map_or(true, is_own));
-        let mut all: Vec<_> = own.take(MOST_RECORDS).collect::<Result<_, _>>()?;
-        let is_complete = all.len() < MOST_RECORDS;
+        let records = self.records_by_key(TIMER_TOPIC, &handle.id)?;
+        let matching = records.filter(|record| record.as_ref().map_or(true, matches_handle));
+        let mut all: Vec<_> = matching.take(MAX_COPIES).collect::<Result<_, _>>()?;
+        let is_complete = all.len() < MAX_COPIES;
         let due = |record: &MessageView| stored_due_ms(record.properties());
         let Some(named) = all
             .iter()
@@ -167,14 +175,14 @@ impl Waiting {
             return if is_complete {
                 Ok(Vec::new())
             } else {
-                Err(failed(format!(
-                    "more than {MOST_RECORDS} later messages have its id"
+                Err(recall_refusal(format!(
+                    "more than {MAX_COPIES} later messages have its id"
                 )))
             };
         };
         all.retain(|record| {
             let is_repeated = || {
-                due(record).is_some_and(|due| due.abs_diff(handle.due_ms) <= REPEATED_WITHIN)
+                due(record).is_some_and(|due| due.abs_diff(handle.due_ms) <= SEND_RETRY_WINDOW_MS)
                     && TimerProperty::of(record.properties())
                         == TimerProperty::of(named.properties())
                     && record.body() == named.body()
@@ -184,8 +192,8 @@ impl Waiting {
         Ok(all)
     }
 
-    /// All records of a topic that may have this key, the newest first. Each is read when it is asked for.
-    pub(super) fn by_key(
+    /// All records of a topic that may have this key, the newest first. The records are read lazily.
+    pub(super) fn records_by_key(
         &self,
         topic: &str,
         key: &str,
@@ -195,7 +203,7 @@ impl Waiting {
                 "timed messages are found through the index: set messageIndexEnable=true",
             ));
         };
-        if !indexer.wait_for(self.store.log().max_offset(), INDEX_WAIT) {
+        if !indexer.wait_for(self.store.log().max_offset(), INDEX_TIMEOUT) {
             let why =
                 "The index lacks the newest messages, or slaves have not confirmed them: try again";
             return Err(Refusal::unavailable(RefusalKind::TooFewInSync, why));
@@ -206,11 +214,11 @@ impl Waiting {
             topic,
             key,
             0..=i64::MAX,
-            MOST_WITH_KEY + 1,
+            MAX_RECORDS_PER_KEY + 1,
         )?;
-        if offsets.len() > MOST_WITH_KEY {
+        if offsets.len() > MAX_RECORDS_PER_KEY {
             return Err(Refusal::error(format!(
-                "more than {MOST_WITH_KEY} messages have this key or id: list the timed messages without a key, and give \
+                "more than {MAX_RECORDS_PER_KEY} messages have this key or id: list the timed messages without a key, and give \
                  messages ids of their own"
             )));
         }

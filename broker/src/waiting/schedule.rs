@@ -1,5 +1,6 @@
-//! Which timers are due next. Memory holds only the first timer of each block; the others are read from the queue when that one is
-//! due. So ten million timers take a few megabytes, however their times are spread.
+//! Orders timed messages ("timers") by due time. Timers lie in one queue in arrival order, which is divided into blocks
+//! of `BLOCK` consecutive offsets. Memory holds only the earliest timer of each block; the others are read from the
+//! queue when that one is due. So ten million timers take a few megabytes, however their times are spread.
 
 use std::collections::{BTreeSet, HashMap};
 use std::ops::Range;
@@ -12,10 +13,11 @@ use crate::state::{BLOCK, FinishedTimers};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Timer {
     pub(crate) due_ms: i64,
-    /// In its queue.
+    /// The message's offset in its internal queue.
     pub(crate) offset: i64,
-    /// Its record in the log. The size is 0 if the record is lost.
-    pub(crate) at: i64,
+    /// The commit log offset of the record.
+    pub(crate) log_offset: i64,
+    /// The record's size, or 0 if the record is lost.
     pub(crate) size: i64,
 }
 
@@ -25,32 +27,33 @@ impl Timer {
     }
 }
 
-/// The queue of timers. The simulation has its own.
-pub(crate) trait Entries {
+/// Read access to the timer queue. It is a trait so that the simulation can supply its own queue.
+pub(crate) trait TimerEntries {
     /// The offsets that can be read.
     fn offsets(&self) -> Range<i64>;
 
-    /// The timers of a block that have these bits.
+    /// Reads the timers of a block that the bitmask selects: bit `i` stands for the block's `i`-th offset.
     fn read(&self, block: i64, bits: u128) -> Result<Vec<Timer>, StoreError>;
 }
 
-/// An order of the waiting timers.
+/// A priority queue of the waiting timers.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Schedule {
-    /// The timers below this offset are known.
-    known: i64,
-    /// The first timer of each block. It may be done by now.
-    firsts: BTreeSet<Timer>,
-    /// By block: its first timer, and the bytes of all.
+    /// The timers below this queue offset have been loaded.
+    loaded_to: i64,
+    /// The earliest timer of each block. It may have finished since it was added.
+    earliest: BTreeSet<Timer>,
+    /// By block number: the block's earliest timer, and the total size of its timers' records.
     blocks: HashMap<i64, (Timer, i64)>,
     bytes: i64,
-    /// How many entries the store had corrected when this was empty.
+    /// The store's count of repaired queue entries when this schedule was last reset.
     corrected_entries: u64,
 }
 
 impl Schedule {
-    /// Forgets all timers if the store has corrected entries, since it may have learned a wrong time from one.
-    pub(super) fn follow_corrections(&mut self, corrected_entries: u64) {
+    /// Resets the schedule if the store has repaired queue entries, since a corrupt entry may have supplied a wrong due
+    /// time.
+    pub(super) fn reset_if_corrected(&mut self, corrected_entries: u64) {
         if self.corrected_entries != corrected_entries {
             *self = Self {
                 corrected_entries,
@@ -60,21 +63,21 @@ impl Schedule {
     }
 
     /// Adds the timers that have arrived since the last call.
-    pub(crate) fn learn(
+    pub(crate) fn load_new(
         &mut self,
-        entries: &impl Entries,
-        done: &FinishedTimers,
+        entries: &impl TimerEntries,
+        finished: &FinishedTimers,
     ) -> Result<(), StoreError> {
         let offsets = entries.offsets();
         loop {
-            let first = done.first_waiting(self.known.max(offsets.start));
+            let first = finished.first_waiting(self.loaded_to.max(offsets.start));
             if first >= offsets.end {
-                self.known = self.known.max(offsets.end);
+                self.loaded_to = self.loaded_to.max(offsets.end);
                 return Ok(());
             }
             let block = first / BLOCK;
-            self.add(&entries.read(block, done.waiting(block, &(first..offsets.end)))?);
-            self.known = offsets.end.min((block + 1) * BLOCK);
+            self.add(&entries.read(block, finished.waiting(block, &(first..offsets.end)))?);
+            self.loaded_to = offsets.end.min((block + 1) * BLOCK);
         }
     }
 
@@ -89,14 +92,14 @@ impl Schedule {
             Some((other, more)) => (first.min(other), bytes + more),
             None => (first, bytes),
         };
-        self.firsts.insert(first);
+        self.earliest.insert(first);
         self.blocks.insert(first.block(), (first, bytes));
         self.bytes += bytes;
     }
 
     fn remove(&mut self, block: i64) -> Option<(Timer, i64)> {
         let (first, bytes) = self.blocks.remove(&block)?;
-        self.firsts.remove(&first);
+        self.earliest.remove(&first);
         self.bytes -= bytes;
         Some((first, bytes))
     }
@@ -105,46 +108,52 @@ impl Schedule {
     fn take_block(
         &mut self,
         block: i64,
-        entries: &impl Entries,
-        done: &FinishedTimers,
+        entries: &impl TimerEntries,
+        finished: &FinishedTimers,
     ) -> Result<Vec<Timer>, StoreError> {
         let mut timers = entries.read(
             block,
-            done.waiting(block, &(entries.offsets().start..self.known)),
+            finished.waiting(block, &(entries.offsets().start..self.loaded_to)),
         )?;
         let first = self.remove(block).map(|(first, _)| first);
         timers.retain(|timer| first.is_some_and(|first| *timer >= first));
         Ok(timers)
     }
 
-    /// Forgets the timers of a block that are done before their time.
-    pub(super) fn refresh(&mut self, block: i64, entries: &impl Entries, done: &FinishedTimers) {
-        // Otherwise they are forgotten when they are due.
-        if let Ok(timers) = self.take_block(block, entries, done) {
+    /// Reloads a block, to drop timers that have finished early (recalled or moved).
+    pub(super) fn refresh(
+        &mut self,
+        block: i64,
+        entries: &impl TimerEntries,
+        finished: &FinishedTimers,
+    ) {
+        // If the read fails, the finished timers are dropped when they become due.
+        if let Ok(timers) = self.take_block(block, entries, finished) {
             self.add(&timers);
         }
     }
 
-    /// Removes the next timers that are due before `now_ms`, and returns them in order. Stops when it has `enough`.
+    /// Removes the next timers that are due before `now_ms`, and returns them in order. Reads no further block once it
+    /// has `enough` timers.
     pub(crate) fn take_due(
         &mut self,
         now_ms: i64,
         enough: usize,
-        entries: &impl Entries,
-        done: &FinishedTimers,
+        entries: &impl TimerEntries,
+        finished: &FinishedTimers,
     ) -> Result<Vec<Timer>, StoreError> {
         let mut due = Vec::new();
         while let Some(first) = self
-            .firsts
+            .earliest
             .first()
             .filter(|first| first.due_ms < now_ms && due.len() < enough)
         {
-            let mut timers = match self.take_block(first.block(), entries, done) {
+            let mut timers = match self.take_block(first.block(), entries, finished) {
                 Ok(timers) => timers,
                 Err(error) if due.is_empty() => return Err(error),
                 Err(_) => break,
             };
-            let next = self.firsts.first();
+            let next = self.earliest.first();
             let taken = due.len();
             due.extend(timers.extract_if(.., |timer| {
                 timer.due_ms < now_ms && next.is_none_or(|next| *timer < *next)
@@ -160,12 +169,12 @@ impl Schedule {
     pub(super) fn skip_to(
         &mut self,
         last: (i64, i64),
-        entries: &impl Entries,
-        done: &FinishedTimers,
+        entries: &impl TimerEntries,
+        finished: &FinishedTimers,
     ) -> Result<(), StoreError> {
         let is_later = |timer: &Timer| (timer.due_ms, timer.offset) > last;
-        while let Some(first) = self.firsts.first().filter(|first| !is_later(first)) {
-            let mut timers = self.take_block(first.block(), entries, done)?;
+        while let Some(first) = self.earliest.first().filter(|first| !is_later(first)) {
+            let mut timers = self.take_block(first.block(), entries, finished)?;
             timers.retain(is_later);
             self.add(&timers);
         }
@@ -174,7 +183,7 @@ impl Schedule {
 
     /// No timer is due before this time.
     pub(super) fn next_due_ms(&self) -> Option<i64> {
-        self.firsts.first().map(|first| first.due_ms)
+        self.earliest.first().map(|first| first.due_ms)
     }
 
     /// The bytes that the timers take in the log.
@@ -188,7 +197,7 @@ mod tests {
     use super::*;
 
     /// The due times, by offset.
-    impl Entries for Vec<i64> {
+    impl TimerEntries for Vec<i64> {
         fn offsets(&self) -> Range<i64> {
             0..self.len() as i64
         }
@@ -201,7 +210,7 @@ mod tests {
                 .map(|offset| Timer {
                     due_ms: self[offset as usize],
                     offset,
-                    at: offset,
+                    log_offset: offset,
                     size: 1,
                 })
                 .collect())
@@ -213,10 +222,10 @@ mod tests {
         for seed in 0..20 {
             let mut rng = fastrand::Rng::with_seed(seed);
             let mut queue = Vec::new();
-            let done = FinishedTimers::default();
+            let finished = FinishedTimers::default();
             let mut schedule = Schedule::default();
             let finish = |offset: i64| {
-                done.insert(offset / BLOCK..offset / BLOCK + 1, 1 << (offset % BLOCK))
+                finished.insert(offset / BLOCK..offset / BLOCK + 1, 1 << (offset % BLOCK))
             };
             let mut waiting = BTreeSet::new();
             let mut now = 0;
@@ -235,9 +244,9 @@ mod tests {
                 if rng.u8(..20) == 0 {
                     schedule = Schedule::default();
                 }
-                schedule.learn(&queue, &done).unwrap();
+                schedule.load_new(&queue, &finished).unwrap();
                 let enough = rng.usize(1..100);
-                let due = schedule.take_due(now, enough, &queue, &done).unwrap();
+                let due = schedule.take_due(now, enough, &queue, &finished).unwrap();
                 if rng.u8(..10) == 0 {
                     due.chunks(1).for_each(|refused| schedule.add(refused));
                     continue;
@@ -252,7 +261,7 @@ mod tests {
                     finish(timer.offset);
                 }
                 assert!(due.len() >= enough || waiting.first().is_none_or(|(due, _)| *due >= now));
-                assert!(schedule.firsts.len() as i64 <= queue.len() as i64 / BLOCK + 1);
+                assert!(schedule.earliest.len() as i64 <= queue.len() as i64 / BLOCK + 1);
             }
             assert_eq!((waiting.len(), schedule.bytes()), (0, 0), "seed {seed}");
         }

@@ -1,4 +1,5 @@
-//! Which timers are copied next: to their topics when they are due, and to the end of the log when their file is to be deleted.
+//! Drives timed messages ("timers") on a master: delivers the due ones to their topics, and moves waiting ones to the
+//! end of the commit log when their log file is to be deleted.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
@@ -9,45 +10,48 @@ use crate::base::{Mutex, Refusal, rank};
 use crate::state::BLOCK;
 
 use super::Waiting;
-use super::copy::To;
-use super::listings::Listings;
+use super::copy::CopyTarget;
+use super::listings::ListingCache;
 use super::queue::WaitQueue;
-use super::schedule::{Entries, Schedule, Timer};
+use super::schedule::{Schedule, Timer, TimerEntries};
 
-/// So many timers, or so many bytes, are appended at once. Sends wait meanwhile, and each timer may hold a buffer of the store.
-const BATCH: usize = 48;
-const BATCH_BYTES: i64 = 256 << 10;
-/// Timers are not moved if less than this fraction of the log is anything else. That would copy much, and free little.
-const LEAST_GAIN: i64 = 8;
+/// Maximum timers in one append, which `MAX_BATCH_BYTES` also limits. Sends wait during the append, and each timer may
+/// hold a buffer of the store.
+const MAX_BATCH_SIZE: usize = 48;
+const MAX_BATCH_BYTES: i64 = 256 << 10;
+/// Timers are moved only if more than 1/8 of the log is other data. Otherwise moving would copy much and free little.
+const MIN_GAIN_DIVISOR: i64 = 8;
 
-/// Upper ends of the classes of lateness, ms.
-pub(crate) const LATE_ENDS_MS: [i64; 8] = [2, 5, 10, 50, 250, 1_000, 10_000, 60_000];
+/// Upper bounds of the buckets of the delivery lateness histogram.
+pub(crate) const LATENESS_BUCKETS_MS: [i64; 8] = [2, 5, 10, 50, 250, 1_000, 10_000, 60_000];
 
-/// What a broker knows of its timers beside the journal.
+/// The in-memory state for timers, which is not in the journal.
 #[derive(Debug, Default)]
 pub(crate) struct Timers {
-    /// Only a master has one.
+    /// The waiting timers by due time. Empty on a slave.
     pub(super) schedule: Mutex<Schedule, { rank::SCHEDULE }>,
-    pub(super) listings_by_time: Listings<Schedule>,
-    pub(super) listings_by_key: Listings<BTreeSet<Timer>>,
+    pub(super) listings_by_time: ListingCache<Schedule>,
+    pub(super) listings_by_key: ListingCache<BTreeSet<Timer>>,
     /// When the delivery thread wakes by itself, ms since 1970. It need not be woken for a later timer.
     pub(crate) wakes_at: AtomicI64,
-    /// Deliveries in each class of lateness, and beyond the last.
-    pub(crate) late: [AtomicU64; LATE_ENDS_MS.len() + 1],
-    pub(crate) late_ms: AtomicU64,
+    /// The number of deliveries in each lateness bucket, plus an overflow bucket.
+    pub(crate) lateness_counts: [AtomicU64; LATENESS_BUCKETS_MS.len() + 1],
+    pub(crate) lateness_sum_ms: AtomicU64,
     pub(crate) recalled: AtomicU64,
 }
 
 impl Timers {
     pub(crate) fn count_lateness(&self, ms: i64) {
-        let class = LATE_ENDS_MS.partition_point(|end| *end < ms);
-        self.late[class].fetch_add(1, Ordering::Relaxed);
-        self.late_ms.fetch_add(ms.max(0) as u64, Ordering::Relaxed);
+        let bucket = LATENESS_BUCKETS_MS.partition_point(|end| *end < ms);
+        self.lateness_counts[bucket].fetch_add(1, Ordering::Relaxed);
+        self.lateness_sum_ms
+            .fetch_add(ms.max(0) as u64, Ordering::Relaxed);
     }
 }
 
 impl Waiting {
-    /// Delivers and moves one batch. Returns when there is more to do, ms since 1970.
+    /// Delivers and moves one batch. Returns the Unix time in ms at which to call again (`i64::MIN` for at once), or
+    /// `None` if no timer waits.
     pub(crate) fn serve_timers(&self, now_ms: i64) -> Result<Option<i64>, Refusal> {
         let Some(queue) = WaitQueue::timers(&self.store) else {
             return Ok(None);
@@ -55,36 +59,38 @@ impl Waiting {
         self.timers.listings_by_time.expire();
         self.timers.listings_by_key.expire();
         let mut schedule = self.timers.schedule.lock();
-        let done = &self.log.tables().timers;
-        schedule.follow_corrections(self.store.reader().corrected_entries());
-        schedule.learn(&queue, done)?;
-        let due = schedule.take_due(now_ms, BATCH, &queue, done)?;
-        let delivered = self.copy_timers(&queue, &due, To::Topic);
+        let finished = &self.log.tables().timers;
+        schedule.reset_if_corrected(self.store.reader().corrected_entries());
+        schedule.load_new(&queue, finished)?;
+        let due = schedule.take_due(now_ms, MAX_BATCH_SIZE, &queue, finished)?;
+        let delivered = self.copy_timers(&queue, &due, CopyTarget::Topic);
         if delivered.is_err() {
             due.chunks(1).for_each(|timer| schedule.add(timer));
         }
         let log = self.store.log();
-        let stored = log.max_offset().get() - log.min_offset().get();
-        // If deliveries find no room, only the deletion of the oldest file makes some, however little it is.
-        if delivered.is_err() || schedule.bytes() < stored - stored / LEAST_GAIN {
+        let log_bytes = log.max_offset().get() - log.min_offset().get();
+        // If deliveries fail for lack of disk space, only deleting the oldest file helps, so move timers however little
+        // that frees.
+        if delivered.is_err() || schedule.bytes() < log_bytes - log_bytes / MIN_GAIN_DIVISOR {
             let mut old = self.oldest_timers(&queue)?;
-            // Moves for a slave free nothing on this disk, so they must free at least as much of the slave's as they write.
+            // If only a slave wants to delete the file, a move frees nothing on this disk. It must then free at least
+            // as much on the slave as it writes.
             let is_worth_moving = |first: &&Timer| {
                 self.log.wants_to_delete().is_some()
-                    || schedule.bytes() * 2 <= self.log.end() - first.at
+                    || schedule.bytes() * 2 <= self.log.end() - first.log_offset
             };
             if let Some(block) = old.first().filter(is_worth_moving).map(Timer::block) {
                 let is_refused = |timer: &mut Timer| delivered.is_err() && timer.due_ms < now_ms;
                 let mut refused: Vec<_> = old.extract_if(.., is_refused).collect();
                 refused.sort_unstable();
-                self.copy_timers(&queue, &refused, To::Topic)?;
-                self.copy_timers(&queue, &old, To::EndOfLog)?;
-                schedule.refresh(block, &queue, done);
+                self.copy_timers(&queue, &refused, CopyTarget::Topic)?;
+                self.copy_timers(&queue, &old, CopyTarget::EndOfLog)?;
+                schedule.refresh(block, &queue, finished);
                 return Ok(Some(i64::MIN));
             }
         }
         delivered?;
-        // The due time is a whole millisecond, and only the next one is surely not early.
+        // Due times are whole milliseconds, so only a delivery in the following millisecond is certainly not early.
         Ok(schedule.next_due_ms().map(|due| due.saturating_add(1)))
     }
 
@@ -105,24 +111,25 @@ impl Waiting {
     /// How many messages wait in all delay levels.
     pub(crate) fn waiting_in_levels(&self) -> i64 {
         WaitQueue::levels(&self.store)
-            .map(|(_, queue)| queue.waiting(self.log.tables()))
+            .map(|(_, queue)| queue.waiting_offsets(self.log.tables()))
             .map(|offsets| (offsets.end - offsets.start).max(0))
             .sum()
     }
 
-    /// The first waiting timers, of one block and one log file, if that file is to be deleted.
+    /// The oldest waiting timers, if their log file is to be deleted. Limited to that file and to one block (`BLOCK`
+    /// consecutive queue offsets).
     fn oldest_timers(&self, queue: &WaitQueue<'_>) -> Result<Vec<Timer>, Refusal> {
         let Some(below) = self.moves_below() else {
             return Ok(Vec::new());
         };
         let tables = self.log.tables();
         let log = self.store.log();
-        let offsets = queue.waiting(tables);
+        let offsets = queue.waiting_offsets(tables);
         let block = offsets.start / BLOCK;
         let mut old = queue.read(block, tables.timers.waiting(block, &offsets))?;
-        let first = PhysicalOffset(old.first().map_or(0, |timer| timer.at));
+        let first = PhysicalOffset(old.first().map_or(0, |timer| timer.log_offset));
         let below = below.min(log.next_file_start(first).get());
-        old.retain(|timer| timer.at < below);
+        old.retain(|timer| timer.log_offset < below);
         Ok(old)
     }
 
@@ -130,16 +137,19 @@ impl Waiting {
         &self,
         queue: &WaitQueue<'_>,
         mut timers: &[Timer],
-        to: To,
+        target: CopyTarget,
     ) -> Result<(), Refusal> {
         while !timers.is_empty() {
-            let ends = timers.iter().take(BATCH).scan(0, |bytes, timer| {
+            let ends = timers.iter().take(MAX_BATCH_SIZE).scan(0, |bytes, timer| {
                 *bytes += timer.size;
                 Some(*bytes)
             });
-            let (batch, rest) =
-                timers.split_at(ends.take_while(|end| *end <= BATCH_BYTES).count().max(1));
-            self.copy_waiting(queue, batch, to)?;
+            let (batch, rest) = timers.split_at(
+                ends.take_while(|end| *end <= MAX_BATCH_BYTES)
+                    .count()
+                    .max(1),
+            );
+            self.copy_waiting(queue, batch, target)?;
             timers = rest;
         }
         Ok(())

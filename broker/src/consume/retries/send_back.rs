@@ -19,7 +19,7 @@ use crate::log::records::{
     shrink_to_fit, with_properties,
 };
 use crate::metadata::retry_topic_flag;
-use crate::waiting::fits;
+use crate::waiting::copy_fits;
 
 use super::Retries;
 
@@ -298,7 +298,7 @@ impl Redelivery<'_> {
         }
         let target = self.target_topic();
         shrink_to_fit(properties.properties(), |len| {
-            fits(self.message, &target, len, &retries.store)
+            copy_fits(self.message, &target, len, &retries.store)
         })
     }
 

@@ -75,7 +75,8 @@ fn stage(broker: &Broker, record: &MessageView) -> Option<Stage> {
         name::TIMER_TOPIC | name::SCHEDULE_TOPIC => Some(Stage::Timer),
         // A check copies the half message to the end of its queue.
         name::TRANS_HALF_TOPIC => {
-            let unchecked = WaitQueue::halves(&broker.store)?.waiting(broker.log.tables());
+            let unchecked =
+                WaitQueue::half_messages(&broker.store)?.waiting_offsets(broker.log.tables());
             (record.queue_offset() >= unchecked.start).then_some(Stage::Transaction)
         }
         name::TRANS_CHECK_MAX_TIME_TOPIC => Some(Stage::AbandonedTransaction),

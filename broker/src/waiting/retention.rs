@@ -1,0 +1,140 @@
+//! Protects waiting messages (timed, delayed and transactional half messages) from commit log retention. Masters and
+//! slaves retain the log from the oldest waiting message on. To free an old file, the master moves its waiting messages
+//! to the end of the log, and disk space is reserved for those copies.
+
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+
+use minimq_store::internal;
+
+use crate::base::may_block;
+use crate::log::CopyRoom;
+
+use super::Waiting;
+use super::queue::{WaitKind, WaitQueue};
+
+/// The offset from which the log is retained. A power cut or a failover may still lose the record that finished a
+/// message, so a new offset applies only once the log is durable up to where it ended when the offset was computed.
+#[derive(Debug, Default)]
+pub(super) struct RetainedLog {
+    from: i64,
+    /// The next value of `from`, and the end of the log when it was computed.
+    pending: Option<(i64, i64)>,
+    /// Queue offset and log offset of the first waiting message of each queue, so that an idle broker reads nothing.
+    first_waiting: HashMap<WaitKind, (i64, i64)>,
+}
+
+impl RetainedLog {
+    /// The log offset of a queue's first waiting message. If it cannot be read, returns the current `from`, so that
+    /// retention does not advance.
+    fn first_log_offset(&mut self, queue: &WaitQueue<'_>, first: i64) -> i64 {
+        if let Some(&(known, log_offset)) = self.first_waiting.get(&queue.kind)
+            && known == first
+        {
+            return log_offset;
+        }
+        let Ok(Some(log_offset)) = may_block(|| queue.log_offset(first)) else {
+            return self.from;
+        };
+        self.first_waiting.insert(queue.kind, (first, log_offset));
+        log_offset
+    }
+}
+
+/// Determines the disk space to reserve for what must be rewritten before the oldest log file can be deleted.
+#[derive(Debug, Default)]
+pub(super) struct DiskReserve {
+    is_any_waiting: AtomicBool,
+    snapshot_len: AtomicI64,
+}
+
+impl Waiting {
+    /// Lets retention delete the log up to what the journal and the waiting messages need.
+    pub(crate) fn advance_retention(&self) {
+        self.log.advance_retention(
+            |len| self.reserve_for_snapshot(len),
+            |durable_end| self.retain_from(durable_end),
+        );
+    }
+
+    /// Returns the offset from which the log must be retained. The log is flushed and confirmed up to `durable_end`.
+    fn retain_from(&self, durable_end: i64) -> i64 {
+        // Messages after this offset may not be in their consume queues yet.
+        let dispatched = self.store.dispatcher().position().get();
+        let queues: Vec<_> = WaitQueue::all(&self.store)
+            .map(|queue| (queue.waiting_offsets(self.log.tables()), queue))
+            .collect();
+        if queues.is_empty() {
+            return dispatched;
+        }
+        let waiting = || queues.iter().filter(|(offsets, _)| !offsets.is_empty());
+        self.set_any_waiting(waiting().next().is_some());
+        let retained = &mut *self.state.retained.lock();
+        if retained.pending.is_none() {
+            let log_offsets =
+                waiting().map(|(offsets, queue)| retained.first_log_offset(queue, offsets.start));
+            let from = log_offsets.fold(dispatched, i64::min);
+            retained.pending = Some((from, self.log.end()));
+        }
+        if let Some((from, _)) = retained.pending.take_if(|(_, end)| *end <= durable_end) {
+            retained.from = from;
+        }
+        retained.from
+    }
+
+    /// Reserves disk space for moves. Call it before a message begins to wait, because a small disk can fill before
+    /// `retain_from` sees the message.
+    pub(crate) fn reserve_for_waiting(&self) {
+        self.set_any_waiting(true);
+    }
+
+    /// Reserves `len` bytes, the maximum size of the journal's next snapshot.
+    fn reserve_for_snapshot(&self, len: i64) {
+        let reserve = &self.state.reserve;
+        reserve.snapshot_len.store(len, Ordering::Relaxed);
+        self.update_disk_reserve();
+    }
+
+    fn set_any_waiting(&self, is_any: bool) {
+        let known = &self.state.reserve.is_any_waiting;
+        if known.load(Ordering::Relaxed) != is_any {
+            known.store(is_any, Ordering::Relaxed);
+            self.update_disk_reserve();
+        }
+    }
+
+    fn update_disk_reserve(&self) {
+        let reserve = &self.state.reserve;
+        let file_size = self.store.log().file_size();
+        // The oldest file may hold nothing but waiting messages, and their copies are longer.
+        let move_bytes = if reserve.is_any_waiting.load(Ordering::Relaxed) {
+            file_size * 3 / 2
+        } else {
+            0
+        };
+        // With a reserve of two files or more, sends would stop before the disk is full enough to trigger the cleaner.
+        let bytes =
+            (move_bytes + reserve.snapshot_len.load(Ordering::Relaxed)).min(file_size * 7 / 4);
+        internal::reserve(&self.store, bytes as usize);
+    }
+
+    /// Waiting messages below this log offset are to be moved. `None`: no file is to be deleted.
+    pub(crate) fn moves_below(&self) -> Option<i64> {
+        self.log
+            .wants_to_delete()
+            .or_else(|| self.log.slave_wants_to_delete())
+    }
+
+    /// Which disk space the copy of the waiting message at this log offset may use. Only messages in the oldest file
+    /// may use the reserve, which is just enough to free one file.
+    pub(crate) fn room_for_copy(&self, log_offset: i64) -> CopyRoom {
+        let log = self.store.log();
+        if self.log.wants_to_delete().is_some()
+            && log_offset < log.next_file_start(log.min_offset()).get()
+        {
+            CopyRoom::Reserve
+        } else {
+            CopyRoom::AboveLimit
+        }
+    }
+}
