@@ -204,7 +204,7 @@ pub(crate) fn assemble(parts: Parts, others: Others) -> Arc<Broker> {
     let positions = service!(Positions {
         uses [config, clock, store, log, topics, groups, offsets, clients, stats],
         starts_empty [rewinds, new_queues, new_sets, losses],
-        is_master_away: master.watch_away(),
+        is_master_away: master.watch_unreachable(),
     });
     let retention = service!(Retention {
         uses [clock, store, log, topics, low_watermarks, metadata, positions, stopping],
@@ -241,7 +241,7 @@ pub(crate) fn assemble(parts: Parts, others: Others) -> Arc<Broker> {
         uses [config, identity, clock, store, log, topics, groups, offsets, delay, slaves, master,
             role, forwarding, registration, metadata, waiting, positions, peers, account, access,
             stopping, start_again, tasks],
-        starts_empty [diagnosis, repair_trouble, offers],
+        starts_empty [machine_health, repair_problem, restore_offers],
         timings,
         users: SetUsers::open(access.as_ref(), &log, &keys),
     });

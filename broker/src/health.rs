@@ -34,7 +34,7 @@ impl Broker {
         // The cleaner's last look at the disks can be 10 s old.
         self.store.cleaner().check_disks();
         problems.extend(self.why_no_messages());
-        problems.add(NotReady, Kind::Replication, self.replication.why_behind());
+        problems.add(NotReady, Kind::Replication, self.replication.lag_problem());
 
         let works = problems.problems.is_empty();
         self.has_worked.fetch_or(works, Ordering::Relaxed);
@@ -91,7 +91,7 @@ impl Broker {
     /// The parts without which most clients are served all the same.
     fn check_other_parts(&self, problems: &mut ProblemList) {
         let losses = log_losses(&self.store);
-        let unreadable_part = self.replication.repair_trouble.lock().clone();
+        let unreadable_part = self.replication.repair_problem.lock().clone();
         for (kind, reason) in [
             // Only the readers of the damaged records wait.
             (Kind::Store, unreadable_part),
@@ -182,7 +182,7 @@ impl Broker {
 
     fn why_no_copy(&self) -> Option<Problem> {
         if self.role.is_known() {
-            return self.master.why_no_copy();
+            return self.master.replication_problem();
         }
         if let Some(reason) = self.role.election_trouble.lock().clone() {
             return Some(Problem::new(NotReady, Kind::Elections, reason));

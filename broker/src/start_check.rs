@@ -60,7 +60,7 @@ pub(crate) async fn check(config: &Config<BrokerConfig>) -> Result<(), StartErro
         check_address(*addr)
             .map_err(|error| StartError::Listen(minimq_remoting::cannot_listen(addr, &error)))?;
     }
-    let ha_port = ha::port::port_beside(&keys, listeners.port);
+    let ha_port = ha::port::ha_port_for(&keys, listeners.port);
     identity(&keys, listeners.port, ha_port).await.map(drop)
 }
 

@@ -64,7 +64,7 @@ impl Broker {
             Box::pin(watch_slaves(self.clone())),
             Box::pin(scrub_store(self.clone())),
             Box::pin(self.replication.clone().take_part_in_elections()),
-            Box::pin(self.replication.clone().keep_repairing()),
+            Box::pin(self.replication.clone().run_repair_loop()),
             Box::pin(self.catalog.clone().keep_following()),
         ]);
         if self.config.get().broker.enable_calc_filter_bit_map {
@@ -216,7 +216,7 @@ async fn watch_slaves(broker: Arc<Broker>) {
             if !hides {
                 broker.store.log_store().forget_shown()?;
             }
-            broker.replication.limit_wait_for_offers()?;
+            broker.replication.check_restore_timeout()?;
             broker.replication.save_in_sync_set()
         })
         .await;

@@ -162,8 +162,8 @@ impl Catalog {
         };
         let mut catalog = Content::default();
         while self.config.get().is_slave() {
-            let is_alone =
-                !self.log.catch_up.is_current() || self.replication.master.why_no_copy().is_some();
+            let is_alone = !self.log.catch_up.is_current()
+                || self.replication.master.replication_problem().is_some();
             if !is_alone || self.users_version().is_none() {
                 catalog = Content::default();
             } else if let Err(why) = self.fetch_users(local_users, &mut catalog).await {

@@ -1,8 +1,10 @@
-//! No member truncates what it knows to be confirmed, unless an operator or an `ASYNC_MASTER` has chosen that loss.
+//! Keeps a slave from truncating confirmed records (those that a master has declared replicated and readable) to match
+//! its master's log, unless an operator or the `ASYNC_MASTER` role has accepted that loss.
 //!
-//! A master lacks confirmed records if its disk, or the Raft log that elected it, has gone back in time. Its slaves then keep their
-//! logs and tell it so. The master restarts as after a power cut: the name servers elect another member, or a master with a configured
-//! role copies the records back. If the master has confirmed other records at these offsets, the slaves wait for an operator.
+//! A master lacks confirmed records if its disk, or the Raft log that elected it, was rolled back. Its slaves then keep
+//! their logs and notify the master, which restarts as after a power cut: the name servers elect another broker, or a
+//! master with a configured role copies the records back. If the master has since confirmed other records at these
+//! offsets, the slaves wait for an operator.
 
 use std::net::SocketAddr;
 
@@ -19,7 +21,7 @@ use super::frame::MasterLog;
 
 /// What a slave may truncate to follow one master. The default is for a RocketMQ master, which confirms nothing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct CutPolicy {
+pub(super) struct TruncationPolicy {
     /// The slave keeps its log below this offset.
     protected_end: i64,
     /// Messages below this offset may have been acknowledged, so their loss raises an alarm.
@@ -30,22 +32,28 @@ pub(super) struct CutPolicy {
 #[derive(Clone, Copy, Debug)]
 struct SlaveState {
     confirmed: i64,
-    /// The newest epoch of its log. `None`: it has never copied a master, or has lost its epochs.
+    /// The newest epoch of the slave's log. `None` if the slave has never copied a master, or has lost its epochs.
     epoch: Option<i64>,
-    is_elected: bool,
-    /// Whether a `SYNC_MASTER` with this slave's keys goes on alone after a power cut has removed acknowledged messages.
-    master_may_go_on_alone: bool,
+    /// Whether the name servers elect the master, as opposed to roles from the configuration.
+    uses_elections: bool,
+    /// Whether a `SYNC_MASTER` configured like this slave would continue alone after a power cut has removed
+    /// acknowledged messages.
+    master_may_continue_alone: bool,
 }
 
-impl CutPolicy {
+impl TruncationPolicy {
     fn new(slave: SlaveState, master_role: Option<BrokerRole>, master_epoch: i64) -> Self {
         let is_overridden = slave
             .epoch
-            .is_some_and(|own| generation(master_epoch) > generation(own));
-        let promises_copies = slave.is_elected || master_role == Some(BrokerRole::SyncMaster);
-        // Such a master has forgotten an epoch, so records may be confirmed although the slave has not learnt that yet.
-        let reuses_epoch = slave.epoch.is_some_and(|own| own >= master_epoch);
-        let protected_end = if is_overridden || !promises_copies {
+            .is_some_and(|slave_epoch| generation(master_epoch) > generation(slave_epoch));
+        let guarantees_replication =
+            slave.uses_elections || master_role == Some(BrokerRole::SyncMaster);
+        // A master that reuses an epoch has forgotten it, so records may be confirmed although the slave has not learnt
+        // that yet.
+        let reuses_epoch = slave
+            .epoch
+            .is_some_and(|slave_epoch| slave_epoch >= master_epoch);
+        let protected_end = if is_overridden || !guarantees_replication {
             0
         } else if reuses_epoch {
             i64::MAX
@@ -54,7 +62,7 @@ impl CutPolicy {
         };
         let may_lose_unconfirmed = match master_role {
             Some(BrokerRole::AsyncMaster) => true,
-            Some(_) => slave.master_may_go_on_alone && !is_overridden,
+            Some(_) => slave.master_may_continue_alone && !is_overridden,
             None => false,
         };
         Self {
@@ -67,12 +75,13 @@ impl CutPolicy {
         }
     }
 
-    pub(super) fn forbids_cut_at(self, offset: i64) -> bool {
+    pub(super) fn forbids_truncation_at(self, offset: i64) -> bool {
         offset < self.protected_end
     }
 
-    /// How the records from `offset` on are saved.
-    pub(super) fn kind_of_copy(self, offset: i64) -> Aside {
+    /// How the records truncated from `offset` on are quarantined: with a health alarm if they may have been
+    /// acknowledged.
+    pub(super) fn quarantine_kind(self, offset: i64) -> Aside {
         if offset < self.acknowledged_end {
             Aside::Stranded
         } else {
@@ -82,26 +91,30 @@ impl CutPolicy {
 }
 
 impl Replication {
-    /// The slave's side.
-    pub(super) fn cut_policy(&self, master: &MasterLog) -> CutPolicy {
+    /// On a slave: returns what it may truncate in order to follow `master`.
+    pub(super) fn truncation_policy(&self, master: &MasterLog) -> TruncationPolicy {
         let newest = |epochs: &[Epoch]| epochs.last().map(|epoch| epoch.number);
         let log_store = self.store.log_store();
-        let is_elected = self.role.is_elected();
+        let uses_elections = self.role.is_elected();
         let slave = SlaveState {
             confirmed: internal::confirmed(&self.store),
-            epoch: log_store.epochs().and_then(|own| newest(&own.epochs)),
-            is_elected,
-            master_may_go_on_alone: !is_elected
+            epoch: log_store
+                .epochs()
+                .and_then(|epoch_state| newest(&epoch_state.epochs)),
+            uses_elections,
+            master_may_continue_alone: !uses_elections
                 && self.config.get().store.min_in_sync_replicas <= 1
                 && !log_store.is_sync_flush(),
         };
         let master_epoch = newest(&master.epochs).unwrap_or(0);
-        CutPolicy::new(slave, master.journaling_role, master_epoch)
+        TruncationPolicy::new(slave, master.journaling_role, master_epoch)
     }
 
-    /// The master's side: the slave at `peer` has confirmed records from offset `at` on that this log lacks. Waits for the disk.
-    pub(super) fn yield_to_slave(&self, peer: SocketAddr, at: i64) {
-        let Ok(_one_at_a_time) = self.offers.restoring.try_lock() else {
+    /// On a master: handles the report that the slave at `peer` has confirmed records from offset `at` on that the
+    /// local log lacks. Restarts the broker to recover them, unless it has confirmed other records there. Blocks on
+    /// disk I/O.
+    pub(super) fn handle_missing_confirmed_records(&self, peer: SocketAddr, at: i64) {
+        let Ok(_one_at_a_time) = self.restore_offers.restoring.try_lock() else {
             return;
         };
         if self.start_again.is_cancelled() || at > self.log.end() {
@@ -136,10 +149,11 @@ impl Replication {
         visible_end.max(internal::confirmed(&self.store)) > offset
     }
 
-    /// Without the cut, the unconfirmed records of this master's newer epoch would make its log rank above the complete one.
+    /// Marks the log as incomplete and truncates it at `at`. Without the truncation, the unconfirmed records of this
+    /// master's newer epoch would make its log rank above the complete log of the slave.
     fn mark_log_as_lost_from(&self, at: i64) -> Result<(), CopyError> {
         let log_store = self.store.log_store();
-        log_store.update_epochs(|own| own.intact = false)?;
+        log_store.update_epochs(|epoch_state| epoch_state.intact = false)?;
         if let Some(users) = &self.users {
             users.log_is_lost_from(at);
         }
@@ -162,18 +176,18 @@ mod tests {
     const ELECTED: SlaveState = SlaveState {
         confirmed: 500,
         epoch: Some(7),
-        is_elected: true,
-        master_may_go_on_alone: false,
+        uses_elections: true,
+        master_may_continue_alone: false,
     };
     const CONFIGURED: SlaveState = SlaveState {
-        is_elected: false,
+        uses_elections: false,
         ..ELECTED
     };
 
     /// What happens to a cut below the confirmed offset, and to one at that offset. `None`: it is forbidden.
     fn cuts(slave: SlaveState, role: Option<BrokerRole>, epoch: i64) -> [Option<Aside>; 2] {
-        let policy = CutPolicy::new(slave, role, epoch);
-        [499, 500].map(|at| (!policy.forbids_cut_at(at)).then(|| policy.kind_of_copy(at)))
+        let policy = TruncationPolicy::new(slave, role, epoch);
+        [499, 500].map(|at| (!policy.forbids_truncation_at(at)).then(|| policy.quarantine_kind(at)))
     }
 
     #[test]

@@ -1,5 +1,8 @@
-//! Copies the log over one connection of a slave to its master. Bytes that the slave already has are compared with the
-//! master's; new bytes are appended as soon as they form whole records.
+//! The slave's side of one replication connection: receives the master's commit log, appends it and acknowledges it.
+//!
+//! Bytes that the slave already has are compared with the master's; new bytes are appended as soon as they form whole
+//! records. The master's ACL users arrive on the same connection. With elected roles, each acknowledgement grants the
+//! master a lease, during which this slave will not become master.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -22,16 +25,16 @@ use crate::log::records::wait_for_room;
 use super::exchange::{ConnectionError, send, send_offset};
 use super::frame::{Frame, MasterLog};
 use super::join::JoinError;
-use super::plain::{BadBlock, Blocks, Part};
-use super::range::{CopyStart, LogMismatch, Range};
+use super::plain::{BadBlock, BlockDecoder, LogChunk};
+use super::range::{CopyStart, LogBounds, LogMismatch};
 use super::users::{ReceiveError, UserReceiver};
 use super::{CHUNK_LEN, RENEWALS_PER_LEASE, Replication, blocking, read_log_or_zeros};
 
 /// How long connecting to the master, or its answer to a request, may take.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
-/// A slave keeps copying while its disk syncs, up to so many bytes. With a slow disk it would otherwise fall ever further behind, and
-/// be of no use when another member fails.
-const MAX_UNSYNCED: i64 = 32 << 20;
+/// Maximum number of bytes that a slave copies ahead of its fsync. Without this limit, the durable log of a slave with
+/// a slow disk would fall ever further behind, and be of no use when another broker fails.
+const MAX_UNSYNCED_BYTES: i64 = 32 << 20;
 /// Interval of the progress messages in the broker's log while the slave catches up.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -67,7 +70,7 @@ pub(super) enum CopyError {
     #[error("this slave deleted its log at offset {0} before it was compared with the master's")]
     Deleted(i64),
     #[error("{0}. If this lasts, its log is damaged there and waits for a copy: see its health")]
-    Hole(ReplicaError),
+    CorruptRange(ReplicaError),
     #[error(transparent)]
     Mismatch(#[from] LogMismatch),
     #[error("this slave's log cannot be read: {0}")]
@@ -86,7 +89,7 @@ impl CopyError {
             Self::OwnAddress
                 | Self::Mismatch(_)
                 | Self::Append(_)
-                | Self::Hole(_)
+                | Self::CorruptRange(_)
                 | Self::Users(ReceiveError::Unusable(_) | ReceiveError::Refused(_))
                 | Self::Join(JoinError::Refused(_))
         )
@@ -96,9 +99,9 @@ impl CopyError {
 /// The replication protocol that the master speaks.
 enum Protocol {
     /// A RocketMQ 4.9.8 master sends blocks.
-    Blocks(Blocks),
-    /// A mini-MQ master sends frames. `confirmed` is the offset up to which consumers may read the log, `time` that of the last
-    /// data.
+    Blocks(BlockDecoder),
+    /// A mini-MQ master sends frames. `confirmed` is the offset up to which consumers may read the log. `time` is the
+    /// master's timestamp in the last data frame, which acknowledgements echo.
     Frames { confirmed: i64, time: i64 },
 }
 
@@ -108,7 +111,7 @@ impl Protocol {
         &mut self,
         received: &mut BytesMut,
         users: &mut UserReceiver<'_>,
-    ) -> Result<Option<Part>, CopyError> {
+    ) -> Result<Option<LogChunk>, CopyError> {
         match self {
             Self::Blocks(blocks) => Ok(blocks.next(received)?),
             Self::Frames { confirmed, time } => loop {
@@ -122,9 +125,9 @@ impl Protocol {
                         *time = data.time;
                         let at = data.at;
                         let bytes = data.bytes;
-                        Ok(Some(Part { at, bytes }))
+                        Ok(Some(LogChunk { at, bytes }))
                     }
-                    Some(Frame::Refuse(why)) => Err(JoinError::Refused(why).into()),
+                    Some(Frame::Refuse(reason)) => Err(JoinError::Refused(reason).into()),
                     Some(Frame::StepDown) => Err(CopyError::SteppedDown),
                     Some(_) => Err(ConnectionError::Unexpected("its log").into()),
                     None => Ok(None),
@@ -158,7 +161,8 @@ impl Protocol {
         Ok(())
     }
 
-    /// Tells the master that the slave has the log up to `end`.
+    /// Acknowledges the log up to `end`. `wants_to_delete` is the offset below which this slave's retention would
+    /// delete files that are still needed, or 0.
     async fn acknowledge(
         &self,
         stream: &mut LogStream,
@@ -180,49 +184,51 @@ impl Protocol {
     }
 }
 
-/// A damaged part of the master's log, which the slave copies as it is. Padding would look sound, and could displace a real copy.
+/// A corrupt range of the master's log, which the slave copies unchanged. Padding in its place would look intact, and a
+/// repair could prefer it to a real copy.
 #[derive(Clone, Copy)]
-struct Hole {
+struct CorruptRange {
     end: i64,
-    /// How the slave lists it.
+    /// The state with which the range enters the slave's list of corrupt ranges.
     state: DamageState,
 }
 
-pub(super) struct LogCopy<'b> {
+/// The state of copying the log over one connection.
+pub(super) struct CopySession<'b> {
     ha: &'b Replication,
     start: CopyStart,
     /// Where the master's log ended when the slave connected.
     master_end: i64,
     protocol: Protocol,
-    /// What each acknowledgement grants.
+    /// Duration of the lease that each acknowledgement grants the master.
     lease: Duration,
     users: UserReceiver<'b>,
     /// The newest epoch that the master knows, and the epochs of its log. A RocketMQ 4.9.8 master has none.
     epochs: (i64, Vec<Epoch>),
     /// Offset of the next byte that the master sends.
-    at: i64,
+    next_offset: i64,
     /// Received bytes after the end of the slave's log that do not form a whole record yet.
     partial: BytesMut,
     last_received: Instant,
     /// Nothing has arrived since the last acknowledgement.
-    has_answered: bool,
+    acked_since_last_read: bool,
     /// Heartbeats since the master last sent a part of its log.
     heartbeats: usize,
     /// The end that the last acknowledgement named, and when it was sent.
     last_ack: (i64, Instant),
     /// The end that the last progress message named, and when it was logged.
     last_progress: (i64, Instant),
-    /// The last hole of the master's log that was met.
-    hole: Option<Hole>,
+    /// The corrupt range of the master's log that was encountered last.
+    corrupt_range: Option<CorruptRange>,
     is_compared: bool,
     has_caught_up: bool,
-    /// The master knows [`Frame::Leave`], and has not got it yet.
+    /// The master supports [`Frame::Leave`], and this slave has not sent that frame yet.
     may_leave: bool,
-    /// Fires when the sync has ended that the next acknowledgement waits for.
-    sync: Option<oneshot::Receiver<()>>,
+    /// Fires on completion of the fsync that the next acknowledgement waits for.
+    pending_fsync: Option<oneshot::Receiver<()>>,
 }
 
-impl<'b> LogCopy<'b> {
+impl<'b> CopySession<'b> {
     /// `master_end`: where the master's log ends; `log`: what a mini-MQ master says about its log.
     pub(super) fn new(
         ha: &'b Replication,
@@ -240,7 +246,7 @@ impl<'b> LogCopy<'b> {
                 .is_some_and(|log| log.journaling_role.is_some())
                 && ha.config.get().is_slave(),
             lease: match &log {
-                Some(log) if log.terms.has_short_lease => SHORT_LEASE,
+                Some(log) if log.features.has_short_lease => SHORT_LEASE,
                 _ => ha.timings.lease,
             },
             protocol: match &log {
@@ -248,21 +254,21 @@ impl<'b> LogCopy<'b> {
                     confirmed: 0,
                     time: 0,
                 },
-                None => Protocol::Blocks(Blocks::default()),
+                None => Protocol::Blocks(BlockDecoder::default()),
             },
             epochs: log.map_or_else(Default::default, |log| (log.newest_epoch, log.epochs)),
             users: UserReceiver::new(ha),
-            at: start.from,
+            next_offset: start.from,
             partial: BytesMut::from(start.first_bytes()),
             last_received: now,
-            has_answered: false,
+            acked_since_last_read: false,
             heartbeats: 0,
             last_ack: (start.from, now),
-            last_progress: (start.own.end, now),
-            hole: None,
+            last_progress: (start.local.end, now),
+            corrupt_range: None,
             is_compared: false,
             has_caught_up: false,
-            sync: None,
+            pending_fsync: None,
         }
     }
 
@@ -274,7 +280,8 @@ impl<'b> LogCopy<'b> {
     pub(super) async fn run(&mut self, mut stream: LogStream) -> Result<Infallible, CopyError> {
         let mut received = BytesMut::new();
         let from = self.start.from;
-        // A master that restores its log decides by itself what its consumers see, and when it is intact.
+        // A master also runs this loop, to restore its log from a slave. It then decides by itself what its consumers
+        // see, and when its log is intact.
         let is_slave = self.ha.config.get().is_slave();
         self.protocol.request_log(&mut stream, from).await?;
         let mut has_recovered = false;
@@ -283,7 +290,7 @@ impl<'b> LogCopy<'b> {
             // Append the data that arrived before an error or a final frame.
             let decoded = loop {
                 match self.protocol.next(&mut received, &mut self.users) {
-                    Ok(Some(part)) => self.take(part).await?,
+                    Ok(Some(part)) => self.compare_and_buffer(part).await?,
                     Ok(None) => break Ok(()),
                     Err(error) => break Err(error),
                 }
@@ -292,8 +299,8 @@ impl<'b> LogCopy<'b> {
                 decoded?;
                 continue;
             }
-            // A master with another log must not replace the users.
-            let logs_match = self.at >= self.start.own.end;
+            // A master whose log does not match must not replace this slave's ACL users.
+            let logs_match = self.next_offset >= self.start.local.end;
             if logs_match {
                 self.users.store().await?;
             }
@@ -310,19 +317,19 @@ impl<'b> LogCopy<'b> {
             {
                 internal::raise_confirmed(&self.ha.store, confirmed);
             }
-            // A slave that connects but cannot store anything is still in trouble.
-            if !has_recovered && self.is_compared && self.has_grown_or_lacks_nothing() {
+            // Clear the error only after progress: a slave may connect and still be unable to store anything.
+            if !has_recovered && self.is_compared && self.has_progressed_or_caught_up() {
                 has_recovered = true;
-                self.ha.master.set_trouble(None);
+                self.ha.master.set_replication_error(None);
             }
             decoded?;
-            // A slow disk must not end the lease.
+            // Bound the wait for the fsync, so that a slow disk does not let the master's lease expire.
             let renewal = self.lease / RENEWALS_PER_LEASE;
             let end = self.durable_end(renewal).await;
             // Nothing is acknowledged before the comparison: the slave's log may be a different one. A mini-MQ master expects
             // an acknowledgement for each heartbeat, unless one is about to follow a sync.
             let is_expected = matches!(self.protocol, Protocol::Frames { .. })
-                && (self.sync.is_none() || self.last_ack.1.elapsed() >= renewal);
+                && (self.pending_fsync.is_none() || self.last_ack.1.elapsed() >= renewal);
             let is_due = end > self.last_ack.0 || is_expected;
             if self.is_compared && is_due {
                 self.acknowledge(&mut stream, end).await?;
@@ -338,27 +345,31 @@ impl<'b> LogCopy<'b> {
         }
     }
 
-    /// The end of the log that may be acknowledged now. Waits for the disk only beyond [`MAX_UNSYNCED`], and at most for `timeout`.
+    /// The end of the log that may be acknowledged now. Waits for an fsync only beyond `MAX_UNSYNCED_BYTES`, and at
+    /// most for `timeout`.
     async fn durable_end(&mut self, timeout: Duration) -> i64 {
         let store = &self.ha.store;
         let end = store.log().max_offset();
         if !store.log_store().is_sync_flush() {
             return end.get();
         }
-        if end.get() - store.log().flushed_offset().get() > MAX_UNSYNCED {
-            self.ha.safe_end(timeout).await;
+        if end.get() - store.log().flushed_offset().get() > MAX_UNSYNCED_BYTES {
+            self.ha.wait_for_durable_end(timeout).await;
         }
         let flushed = store.log().flushed_offset();
-        // After a failure no sync follows.
-        if flushed < end && self.sync.is_none() && store.log_store().gate().failure().is_none() {
-            self.sync = Some(self.ha.when_flushed(flushed.plus(1)));
+        // After a store failure there are no more fsyncs to wait for.
+        if flushed < end
+            && self.pending_fsync.is_none()
+            && store.log_store().gate().failure().is_none()
+        {
+            self.pending_fsync = Some(self.ha.when_flushed(flushed.plus(1)));
         }
         flushed.get()
     }
 
-    fn has_grown_or_lacks_nothing(&self) -> bool {
+    fn has_progressed_or_caught_up(&self) -> bool {
         let end = self.ha.store.log().max_offset().get();
-        end > self.start.own.end || end >= self.master_end
+        end > self.start.local.end || end >= self.master_end
     }
 
     /// Waits for bytes or for the end of a sync, and repeats the last acknowledgement as a heartbeat while none arrive.
@@ -369,14 +380,14 @@ impl<'b> LogCopy<'b> {
     ) -> Result<(), CopyError> {
         loop {
             let ms = |setting: i64| Duration::from_millis(setting.max(1) as u64);
-            let (heartbeat, limit) = {
-                let keys = &self.ha.config.get().store;
+            let (heartbeat, idle_timeout) = {
+                let config = &self.ha.config.get().store;
                 (
-                    ms(keys.ha_send_heartbeat_interval),
-                    ms(keys.ha_housekeeping_interval),
+                    ms(config.ha_send_heartbeat_interval),
+                    ms(config.ha_housekeeping_interval),
                 )
             };
-            let until = (self.last_ack.1 + heartbeat).min(self.last_received + limit);
+            let until = (self.last_ack.1 + heartbeat).min(self.last_received + idle_timeout);
             received.reserve(CHUNK_LEN as usize);
             let read = tokio::select! {
                 biased;
@@ -386,8 +397,8 @@ impl<'b> LogCopy<'b> {
                     continue;
                 }
                 () = self.users.edited() => return Ok(()),
-                Some(_) = OptionFuture::from(self.sync.as_mut()) => {
-                    self.sync = None;
+                Some(_) = OptionFuture::from(self.pending_fsync.as_mut()) => {
+                    self.pending_fsync = None;
                     return Ok(());
                 }
                 read = tokio::time::timeout_at(until, stream.read_buf(received)) => read,
@@ -397,13 +408,13 @@ impl<'b> LogCopy<'b> {
                 Ok(read) => {
                     let read = read.map_err(ConnectionError::from)?;
                     let progress = &self.ha.master.progress;
-                    progress.received(read, self.ha.clock.now_ms());
+                    progress.record_received(read, self.ha.clock.now_ms());
                     self.last_received = Instant::now();
-                    self.has_answered = false;
+                    self.acked_since_last_read = false;
                     return Ok(());
                 }
-                Err(_) if self.last_received.elapsed() >= limit => {
-                    return Err(ConnectionError::Silent(limit).into());
+                Err(_) if self.last_received.elapsed() >= idle_timeout => {
+                    return Err(ConnectionError::Silent(idle_timeout).into());
                 }
                 Err(_) => self.acknowledge(stream, self.last_ack.0).await?,
             }
@@ -411,8 +422,9 @@ impl<'b> LogCopy<'b> {
     }
 
     async fn acknowledge(&mut self, stream: &mut LogStream, end: i64) -> Result<(), CopyError> {
-        // The master counts its lease from the frame that is answered, so a repeat would only delay the successor of a silent one.
-        if !std::mem::replace(&mut self.has_answered, true) {
+        // The master counts its lease from the frame being acknowledged. Renewing the lease on a repeated
+        // acknowledgement would only delay the failover from a silent master.
+        if !std::mem::replace(&mut self.acked_since_last_read, true) {
             self.ha.role.grant_lease(self.lease);
         }
         let wants_to_delete = self.ha.log.wants_to_delete().unwrap_or(0);
@@ -421,7 +433,7 @@ impl<'b> LogCopy<'b> {
             .await?;
         self.last_ack = (end, Instant::now());
         let progress = &self.ha.master.progress;
-        progress.acknowledged(self.ha.clock.now_ms());
+        progress.record_ack(self.ha.clock.now_ms());
         Ok(())
     }
 
@@ -434,72 +446,83 @@ impl<'b> LogCopy<'b> {
     }
 
     /// Compares the part with the slave's log as far as that goes, and keeps the rest for [`Self::append`].
-    async fn take(&mut self, part: Part) -> Result<(), CopyError> {
-        let Part { at, mut bytes } = part;
+    async fn compare_and_buffer(&mut self, part: LogChunk) -> Result<(), CopyError> {
+        let LogChunk { at, mut bytes } = part;
         self.users.log_has_begun();
-        let own_end = self.start.own.end;
-        if self.start.from == 0 && self.at == 0 && own_end == 0 {
-            self.at = at;
+        let local_end = self.start.local.end;
+        if self.start.from == 0 && self.next_offset == 0 && local_end == 0 {
+            self.next_offset = at;
         }
-        if at != self.at {
+        if at != self.next_offset {
             let got = at;
-            let expected = self.at;
+            let expected = self.next_offset;
             return Err(CopyError::WrongOffset { got, expected });
         }
-        self.note_backlog(at, bytes.len() as i64);
+        self.record_backlog(at, bytes.len() as i64);
         if bytes.is_empty() {
             self.heartbeats += 1;
             // The master may have sent the first heartbeat before it got the slave's request.
-            return if self.heartbeats > 1 && self.at < self.master_end {
+            return if self.heartbeats > 1 && self.next_offset < self.master_end {
                 Err(CopyError::NothingSent(at))
             } else {
                 Ok(())
             };
         }
         self.heartbeats = 0;
-        while self.at < own_end && !bytes.is_empty() {
-            let most = (own_end - self.at).min(bytes.len() as i64);
-            let own = read_log_or_zeros(self.ha.store.log(), self.at, most).await?;
-            let own = own.ok_or(CopyError::Deleted(self.at))?;
-            let theirs = bytes.split_to(own.len());
-            match self.start.compare(self.at, &own, &theirs) {
-                // Each member checks and repairs its own log, so a sound copy is never replaced.
-                Err(LogMismatch::Damaged(at)) => {
+        while self.next_offset < local_end && !bytes.is_empty() {
+            let max_len = (local_end - self.next_offset).min(bytes.len() as i64);
+            let local_bytes =
+                read_log_or_zeros(self.ha.store.log(), self.next_offset, max_len).await?;
+            let local_bytes = local_bytes.ok_or(CopyError::Deleted(self.next_offset))?;
+            let master_bytes = bytes.split_to(local_bytes.len());
+            match self
+                .start
+                .compare(self.next_offset, &local_bytes, &master_bytes)
+            {
+                // Each broker checks and repairs its own log, so intact local bytes are never overwritten here.
+                Err(LogMismatch::Corrupt(at)) => {
                     let store = self.ha.store.clone();
-                    blocking(move || internal::find_damage(&store, at..own_end)).await?;
+                    blocking(move || internal::find_damage(&store, at..local_end)).await?;
                 }
                 outcome => outcome?,
             }
-            self.at += own.len() as i64;
+            self.next_offset += local_bytes.len() as i64;
         }
-        self.at += bytes.len() as i64;
+        self.next_offset += bytes.len() as i64;
         self.partial.extend_from_slice(&bytes);
         Ok(())
     }
 
-    /// No frame says where the master's log ends now. But a chunk is short only at the end of that log or of a file, and a slave
-    /// that is in sync has all that is confirmed.
-    fn note_backlog(&self, at: i64, len: i64) {
+    /// Records whether this slave lags behind its master. No frame carries the current end of the master's log, so lag
+    /// is inferred: a chunk is short only at the end of the log or of a file, and an in-sync slave has everything that
+    /// is confirmed.
+    fn record_backlog(&self, at: i64, len: i64) {
         if let Protocol::Frames { confirmed, .. } = self.protocol {
             let ends_file = len > 0 && (at + len) % self.ha.store.log().file_size() == 0;
             let has_more = (len == CHUNK_LEN || ends_file) && confirmed > at + len;
-            self.ha.master.progress.master_has_more(has_more);
+            self.ha.master.progress.set_backlog(has_more);
         }
     }
 
     /// The log offset of the first received byte that is not appended yet.
     fn partial_at(&self) -> i64 {
-        self.at - self.partial.len() as i64
+        self.next_offset - self.partial.len() as i64
     }
 
-    /// Appends the whole records among the received bytes, and the master's holes between them.
+    /// Appends the whole records among the received bytes, and any corrupt ranges of the master's log between them.
     async fn append(&mut self) -> Result<(), CopyError> {
         let log = self.ha.store.log();
         while !self.partial.is_empty() {
             let at = PhysicalOffset(self.partial_at());
-            if let Some(hole) = self.hole.filter(|hole| at.get() < hole.end) {
-                let end = self.at.min(hole.end).min(log.next_file_start(at).get());
-                self.append_until(end, Some(hole)).await?;
+            if let Some(corrupt_range) = self
+                .corrupt_range
+                .filter(|corrupt_range| at.get() < corrupt_range.end)
+            {
+                let end = self
+                    .next_offset
+                    .min(corrupt_range.end)
+                    .min(log.next_file_start(at).get());
+                self.append_until(end, Some(corrupt_range)).await?;
                 let store = self.ha.store.clone();
                 blocking(move || store.log_store().damage().save()).await?;
                 continue;
@@ -517,20 +540,29 @@ impl<'b> LogCopy<'b> {
                 },
             };
             match internal::sound_len(&self.partial, at.get(), log.file_size()) {
-                0 => self.hole = Some(self.hole_at(at.get(), fault).await?),
-                sound => self.append_until(at.get() + sound as i64, None).await?,
+                0 => self.corrupt_range = Some(self.corrupt_range_at(at.get(), fault).await?),
+                intact_len => {
+                    self.append_until(at.get() + intact_len as i64, None)
+                        .await?
+                }
             }
         }
         Ok(())
     }
 
-    /// A damaged size can promise bytes that never come.
+    /// Whether more bytes may still complete the partial record. A corrupt size field can announce bytes that never
+    /// come.
     fn may_complete_record(&self) -> bool {
         self.partial.len() <= LONGEST_RECORD && self.heartbeats <= 1
     }
 
-    /// Fails unless the bytes at `at` are damaged for good. The slave then connects again, which makes its master check and repair them.
-    async fn hole_at(&self, at: i64, fault: ReplicaError) -> Result<Hole, CopyError> {
+    /// Returns the corrupt range at `at` if the corruption is permanent. Otherwise fails: the slave then reconnects,
+    /// which makes the master check and repair these bytes.
+    async fn corrupt_range_at(
+        &self,
+        at: i64,
+        fault: ReplicaError,
+    ) -> Result<CorruptRange, CopyError> {
         let given_up = match (&self.protocol, self.ha.master.places()) {
             (Protocol::Frames { .. }, Some(master)) => {
                 let answer = self
@@ -541,36 +573,44 @@ impl<'b> LogCopy<'b> {
             }
             _ => Vec::new(),
         };
-        let hole = match (given_up.iter().find(|part| part.contains(&at)), fault) {
-            (Some(part), _) => Hole {
+        let corrupt_range = match (given_up.iter().find(|part| part.contains(&at)), fault) {
+            (Some(part), _) => CorruptRange {
                 end: part.end,
                 state: DamageState::GivenUp,
             },
-            // The set needs this slave more than one record, which the slave tries again after a restart.
-            (None, ReplicaError::Damaged { size, .. }) if self.ha.master.has_damaged(at) => Hole {
-                end: at + size as i64,
-                state: DamageState::Skipped,
-            },
+            // The record arrived corrupt twice. Keeping this slave in sync matters more than one record, which is
+            // retried after a restart.
+            (None, ReplicaError::Damaged { size, .. }) if self.ha.master.record_corruption(at) => {
+                CorruptRange {
+                    end: at + size as i64,
+                    state: DamageState::Skipped,
+                }
+            }
             (None, fault @ ReplicaError::FileSize { .. }) => return Err(fault.into()),
-            (None, fault) => return Err(CopyError::Hole(fault)),
+            (None, fault) => return Err(CopyError::CorruptRange(fault)),
         };
         tracing::error!(
             "the master's log is damaged from offset {at} to {}: copied as it is",
-            hole.end
+            corrupt_range.end
         );
-        Ok(hole)
+        Ok(corrupt_range)
     }
 
-    /// Appends the received bytes up to the log offset `end`: whole records, or a stretch of a hole in one file.
-    async fn append_until(&mut self, end: i64, hole: Option<Hole>) -> Result<(), CopyError> {
-        let _growing = self.ha.master.growing.lock().await;
+    /// Appends the received bytes up to the log offset `end`: whole records, or the part of a corrupt range that lies
+    /// in one file.
+    async fn append_until(
+        &mut self,
+        end: i64,
+        corrupt_range: Option<CorruptRange>,
+    ) -> Result<(), CopyError> {
+        let _append_guard = self.ha.master.append_lock.lock().await;
         let store = &self.ha.store;
         let log = store.log();
         while self.partial_at() < end {
             let at = PhysicalOffset(self.partial_at());
             let bytes = &self.partial[..(end - at.get()) as usize];
-            let appended = match hole {
-                Some(hole) => internal::append_hole(store, at, bytes, hole.state),
+            let appended = match corrupt_range {
+                Some(corrupt_range) => internal::append_hole(store, at, bytes, corrupt_range.state),
                 None => store.log_store().append_records(at, bytes),
             };
             match appended {
@@ -578,7 +618,7 @@ impl<'b> LogCopy<'b> {
                 Ok(Appended::Waiting(ticket)) => wait_for_room(store, ticket).await,
                 // An earlier attempt has fixed where this empty log begins, and the master has deleted that part since.
                 Err(ReplicaError::WrongPlace { at, end })
-                    if Range::of(log).is_empty() && at.get() % log.file_size() == 0 =>
+                    if LogBounds::of(log).is_empty() && at.get() % log.file_size() == 0 =>
                 {
                     let (first, end) = (at.get(), end.get());
                     return Err(LogMismatch::Deleted { first, end }.into());
@@ -613,7 +653,7 @@ impl<'b> LogCopy<'b> {
 
 impl Replication {
     /// End of the log; with `SYNC_FLUSH`, of the part that is on disk within `timeout`.
-    pub(super) async fn safe_end(&self, timeout: Duration) -> i64 {
+    pub(super) async fn wait_for_durable_end(&self, timeout: Duration) -> i64 {
         let store = &self.store;
         let end = self.store.log().max_offset();
         if !store.log_store().is_sync_flush() || store.log().flushed_offset() >= end {

@@ -1,4 +1,5 @@
-//! Reads and writes frames on a connection between a slave and its master.
+//! Socket I/O for the replication connection between a slave and its master: reads frames with a timeout, and writes
+//! frames and offsets.
 
 use std::io;
 use std::io::IoSlice;
@@ -10,12 +11,12 @@ use tokio::time::Instant;
 
 use crate::base::LogStream;
 
-use super::frame::{BadFrame, Frame, LONGEST_JOIN, LONGEST_PAYLOAD};
+use super::frame::{BadFrame, Frame, MAX_JOIN_LEN, MAX_PAYLOAD_LEN};
 
 pub(super) type ReadHalf<'s> = tokio::io::ReadHalf<&'s mut LogStream>;
 pub(super) type WriteHalf<'s> = tokio::io::WriteHalf<&'s mut LogStream>;
 
-/// Why the connection failed. "It" is the other side.
+/// Why the connection failed. In the messages, "it" is the peer.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ConnectionError {
     #[error("it closed the connection")]
@@ -30,15 +31,16 @@ pub(crate) enum ConnectionError {
     Unexpected(&'static str),
 }
 
-/// Appends the bytes that arrive next to `buffer`. The other side has to send some before `until`, when `limit` is over.
+/// Appends the bytes that arrive next to `buffer`. Fails if none arrive before `deadline`; `timeout` is only for the
+/// error message.
 pub(super) async fn read(
-    reading: &mut (impl AsyncRead + Unpin),
+    reader: &mut (impl AsyncRead + Unpin),
     buffer: &mut BytesMut,
-    (until, limit): (Instant, Duration),
+    (deadline, timeout): (Instant, Duration),
 ) -> Result<(), ConnectionError> {
     buffer.reserve(1024);
-    let read = tokio::time::timeout_at(until, reading.read_buf(buffer));
-    match read.await.map_err(|_| ConnectionError::Silent(limit))?? {
+    let read = tokio::time::timeout_at(deadline, reader.read_buf(buffer));
+    match read.await.map_err(|_| ConnectionError::Silent(timeout))?? {
         0 => Err(ConnectionError::Closed),
         _ => Ok(()),
     }
@@ -48,68 +50,69 @@ pub(super) async fn read(
 #[derive(Debug)]
 pub(super) struct FrameReader {
     received: BytesMut,
-    longest: usize,
+    max_payload_len: usize,
 }
 
 impl Default for FrameReader {
     fn default() -> Self {
         Self {
             received: BytesMut::new(),
-            longest: LONGEST_PAYLOAD,
+            max_payload_len: MAX_PAYLOAD_LEN,
         }
     }
 }
 
 impl FrameReader {
-    /// For the frames of a slave, which anybody may send.
-    pub(super) fn of_slave() -> Self {
+    /// A reader for the frames of a slave. Its payload limit is low, because the peer may be unauthenticated.
+    pub(super) fn for_slave_frames() -> Self {
         Self {
-            longest: LONGEST_JOIN,
+            max_payload_len: MAX_JOIN_LEN,
             ..Self::default()
         }
     }
 
-    /// The next frame. The other side has to send all of it within `limit`, so that it cannot stay by sending a byte now and then.
-    /// Cancelling the future loses no bytes.
+    /// Reads the next frame. The whole frame has to arrive within `timeout`, so that a peer cannot keep the connection
+    /// open by trickling bytes. Cancelling the future loses no bytes.
     pub(super) async fn next(
         &mut self,
-        reading: &mut (impl AsyncRead + Unpin),
-        limit: Duration,
+        reader: &mut (impl AsyncRead + Unpin),
+        timeout: Duration,
     ) -> Result<Frame, ConnectionError> {
-        let until = Instant::now() + limit;
+        let deadline = Instant::now() + timeout;
         loop {
-            if let Some(frame) = Frame::decode_within(&mut self.received, self.longest)? {
+            if let Some(frame) = Frame::decode_with_limit(&mut self.received, self.max_payload_len)?
+            {
                 return Ok(frame);
             }
-            read(reading, &mut self.received, (until, limit)).await?;
+            read(reader, &mut self.received, (deadline, timeout)).await?;
         }
     }
 }
 
 /// Writes a frame.
-pub(super) async fn send(writing: &mut (impl AsyncWrite + Unpin), frame: &Frame) -> io::Result<()> {
+pub(super) async fn send(writer: &mut (impl AsyncWrite + Unpin), frame: &Frame) -> io::Result<()> {
     let (header, payload) = frame.encode();
-    write_all(writing, &mut [&header[..], &payload].map(IoSlice::new)).await
+    write_all(writer, &mut [&header[..], &payload].map(IoSlice::new)).await
 }
 
 /// Writes an offset, as RocketMQ's slaves do.
 pub(super) async fn send_offset(
-    writing: &mut (impl AsyncWrite + Unpin),
+    writer: &mut (impl AsyncWrite + Unpin),
     offset: i64,
 ) -> io::Result<()> {
-    write_all(writing, &mut [IoSlice::new(&offset.to_be_bytes())]).await
+    write_all(writer, &mut [IoSlice::new(&offset.to_be_bytes())]).await
 }
 
 /// Writes all slices with as few system calls as possible. The first slice must not be empty.
 pub(super) async fn write_all(
-    writing: &mut (impl AsyncWrite + Unpin),
+    writer: &mut (impl AsyncWrite + Unpin),
     mut rest: &mut [IoSlice<'_>],
 ) -> io::Result<()> {
     while !rest.is_empty() {
-        match writing.write_vectored(rest).await? {
+        match writer.write_vectored(rest).await? {
             0 => return Err(io::ErrorKind::WriteZero.into()),
             written => IoSlice::advance_slices(&mut rest, written),
         }
     }
-    writing.flush().await
+    writer.flush().await
 }

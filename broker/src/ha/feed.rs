@@ -1,5 +1,8 @@
-//! Sends the log to slaves. Each connection has a task of its own: it reads the slave's acknowledgements and writes the log
-//! from where the slave's copy ends.
+//! The master's side of replication: accepts slaves and sends them the commit log. Each connection has a task that
+//! reads the slave's acknowledgements and writes the log from where the slave's copy ends.
+//!
+//! A mini-MQ slave speaks the framed protocol (`framed`); a RocketMQ 4.9.8 slave sends plain offsets and receives
+//! blocks. The confirmed offset is the offset up to which consumers may read.
 
 use std::convert::Infallible;
 use std::io;
@@ -25,8 +28,8 @@ use crate::log::slaves::Crowded;
 use super::exchange::{ConnectionError, FrameReader, WriteHalf, send, write_all};
 use super::frame::{Data, Frame};
 use super::join::JoinError;
-use super::plain::{BadOffset, LogState, Offsets};
-use super::slave_access::{may_copy, withdrawn};
+use super::plain::{BadOffset, LogState, OffsetDecoder};
+use super::slave_access::{may_copy, wait_until_revoked};
 use super::users::UserSender;
 use super::{
     CHUNK_LEN, RENEWALS_PER_LEASE, Replication, exchange, plain, port, read_log, read_log_or_zeros,
@@ -35,12 +38,12 @@ use super::{
 /// Interval of heartbeats while the slave waits for a higher confirmed offset: its consumers get a message at most this much
 /// later than those of the master.
 const CONFIRM_INTERVAL: Duration = Duration::from_millis(50);
-/// How often a slave that leaves is looked at.
-const LEAVE_CHECK: Duration = Duration::from_millis(10);
+/// Interval for checking whether sends still wait for a slave that is shutting down.
+const LEAVE_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 /// Pause after an error of `accept`.
-const ACCEPT_RETRY: Duration = Duration::from_millis(200);
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(200);
 
-/// Why the connection to a slave ended. "It" is the slave.
+/// Why the connection to a slave ended. In the messages, "it" is the slave.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FeedError {
     #[error(transparent)]
@@ -48,7 +51,7 @@ pub(crate) enum FeedError {
     #[error(transparent)]
     BadOffset(#[from] BadOffset),
     #[error("it acknowledged the log up to {0}, but was not sent that much")]
-    FalseAck(i64),
+    AckBeyondSent(i64),
     #[error("{0}")]
     Tls(io::Error),
     #[error("it stops")]
@@ -56,9 +59,9 @@ pub(crate) enum FeedError {
     #[error("access control is on, and its address is not in globalWhiteRemoteAddresses")]
     NotAllowed,
     #[error("its account or address may no longer copy the log")]
-    Withdrawn,
+    AccessRevoked,
     #[error(transparent)]
-    Crowded(#[from] Crowded),
+    TooManySlaves(#[from] Crowded),
     #[error(transparent)]
     Join(#[from] JoinError),
     #[error("this broker's log cannot be read: {0}")]
@@ -72,7 +75,7 @@ impl FeedError {
             self,
             Self::BadOffset(_)
                 | Self::NotAllowed
-                | Self::Crowded(_)
+                | Self::TooManySlaves(_)
                 | Self::Join(JoinError::Refused(_))
         )
     }
@@ -92,10 +95,11 @@ impl Replication {
                 never = self.accept_slaves(&listener, tls) => match never {},
                 request = port::requested_by_other_broker(&self, port) => request,
             };
-            // The other broker binds the port when `request` is closed.
+            // Another broker on this machine needs this port for its clients. It binds the port when `request` is
+            // closed.
             drop(listener);
             drop(request);
-            self.report_no_slave_port(port::released(port));
+            self.report_no_slave_port(port::released_message(port));
             std::future::pending().await
         };
         tokio::select! {
@@ -116,19 +120,20 @@ impl Replication {
             match listener.accept().await {
                 Ok((stream, peer)) => {
                     let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
-                    let opening = open_connection(stream, tls.clone(), self.receive_limit());
+                    let opening = open_connection(stream, tls.clone(), self.receive_timeout());
                     self.tasks
                         .spawn(self.clone().feed(opening, peer, unidentified.add()));
                 }
                 Err(error) => {
                     tracing::warn!(%error, "cannot accept the connection of a slave");
-                    tokio::time::sleep(ACCEPT_RETRY).await;
+                    tokio::time::sleep(ACCEPT_BACKOFF).await;
                 }
             }
         }
     }
 
-    /// Serves one connection, from when it is open.
+    /// Serves one slave connection and logs why it ended. `eviction` can close the connection until the peer has been
+    /// admitted.
     pub(crate) async fn feed(
         self: Arc<Self>,
         stream: impl Future<Output = Result<LogStream, FeedError>>,
@@ -180,19 +185,19 @@ impl Replication {
         peer: SocketAddr,
         eviction: EvictionToken,
     ) -> Result<Infallible, FeedError> {
-        // Taken before the role is checked, so that it fires for every connection that a master has admitted.
-        let steps_down = self.slaves.steps_down();
+        // Take the token before the role is checked, so that it fires for every connection that a master has admitted.
+        let step_down_token = self.slaves.steps_down();
         let mut stream = stream.await?;
-        let (mut reading, mut writing) = tokio::io::split(&mut stream);
-        let mut offsets = Offsets::default();
+        let (mut reader, mut writer) = tokio::io::split(&mut stream);
+        let mut offsets = OffsetDecoder::default();
         // A mini-MQ slave begins with the offset −1, and continues with frames. If this master is slow, a real offset may
         // follow. Only the first one is read here, so that such a slave is still recognised.
-        let first = (&mut reading).take(size_of::<i64>() as u64);
+        let first = (&mut reader).take(size_of::<i64>() as u64);
         let requested = self.next_offset(first, &mut offsets).await?;
-        let mut frames = (requested == -1).then(FrameReader::of_slave);
+        let mut frames = (requested == -1).then(FrameReader::for_slave_frames);
         let (at, account) = match &mut frames {
             Some(frames) => {
-                let connection = (&mut reading, &mut writing);
+                let connection = (&mut reader, &mut writer);
                 match self.admit(peer, connection, frames).await {
                     Err(restores @ JoinError::MasterRestores) => {
                         drop(eviction);
@@ -222,11 +227,11 @@ impl Replication {
         tracing::info!("the slave at {peer} copies the log from {at} on, {behind} bytes");
         let framed = frames.is_some();
         let users = UserSender::new(self.users.as_ref(), account.as_ref());
-        let leaves = CancellationToken::new();
-        let acknowledged = async {
+        let leave_requested = CancellationToken::new();
+        let read_acks = async {
             loop {
                 let (end, time) = match &mut frames {
-                    Some(frames) => match frames.next(&mut reading, self.receive_limit()).await? {
+                    Some(frames) => match frames.next(&mut reader, self.receive_timeout()).await? {
                         Frame::Ack {
                             end,
                             wants_to_delete,
@@ -238,35 +243,35 @@ impl Replication {
                         Frame::Leave => {
                             self.slaves.leaves(peer);
                             self.role.hurry.notify_one();
-                            leaves.cancel();
+                            leave_requested.cancel();
                             continue;
                         }
                         _ => return Err(ConnectionError::Unexpected("an acknowledgement").into()),
                     },
-                    None => (self.next_offset(&mut reading, &mut offsets).await?, 0),
+                    None => (self.next_offset(&mut reader, &mut offsets).await?, 0),
                 };
                 if !self.slaves.acknowledged(peer, end, time) {
-                    return Err(FeedError::FalseAck(end));
+                    return Err(FeedError::AckBeyondSent(end));
                 }
             }
         };
         let has_left = async {
-            leaves.cancelled().await;
+            leave_requested.cancelled().await;
             while self.slaves.is_waited_for(peer) {
-                tokio::time::sleep(LEAVE_CHECK).await;
+                tokio::time::sleep(LEAVE_CHECK_INTERVAL).await;
             }
         };
         tokio::select! {
             biased;
-            () = withdrawn(self.access.as_deref(), peer.ip(), account.as_deref()) => Err(FeedError::Withdrawn),
-            ended = acknowledged => ended,
-            ended = self.send_log(writing, peer, at, framed, users, &steps_down) => ended,
+            () = wait_until_revoked(self.access.as_deref(), peer.ip(), account.as_deref()) => Err(FeedError::AccessRevoked),
+            ended = read_acks => ended,
+            ended = self.send_log(writer, peer, at, framed, users, &step_down_token) => ended,
             () = has_left => Err(FeedError::Left),
         }
     }
 
     /// A slave that sends nothing for this long is disconnected.
-    fn receive_limit(&self) -> Duration {
+    fn receive_timeout(&self) -> Duration {
         let limit = self.config.get().store.ha_housekeeping_interval;
         Duration::from_millis(limit.max(1) as u64)
     }
@@ -274,14 +279,14 @@ impl Replication {
     /// The next offset that a slave sends.
     async fn next_offset(
         &self,
-        mut reading: impl AsyncRead + Unpin,
-        offsets: &mut Offsets,
+        mut reader: impl AsyncRead + Unpin,
+        offsets: &mut OffsetDecoder,
     ) -> Result<i64, ConnectionError> {
         let mut received = BytesMut::new();
-        let limit = self.receive_limit();
-        let until = tokio::time::Instant::now() + limit;
+        let timeout = self.receive_timeout();
+        let until = tokio::time::Instant::now() + timeout;
         loop {
-            exchange::read(&mut reading, &mut received, (until, limit)).await?;
+            exchange::read(&mut reader, &mut received, (until, timeout)).await?;
             if let Some(offset) = offsets.newest(&received.split()) {
                 return Ok(offset);
             }
@@ -303,21 +308,21 @@ impl Replication {
     /// Sends the log from `at` on, and heartbeats while it does not grow.
     async fn send_log(
         &self,
-        mut writing: WriteHalf<'_>,
+        mut writer: WriteHalf<'_>,
         peer: SocketAddr,
         mut at: i64,
         framed: bool,
         mut users: UserSender,
-        steps_down: &CancellationToken,
+        step_down_token: &CancellationToken,
     ) -> Result<Infallible, FeedError> {
         let log = self.store.log();
         // The confirmed offset that the slave knows.
         let mut confirmed = i64::MAX;
-        users.send_if_changed(&mut writing).await?;
+        users.send_if_changed(&mut writer).await?;
         if framed {
             // The slave acknowledges this heartbeat. Without it, a slave that lacks nothing would join the in-sync set only
             // after the next message.
-            confirmed = self.write(&mut writing, at, Bytes::new(), framed).await?;
+            confirmed = self.write(&mut writer, at, Bytes::new(), framed).await?;
         }
         let mut last_write = Instant::now();
         let mut is_catching_up = true;
@@ -332,12 +337,13 @@ impl Replication {
                     let first = log.min_offset().get();
                     return Err(BadOffset::Deleted { requested, first }.into());
                 };
-                // After the read, so that these bytes have the mark of no change that the slave lacks.
-                users.send_if_changed(&mut writing).await?;
+                // Send the ACL users after reading the log: these bytes may hold the marker record of a user change,
+                // and the slave must have the change first.
+                users.send_if_changed(&mut writer).await?;
                 let end = at + bytes.len() as i64;
-                // Noted before the write, since the acknowledgement may arrive before the write returns.
+                // Record the offset before the write, since the acknowledgement may arrive before the write returns.
                 self.slaves.sends(peer, end);
-                confirmed = self.write(&mut writing, at, bytes, framed).await?;
+                confirmed = self.write(&mut writer, at, bytes, framed).await?;
                 at = end;
                 last_write = Instant::now();
                 continue;
@@ -347,16 +353,16 @@ impl Replication {
             }
             let interval = self.heartbeat_interval(framed, confirmed >= at);
             if last_write.elapsed() >= interval {
-                confirmed = self.write(&mut writing, at, Bytes::new(), framed).await?;
+                confirmed = self.write(&mut writer, at, Bytes::new(), framed).await?;
                 last_write = Instant::now();
             }
-            let wait = tokio::time::timeout_at(last_write + interval, growth(log, at));
+            let wait = tokio::time::timeout_at(last_write + interval, wait_for_growth(log, at));
             tokio::select! {
                 biased;
                 _ = wait => {}
-                () = users.changed() => users.send_if_changed(&mut writing).await?,
-                () = steps_down.cancelled(), if framed => {
-                    send(&mut writing, &Frame::StepDown).await.map_err(ConnectionError::from)?;
+                () = users.changed() => users.send_if_changed(&mut writer).await?,
+                () = step_down_token.cancelled(), if framed => {
+                    send(&mut writer, &Frame::StepDown).await.map_err(ConnectionError::from)?;
                     return std::future::pending().await;
                 }
             }
@@ -366,9 +372,9 @@ impl Replication {
     /// Interval of heartbeats while the log does not grow. A mini-MQ slave (`framed`) acknowledges each heartbeat, which keeps
     /// it in the in-sync set, and learns the confirmed offset from it.
     fn heartbeat_interval(&self, framed: bool, all_confirmed: bool) -> Duration {
-        let keys = self.config.get();
-        let interval = Duration::from_millis(keys.store.ha_send_heartbeat_interval.max(1) as u64);
-        let max_lag = Duration::from_millis(keys.store.ha_max_time_slave_not_catchup);
+        let config = self.config.get();
+        let interval = Duration::from_millis(config.store.ha_send_heartbeat_interval.max(1) as u64);
+        let max_lag = Duration::from_millis(config.store.ha_max_time_slave_not_catchup);
         match (framed, all_confirmed) {
             (false, _) => interval,
             (true, true) if self.role.is_quick => interval
@@ -382,14 +388,21 @@ impl Replication {
     /// Sends the bytes of the log at offset `at`; without bytes, a heartbeat. Returns the confirmed offset that was sent along.
     async fn write(
         &self,
-        writing: &mut WriteHalf<'_>,
+        writer: &mut WriteHalf<'_>,
         at: i64,
         bytes: Bytes,
         framed: bool,
     ) -> Result<i64, ConnectionError> {
         if !framed {
-            let most = usize::try_from(self.config.get().store.ha_transfer_batch_size).unwrap_or(0);
-            write_blocks(writing, at, &bytes, most.clamp(1024, plain::LONGEST_BLOCK)).await?;
+            let max_block_len =
+                usize::try_from(self.config.get().store.ha_transfer_batch_size).unwrap_or(0);
+            write_blocks(
+                writer,
+                at,
+                &bytes,
+                max_block_len.clamp(1024, plain::MAX_BLOCK_LEN),
+            )
+            .await?;
             return Ok(i64::MAX);
         }
         let confirmed = self.slaves.limit().unwrap_or(i64::MAX);
@@ -399,7 +412,7 @@ impl Replication {
             time: boot_time().as_millis() as i64,
             bytes,
         };
-        send(writing, &Frame::Data(data)).await?;
+        send(writer, &Frame::Data(data)).await?;
         Ok(confirmed)
     }
 }
@@ -408,19 +421,19 @@ impl Replication {
 async fn open_connection(
     stream: TcpStream,
     tls: Option<Arc<Acceptor>>,
-    limit: Duration,
+    timeout: Duration,
 ) -> Result<LogStream, FeedError> {
     stream.set_nodelay(true).map_err(ConnectionError::from)?;
     let Some(tls) = tls else {
         return Ok(Box::new(stream));
     };
-    let accepted = tokio::time::timeout(limit, tls.accept(stream, limit)).await;
-    let stream = accepted.map_err(|_| ConnectionError::Silent(limit))?;
+    let accepted = tokio::time::timeout(timeout, tls.accept(stream, timeout)).await;
+    let stream = accepted.map_err(|_| ConnectionError::Silent(timeout))?;
     Ok(Box::new(stream.map_err(FeedError::Tls)?))
 }
 
 /// Returns when the log is longer than `at`.
-async fn growth(log: &CommitLog, at: i64) {
+async fn wait_for_growth(log: &CommitLog, at: i64) {
     let is_longer = || log.max_offset().get() > at;
     std::future::poll_fn(|cx| {
         if log.extended().poll(cx.waker(), is_longer) {
@@ -432,24 +445,25 @@ async fn growth(log: &CommitLog, at: i64) {
     .await
 }
 
-/// Writes the bytes of the log at offset `at` in blocks of at most `most` bytes; without bytes, one empty block.
+/// Writes the bytes of the log at offset `at` in blocks of at most `max_block_len` bytes; without bytes, one empty
+/// block.
 async fn write_blocks(
-    writing: &mut WriteHalf<'_>,
+    writer: &mut WriteHalf<'_>,
     at: i64,
     bytes: &[u8],
-    most: usize,
+    max_block_len: usize,
 ) -> io::Result<()> {
     if bytes.is_empty() {
-        return write_all(writing, &mut [IoSlice::new(&plain::head(at, 0))]).await;
+        return write_all(writer, &mut [IoSlice::new(&plain::head(at, 0))]).await;
     }
-    let offsets = (at..).step_by(most);
+    let offsets = (at..).step_by(max_block_len);
     let heads: Vec<_> = offsets
-        .zip(bytes.chunks(most))
+        .zip(bytes.chunks(max_block_len))
         .map(|(at, block)| plain::head(at, block.len()))
         .collect();
-    let blocks = heads.iter().zip(bytes.chunks(most));
+    let blocks = heads.iter().zip(bytes.chunks(max_block_len));
     let mut slices: Vec<_> = blocks
         .flat_map(|(head, block)| [IoSlice::new(head), IoSlice::new(block)])
         .collect();
-    write_all(writing, &mut slices).await
+    write_all(writer, &mut slices).await
 }

@@ -1,56 +1,57 @@
-//! Whether a former master passes requests on to its successor, and for how long. `requests/context/forward.rs` does it.
+//! Tracks the time window after a handover in which a former master forwards requests to its successor, for clients
+//! that still have the old route. The forwarding itself is in `requests/context/forward.rs`.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use crate::base::{Mutex, boot_time};
 
-/// How long a former master passes requests on.
+/// How long a former master forwards requests.
 const WINDOW: Duration = Duration::from_secs(40);
 
-/// A former master that is to stop goes on until no request has come for this long.
-const QUIET: Duration = Duration::from_secs(3);
+/// A former master delays its shutdown until no request has come for this long.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How often such a broker looks whether it may stop.
-const LOOK_AGAIN: Duration = Duration::from_millis(20);
+/// Interval at which a former master checks whether it may shut down.
+const IDLE_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Whether this broker passes requests on.
+/// Whether this broker forwards requests to its successor.
 #[derive(Debug, Default)]
 pub(crate) struct Forwarding {
     is_on: AtomicBool,
     times: Mutex<Times>,
 }
 
-/// As [`boot_time`].
+/// Timestamps on the [`boot_time`] clock.
 #[derive(Clone, Copy, Debug, Default)]
 struct Times {
     /// When the handover began, or made this broker a slave.
     since: Duration,
-    /// When a request was last passed on.
-    used: Option<Duration>,
+    /// When a request was last forwarded.
+    last_used: Option<Duration>,
 }
 
 impl Forwarding {
-    /// This master stops taking messages.
+    /// Opens the window. Called when this master stops accepting messages.
     pub(crate) fn begin(&self) {
         *self.times.lock() = Times {
             since: boot_time(),
-            used: None,
+            last_used: None,
         };
         self.is_on.store(true, Ordering::Release);
     }
 
-    /// It has become a slave.
-    pub(crate) fn demoted(&self) {
+    /// Restarts the window. Called when this broker has become a slave.
+    pub(crate) fn on_demoted(&self) {
         self.times.lock().since = boot_time();
     }
 
-    /// It is master again.
+    /// Closes the window. Called when this broker is master again.
     pub(crate) fn end(&self) {
         self.is_on.store(false, Ordering::Release);
     }
 
-    fn times(&self) -> Option<Times> {
+    fn times_if_open(&self) -> Option<Times> {
         let times = self
             .is_on
             .load(Ordering::Acquire)
@@ -58,28 +59,28 @@ impl Forwarding {
         Some(times).filter(|times| boot_time() < times.since + WINDOW)
     }
 
-    /// When the handover began, or made this broker a slave. `None`: requests are not passed on.
+    /// When the handover began, or made this broker a slave. `None` if the window is closed.
     pub(crate) fn open_since(&self) -> Option<Duration> {
-        Some(self.times()?.since)
+        Some(self.times_if_open()?.since)
     }
 
-    /// As [`Forwarding::open_since`], for the last handover.
+    /// Like [`Forwarding::open_since`], but also after the window has closed.
     pub(crate) fn last_since(&self) -> Duration {
         self.times.lock().since
     }
 
-    /// A client has used this broker so long ago.
-    pub(crate) fn note_use_before(&self, age: Duration) {
-        let used = &mut self.times.lock().used;
+    /// Records that a client used this broker `age` ago.
+    pub(crate) fn record_use(&self, age: Duration) {
+        let used = &mut self.times.lock().last_used;
         *used = boot_time().checked_sub(age).max(*used);
     }
 
     /// Returns when no client seems to depend on this broker for reaching the master.
     pub(crate) async fn until_unused(&self) {
-        let limit = boot_time() + WINDOW;
+        let deadline = boot_time() + WINDOW;
         let is_used = || {
-            let used = self.times.lock().used;
-            used.is_some_and(|used| boot_time() < limit.min(used + QUIET))
+            let used = self.times.lock().last_used;
+            used.is_some_and(|used| boot_time() < deadline.min(used + IDLE_TIMEOUT))
         };
         if is_used() {
             tracing::info!(
@@ -87,7 +88,7 @@ impl Forwarding {
             );
         }
         while is_used() {
-            tokio::time::sleep(LOOK_AGAIN).await;
+            tokio::time::sleep(IDLE_CHECK_INTERVAL).await;
         }
     }
 }

@@ -14,7 +14,7 @@
 //! | kind | from | a | b | c | payload |
 //! |---|---|---|---|---|---|
 //! | 1 [`Join`] | slave | 1: it needs a snapshot | 1: it wants the users | size of its log files | its name, account and signature |
-//! | 2 [`MasterLog`] | master | first byte of the log | its end | with a journal: 1 `ASYNC_MASTER`, 2 `SYNC_MASTER`; 4 and 8: [`MasterTerms`] | epochs |
+//! | 2 [`MasterLog`] | master | first byte of the log | its end | with a journal: 1 `ASYNC_MASTER`, 2 `SYNC_MASTER`; 4 and 8: `MasterFeatures` | epochs |
 //! | 3 [`Frame::StartAt`] | slave | first offset that it wants | | | |
 //! | 4 [`Data`] | master | offset | confirmed offset | time | a part of the log; empty: a heartbeat |
 //! | 5 [`Frame::Ack`] | slave | end of its log | offset below which it would delete its log, or 0 | time of the last data | |
@@ -39,12 +39,11 @@ use minimq_store::{Epoch, MOST_EPOCHS, Member, PhysicalOffset};
 
 use crate::config::BrokerRole;
 
-/// Longest payload.
-pub(super) const LONGEST_PAYLOAD: usize = 1 << 20;
-/// Longest payload of a slave: a [`Join`] with the longest texts fits.
-pub(super) const LONGEST_JOIN: usize = 4096;
-/// Longest text within a payload.
-const LONGEST_TEXT: usize = 1024;
+pub(super) const MAX_PAYLOAD_LEN: usize = 1 << 20;
+/// Maximum payload length of a frame from a slave: a [`Join`] with the longest strings fits.
+pub(super) const MAX_JOIN_LEN: usize = 4096;
+/// Maximum length of a string within a payload.
+const MAX_TEXT_LEN: usize = 1024;
 const HEADER_LEN: usize = 40;
 
 /// Random bytes that the slave signs, so that a recorded signature is useless.
@@ -59,19 +58,19 @@ pub(super) struct Greeting {
 impl Greeting {
     /// Encoded length.
     pub(super) const LEN: usize = 42;
-    pub(super) const BEGIN: [u8; 10] = *b"MINIMQHA\0\x01";
+    pub(super) const MAGIC: [u8; 10] = *b"MINIMQHA\0\x01";
 
     pub(super) fn encode(&self) -> [u8; Self::LEN] {
         let mut bytes = [0; Self::LEN];
-        let (begin, challenge) = bytes.split_at_mut(Self::BEGIN.len());
-        begin.copy_from_slice(&Self::BEGIN);
+        let (magic, challenge) = bytes.split_at_mut(Self::MAGIC.len());
+        magic.copy_from_slice(&Self::MAGIC);
         challenge.copy_from_slice(&self.challenge);
         bytes
     }
 
     /// `None` if the bytes are not a greeting, or one of an unknown version.
     pub(super) fn decode(bytes: &[u8; Self::LEN]) -> Option<Self> {
-        let challenge = bytes.strip_prefix(&Self::BEGIN)?.try_into().ok()?;
+        let challenge = bytes.strip_prefix(&Self::MAGIC)?.try_into().ok()?;
         Some(Self { challenge })
     }
 }
@@ -86,11 +85,11 @@ pub(super) struct Join {
     pub(super) broker_name: String,
     /// The slave's account; empty without access control.
     pub(super) access_key: String,
-    /// Its log is not empty, but has no snapshot of the tables.
+    /// The slave's log is not empty, but has no snapshot of the metadata tables.
     pub(super) needs_snapshot: bool,
-    /// It has ACL 2.0 on, and understands [`UsersPart`].
+    /// The slave has ACL 2.0 on, and understands [`UsersPart`].
     pub(super) wants_users: bool,
-    /// `mappedFileSizeCommitLog`, which must be the master's. Earlier releases do not tell it.
+    /// `mappedFileSizeCommitLog`, which must be the master's. Earlier releases do not send it.
     pub(super) log_file_size: Option<i64>,
 }
 
@@ -101,17 +100,18 @@ pub(super) struct MasterLog {
     pub(super) end: i64,
     pub(super) newest_epoch: i64,
     pub(super) epochs: Vec<Epoch>,
-    /// Its `brokerRole`, if it writes a journal.
+    /// The master's `brokerRole`, if it writes its metadata changes to the log (the journal).
     pub(super) journaling_role: Option<BrokerRole>,
-    pub(super) terms: MasterTerms,
+    pub(super) features: MasterFeatures,
 }
 
-/// What a master announces to a slave that has told the size of its files. An earlier slave would take it for a role.
+/// Feature flags of a master. They are sent only to a slave that has sent its log file size: an older slave would
+/// misread the bits as a role.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct MasterTerms {
-    /// It checks the client's own rights on a request that a slave passes on.
+pub(super) struct MasterFeatures {
+    /// The master checks the original client's permissions on a request that a slave forwards.
     pub(super) checks_forwarded: bool,
-    /// It relies on an acknowledgement only for the short lease.
+    /// The master uses the short lease: the time after an acknowledgement in which the slave must not become master.
     pub(super) has_short_lease: bool,
 }
 
@@ -125,7 +125,7 @@ pub(super) struct Data {
     pub(super) at: i64,
     /// Consumers may see the log up to here.
     pub(super) confirmed: i64,
-    /// When it was sent.
+    /// When the master sent the frame.
     pub(super) time: i64,
     pub(super) bytes: Bytes,
 }
@@ -134,7 +134,7 @@ pub(super) struct Data {
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct UsersPart {
     pub(super) revision: i64,
-    /// The hash of the request that has changed them last.
+    /// The hash of the request that last changed the users.
     pub(super) last_request: i64,
     pub(super) is_last: bool,
     pub(super) bytes: Bytes,
@@ -152,7 +152,7 @@ impl std::fmt::Debug for UsersPart {
 /// Every message after the greeting.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Frame {
-    /// With the account's signature of [`Join::signed`].
+    /// The request, with the account's signature over the challenge and the request.
     Join(Join, Proof),
     MasterLog(MasterLog),
     /// The slave wants the log from this offset on.
@@ -161,13 +161,14 @@ pub(super) enum Frame {
     /// The slave has the log up to `end`. `time` is that of the last [`Data`].
     Ack {
         end: i64,
-        /// It would delete its log below this offset, but a waiting message or the snapshot is there. 0: it keeps no such file.
+        /// The slave's retention would delete its log below this offset, but a pending delayed or transactional
+        /// message, or the metadata snapshot, is there. 0 if no file is held back.
         wants_to_delete: i64,
         time: i64,
     },
     /// The master refuses the slave, for this reason.
     Refuse(String),
-    /// The master accepts no more messages, and the slave has all: it may become master at once.
+    /// The master accepts no more messages, and has sent its whole log: the slave may become master at once.
     StepDown,
     /// Answers [`Join`] after a power cut of the master. From here on the roles are reversed: the slave describes its log, sends
     /// what the master asks for, and ends with [`Frame::StepDown`].
@@ -192,7 +193,7 @@ pub(crate) enum BadFrame {
 
 impl Join {
     /// The bytes that the slave signs.
-    pub(super) fn signed(&self, challenge: &Challenge) -> Vec<u8> {
+    pub(super) fn bytes_to_sign(&self, challenge: &Challenge) -> Vec<u8> {
         [&challenge[..], &self.encode()].concat()
     }
 
@@ -248,9 +249,9 @@ impl Frame {
                 let role = log
                     .journaling_role
                     .map_or(0, |role| 1 + i64::from(role == BrokerRole::SyncMaster));
-                let terms = i64::from(log.terms.checks_forwarded) * CHECKS_FORWARDED
-                    + i64::from(log.terms.has_short_lease) * HAS_SHORT_LEASE;
-                (2, log.first, log.end, role + terms, payload.freeze())
+                let features = i64::from(log.features.checks_forwarded) * CHECKS_FORWARDED
+                    + i64::from(log.features.has_short_lease) * HAS_SHORT_LEASE;
+                (2, log.first, log.end, role + features, payload.freeze())
             }
             Self::StartAt(at) => (3, *at, 0, 0, Bytes::new()),
             Self::Data(data) => (4, data.at, data.confirmed, data.time, data.bytes.clone()),
@@ -259,12 +260,12 @@ impl Frame {
                 wants_to_delete,
                 time,
             } => (5, *end, *wants_to_delete, *time, Bytes::new()),
-            Self::Refuse(why) => (
+            Self::Refuse(reason) => (
                 6,
                 0,
                 0,
                 0,
-                Bytes::copy_from_slice(cut_short(why).as_bytes()),
+                Bytes::copy_from_slice(truncate_text(reason).as_bytes()),
             ),
             Self::StepDown => (7, 0, 0, 0, Bytes::new()),
             Self::Restore => (8, 0, 0, 0, Bytes::new()),
@@ -283,13 +284,13 @@ impl Frame {
 
     /// Takes the first frame out of the received bytes; `None` until it has arrived completely.
     pub(super) fn decode(received: &mut BytesMut) -> Result<Option<Self>, BadFrame> {
-        Self::decode_within(received, LONGEST_PAYLOAD)
+        Self::decode_with_limit(received, MAX_PAYLOAD_LEN)
     }
 
     /// As [`Frame::decode`], with a lower limit for the payload.
-    pub(super) fn decode_within(
+    pub(super) fn decode_with_limit(
         received: &mut BytesMut,
-        longest: usize,
+        max_payload_len: usize,
     ) -> Result<Option<Self>, BadFrame> {
         let Some(head) = received.first_chunk::<HEADER_LEN>() else {
             return Ok(None);
@@ -298,12 +299,12 @@ impl Frame {
         let len = fields.get_u32() as usize;
         let kind = fields.get_u32();
         let numbers = [(); 3].map(|()| fields.get_i64());
-        let payload_sum = fields.get_u32();
-        let sum = fields.get_u32();
-        if sum != crc32fast::hash(&head[..HEADER_LEN - 4]) {
+        let payload_crc = fields.get_u32();
+        let header_crc = fields.get_u32();
+        if header_crc != crc32fast::hash(&head[..HEADER_LEN - 4]) {
             return Err(BadFrame::Checksum("header"));
         }
-        if len > longest {
+        if len > max_payload_len {
             return Err(BadFrame::Length(len));
         }
         if received.len() < HEADER_LEN + len {
@@ -312,15 +313,15 @@ impl Frame {
         }
         received.advance(HEADER_LEN);
         let payload = received.split_to(len).freeze();
-        if payload_sum != crc32fast::hash(&payload) {
+        if payload_crc != crc32fast::hash(&payload) {
             return Err(BadFrame::Checksum("payload"));
         }
-        Self::of(kind, numbers, payload)
+        Self::from_parts(kind, numbers, payload)
             .map(Some)
             .ok_or(BadFrame::Content(kind))
     }
 
-    fn of(kind: u32, [a, b, c]: [i64; 3], payload: Bytes) -> Option<Self> {
+    fn from_parts(kind: u32, [a, b, c]: [i64; 3], payload: Bytes) -> Option<Self> {
         let mut rest = &payload[..];
         Some(match kind {
             1 => Self::Join(Join::decode(&mut rest, [a, b, c])?, rest.try_into().ok()?),
@@ -329,7 +330,7 @@ impl Frame {
                 end: b,
                 newest_epoch: rest.try_get_i64().ok()?,
                 epochs: get_epochs(rest)?,
-                terms: MasterTerms {
+                features: MasterFeatures {
                     checks_forwarded: c & CHECKS_FORWARDED != 0,
                     has_short_lease: c & HAS_SHORT_LEASE != 0,
                 },
@@ -351,7 +352,7 @@ impl Frame {
                 wants_to_delete: b,
                 time: c,
             },
-            6 => Self::Refuse(cut_short(&String::from_utf8_lossy(rest)).to_owned()),
+            6 => Self::Refuse(truncate_text(&String::from_utf8_lossy(rest)).to_owned()),
             7 => Self::StepDown,
             8 => Self::Restore,
             9 => Self::Leave,
@@ -379,12 +380,12 @@ fn header(kind: u32, numbers: [i64; 3], payload: &[u8]) -> [u8; HEADER_LEN] {
     bytes
 }
 
-fn cut_short(text: &str) -> &str {
-    &text[..text.floor_char_boundary(LONGEST_TEXT)]
+fn truncate_text(text: &str) -> &str {
+    &text[..text.floor_char_boundary(MAX_TEXT_LEN)]
 }
 
 fn put_text(out: &mut BytesMut, text: &str) {
-    let text = cut_short(text);
+    let text = truncate_text(text);
     out.put_u16(text.len() as u16);
     out.put_slice(text.as_bytes());
 }

@@ -43,7 +43,7 @@ impl From<std::io::Error> for JoinError {
     }
 }
 
-fn challenge() -> Challenge {
+fn random_challenge() -> Challenge {
     let mut challenge = Challenge::default();
     for part in challenge.chunks_exact_mut(8) {
         // The standard library takes its keys from the system's source of random numbers.
@@ -54,41 +54,45 @@ fn challenge() -> Challenge {
 }
 
 impl Replication {
-    /// The slave's side. Returns what the master says about its log; `None`: it is a RocketMQ 4.9.8 master, which waits for an
-    /// offset.
+    /// Performs the slave's side of the handshake. Returns the master's description of its log, or `None` for a
+    /// RocketMQ 4.9.8 master, which waits for an offset.
     pub(super) async fn join(
         self: &Arc<Self>,
         stream: &mut LogStream,
     ) -> Result<Option<MasterLog>, JoinError> {
         send_offset(stream, -1).await?;
         let mut greeting = [0; Greeting::LEN];
-        let begun = match tokio::time::timeout(GREETING_TIMEOUT, stream.read(&mut greeting)).await {
-            Err(_) => return Ok(None),
-            Ok(Ok(0)) => return Err(ConnectionError::Closed.into()),
-            Ok(read) => read?,
-        };
-        let reading = tokio::time::timeout(
+        let received_len =
+            match tokio::time::timeout(GREETING_TIMEOUT, stream.read(&mut greeting)).await {
+                Err(_) => return Ok(None),
+                Ok(Ok(0)) => return Err(ConnectionError::Closed.into()),
+                Ok(read) => read?,
+            };
+        let read_rest = tokio::time::timeout(
             self.timings.handshake_step,
-            stream.read_exact(&mut greeting[begun..]),
+            stream.read_exact(&mut greeting[received_len..]),
         );
-        reading
+        read_rest
             .await
             .map_err(|_| ConnectionError::Silent(self.timings.handshake_step))??;
         let greeting =
             Greeting::decode(&greeting).ok_or(ConnectionError::Unexpected("a greeting"))?;
         let ha = self.clone();
-        let (part, needs_snapshot) = blocking(move || {
-            let part = ha.store.log_store().take_part(StoreRole::Slave)?;
-            Ok((part, ha.log.end() > 0 && !ha.log.journal.has_snapshot()))
+        let (epoch_state, needs_snapshot) = blocking(move || {
+            let epoch_state = ha.store.log_store().take_part(StoreRole::Slave)?;
+            Ok((
+                epoch_state,
+                ha.log.end() > 0 && !ha.log.journal.has_snapshot(),
+            ))
         })
         .await?;
         let account = self.account.as_ref();
         let join = Join {
             member: Member {
                 broker_id: self.identity.id,
-                store_id: part.store_id,
+                store_id: epoch_state.store_id,
             },
-            newest_epoch: part.newest_seen,
+            newest_epoch: epoch_state.newest_seen,
             broker_name: self.identity.name.clone(),
             access_key: account.map_or_else(String::new, |a| a.access_key().to_owned()),
             needs_snapshot,
@@ -96,7 +100,7 @@ impl Replication {
             log_file_size: Some(self.store.log().file_size()),
         };
         let proof = account.map_or(Proof::default(), |account| {
-            account.prove(&join.signed(&greeting.challenge))
+            account.prove(&join.bytes_to_sign(&greeting.challenge))
         });
         send(stream, &Frame::Join(join, proof)).await?;
         match FrameReader::default()
@@ -104,22 +108,23 @@ impl Replication {
             .await?
         {
             Frame::MasterLog(log) => Ok(Some(log)),
-            Frame::Refuse(why) => Err(JoinError::Refused(why)),
+            Frame::Refuse(reason) => Err(JoinError::Refused(reason)),
             Frame::Restore => Err(JoinError::MasterRestores),
             _ => Err(ConnectionError::Unexpected("what its log contains").into()),
         }
     }
 
-    /// The master's side. Returns the offset from which on the slave wants the log, and its account. A refused slave is told why.
+    /// Performs the master's side of the handshake. Returns the slave's start offset and its account. A refused slave
+    /// is sent the reason.
     pub(super) async fn admit(
         &self,
         peer: SocketAddr,
-        (reading, writing): (&mut ReadHalf<'_>, &mut WriteHalf<'_>),
+        (reader, writer): (&mut ReadHalf<'_>, &mut WriteHalf<'_>),
         received: &mut FrameReader,
     ) -> Result<(i64, SlaveAccount), JoinError> {
-        let admitted = self.shake_hands(peer, reading, writing, received).await;
-        if let Err(JoinError::Refused(why)) = &admitted {
-            send(writing, &Frame::Refuse(why.clone())).await?;
+        let admitted = self.shake_hands(peer, reader, writer, received).await;
+        if let Err(JoinError::Refused(reason)) = &admitted {
+            send(writer, &Frame::Refuse(reason.clone())).await?;
         }
         admitted
     }
@@ -127,57 +132,62 @@ impl Replication {
     async fn shake_hands(
         &self,
         peer: SocketAddr,
-        reading: &mut ReadHalf<'_>,
-        writing: &mut WriteHalf<'_>,
+        reader: &mut ReadHalf<'_>,
+        writer: &mut WriteHalf<'_>,
         received: &mut FrameReader,
     ) -> Result<(i64, SlaveAccount), JoinError> {
-        let challenge = challenge();
+        let challenge = random_challenge();
         write_all(
-            writing,
+            writer,
             &mut [IoSlice::new(&Greeting { challenge }.encode())],
         )
         .await?;
-        let Frame::Join(join, proof) = received.next(reading, self.timings.handshake_step).await?
+        let Frame::Join(join, proof) = received.next(reader, self.timings.handshake_step).await?
         else {
             return Err(ConnectionError::Unexpected("its name and account").into());
         };
         let account = SlaveAccount {
             access_key: join.access_key.clone(),
-            signed: join.signed(&challenge),
+            signed_bytes: join.bytes_to_sign(&challenge),
             proof,
             wants_users: join.wants_users,
         };
-        self.check(peer, &join, &account)
+        self.validate_join(peer, &join, &account)
             .map_err(JoinError::Refused)?;
         let store = self.store.clone();
-        let part = blocking(move || store.log_store().take_part(StoreRole::Master)).await?;
+        let epoch_state = blocking(move || store.log_store().take_part(StoreRole::Master)).await?;
         let is_outdated = if self.role.is_elected() {
-            join.newest_epoch > part.newest_seen
+            join.newest_epoch > epoch_state.newest_seen
         } else {
-            part.is_outdated_by(join.newest_epoch)
+            epoch_state.is_outdated_by(join.newest_epoch)
         };
         if is_outdated && self.role.is_elected() {
             return Err(JoinError::Refused(format!(
                 "the slave knows epoch {}, and the master's is {}: it had a configured role before, or belongs to another set. If its \
                  messages are of this set, run `mqadmin broker elect {}`: the next epoch is above both",
-                join.newest_epoch, part.newest_seen, self.identity.name
+                join.newest_epoch, epoch_state.newest_seen, self.identity.name
             )));
         }
         if is_outdated {
             return Err(JoinError::Refused(format!(
                 "a slave was promoted to master after {}, whose epoch is {}; this slave knows epoch {}. Stop the old master, and \
                  start it with brokerRole=SLAVE and a brokerId of its own",
-                self.identity.address, part.newest_seen, join.newest_epoch
+                self.identity.address, epoch_state.newest_seen, join.newest_epoch
             )));
         }
+        // After a power cut, this master first copies the end of its log back from a slave.
         if self.log.must_restore() {
-            let is_it = |member: &Member| member.store_id == join.member.store_id;
-            let takes_any_offer =
-                part.in_sync.is_empty() || !self.config.get().insists_on_restore();
-            if takes_any_offer || part.in_sync.iter().any(is_it) {
+            let is_joining_slave = |member: &Member| member.store_id == join.member.store_id;
+            let restores_from_any_slave =
+                epoch_state.in_sync.is_empty() || !self.config.get().insists_on_restore();
+            if restores_from_any_slave || epoch_state.in_sync.iter().any(is_joining_slave) {
                 return Err(JoinError::MasterRestores);
             }
-            let ids: Vec<_> = part.in_sync.iter().map(|member| member.broker_id).collect();
+            let ids: Vec<_> = epoch_state
+                .in_sync
+                .iter()
+                .map(|member| member.broker_id)
+                .collect();
             return Err(JoinError::Refused(format!(
                 "the master had a power cut, and needs its last messages from a slave that was in sync (brokerId {ids:?}): start \
                  one with its store. If all of them are lost, set minInSyncReplicas=1 on the master until this slave is in sync"
@@ -186,14 +196,14 @@ impl Replication {
         let log = self.store.log();
         let mut master_log = self.describe_log(StoreRole::Master).await?;
         if join.log_file_size.is_some() {
-            master_log.terms.checks_forwarded = true;
-            master_log.terms.has_short_lease = self.role.is_quick;
+            master_log.features.checks_forwarded = true;
+            master_log.features.has_short_lease = self.role.is_quick;
         }
-        send(writing, &Frame::MasterLog(master_log)).await?;
-        let at = match received.next(reading, self.timings.handshake_step).await? {
+        send(writer, &Frame::MasterLog(master_log)).await?;
+        let at = match received.next(reader, self.timings.handshake_step).await? {
             Frame::StartAt(at) => at,
             Frame::LacksConfirmed(at) => {
-                may_block(|| self.yield_to_slave(peer, at));
+                may_block(|| self.handle_missing_confirmed_records(peer, at));
                 return Err(ConnectionError::Closed.into());
             }
             _ => return Err(ConnectionError::Unexpected("the offset to begin with").into()),
@@ -211,7 +221,7 @@ impl Replication {
         }
         self.slaves
             .begin(peer, Some(join.member), at, at)
-            .map_err(|crowded| JoinError::Refused(crowded.to_string()))?;
+            .map_err(|error| JoinError::Refused(error.to_string()))?;
         Ok((at, account))
     }
 
@@ -219,20 +229,25 @@ impl Replication {
     pub(super) async fn describe_log(&self, role: StoreRole) -> Result<MasterLog, StoreError> {
         let store = self.store.clone();
         let log = self.store.log();
-        let part = blocking(move || store.log_store().take_part(role)).await?;
+        let epoch_state = blocking(move || store.log_store().take_part(role)).await?;
         Ok(MasterLog {
             first: log.min_offset().get().max(0),
             end: log.max_offset().get(),
-            newest_epoch: part.newest_seen,
-            epochs: part.epochs,
-            terms: Default::default(),
+            newest_epoch: epoch_state.newest_seen,
+            epochs: epoch_state.epochs,
+            features: Default::default(),
             journaling_role: Some(self.config.get().store.broker_role)
                 .filter(|_| role == StoreRole::Master),
         })
     }
 
     /// Checks account, role, broker name and file size. The error tells the slave why it is refused.
-    fn check(&self, peer: SocketAddr, join: &Join, account: &SlaveAccount) -> Result<(), String> {
+    fn validate_join(
+        &self,
+        peer: SocketAddr,
+        join: &Join,
+        account: &SlaveAccount,
+    ) -> Result<(), String> {
         if !may_copy(self.access.as_deref(), peer.ip(), Some(account)) {
             return Err(format!(
                 "access control is on, and the slave does not use an admin account of the master (accessKey={}): set \
@@ -244,17 +259,17 @@ impl Replication {
         if let Some(users) = self.users.as_ref().filter(|_| account.wants_users) {
             users.check_receiver(account)?;
         }
-        let own = &self.identity;
+        let identity = &self.identity;
         if self.config.get().is_slave() {
             return Err(format!(
                 "the broker at {} is a slave, not a master",
-                own.address
+                identity.address
             ));
         }
-        if join.broker_name != own.name {
+        if join.broker_name != identity.name {
             return Err(format!(
                 "the slave has brokerName={}, the master {}: they must be the same",
-                join.broker_name, own.name
+                join.broker_name, identity.name
             ));
         }
         let own_size = self.store.log().file_size();

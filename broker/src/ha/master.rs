@@ -1,4 +1,5 @@
-//! The addresses and state of a slave's master.
+//! What a slave knows about its master: the addresses, its capabilities, and the state of the replication connection.
+//! The replication tasks write this state; health checks and request forwarding read it.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
@@ -21,47 +22,48 @@ pub(super) const NO_MASTER: &str = "no name server has told this slave where its
 pub struct Places {
     /// Where slaves copy the log from.
     pub log: String,
-    /// Where clients reach it.
+    /// Where clients reach the master.
     pub clients: String,
 }
 
 /// What a slave knows of its master.
 #[derive(Debug)]
 pub struct Master {
-    /// `haMasterAddress`, until this broker has been master.
-    set: Mutex<Option<String>>,
-    /// Whether the last master that this broker has copied writes a journal. `None`: it has copied none since its start.
+    /// `haMasterAddress`. Cleared once this broker has been master itself.
+    configured_address: Mutex<Option<String>>,
+    /// Whether the last master that this broker has copied writes its metadata changes to the log (the journal). `None`
+    /// if no master was copied since the start.
     pub(super) has_journal: watch::Sender<Option<bool>>,
-    places: watch::Sender<Option<Places>>,
-    is_away: watch::Sender<bool>,
-    /// When that last became true, as [`boot_time`].
-    away_since: Mutex<Duration>,
-    /// The address of the last master, if it checks the rights of clients whose requests are passed on.
-    pub(super) checking: Mutex<Option<String>>,
-    /// Held while the log grows: no message arrives while queues are deleted.
-    pub(super) growing: tokio::sync::Mutex<()>,
-    /// Offset of the last record that arrived damaged.
-    damaged: AtomicI64,
-    /// `Ok`: the slave is connected, and its log is the beginning of the master's. `None`: its first attempt is running.
+    addresses: watch::Sender<Option<Places>>,
+    is_unreachable: watch::Sender<bool>,
+    /// When `is_unreachable` last became true, on the [`boot_time`] clock.
+    unreachable_since: Mutex<Duration>,
+    /// The address of the last master, if it checks the permissions of clients whose requests are forwarded.
+    pub(super) authorizing_master: Mutex<Option<String>>,
+    /// Held while appending to the log and while deleting queues, so that no message arrives during a deletion.
+    pub(super) append_lock: tokio::sync::Mutex<()>,
+    /// Offset of the last record that arrived corrupt.
+    last_corrupt_offset: AtomicI64,
+    /// `Ok` if the slave is connected and its log is a prefix of the master's. `None` during the first attempt.
     connection: watch::Sender<Option<Result<(), String>>>,
-    /// Whether that error stays until an operator changes something.
+    /// Whether the error in `connection` persists until an operator changes something.
     pub(super) needs_operator: AtomicBool,
     pub(super) progress: Progress,
     /// Fires when this broker becomes master itself.
-    pub(super) left: Mutex<CancellationToken>,
+    pub(super) follow_token: Mutex<CancellationToken>,
     /// Fires when this broker is about to stop.
     pub(super) leaving: CancellationToken,
     /// Whether the master of the present connection lets a slave leave the in-sync set.
-    pub(super) is_leavable: watch::Sender<bool>,
+    pub(super) supports_leave: watch::Sender<bool>,
     /// The tasks that copy from the master.
-    pub(super) copying: TaskTracker,
+    pub(super) copy_tasks: TaskTracker,
 }
 
 impl Master {
-    /// `set` is the configured `haMasterAddress`, if any.
-    pub(crate) fn new(set: Option<String>) -> Self {
+    /// `configured_address` is `haMasterAddress`, if set.
+    pub(crate) fn new(configured_address: Option<String>) -> Self {
         // Until a name server reports the client port, assume that it is one below the replication port.
-        let places = set.as_ref().and_then(|log| {
+        let addresses = configured_address.as_ref().and_then(|log| {
             let (host, port) = log.rsplit_once(':')?;
             let port = port.parse::<u16>().ok()?.checked_sub(1)?;
             let log = log.clone();
@@ -69,41 +71,41 @@ impl Master {
             Some(Places { log, clients })
         });
         Self {
-            set: Mutex::new(set),
-            away_since: Mutex::new(boot_time()),
-            checking: Mutex::default(),
+            configured_address: Mutex::new(configured_address),
+            unreachable_since: Mutex::new(boot_time()),
+            authorizing_master: Mutex::default(),
             has_journal: watch::Sender::new(None),
-            is_away: watch::Sender::new(places.is_none()),
-            places: watch::Sender::new(places),
-            growing: tokio::sync::Mutex::default(),
-            damaged: AtomicI64::new(-1),
+            is_unreachable: watch::Sender::new(addresses.is_none()),
+            addresses: watch::Sender::new(addresses),
+            append_lock: tokio::sync::Mutex::default(),
+            last_corrupt_offset: AtomicI64::new(-1),
             connection: watch::Sender::new(None),
             needs_operator: AtomicBool::new(false),
             progress: Progress::default(),
-            left: Mutex::default(),
+            follow_token: Mutex::default(),
             leaving: CancellationToken::new(),
-            is_leavable: watch::Sender::new(false),
-            copying: TaskTracker::new(),
+            supports_leave: watch::Sender::new(false),
+            copy_tasks: TaskTracker::new(),
         }
     }
 
     /// Uses the addresses from `mqadmin electMaster`.
-    pub(super) fn at(places: Places) -> Self {
+    pub(super) fn with_addresses(addresses: Places) -> Self {
         Self {
-            is_away: watch::Sender::new(false),
-            places: watch::Sender::new(Some(places)),
+            is_unreachable: watch::Sender::new(false),
+            addresses: watch::Sender::new(Some(addresses)),
             ..Self::new(None)
         }
     }
 
-    /// This broker was master: what it knew of the one before it is outdated.
+    /// Clears what is known about the previous master. Called when this broker is demoted.
     pub(super) fn forget(&self) {
-        *self.set.lock() = None;
-        self.places.send_replace(None);
+        *self.configured_address.lock() = None;
+        self.addresses.send_replace(None);
         self.connection.send_replace(None);
         self.has_journal.send_replace(None);
-        self.progress.master_is_away();
-        self.note_whether_away();
+        self.progress.record_master_unreachable();
+        self.update_reachability();
     }
 
     pub(crate) fn writes_journal(&self) -> bool {
@@ -111,84 +113,88 @@ impl Master {
     }
 
     /// Sets the addresses of the elected master. Returns whether they changed.
-    pub(super) fn is_at(&self, elected: &Places) -> bool {
-        let is_new = self
-            .places
-            .send_if_modified(|places| places.replace(elected.clone()).as_ref() != Some(elected));
-        self.note_whether_away();
+    pub(super) fn set_addresses(&self, elected: &Places) -> bool {
+        let is_new = self.addresses.send_if_modified(|addresses| {
+            addresses.replace(elected.clone()).as_ref() != Some(elected)
+        });
+        self.update_reachability();
         is_new
     }
 
-    /// Reads the master's addresses from a name server's answer to a registration. It may still name this broker, at `own`.
-    pub(crate) fn heard(&self, answer: &Registered, own: &str) {
-        let told = |address: Option<&str>| address.filter(|a| !a.is_empty()).map(str::to_owned);
+    /// Reads the master's addresses from a name server's answer to a registration. Ignores an answer that still names
+    /// this broker (`local_address`).
+    pub(crate) fn update_from_registration(&self, answer: &Registered, local_address: &str) {
+        let non_empty =
+            |address: Option<&str>| address.filter(|a| !a.is_empty()).map(str::to_owned);
         let log = self
-            .set
+            .configured_address
             .lock()
             .clone()
-            .or_else(|| told(answer.ha_server_addr.as_deref()));
-        let Some((log, clients)) =
-            log.zip(told(answer.master_addr.as_deref()).filter(|master| master != own))
+            .or_else(|| non_empty(answer.ha_server_addr.as_deref()));
+        let Some((log, clients)) = log
+            .zip(non_empty(answer.master_addr.as_deref()).filter(|master| master != local_address))
         else {
             return;
         };
-        self.is_at(&Places { log, clients });
+        self.set_addresses(&Places { log, clients });
     }
 
-    fn note_whether_away(&self) {
-        self.is_away.send_modify(|is_away| {
-            if !*is_away {
-                *self.away_since.lock() = boot_time();
+    fn update_reachability(&self) {
+        self.is_unreachable.send_modify(|is_unreachable| {
+            if !*is_unreachable {
+                *self.unreachable_since.lock() = boot_time();
             }
-            *is_away = self.trouble().is_some() || self.places().is_none();
+            *is_unreachable = self.trouble().is_some() || self.places().is_none();
         });
     }
 
     /// For how long this slave has had no master that it can reach.
-    pub(crate) fn time_away(&self) -> Duration {
-        let is_away = *self.is_away.borrow();
-        if is_away {
-            boot_time().saturating_sub(*self.away_since.lock())
+    pub(crate) fn unreachable_for(&self) -> Duration {
+        let is_unreachable = *self.is_unreachable.borrow();
+        if is_unreachable {
+            boot_time().saturating_sub(*self.unreachable_since.lock())
         } else {
             Duration::ZERO
         }
     }
 
-    /// The master's address for clients, if it checks their rights itself.
-    pub(crate) fn checking_address(&self) -> Option<String> {
+    /// The master's client address, if the master checks the permissions of forwarded requests itself.
+    pub(crate) fn authorizing_address(&self) -> Option<String> {
         let address = self.places()?.clients;
-        (self.checking.lock().as_ref() == Some(&address)).then_some(address)
+        (self.authorizing_master.lock().as_ref() == Some(&address)).then_some(address)
     }
 
-    /// Whether this slave has copied a master of an earlier release last.
+    /// Whether the last copied master runs an earlier release, which does not check the client's permissions on
+    /// forwarded requests.
     pub(crate) fn trusts_slaves(&self) -> bool {
-        self.has_journal.borrow().is_some() && self.checking.lock().is_none()
+        self.has_journal.borrow().is_some() && self.authorizing_master.lock().is_none()
     }
 
-    /// Tells whether this slave has no master that it can reach.
-    pub(crate) fn watch_away(&self) -> watch::Receiver<bool> {
-        self.is_away.subscribe()
+    /// Subscribes to whether this slave is without a reachable master.
+    pub(crate) fn watch_unreachable(&self) -> watch::Receiver<bool> {
+        self.is_unreachable.subscribe()
     }
 
-    /// Notes a damaged record. Returns whether it also arrived damaged last time, which means the master's copy is
-    /// damaged.
-    pub(super) fn has_damaged(&self, at: i64) -> bool {
-        self.damaged.swap(at, Ordering::Relaxed) == at
+    /// Records that the record at `at` arrived corrupt. Returns whether it did so last time too, which means that the
+    /// master's copy is corrupt.
+    pub(super) fn record_corruption(&self, at: i64) -> bool {
+        self.last_corrupt_offset.swap(at, Ordering::Relaxed) == at
     }
 
-    /// Why the log is not copied, if it is not.
+    /// The error that currently stops replication, if any.
     pub fn trouble(&self) -> Option<String> {
         self.connection.borrow().clone()?.err()
     }
 
-    /// As [`Master::trouble`], also before the first attempt has ended. A slave whose master is away still serves consumers.
-    pub(crate) fn why_no_copy(&self) -> Option<Problem> {
+    /// The health problem of a slave that is not replicating, including during its first attempt. An unreachable master
+    /// only degrades the slave, which still serves consumers.
+    pub(crate) fn replication_problem(&self) -> Option<Problem> {
         let (impact, reason) = match self.connection.borrow().clone() {
             Some(Ok(())) => return None,
-            Some(Err(why)) if self.needs_operator.load(Ordering::Relaxed) => {
-                (Impact::NotReady, why)
+            Some(Err(reason)) if self.needs_operator.load(Ordering::Relaxed) => {
+                (Impact::NotReady, reason)
             }
-            Some(Err(why)) => (Impact::Degraded, why),
+            Some(Err(reason)) => (Impact::Degraded, reason),
             None if self.places().is_none() => (Impact::Degraded, NO_MASTER.to_owned()),
             None => (
                 Impact::NotReady,
@@ -198,26 +204,26 @@ impl Master {
         Some(Problem::new(impact, ProblemKind::Replication, reason))
     }
 
-    pub(super) fn set_trouble(&self, trouble: Option<String>) {
+    pub(super) fn set_replication_error(&self, error: Option<String>) {
         self.connection
-            .send_replace(Some(trouble.map_or(Ok(()), Err)));
-        self.note_whether_away();
+            .send_replace(Some(error.map_or(Ok(()), Err)));
+        self.update_reachability();
     }
 
     /// Returns when the slave has compared its log with the master's, and copies it.
-    pub(super) async fn logs_match(&self) {
+    pub(super) async fn wait_until_logs_match(&self) {
         let mut known = self.connection.subscribe();
         let _ = known.wait_for(|state| *state == Some(Ok(()))).await;
     }
 
     /// Subscribes to changes of the addresses.
     pub(super) fn watch(&self) -> watch::Receiver<Option<Places>> {
-        self.places.subscribe()
+        self.addresses.subscribe()
     }
 
     /// The last known addresses.
     pub fn places(&self) -> Option<Places> {
-        self.places.borrow().clone()
+        self.addresses.borrow().clone()
     }
 }
 
@@ -243,20 +249,20 @@ mod tests {
     fn the_masters_address_comes_from_the_configuration_or_the_name_servers() {
         let told = Master::new(None);
         assert_eq!(told.places(), None);
-        assert!(*told.watch_away().borrow());
-        told.heard(&Registered::default(), "own:1");
+        assert!(*told.watch_unreachable().borrow());
+        told.update_from_registration(&Registered::default(), "own:1");
         assert_eq!(told.places(), None, "they know none yet");
-        told.heard(&answer("m:2", "m:1"), "own:1");
+        told.update_from_registration(&answer("m:2", "m:1"), "own:1");
         assert_eq!(told.places(), places("m:2", "m:1"));
-        told.heard(&Registered::default(), "own:1");
+        told.update_from_registration(&Registered::default(), "own:1");
         assert_eq!(told.places(), places("m:2", "m:1"), "it may come back");
-        assert!(!*told.watch_away().borrow());
-        told.set_trouble(Some("it does not answer".to_owned()));
-        assert!(*told.watch_away().borrow());
+        assert!(!*told.watch_unreachable().borrow());
+        told.set_replication_error(Some("it does not answer".to_owned()));
+        assert!(*told.watch_unreachable().borrow());
 
-        let set = Master::new(Some("s:10912".into()));
-        assert_eq!(set.places(), places("s:10912", "s:10911"));
-        set.heard(&answer("m:2", "m:1"), "own:1");
-        assert_eq!(set.places(), places("s:10912", "m:1"));
+        let configured_address = Master::new(Some("s:10912".into()));
+        assert_eq!(configured_address.places(), places("s:10912", "s:10911"));
+        configured_address.update_from_registration(&answer("m:2", "m:1"), "own:1");
+        assert_eq!(configured_address.places(), places("s:10912", "m:1"));
     }
 }

@@ -1,29 +1,30 @@
-//! Replication: a slave copies the log of its master byte by byte, and builds its tables from that (`HAService` and `SlaveSynchronize` of
-//! RocketMQ 4.9.8).
+//! Replication and failover within a broker set (a master and its slaves). A slave copies the commit log of its master
+//! byte by byte, and builds its metadata tables from the journal records in that log (`HAService` and
+//! `SlaveSynchronize` of RocketMQ 4.9.8).
 //!
 //! | module | what |
 //! |---|---|
 //! | `plain` | the replication protocol of RocketMQ 4.9.8, as pure functions |
 //! | `frame` | the replication protocol between mini-MQ brokers, as pure functions |
-//! | `exchange`, `join` | reads and writes its frames; the handshake |
+//! | `exchange`, `join` | socket I/O for frames; the handshake |
 //! | `port` | the port from which slaves copy the log |
-//! | `feed` | sends them the log |
+//! | `feed` | a master sends the log to its slaves |
 //! | `master` | a slave's master: its addresses and state |
 //! | `range` | decides from which offset a slave copies, and whether both logs match |
 //! | `follow`, `copy` | a slave copies the log: retries and restarts; one connection |
 //! | `confirmed` | no member truncates what is confirmed; a master that lacks some of it gives up its role |
-//! | `members`, `repair` | decides to copy a damaged part, to wait or to give it up; does that in a running broker |
+//! | `repair_sources`, `repair` | find a copy of a corrupt part of the log; repair it at run time |
 //! | `restore` | a master gets back from a slave what a power cut has removed |
 //! | `tables` | a slave copies topics, groups and offsets of a master that writes no journal |
 //! | `slave_access` | whether a slave may copy the log |
 //! | `users` | slaves get their master's users and policies |
 //! | `status` | the state of replication for operators |
-//! | `sickness` | whether this broker's disk hangs or is slow |
+//! | `machine_health` | whether this broker's disk hangs or is slow |
 //! | `role` | whether this broker is master or slave: a pure state machine |
-//! | `transition` | carries out its actions |
+//! | `transition` | executes the actions of the state machine |
 //! | `role_files` | keeps a role that a command has assigned |
-//! | `report`, `promotion` | its events: from name servers, and from `mqadmin electMaster` |
-//! | `forwarding` | whether a former master passes requests on |
+//! | `heartbeat`, `promotion` | role events from name servers, and from `mqadmin electMaster` |
+//! | `forwarding` | whether a former master forwards requests |
 
 mod confirmed;
 mod copy;
@@ -34,12 +35,12 @@ mod forwarding;
 mod frame;
 mod join;
 mod master;
-mod members;
 mod plain;
 pub(crate) mod port;
 mod promotion;
 mod range;
 mod repair;
+mod repair_sources;
 mod report;
 mod restore;
 mod role;
@@ -77,8 +78,8 @@ use crate::waiting::Waiting;
 
 pub(crate) use forwarding::Forwarding;
 pub(crate) use master::{Master, Places};
-pub(crate) use members::{LONGEST_COPY, Members, Remedy, own_copy};
 pub(crate) use promotion::CATCH_UP;
+pub(crate) use repair_sources::{MAX_REPAIR_LEN, RepairAction, RepairSources, local_intact_copy};
 pub(crate) use role::Event;
 pub(crate) use role_files::{AssignedRole, RoleFiles};
 pub(crate) use sickness::Sickness;
@@ -87,6 +88,7 @@ pub(crate) use users::{RequestHash, SetUsers, UsersFolderLock};
 
 /// Maximum number of log bytes sent or received at once. A chunk fits in the CPU cache while it is checked and copied.
 const CHUNK_LEN: i64 = 256 << 10;
+/// How often a slave renews the master's lease, by an acknowledgement, within one lease duration.
 const RENEWALS_PER_LEASE: u32 = 5;
 
 /// Keeps this broker's role, and copies the log from its master or to its slaves.
@@ -114,27 +116,32 @@ pub(crate) struct Replication {
     pub(crate) access: Option<Arc<AccessControl>>,
     /// `None` if ACL 2.0 is off.
     pub(crate) users: Option<Arc<SetUsers>>,
-    /// Why a damaged part of the log is not repaired yet.
-    pub(crate) repair_trouble: Mutex<Option<String>>,
-    pub(crate) offers: restore::Offers,
-    pub(crate) diagnosis: sickness::Diagnosis,
+    /// Why a corrupt part of the log is not repaired yet.
+    pub(crate) repair_problem: Mutex<Option<String>>,
+    pub(crate) restore_offers: restore::RestoreOffers,
+    pub(crate) machine_health: sickness::Diagnosis,
     pub(crate) stopping: CancellationToken,
+    /// Cancelling this token restarts the broker.
     pub(crate) start_again: CancellationToken,
     pub(crate) tasks: TaskTracker,
 }
 
-/// Runs work that waits for the disk on a thread for blocking work.
+/// Runs disk I/O on a thread for blocking work.
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
 ) -> Result<T, StoreError> {
     in_thread(work).await.unwrap_or(Err(StoreError::Closed))
 }
 
-/// Reads at most `most` bytes of the log from offset `at` on, all from one file; `None`: they are deleted.
-async fn read_log(log: &Arc<CommitLog>, at: i64, most: i64) -> Result<Option<Bytes>, StoreError> {
+/// Reads at most `max_len` bytes of the log from offset `at` on, all from one file. Returns `None` if they are deleted.
+async fn read_log(
+    log: &Arc<CommitLog>,
+    at: i64,
+    max_len: i64,
+) -> Result<Option<Bytes>, StoreError> {
     let from = PhysicalOffset(at);
     let end = log.max_offset().min(log.next_file_start(from));
-    let len = usize::try_from((end.get() - at).min(most)).unwrap_or(0);
+    let len = usize::try_from((end.get() - at).min(max_len)).unwrap_or(0);
     let read = match log.read(from, len, false)? {
         LogRead::WouldWait => {
             let log = log.clone();
@@ -148,13 +155,14 @@ async fn read_log(log: &Arc<CommitLog>, at: i64, most: i64) -> Result<Option<Byt
     })
 }
 
-/// As [`read_log`], with zeros for what the disk has lost. For a receiver that checks the records, and so notices the hole.
+/// Like [`read_log`], but returns zeros for unreadable bytes. Only for a receiver that validates the records, and so
+/// notices the corruption.
 async fn read_log_or_zeros(
     log: &Arc<CommitLog>,
     at: i64,
-    most: i64,
+    max_len: i64,
 ) -> Result<Option<Bytes>, StoreError> {
-    if let Ok(Some(bytes)) = read_log(log, at, most).await {
+    if let Ok(Some(bytes)) = read_log(log, at, max_len).await {
         return Ok(Some(bytes));
     }
     let log = log.clone();
@@ -162,7 +170,7 @@ async fn read_log_or_zeros(
         let end = log
             .max_offset()
             .min(log.next_file_start(PhysicalOffset(at)));
-        let bytes = internal::salvage(&log, at..end.get().min(at + most))?;
+        let bytes = internal::salvage(&log, at..end.get().min(at + max_len))?;
         Ok((at >= log.min_offset().get()).then_some(bytes))
     })
     .await

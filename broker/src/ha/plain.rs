@@ -10,7 +10,7 @@ use super::frame::Greeting;
 pub(super) const HEAD_LEN: usize = 12;
 
 /// The receive buffer of a Java slave holds 4 MiB: a block with its head.
-pub(super) const LONGEST_BLOCK: usize = (4 << 20) - HEAD_LEN;
+pub(super) const MAX_BLOCK_LEN: usize = (4 << 20) - HEAD_LEN;
 
 /// The head of a block with `len` bytes of the log from offset `at` on.
 pub(super) fn head(at: i64, len: usize) -> [u8; HEAD_LEN] {
@@ -23,12 +23,12 @@ pub(super) fn head(at: i64, len: usize) -> [u8; HEAD_LEN] {
 
 /// Reads the offsets that a slave sends.
 #[derive(Debug, Default)]
-pub(super) struct Offsets {
+pub(super) struct OffsetDecoder {
     /// Bytes of an offset that is not complete yet.
     partial: Vec<u8>,
 }
 
-impl Offsets {
+impl OffsetDecoder {
     /// The last complete offset after these bytes arrived. Earlier ones are outdated.
     pub(super) fn newest(&mut self, bytes: &[u8]) -> Option<i64> {
         self.partial.extend_from_slice(bytes);
@@ -50,11 +50,11 @@ pub(super) struct LogState {
     pub(super) end: i64,
     /// Where the log ended when this broker started.
     pub(super) end_at_start: i64,
-    /// Up to where the slave's address was sent the log since then.
+    /// The offset up to which the log was sent to the slave's address since this broker started.
     pub(super) sent_before: i64,
 }
 
-/// Why the master refuses the offset that a RocketMQ 4.9.8 slave requests, and what helps. "It" is the slave.
+/// Why the master refuses the offset that a RocketMQ 4.9.8 slave requests. In the messages, "it" is the slave.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum BadOffset {
     #[error("it requests offset {0}; only offsets from 0 on exist, so it is not a slave")]
@@ -74,7 +74,7 @@ pub(crate) enum BadOffset {
          then it has not sent that much to this address: the slave may have messages that this broker lost. Start the slave \
          with an empty store folder; or, if only its address has changed, restart this broker"
     )]
-    MaybeLostHere { requested: i64, end_at_start: i64 },
+    MayHaveDiverged { requested: i64, end_at_start: i64 },
 }
 
 /// The offset from which on a slave is sent the log, if the first offset it sends is `requested`.
@@ -93,7 +93,7 @@ pub(super) fn start_offset(requested: i64, log: LogState) -> Result<i64, BadOffs
         _ if requested > end => Err(BadOffset::Beyond { requested, end }),
         _ if requested < first => Err(BadOffset::Deleted { requested, first }),
         // All logs have the same first byte, so a slave that has only this byte has nothing wrong.
-        _ if requested > end_at_start.max(sent_before).max(1) => Err(BadOffset::MaybeLostHere {
+        _ if requested > end_at_start.max(sent_before).max(1) => Err(BadOffset::MayHaveDiverged {
             requested,
             end_at_start,
         }),
@@ -103,15 +103,15 @@ pub(super) fn start_offset(requested: i64, log: LogState) -> Result<i64, BadOffs
 
 /// Reads the blocks that a master sends.
 #[derive(Debug, Default)]
-pub(super) struct Blocks {
+pub(super) struct BlockDecoder {
     /// Offset of the next byte of the current block, and how many bytes of it are missing.
     at: i64,
-    left: usize,
+    remaining: usize,
 }
 
 /// Bytes of the log from offset `at` on. Without bytes it is a heartbeat.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Part {
+pub(super) struct LogChunk {
     pub(super) at: i64,
     pub(super) bytes: Bytes,
 }
@@ -125,35 +125,38 @@ pub(super) enum BadBlock {
     LateGreeting,
 }
 
-impl Blocks {
+impl BlockDecoder {
     /// Takes the next part of the log out of the received bytes; `None`: more bytes have to arrive first. A long block is
     /// returned in several parts.
-    pub(super) fn next(&mut self, received: &mut BytesMut) -> Result<Option<Part>, BadBlock> {
-        let begins = self.left == 0;
+    pub(super) fn next(&mut self, received: &mut BytesMut) -> Result<Option<LogChunk>, BadBlock> {
+        let begins = self.remaining == 0;
         if begins {
             if received.len() < HEAD_LEN {
                 return Ok(None);
             }
-            // A greeting would pass for the head of a block, and an empty slave accepts any offset.
-            if received.starts_with(&Greeting::BEGIN) {
+            // The late greeting of a mini-MQ master would parse as the head of a block, and an empty slave accepts any
+            // offset.
+            if received.starts_with(&Greeting::MAGIC) {
                 return Err(BadBlock::LateGreeting);
             }
             let at = received.get_i64();
             let len = received.get_i32();
             self.at = at;
-            self.left = usize::try_from(len)
+            self.remaining = usize::try_from(len)
                 .ok()
-                .filter(|len| at >= 0 && *len <= LONGEST_BLOCK)
+                .filter(|len| at >= 0 && *len <= MAX_BLOCK_LEN)
                 .ok_or(BadBlock::Head { at, len })?;
         }
-        let bytes = received.split_to(self.left.min(received.len())).freeze();
-        if bytes.is_empty() && self.left > 0 {
+        let bytes = received
+            .split_to(self.remaining.min(received.len()))
+            .freeze();
+        if bytes.is_empty() && self.remaining > 0 {
             return Ok(None);
         }
         let at = self.at;
         self.at += bytes.len() as i64;
-        self.left -= bytes.len();
-        Ok(Some(Part { at, bytes }))
+        self.remaining -= bytes.len();
+        Ok(Some(LogChunk { at, bytes }))
     }
 }
 
@@ -204,7 +207,7 @@ mod tests {
             (501, {
                 let requested = 501;
                 let end_at_start = 500;
-                BadOffset::MaybeLostHere {
+                BadOffset::MayHaveDiverged {
                     requested,
                     end_at_start,
                 }
@@ -216,7 +219,7 @@ mod tests {
 
     #[test]
     fn offsets_that_arrive_in_pieces_give_the_newest_complete_one() {
-        let mut offsets = Offsets::default();
+        let mut offsets = OffsetDecoder::default();
         let sent: Vec<u8> = [7_i64, 8, 9].iter().flat_map(|n| n.to_be_bytes()).collect();
         assert_eq!(offsets.newest(&sent[..3]), None);
         assert_eq!(offsets.newest(&sent[3..17]), Some(8));
@@ -232,7 +235,7 @@ mod tests {
             sent.extend(bytes);
         }
         for step in 1..=sent.len() {
-            let mut blocks = Blocks::default();
+            let mut blocks = BlockDecoder::default();
             let mut received = BytesMut::new();
             let mut log = Vec::new();
             let mut heartbeats = 0;
@@ -255,7 +258,7 @@ mod tests {
     #[test]
     fn an_answer_that_is_not_a_block_is_an_error() {
         let mut received = BytesMut::from(&b"HTTP/1.1 400 Bad Request"[..]);
-        let error = Blocks::default().next(&mut received).unwrap_err();
+        let error = BlockDecoder::default().next(&mut received).unwrap_err();
         assert!(error.to_string().contains("not a master"), "{error}");
     }
 
@@ -263,7 +266,7 @@ mod tests {
     fn a_late_greeting_is_not_a_block() {
         let challenge = Default::default();
         let mut received = BytesMut::from(&Greeting { challenge }.encode()[..]);
-        let next = Blocks::default().next(&mut received);
+        let next = BlockDecoder::default().next(&mut received);
         assert_eq!(next, Err(BadBlock::LateGreeting));
     }
 }

@@ -22,8 +22,8 @@ use super::Replication;
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The port for slaves of a broker whose clients use `port`; 0: any free port.
-pub(crate) fn port_beside(keys: &BrokerConfig, port: u16) -> u16 {
-    if keys.server.listen_port == 0 {
+pub(crate) fn ha_port_for(config: &BrokerConfig, port: u16) -> u16 {
+    if config.server.listen_port == 0 {
         0
     } else {
         port.saturating_add(1)
@@ -31,23 +31,23 @@ pub(crate) fn port_beside(keys: &BrokerConfig, port: u16) -> u16 {
 }
 
 /// Binds the port for slaves. Returns its number, and the listener or the reason why there is none.
-pub(crate) fn listen(keys: &BrokerConfig, port: u16) -> (u16, Result<Listener, String>) {
-    let beside = port_beside(keys, port);
-    if beside == port {
+pub(crate) fn listen(config: &BrokerConfig, port: u16) -> (u16, Result<Listener, String>) {
+    let ha_port = ha_port_for(config, port);
+    if ha_port == port {
         let reason = format!("no slave can copy this broker: there is no port above {port}");
-        return (beside, Err(reason));
+        return (ha_port, Err(reason));
     }
-    let bound = keys.bind_ip().map_err(io::Error::other).and_then(|ip| {
-        let listener = Listener::try_from(TcpListener::bind(SocketAddr::new(ip, beside))?)?;
+    let bound = config.bind_ip().map_err(io::Error::other).and_then(|ip| {
+        let listener = Listener::try_from(TcpListener::bind(SocketAddr::new(ip, ha_port))?)?;
         Ok((listener.local_addr()?.port(), listener))
     });
     match bound {
         Ok((port, listener)) => (port, Ok(listener)),
-        Err(error) => (beside, Err(no_port(beside, &error))),
+        Err(error) => (ha_port, Err(unavailable_message(ha_port, &error))),
     }
 }
 
-fn no_port(port: u16, why: &dyn std::fmt::Display) -> String {
+fn unavailable_message(port: u16, why: &dyn std::fmt::Display) -> String {
     format!("no slave can copy this broker: port {port} (listenPort + 1) is not available: {why}")
 }
 
@@ -77,17 +77,17 @@ pub(super) async fn requested_by_other_broker(ha: &Replication, port: u16) -> Un
         listener.set_nonblocking(true)?;
         UnixListener::from_std(listener)
     };
-    let own = rustix::process::geteuid().as_raw();
+    let local_uid = rustix::process::geteuid().as_raw();
     let Ok(listener) = listen() else {
         return std::future::pending().await;
     };
     loop {
         match listener.accept().await {
             Ok((stream, _)) => {
-                let is_own = stream
+                let is_same_user_or_root = stream
                     .peer_cred()
-                    .is_ok_and(|peer| [0, own].contains(&peer.uid()));
-                if is_own && !ha.slaves.has_served() {
+                    .is_ok_and(|peer| [0, local_uid].contains(&peer.uid()));
+                if is_same_user_or_root && !ha.slaves.has_served() {
                     return stream;
                 }
             }
@@ -97,8 +97,8 @@ pub(super) async fn requested_by_other_broker(ha: &Replication, port: u16) -> Un
 }
 
 /// The reason why slaves cannot connect after another broker got the port.
-pub(super) fn released(port: u16) -> String {
-    no_port(port, &"another broker on this machine uses it for clients")
+pub(super) fn released_message(port: u16) -> String {
+    unavailable_message(port, &"another broker on this machine uses it for clients")
 }
 
 impl Replication {

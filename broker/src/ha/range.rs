@@ -1,25 +1,27 @@
-//! Decides from which offset a slave copies, and whether its log is the beginning of its master's. Pure functions.
+//! Pure functions with which a slave decides from which offset it copies its master's commit log, and whether its own
+//! log is a prefix of the master's. They compare bytes, and with a mini-MQ master also epochs: the numbered terms of
+//! masters, each with its start offset.
 
 use minimq_store::{CommitLog, Epoch, MOST_EPOCHS, PhysicalOffset, common_point};
 
 use super::frame::MasterLog;
-use super::members::HEAD_LEN;
+use super::repair_sources::HEAD_LEN;
 
 /// A slave first requests this many bytes that it already has, and compares them with its own.
-pub(super) const COMPARED: i64 = 64 * 1024;
+pub(super) const INITIAL_COMPARE_LEN: i64 = 64 * 1024;
 
 /// A log, from the first byte that is not deleted to its end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Range {
+pub(super) struct LogBounds {
     pub(super) first: i64,
     pub(super) end: i64,
 }
 
-impl Range {
+impl LogBounds {
     pub(super) fn of(log: &CommitLog) -> Self {
         let end = log.max_offset().get();
         let first = match log.min_offset().get() {
-            // It has no file yet.
+            // The log has no file yet.
             ..0 => end,
             first => first,
         };
@@ -31,7 +33,7 @@ impl Range {
     }
 }
 
-/// Why a slave's log cannot be continued with its master's. "It" is the master.
+/// Why a slave's log cannot be continued with its master's. In the messages, "it" is the master.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(super) enum LogMismatch {
     /// The logs may differ before this offset too: the slave has to compare more.
@@ -42,7 +44,7 @@ pub(super) enum LogMismatch {
     Differs(i64),
     /// The epochs show that both logs once had the same bytes here.
     #[error("its log or this slave's is damaged at offset {0}")]
-    Damaged(i64),
+    Corrupt(i64),
     /// The epochs show that the master lost the end of its log.
     #[error("it lost its log from offset {0} on, which this slave still has")]
     Lost(i64),
@@ -51,13 +53,13 @@ pub(super) enum LogMismatch {
          them, and copies nothing. If this lasts, choose what to lose: make this slave master with `mqadmin broker elect HOST:PORT \
          --force`, or move its store away and start it with an empty one"
     )]
-    Confirmed(i64),
+    LacksConfirmed(i64),
     #[error(
         "its log differs from this slave's from offset {at} on. That concerns {len} bytes here, more than a crash can explain: one \
          of both may have the store of another broker set. Check storePathRootDir of both. If the master's is right, keep this store \
          if you need its messages, and start the slave with an empty one"
     )]
-    TooMuch { at: i64, len: i64 },
+    DivergedTooFar { at: i64, len: i64 },
     #[error(
         "its log has nothing in common with this slave's: one of both may have the store of another broker set. Check \
          storePathRootDir of both. If the master's is right, keep this store if you need its messages, and start the slave with an \
@@ -73,29 +75,33 @@ pub(super) enum LogMismatch {
     Emptied { theirs: i64, first: i64 },
 }
 
-/// The first offset to request, so that the slave gets `compared` bytes that both logs have; 0: the master decides.
-fn first_offset_to_request(own: Range, theirs: Range, compared: i64) -> Result<i64, LogMismatch> {
+/// The first offset to request, so that the slave gets `compare_len` bytes that both logs have; 0: the master decides.
+fn first_offset_to_request(
+    local: LogBounds,
+    master: LogBounds,
+    compare_len: i64,
+) -> Result<i64, LogMismatch> {
     // A RocketMQ master answers 0 with its last file only. So a new slave requests offset 1, and adds the first byte itself:
     // it is 0 in every log.
-    let lowest = own.first.max(theirs.first).max(1);
-    if own.end == 0 {
-        return Ok(if theirs.end > 0 {
-            theirs.first.max(1)
+    let lowest = local.first.max(master.first).max(1);
+    if local.end == 0 {
+        return Ok(if master.end > 0 {
+            master.first.max(1)
         } else {
             0
         });
     }
-    if own.end < theirs.first {
-        let first = theirs.first;
-        let end = own.end;
+    if local.end < master.first {
+        let first = master.first;
+        let end = local.end;
         return Err(LogMismatch::Deleted { first, end });
     }
-    if theirs.end <= own.first {
-        let theirs = theirs.end;
-        let first = own.first;
+    if master.end <= local.first {
+        let theirs = master.end;
+        let first = local.first;
         return Err(LogMismatch::Emptied { theirs, first });
     }
-    Ok((own.end.min(theirs.end) - compared).max(lowest))
+    Ok((local.end.min(master.end) - compare_len).max(lowest))
 }
 
 /// Whether a slave with these epochs has copied the same log as this master has.
@@ -107,67 +113,76 @@ pub(super) fn share_an_epoch(epochs: &[Epoch], master: &MasterLog) -> bool {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct CopyStart {
     /// The slave's log when it connected.
-    pub(super) own: Range,
+    pub(super) local: LogBounds,
     /// The first offset to request; 0: the master decides.
     pub(super) from: i64,
-    /// So many equal bytes from there on show that the logs do not differ earlier.
-    convincing_len: i64,
+    /// Number of equal bytes after `from` that is taken as proof that the logs do not differ earlier.
+    min_match_len: i64,
     /// Whether the epochs show that the slave's log is a copy of the master's.
     is_same_log: bool,
 }
 
 /// The offset up to which the master's log equals that of a slave with these epochs. `None` without a common epoch.
-pub(super) fn divergence(own: Range, epochs: &[Epoch], master: &MasterLog) -> Option<i64> {
-    let (own_end, end) = (PhysicalOffset(own.end), PhysicalOffset(master.end));
-    common_point((epochs, own_end), (&master.epochs, end)).map(PhysicalOffset::get)
+pub(super) fn divergence(local: LogBounds, epochs: &[Epoch], master: &MasterLog) -> Option<i64> {
+    let (local_end, end) = (PhysicalOffset(local.end), PhysicalOffset(master.end));
+    common_point((epochs, local_end), (&master.epochs, end)).map(PhysicalOffset::get)
 }
 
 impl CopyStart {
     /// For a RocketMQ 4.9.8 master, of whose log only the range is known.
-    pub(super) fn by_range(own: Range, theirs: Range, compared: i64) -> Result<Self, LogMismatch> {
-        let from = first_offset_to_request(own, theirs, compared)?;
+    pub(super) fn by_range(
+        local: LogBounds,
+        master: LogBounds,
+        compare_len: i64,
+    ) -> Result<Self, LogMismatch> {
+        let from = first_offset_to_request(local, master, compare_len)?;
         // A log begins with a record. Anywhere else, the equal bytes may be a part of two similar bodies.
-        let convincing_len = if from == theirs.first {
+        let min_match_len = if from == master.first {
             HEAD_LEN
         } else {
-            compared / 2
+            compare_len / 2
         };
         Ok(Self {
-            own,
+            local,
             from,
-            convincing_len,
+            min_match_len,
             is_same_log: false,
         })
     }
 
     /// For a mini-MQ master. The epochs of both logs show whether the master lost the end of its log.
     pub(super) fn by_epochs(
-        own: Range,
+        local: LogBounds,
         epochs: &[Epoch],
         master: &MasterLog,
-        compared: i64,
+        compare_len: i64,
     ) -> Result<Self, LogMismatch> {
         let first = master.first;
         let end = master.end;
-        // If no bytes can be compared, only the epochs tell a slave that was away for long from one of another set.
-        let epochs_tell = !epochs.is_empty() && master.epochs.len() < MOST_EPOCHS;
-        if !own.is_empty() && own.end <= first && epochs_tell && !share_an_epoch(epochs, master) {
+        // If the logs do not overlap, only the epochs distinguish a slave that was offline for long from a slave of
+        // another broker set.
+        let epochs_are_conclusive = !epochs.is_empty() && master.epochs.len() < MOST_EPOCHS;
+        if !local.is_empty()
+            && local.end <= first
+            && epochs_are_conclusive
+            && !share_an_epoch(epochs, master)
+        {
             return Err(LogMismatch::Unrelated);
         }
-        let begin = Self::by_range(own, Range { first, end }, compared)?;
-        match divergence(own, epochs, master) {
-            Some(point) if point < own.end => Err(LogMismatch::Lost(point)),
+        let start = Self::by_range(local, LogBounds { first, end }, compare_len)?;
+        match divergence(local, epochs, master) {
+            Some(point) if point < local.end => Err(LogMismatch::Lost(point)),
             Some(_) => Ok(Self {
                 is_same_log: true,
-                ..begin
+                ..start
             }),
-            None => Ok(begin),
+            None => Ok(start),
         }
     }
 
     /// What an empty log gets before the first byte that the master sends: see [`first_offset_to_request`].
     pub(super) fn first_bytes(&self) -> &'static [u8] {
-        if self.from == 1 && self.own.end == 0 {
+        if self.from == 1 && self.local.end == 0 {
             &[0]
         } else {
             &[]
@@ -175,17 +190,17 @@ impl CopyStart {
     }
 
     /// Compares bytes of both logs from offset `at` on.
-    pub(super) fn compare(&self, at: i64, own: &[u8], theirs: &[u8]) -> Result<(), LogMismatch> {
-        if own == theirs {
+    pub(super) fn compare(&self, at: i64, local: &[u8], master: &[u8]) -> Result<(), LogMismatch> {
+        if local == master {
             return Ok(());
         }
-        let equal = own.iter().zip(theirs).take_while(|(a, b)| a == b).count();
+        let equal = local.iter().zip(master).take_while(|(a, b)| a == b).count();
         let at = at + equal as i64;
         // A few equal bytes may be chance: the logs may differ before the compared part too.
         let may_differ_earlier =
-            at - self.from < self.convincing_len && self.from > self.own.first.max(1);
+            at - self.from < self.min_match_len && self.from > self.local.first.max(1);
         if self.is_same_log {
-            Err(LogMismatch::Damaged(at))
+            Err(LogMismatch::Corrupt(at))
         } else if may_differ_earlier {
             Err(LogMismatch::CompareMore(self.from))
         } else {
@@ -198,27 +213,30 @@ impl CopyStart {
 mod tests {
     use super::*;
 
-    fn range(first: i64, end: i64) -> Range {
-        Range { first, end }
+    fn range(first: i64, end: i64) -> LogBounds {
+        LogBounds { first, end }
     }
 
     #[test]
     fn a_slave_without_a_log_requests_the_whole_log() {
         let empty = range(0, 0);
-        assert_eq!(first_offset_to_request(empty, range(0, 0), COMPARED), Ok(0));
         assert_eq!(
-            first_offset_to_request(empty, range(0, 5000), COMPARED),
+            first_offset_to_request(empty, range(0, 0), INITIAL_COMPARE_LEN),
+            Ok(0)
+        );
+        assert_eq!(
+            first_offset_to_request(empty, range(0, 5000), INITIAL_COMPARE_LEN),
             Ok(1)
         );
         assert_eq!(
-            first_offset_to_request(empty, range(4096, 5000), COMPARED),
+            first_offset_to_request(empty, range(4096, 5000), INITIAL_COMPARE_LEN),
             Ok(4096)
         );
     }
 
     #[test]
     fn a_slave_with_a_log_first_requests_the_end_of_the_common_part() {
-        for (own, theirs, from) in [
+        for (local, theirs, from) in [
             (range(0, 100), range(0, 900), 90),
             (range(0, 900), range(0, 100), 90),
             (range(0, 5), range(0, 900), 1),
@@ -228,9 +246,9 @@ mod tests {
             (range(100, 100), range(0, 900), 100),
         ] {
             assert_eq!(
-                first_offset_to_request(own, theirs, 10),
+                first_offset_to_request(local, theirs, 10),
                 Ok(from),
-                "{own:?} {theirs:?}"
+                "{local:?} {theirs:?}"
             );
         }
     }
@@ -245,11 +263,11 @@ mod tests {
                 end: 100
             })
         );
-        for (own, theirs) in [(range(0, 100), range(0, 0)), (range(50, 100), range(0, 50))] {
-            let emptied = first_offset_to_request(own, theirs, 10).unwrap_err();
+        for (local, theirs) in [(range(0, 100), range(0, 0)), (range(50, 100), range(0, 50))] {
+            let emptied = first_offset_to_request(local, theirs, 10).unwrap_err();
             assert!(
                 matches!(emptied, LogMismatch::Emptied { .. }),
-                "{own:?} {theirs:?}"
+                "{local:?} {theirs:?}"
             );
         }
     }
@@ -262,7 +280,7 @@ mod tests {
             mark,
         };
         let master = MasterLog {
-            terms: Default::default(),
+            features: Default::default(),
             journaling_role: None,
             first: 200,
             end: 900,
@@ -280,12 +298,12 @@ mod tests {
     fn a_difference_counts_as_the_first_only_after_enough_equal_bytes() {
         let ours = b"same-ours";
         let theirs = b"same-its";
-        let compare = |from, compared: i64, at| {
-            let own = range(0, 1000);
+        let compare = |from, compare_len: i64, at| {
+            let local = range(0, 1000);
             let begin = CopyStart {
-                own,
+                local,
                 from,
-                convincing_len: compared / 2,
+                min_match_len: compare_len / 2,
                 is_same_log: false,
             };
             assert_eq!(begin.compare(at, ours, ours), Ok(()));
@@ -298,7 +316,8 @@ mod tests {
 
     #[test]
     fn at_the_start_of_the_masters_log_the_head_of_a_record_is_enough() {
-        let begin = CopyStart::by_range(range(0, 900), range(500, 2000), COMPARED).unwrap();
+        let begin =
+            CopyStart::by_range(range(0, 900), range(500, 2000), INITIAL_COMPARE_LEN).unwrap();
         let differ_after = |len| {
             let [ours, theirs] = [1, 2].map(|last| [vec![7; len], vec![last]].concat());
             begin.compare(500, &ours, &theirs).unwrap_err()

@@ -1,4 +1,5 @@
-//! Repairs damaged parts of a running broker's log with copies from the other members of its set.
+//! A background task that repairs corrupt parts of the commit log with copies from the other members of the broker set
+//! (a master and its slaves).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,44 +9,50 @@ use minimq_store::{PhysicalOffset, StoreError, internal};
 
 use crate::base::may_block;
 
-use super::members::{Members, Remedy};
+use super::repair_sources::{RepairAction, RepairSources};
 use super::{Replication, blocking};
 
-/// Interval between looks for damage.
-const INTERVAL: Duration = Duration::from_millis(500);
-/// Pause after a round that has left damage.
-const RETRY: Duration = Duration::from_secs(2);
-/// So many bytes are checked for a slave that connects. That is more than it receives at once.
-const CHECKED: i64 = 2 << 20;
-/// How long that slave waits for a repair. A set that is short of members needs it more than the damaged record.
-const SLAVE_PATIENCE: Duration = Duration::from_secs(3);
+/// Interval between checks for reported corruption.
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// Backoff after a round that has left corruption unrepaired.
+const RETRY_BACKOFF: Duration = Duration::from_secs(2);
+/// Number of bytes verified when a slave connects. This is more than the slave receives at once.
+const VERIFY_LEN: i64 = 2 << 20;
+/// How long a connecting slave waits for a repair. The wait is bounded, because a set that is short of replicas needs
+/// the slave more than the corrupt record.
+const SLAVE_WAIT_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Replication {
-    /// Ends when the broker stops.
-    pub(crate) async fn keep_repairing(self: Arc<Self>) {
+    /// Runs repair rounds until the broker stops.
+    pub(crate) async fn run_repair_loop(self: Arc<Self>) {
         let rounds = async {
             loop {
-                let trouble = self.repair().await.unwrap_or_else(|error| {
+                let problem = self.repair().await.unwrap_or_else(|error| {
                     Some(format!(
                         "the log is damaged and cannot be repaired: {error}"
                     ))
                 });
-                let pause = if trouble.is_some() { RETRY } else { INTERVAL };
-                *self.repair_trouble.lock() = trouble;
+                let pause = if problem.is_some() {
+                    RETRY_BACKOFF
+                } else {
+                    CHECK_INTERVAL
+                };
+                *self.repair_problem.lock() = problem;
                 tokio::time::sleep(pause).await;
             }
         };
         self.stopping.run_until_cancelled(rounds).await;
     }
 
-    /// A slave that receives a damaged record connects again, and asks for the log from a little before it.
+    /// Verifies the log from a connecting slave's start offset on, and waits briefly for any repair. A slave that
+    /// receives a corrupt record triggers this by reconnecting from a little before that record.
     pub(super) async fn repair_for_slave(&self, from: i64) {
         if self.store.log().is_hot(PhysicalOffset(from)) {
             return;
         }
         let store = self.store.clone();
-        // If this fails, the slave reports the damage.
-        let _ = blocking(move || internal::find_damage(&store, from..from + CHECKED)).await;
+        // If this fails, the slave reports the corruption.
+        let _ = blocking(move || internal::find_damage(&store, from..from + VERIFY_LEN)).await;
         let is_ahead = |part: &DamagedPart| part.place().end > from;
         let decided = async {
             while self
@@ -56,34 +63,40 @@ impl Replication {
                 .iter()
                 .any(is_ahead)
             {
-                tokio::time::sleep(INTERVAL).await;
+                tokio::time::sleep(CHECK_INTERVAL).await;
             }
         };
-        let _ = tokio::time::timeout(SLAVE_PATIENCE, decided).await;
+        let _ = tokio::time::timeout(SLAVE_WAIT_TIMEOUT, decided).await;
     }
 
-    /// Returns what an operator has to know if damage remains.
+    /// Runs one repair round. Returns a message for the operator if corruption remains.
     async fn repair(&self) -> Result<Option<String>, StoreError> {
-        let damage = self.store.log_store().damage();
-        // Retention has deleted that part.
-        damage.remove(&(0..self.store.log().min_offset().get()));
-        if damage.has_reports() {
+        let corruption = self.store.log_store().damage();
+        // Forget corruption in files that retention has deleted.
+        corruption.remove(&(0..self.store.log().min_offset().get()));
+        if corruption.has_reports() {
             let store = self.store.clone();
             blocking(move || internal::check_reports(&store)).await?;
         }
-        let parts = damage.undecided();
+        let parts = corruption.undecided();
         if parts.is_empty() {
             return Ok(None);
         }
-        let keys = self.config.to_arc();
-        let own_address = Some(self.identity.address.as_str());
+        let config = self.config.to_arc();
+        let local_address = Some(self.identity.address.as_str());
         let last_master = self.role.files.last_master();
-        let mut members =
-            Members::find(&keys, &*self.peers, &self.store, own_address, last_master).await;
-        let mut trouble = None;
+        let mut sources = RepairSources::find(
+            &config,
+            &*self.peers,
+            &self.store,
+            local_address,
+            last_master,
+        )
+        .await;
+        let mut problem = None;
         for part in parts {
-            match members.decide(&part).await {
-                Remedy::Copy(copy) => {
+            match sources.decide(&part).await {
+                RepairAction::Copy(copy) => {
                     may_block(|| internal::repair(&self.store, &part, &copy.patch))?;
                     tracing::warn!("{copy}");
                     if part.state != DamageState::Waiting {
@@ -94,14 +107,15 @@ impl Replication {
                         return std::future::pending().await;
                     }
                 }
-                Remedy::Wait(reason) => trouble = trouble.or(Some(reason)),
-                Remedy::GiveUp => {
-                    // The part may have records of the journal. Their changes are still in the tables, but a start would miss them.
+                RepairAction::Wait(reason) => problem = problem.or(Some(reason)),
+                RepairAction::GiveUp => {
+                    // The part may hold records of the metadata journal. Their changes are still in memory, but without
+                    // a new snapshot a restart would miss them.
                     self.log.want_snapshot();
                     may_block(|| internal::give_up(&self.store, &part))?;
                 }
             }
         }
-        Ok(trouble)
+        Ok(problem)
     }
 }

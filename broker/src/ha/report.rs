@@ -181,7 +181,7 @@ impl Replication {
         let reply = match answer {
             Ok(Some(ReportAnswer { header, verdict })) => {
                 if let Some(verdict) = verdict {
-                    self.diagnosis.set_verdict(verdict);
+                    self.machine_health.set_verdict(verdict);
                 }
                 if let Some(time) = header.time {
                     logged.compare_clocks(&server, time, (asked_ms, self.clock.now_ms()));
@@ -253,7 +253,7 @@ impl Replication {
             )
         };
         let leads = phase == Phase::Leading && !self.config.get().is_slave();
-        self.slaves.set_slow(self.diagnosis.slow_members());
+        self.slaves.set_slow(self.machine_health.slow_members());
         let proposal = leads.then(|| self.slaves.proposal()).flatten();
         let in_sync = proposal.as_ref().map(|(_, in_sync)| {
             let own = std::iter::once(self.identity.id);

@@ -3,11 +3,12 @@
 //! With `ASYNC_FLUSH` a power cut removes messages from the master that it had acknowledged because its slaves had them. If it
 //! just went on, the slaves would remove them too. So a `SYNC_MASTER` admits no slave at first, and accepts no messages. It asks
 //! its slaves what they have, and copies from the one that has most, with the roles on that connection reversed. With
-//! `minInSyncReplicas` above 1 it waits for a slave of its last in-sync set; otherwise it goes on alone after [`PATIENCE`].
+//! `minInSyncReplicas` above 1 it waits for a slave of its last in-sync set; otherwise it continues alone after a
+//! timeout.
 //!
-//! A master that learns only from a slave that it lacks confirmed messages restarts, and then does the same (`confirmed`).
+//! A master that learns from a slave that it lacks confirmed messages restarts, and then restores them in the same way.
 //!
-//! Elected sets need none of this: the name servers elect a broker that lost nothing.
+//! Broker sets with elected masters need none of this: the name servers elect a broker that lost nothing.
 
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -17,50 +18,51 @@ use tokio::time::Instant;
 
 use crate::base::{LogStream, Mutex};
 
-use super::copy::{CopyError, LogCopy, TIMEOUT};
+use super::copy::{CopyError, CopySession, TIMEOUT};
 use super::exchange::{ConnectionError, FrameReader, send};
 use super::frame::{Data, Frame, MasterLog};
-use super::range::{COMPARED, CopyStart, Range};
+use super::range::{CopyStart, INITIAL_COMPARE_LEN, LogBounds};
 use super::{CHUNK_LEN, Replication, blocking, read_log};
 
 /// After the first slave has connected, the master waits this long for others, which try once a second. The first one may
 /// have lost power too. Shorter than [`TIMEOUT`], for which a slave waits.
-const GATHER: Duration = Duration::from_secs(3);
+const OFFER_WINDOW: Duration = Duration::from_secs(3);
 
 /// How long a master that may work alone waits for the first slave. A slave asks the name servers for its master every 5 s.
-const PATIENCE: Duration = Duration::from_secs(10);
+const FIRST_OFFER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What the slaves offer to their master.
+/// The logs that slaves have offered to their master to restore from.
 #[derive(Debug, Default)]
-pub(crate) struct Offers {
+pub(crate) struct RestoreOffers {
     /// The log that continues the master's furthest, and the connection to its slave.
     best: Mutex<Option<(MasterLog, LogStream)>>,
-    /// Held by the task that gathers offers and then copies, or that prepares a restart for this.
+    /// Held by the task that collects offers and then copies, or that prepares a restart in order to restore.
     pub(super) restoring: tokio::sync::Mutex<()>,
     awaited_since: OnceLock<Instant>,
 }
 
 /// Ranks a slave's log; `None` if it does not continue the master's. A longer log of an older epoch ends with messages that
 /// were never acknowledged, so the epoch counts first.
-fn rank(own: (&[Epoch], PhysicalOffset), theirs: &MasterLog) -> Option<(i64, i64)> {
-    let end = PhysicalOffset(theirs.end);
-    let continues = end > own.1 && common_point(own, (&theirs.epochs, end)) == Some(own.1);
-    let last = theirs.epochs.iter().rfind(|epoch| epoch.start < end)?;
-    continues.then_some((last.number, theirs.end))
+fn rank(local: (&[Epoch], PhysicalOffset), slave_log: &MasterLog) -> Option<(i64, i64)> {
+    let end = PhysicalOffset(slave_log.end);
+    let continues = end > local.1 && common_point(local, (&slave_log.epochs, end)) == Some(local.1);
+    let last = slave_log.epochs.iter().rfind(|epoch| epoch.start < end)?;
+    continues.then_some((last.number, slave_log.end))
 }
 
 impl Replication {
-    /// Lets a master that may work alone go on if no slave has made an offer in time. Waits for the disk.
-    pub(crate) fn limit_wait_for_offers(&self) -> Result<(), StoreError> {
+    /// Ends the wait for a restore if this master may work alone and no slave has made an offer in time. Blocks on disk
+    /// I/O.
+    pub(crate) fn check_restore_timeout(&self) -> Result<(), StoreError> {
         if self.log.must_restore()
             && self
-                .offers
+                .restore_offers
                 .awaited_since
                 .get_or_init(Instant::now)
                 .elapsed()
-                >= PATIENCE
+                >= FIRST_OFFER_TIMEOUT
             && !self.config.get().insists_on_restore()
-            && let Ok(_nothing_is_copied) = self.offers.restoring.try_lock()
+            && let Ok(_restore_guard) = self.restore_offers.restoring.try_lock()
         {
             tracing::warn!(
                 "no slave has offered its log after the power cut: this master goes on with what it has"
@@ -76,36 +78,41 @@ impl Replication {
             return Ok(());
         }
         let log_store = self.store.log_store();
-        // This master has gone on, so there is nothing to restore later.
+        // This master is serving again, so there is nothing to restore later.
         log_store.note_intact()?;
         let mut members = self.slaves.in_sync_members();
         members.sort_by_key(|member| member.broker_id);
-        // A master alone acknowledges nothing, so the last set still has everything.
-        if members.is_empty() || log_store.epochs().is_none_or(|own| own.in_sync == members) {
+        // A master without slaves acknowledges nothing, so the last saved in-sync set still has everything.
+        if members.is_empty()
+            || log_store
+                .epochs()
+                .is_none_or(|local| local.in_sync == members)
+        {
             return Ok(());
         }
-        log_store.update_epochs(|own| own.in_sync = members)
+        log_store.update_epochs(|local| local.in_sync = members)
     }
 
-    /// The master's side: takes the offer of one slave. The task of the first one also copies from the best.
+    /// The master's side: receives the offer of one slave. The task of the first slave also waits for other offers, and
+    /// copies from the best.
     pub(super) async fn restore(&self, mut stream: LogStream) -> Result<(), CopyError> {
-        let offers = &self.offers;
+        let offers = &self.restore_offers;
         send(&mut stream, &Frame::Restore)
             .await
             .map_err(ConnectionError::from)?;
-        let Frame::MasterLog(theirs) = FrameReader::default().next(&mut stream, TIMEOUT).await?
+        let Frame::MasterLog(slave_log) = FrameReader::default().next(&mut stream, TIMEOUT).await?
         else {
             return Err(ConnectionError::Unexpected("what its log contains").into());
         };
-        let own = self.describe_log(StoreRole::Master).await?;
+        let local = self.describe_log(StoreRole::Master).await?;
         {
-            let rank = |log| rank((&own.epochs, PhysicalOffset(own.end)), log);
+            let rank = |log| rank((&local.epochs, PhysicalOffset(local.end)), log);
             let mut best = offers.best.lock();
-            if rank(&theirs) > best.as_ref().and_then(|(log, _)| rank(log)) {
-                *best = Some((theirs, stream));
+            if rank(&slave_log) > best.as_ref().and_then(|(log, _)| rank(log)) {
+                *best = Some((slave_log, stream));
             }
         }
-        let Ok(_alone) = offers.restoring.try_lock() else {
+        let Ok(_restore_guard) = offers.restoring.try_lock() else {
             return Ok(());
         };
         // Another task may have finished since this slave's handshake. Waiting again would keep the slave out of sync.
@@ -113,10 +120,10 @@ impl Replication {
             offers.best.lock().take();
             return Ok(());
         }
-        tokio::time::sleep(GATHER).await;
+        tokio::time::sleep(OFFER_WINDOW).await;
         let best = offers.best.lock().take();
-        if let Some((theirs, stream)) = best.filter(|_| self.log.must_restore()) {
-            self.copy_back(theirs, stream).await?;
+        if let Some((slave_log, stream)) = best.filter(|_| self.log.must_restore()) {
+            self.copy_back(slave_log, stream).await?;
         }
         let store = self.store.clone();
         blocking(move || store.log_store().note_intact()).await?;
@@ -125,15 +132,21 @@ impl Replication {
         Ok(())
     }
 
-    async fn copy_back(&self, theirs: MasterLog, stream: LogStream) -> Result<(), CopyError> {
+    async fn copy_back(&self, slave_log: MasterLog, stream: LogStream) -> Result<(), CopyError> {
         let MasterLog {
             first, end, epochs, ..
         } = self.describe_log(StoreRole::Master).await?;
-        let start = CopyStart::by_epochs(Range { first, end }, &epochs, &theirs, COMPARED)?;
-        let Err(ended) = LogCopy::new(self, start, theirs.end, Some(theirs))
+        let start = CopyStart::by_epochs(
+            LogBounds { first, end },
+            &epochs,
+            &slave_log,
+            INITIAL_COMPARE_LEN,
+        )?;
+        let Err(ended) = CopySession::new(self, start, slave_log.end, Some(slave_log))
             .run(stream)
             .await;
-        // Also after an error: the copy has replaced the epochs by the slave's, and new messages need one of their own.
+        // Begin an epoch even after an error: the copy has replaced the local epochs by the slave's, and new messages
+        // need a new epoch.
         let store = self.store.clone();
         blocking(move || store.log_store().begin_epoch(Beginning::Start)).await?;
         let new_end = self.store.log().max_offset().get();
@@ -154,9 +167,9 @@ impl Replication {
             let written = tokio::time::timeout(TIMEOUT, send(&mut writing, &frame)).await;
             Ok::<(), ConnectionError>(written.map_err(|_| ConnectionError::Silent(TIMEOUT))??)
         };
-        let own = self.describe_log(StoreRole::Slave).await?;
-        let end = own.end;
-        write(Frame::MasterLog(own)).await?;
+        let local = self.describe_log(StoreRole::Slave).await?;
+        let end = local.end;
+        write(Frame::MasterLog(local)).await?;
         let mut frames = FrameReader::default();
         let Ok(Frame::StartAt(mut at @ 0..)) = frames.next(&mut reading, TIMEOUT).await else {
             return Ok(());
@@ -195,24 +208,24 @@ mod tests {
             mark: 7,
         };
         // The power cut has removed all of epoch 2; epoch 3 began at the start after it.
-        let own = [epoch(1, 0), epoch(2, 100), epoch(3, 100)];
+        let local = [epoch(1, 0), epoch(2, 100), epoch(3, 100)];
         let rank = |own_end, epochs: &[Epoch], end| {
-            let theirs = MasterLog {
+            let slave_log = MasterLog {
                 first: 0,
                 end,
                 newest_epoch: 2,
                 epochs: epochs.to_vec(),
-                terms: Default::default(),
+                features: Default::default(),
                 journaling_role: None,
             };
-            rank((&own, PhysicalOffset(own_end)), &theirs)
+            rank((&local, PhysicalOffset(own_end)), &slave_log)
         };
-        assert!(rank(100, &own[..2], 130) > rank(100, &own[..1], 150));
-        assert!(rank(100, &own[..2], 140) > rank(100, &own[..2], 130));
-        assert_eq!(rank(100, &own[..2], 100), None, "it has nothing more");
+        assert!(rank(100, &local[..2], 130) > rank(100, &local[..1], 150));
+        assert!(rank(100, &local[..2], 140) > rank(100, &local[..2], 130));
+        assert_eq!(rank(100, &local[..2], 100), None, "it has nothing more");
         assert_eq!(rank(100, &[epoch(9, 0)], 150), None, "it is of another set");
         assert_eq!(
-            rank(110, &own[..2], 130),
+            rank(110, &local[..2], 130),
             None,
             "the master has written since"
         );

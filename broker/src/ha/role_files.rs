@@ -288,7 +288,7 @@ impl RoleFiles {
     /// A slave's master: the assigned one, or else the configured one.
     pub(crate) fn master(&self, configured: Option<String>) -> Master {
         let told = self.assigned().and_then(|assigned| assigned.master);
-        told.map_or_else(|| Master::new(configured), Master::at)
+        told.map_or_else(|| Master::new(configured), Master::with_addresses)
     }
 
     /// Notes that the store has the messages of the broker set `name`. No broker of another set starts with it from now on.

@@ -73,7 +73,7 @@ impl Replication {
     /// For the report to the name servers.
     pub(super) fn vitals(&self) -> Vitals {
         // A slave that catches up has long syncs because they are large.
-        if self.why_behind().is_some() {
+        if self.lag_problem().is_some() {
             sync_monitor(&self.store).reset_times();
         }
         let sends_wait_for_syncs = self.store.log_store().is_sync_flush();
@@ -86,7 +86,7 @@ impl Replication {
             return Some(Sickness::HungDisk);
         }
         let id = self.identity.id;
-        self.diagnosis.read_verdict(|verdict| {
+        self.machine_health.read_verdict(|verdict| {
             if verdict.slow.contains(&id) {
                 Some(Sickness::SlowDisk)
             } else {
@@ -139,7 +139,7 @@ impl Replication {
     /// Logs a change of the sickness, and applies it.
     pub(crate) fn check_sickness(&self) {
         let sickness = self.sickness();
-        if std::mem::replace(&mut *self.diagnosis.last.lock(), sickness) == sickness {
+        if std::mem::replace(&mut *self.machine_health.last.lock(), sickness) == sickness {
             return;
         }
         // A refusal makes producers look for the successor. Without one, it tells them what `SYNC_FLUSH` says by a timeout.

@@ -25,7 +25,7 @@ use minimq_store::{Beginning, EpochsContent, Member, PhysicalOffset};
 use crate::log::slaves::in_sync::{InSync, Now};
 
 use super::frame::{Data, Frame, Join, MasterLog};
-use super::range::{CopyStart, LogMismatch, Range};
+use super::range::{CopyStart, LogBounds, LogMismatch};
 
 const BROKERS: usize = 3;
 const STEPS: usize = 1_000;
@@ -281,7 +281,7 @@ impl World {
             }
             Frame::Join(..) => {
                 let follow = MasterLog {
-                    terms: Default::default(),
+                    features: Default::default(),
                     journaling_role: None,
                     first: 0,
                     end: master.end(),
@@ -315,7 +315,7 @@ impl World {
         let Some(mut bytes) = link.to_slave.pop_front() else {
             return;
         };
-        let own = Range {
+        let own = LogBounds {
             first: 0,
             end: broker.end(),
         };
@@ -500,14 +500,14 @@ impl Copying {
     /// Compares and appends, as `copy` does.
     fn take(&mut self, broker: &mut Node, data: &Data) -> Result<(), LogMismatch> {
         assert_eq!(data.at, self.at);
-        let both = (self.begin.own.end - self.at).clamp(0, data.bytes.len() as i64) as usize;
+        let both = (self.begin.local.end - self.at).clamp(0, data.bytes.len() as i64) as usize;
         let (theirs, new) = data.bytes.split_at(both);
         let at = self.at as usize;
         let own = broker.log.get(at..at + both).unwrap_or_default();
         self.begin.compare(self.at, own, theirs)?;
         self.at += data.bytes.len() as i64;
         self.rest.extend_from_slice(new);
-        if self.at < self.begin.own.end {
+        if self.at < self.begin.local.end {
             return Ok(());
         }
         if !self.is_compared {

@@ -1,25 +1,28 @@
-//! Whether a slave may copy the log, when it connects and after each change of the accounts.
+//! Access control for replication: a slave may copy the log if its address is white-listed or it has an admin account.
+//! This is checked when it connects and after each change of the accounts.
 
 use std::net::IpAddr;
 
 use minimq_common::acl::AccessControl;
 use minimq_protocol::acl_signature::Proof;
 
-/// What a mini-MQ slave has shown of its account.
+/// The credentials that a mini-MQ slave presented in the handshake.
 pub(super) struct SlaveAccount {
     pub(super) access_key: String,
-    pub(super) signed: Vec<u8>,
+    pub(super) signed_bytes: Vec<u8>,
+    /// The slave's signature of `signed_bytes`.
     pub(super) proof: Proof,
+    /// The slave asked for the master's ACL users too.
     pub(super) wants_users: bool,
 }
 
 impl SlaveAccount {
     pub(super) fn is_admin(&self, access: &AccessControl) -> bool {
-        access.is_proved_admin(&self.access_key, &self.signed, &self.proof)
+        access.is_proved_admin(&self.access_key, &self.signed_bytes, &self.proof)
     }
 }
 
-/// A refusal goes to the audit log. A slave of RocketMQ has no account.
+/// Whether the slave may copy the log. A refusal goes to the audit log. `account` is `None` for a RocketMQ slave.
 pub(super) fn may_copy(
     access: Option<&AccessControl>,
     address: IpAddr,
@@ -34,8 +37,8 @@ pub(super) fn may_copy(
     is_allowed
 }
 
-/// Ends when the slave may no longer copy.
-pub(super) async fn withdrawn(
+/// Returns when the slave may no longer copy the log.
+pub(super) async fn wait_until_revoked(
     access: Option<&AccessControl>,
     address: IpAddr,
     account: Option<&SlaveAccount>,

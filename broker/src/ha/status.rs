@@ -20,54 +20,54 @@ struct CopyState {
     master_end: i64,
     /// When the slave last received something from the master, ms.
     received_ms: i64,
-    /// The same moment by a clock that nobody sets.
+    /// `received_ms` on the monotonic clock.
     received_at: Option<Instant>,
-    /// When it last sent an acknowledgement, ms.
+    /// When the slave last sent an acknowledgement, ms.
     acknowledged_ms: i64,
-    flow: Flow,
-    /// Where the master's log ended when the slave connected. `None`: the master is away.
+    throughput: Flow,
+    /// Where the master's log ended when the slave connected. `None` while the master is unreachable.
     end_at_connect: Option<i64>,
     /// Since when the master has had more to send after each chunk.
     backlog_since: Option<Instant>,
 }
 
 impl Progress {
-    pub(super) fn connected(&self, master_end: i64) {
+    pub(super) fn record_connect(&self, master_end: i64) {
         let mut state = self.0.lock();
         state.master_end = master_end;
         state.end_at_connect = Some(master_end);
         state.backlog_since = None;
     }
 
-    pub(super) fn master_is_away(&self) {
+    pub(super) fn record_master_unreachable(&self) {
         self.0.lock().end_at_connect = None;
     }
 
-    pub(super) fn master_has_more(&self, has_more: bool) {
+    pub(super) fn set_backlog(&self, has_more: bool) {
         let mut state = self.0.lock();
         state.backlog_since = has_more.then(|| state.backlog_since.unwrap_or_else(Instant::now));
     }
 
-    pub(super) fn master_ends_at(&self, end: i64) {
+    pub(super) fn set_master_end(&self, end: i64) {
         self.0.lock().master_end = end;
     }
 
-    pub(super) fn received(&self, bytes: usize, now_ms: i64) {
+    pub(super) fn record_received(&self, bytes: usize, now_ms: i64) {
         let mut state = self.0.lock();
         let now = Instant::now();
         state.received_ms = now_ms;
         state.received_at = Some(now);
-        state.flow.add(bytes as u64, now);
+        state.throughput.add(bytes as u64, now);
     }
 
-    pub(super) fn acknowledged(&self, now_ms: i64) {
+    pub(super) fn record_ack(&self, now_ms: i64) {
         self.0.lock().acknowledged_ms = now_ms;
     }
 }
 
 impl Replication {
-    /// Why this slave cannot stand in for its living master yet, if it cannot.
-    pub(crate) fn why_behind(&self) -> Option<String> {
+    /// Describes the lag if this slave is too far behind its reachable master to replace it.
+    pub(crate) fn lag_problem(&self) -> Option<String> {
         let config = self.config.get();
         let state = *self.master.progress.0.lock();
         let end_at_connect = state.end_at_connect.filter(|_| config.is_slave())?;
@@ -88,20 +88,23 @@ impl Replication {
         })
     }
 
-    /// Whether this is a slave that its master may have left behind.
+    /// Whether this is a slave whose data may be stale, because its master may no longer wait for it.
     pub(crate) fn may_be_outdated(&self) -> bool {
         let config = self.config.get();
         if !config.is_slave() {
             return false;
         }
-        // After so long a master goes on without a slave.
+        // After this time a master drops a slave from the in-sync set.
         let limit = Duration::from_millis(config.store.ha_max_time_slave_not_catchup);
         let received_at = self.master.progress.0.lock().received_at;
         let is_silent = received_at.is_none_or(|at| at.elapsed() > limit);
-        // Its master does not wait for a sick slave, even if that keeps up.
-        let is_spared =
+        // A master does not wait for a slave that was excluded for a machine fault, even if the slave keeps up.
+        let is_excluded =
             self.sickness().is_some() && !self.role.in_sync().contains(&self.identity.id);
-        is_silent || is_spared || self.master.why_no_copy().is_some() || self.why_behind().is_some()
+        is_silent
+            || is_excluded
+            || self.master.replication_problem().is_some()
+            || self.lag_problem().is_some()
     }
 
     /// A master's view of its slaves, or a slave's view of its own copy.
@@ -112,10 +115,10 @@ impl Replication {
             let copy = HaClientRuntimeInfo {
                 last_read_timestamp: state.received_ms,
                 last_write_timestamp: state.acknowledged_ms,
-                master_addr: self.master.places().map(|places| places.log),
+                master_addr: self.master.places().map(|addresses| addresses.log),
                 master_flush_offset: state.master_end.max(end),
                 max_offset: end,
-                transferred_byte_in_second: state.flow.per_second(),
+                transferred_byte_in_second: state.throughput.per_second(),
             };
             let no_master = copy.master_addr.is_none() && !self.role.is_elected();
             return HaRuntimeInfo {
@@ -128,7 +131,7 @@ impl Replication {
                 ..HaRuntimeInfo::default()
             };
         }
-        let most = self.config.get().store.ha_slave_fallbehind_max;
+        let max_lag_bytes = self.config.get().store.ha_slave_fallbehind_max;
         let slaves = self.slaves.connected().into_iter();
         let slaves: Vec<_> = slaves
             .map(|(addr, slave)| {
@@ -136,7 +139,7 @@ impl Replication {
                 HaConnectionRuntimeInfo {
                     addr: addr.to_string(),
                     diff,
-                    in_sync: slave.in_sync || slave.member.is_none() && diff < most,
+                    in_sync: slave.in_sync || slave.member.is_none() && diff < max_lag_bytes,
                     slave_ack_offset: slave.acknowledged,
                     transfer_from_where: slave.sent,
                     transferred_byte_in_second: slave.flow.per_second(),

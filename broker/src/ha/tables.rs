@@ -1,5 +1,6 @@
-//! A slave copies the tables of a master that writes no journal: one of RocketMQ 4.9.8 (`SlaveSynchronize`), or of mini-MQ up to
-//! 0.1.1. Unlike RocketMQ's slave, it also deletes the topics that the master has deleted.
+//! A slave polls the metadata tables (topics, groups, consumer offsets and delay offsets) of a master that does not
+//! write their changes to the commit log as a journal: RocketMQ 4.9.8 (`SlaveSynchronize`), or mini-MQ up to 0.1.1.
+//! Unlike RocketMQ's slave, it also deletes the topics that the master has deleted.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -22,15 +23,15 @@ use super::Replication;
 use super::role_files::role_in;
 
 /// Pause after a failure, and interval at which the slave looks for messages of new topics.
-const RETRY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the master may take for a table.
 const TIMEOUT: Duration = Duration::from_secs(3);
 /// How long the offsets of delayed messages and transactions wait for the part of the log that they cover.
-const LOG_LAG: Duration = Duration::from_secs(1);
+const LOG_CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long the deletion of a topic waits until the dispatcher has caught up with the log.
-const CATCH_UP: Duration = Duration::from_secs(5);
+const DISPATCH_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Why a table was not copied. "It" is the master.
+/// Why a table was not copied. In the messages, "it" is the master.
 #[derive(Debug, thiserror::Error)]
 enum TableError {
     #[error(transparent)]
@@ -47,7 +48,7 @@ enum TableError {
     Emptied(i64),
 }
 
-type Copied<T> = Result<T, TableError>;
+type TableResult<T> = Result<T, TableError>;
 
 impl Replication {
     /// Copies the tables repeatedly while the master writes no journal.
@@ -71,15 +72,18 @@ impl Replication {
                 _ => {}
             }
             failed = copied.is_err();
-            let lacked = copied.ok().flatten();
+            let unreached_end = copied.ok().flatten();
             // A message of a new topic cannot be consumed here before the topic is copied.
             let topics = self.store.queues().topic_count();
-            let begun = Instant::now();
+            let started = Instant::now();
             loop {
-                tokio::time::sleep(RETRY).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
                 let has_new = self.store.queues().topic_count() > topics;
-                let has_caught_up = lacked.is_some_and(|end| self.log.end() >= end);
-                if failed || has_new || has_caught_up || begun.elapsed() >= self.timings.table_copy
+                let has_caught_up = unreached_end.is_some_and(|end| self.log.end() >= end);
+                if failed
+                    || has_new
+                    || has_caught_up
+                    || started.elapsed() >= self.timings.table_copy
                 {
                     break;
                 }
@@ -122,16 +126,18 @@ impl Replication {
         self.lower_offsets_beyond_ends();
     }
 
-    /// A group with such an offset would skip the next messages.
+    /// Resets consumer offsets that lie beyond the ends of their queues. A group with such an offset would skip the
+    /// next messages.
     pub(super) fn lower_offsets_beyond_ends(&self) {
-        // Copied tables may be ahead of the log. The journal never is, so there the queue has begun again, and all its messages are new.
-        let has_begun_again = self.log.journal.is_source();
+        // Polled tables may be ahead of the log. The journal never is, so with a journal the queue's numbering has
+        // restarted, and all its messages are new.
+        let numbering_restarted = self.log.journal.is_source();
         let log_store = self.store.log_store();
         let reader = self.store.reader();
         let lowered = self.offsets.correct(|topic, queue_id, offset| {
             let end = log_store.next_queue_offset(topic, queue_id).get();
             let first = || reader.min_offset(topic, queue_id).get().min(end);
-            (offset > end).then(|| if has_begun_again { first() } else { end })
+            (offset > end).then(|| if numbering_restarted { first() } else { end })
         });
         if lowered > 0 {
             tracing::warn!(
@@ -150,9 +156,9 @@ impl Replication {
         })?)
     }
 
-    /// If this slave is too far behind to take all offsets, returns the end of the master's log.
+    /// Copies all tables. Returns the end of the master's log if this slave was too far behind it to apply all offsets.
     pub(super) async fn copy_tables_once(self: &Arc<Self>) -> Result<Option<i64>, String> {
-        let master = self.master_places().await.clients;
+        let master = self.wait_for_master_addresses().await.clients;
         if master == self.identity.address {
             return Err(format!(
                 "the address of the master, {master}, is this broker's own"
@@ -162,20 +168,21 @@ impl Replication {
         if let Err(emptied @ TableError::Emptied(_)) = end {
             return Err(format!("{master}: {emptied}"));
         }
-        // Only the logs show that the master is of the same broker set. The tables of another would replace this store's.
-        let patience = if end.is_ok() { TIMEOUT } else { Duration::ZERO };
-        let compared = tokio::time::timeout(patience, self.master.logs_match()).await;
+        // Only matching logs prove that the master is of the same broker set. Another set's tables must not replace
+        // this store's.
+        let timeout = if end.is_ok() { TIMEOUT } else { Duration::ZERO };
+        let compared = tokio::time::timeout(timeout, self.master.wait_until_logs_match()).await;
         if compared.is_err() {
             return Err(format!("the log of {master} is not being copied"));
         }
         let role = self.copy_role(&master).await;
         let (topics, groups, offsets, delays) = self.fetch_tables(&master).await;
-        // These offsets pass a delayed or half message when the master has stored it again. A slave that took them without
-        // that part of the log, and became master, would never deliver the message.
-        let lacked = self.lacked_end(&master).await;
-        let has_log = lacked.is_none();
-        let offsets = offsets.and_then(|answer| self.take_offsets(&answer, has_log));
-        let delays = delays.and_then(|answer| self.take_delay_offsets(&answer, has_log));
+        // Delay and transaction offsets advance past a message once the master has appended its deliverable copy. A
+        // slave that applied them without that part of the log, and became master, would never deliver the message.
+        let unreached_end = self.wait_for_master_end(&master).await;
+        let has_log = unreached_end.is_none();
+        let offsets = offsets.and_then(|answer| self.apply_offsets(&answer, has_log));
+        let delays = delays.and_then(|answer| self.apply_delay_offsets(&answer, has_log));
         // A table that fails does not keep the others from being copied.
         let copied = [
             ("end of the log", end),
@@ -188,27 +195,34 @@ impl Replication {
         for (what, copied) in copied {
             copied.map_err(|why| format!("{what} of {master}: {why}"))?;
         }
-        Ok(lacked)
+        Ok(unreached_end)
     }
 
-    /// Copies topics and groups, and returns the answers with offsets. All are asked for at once.
+    /// Requests all tables concurrently. Returns the results of copying topics and groups, and the raw consumer offsets
+    /// and delay offsets.
     async fn fetch_tables(
         self: &Arc<Self>,
         master: &str,
-    ) -> (Copied<()>, Copied<()>, Copied<Bytes>, Copied<Bytes>) {
+    ) -> (
+        TableResult<()>,
+        TableResult<()>,
+        TableResult<Bytes>,
+        TableResult<Bytes>,
+    ) {
         tokio::join!(
             self.copy_topics(master),
             self.copy_groups(master),
-            self.table(master, MasterTable::Offsets),
-            self.table(master, MasterTable::DelayOffsets),
+            self.fetch_table(master, MasterTable::Offsets),
+            self.fetch_table(master, MasterTable::DelayOffsets),
         )
     }
 
-    /// A master of 0.1.1 has stepped down, and this slave has its whole log. It answers for a moment longer.
+    /// Copies the tables a last time from a 0.1.1 master that has stepped down and still answers for a moment. This
+    /// slave has its whole log.
     pub(super) async fn copy_last_tables(self: &Arc<Self>, master: &str) {
         let (topics, groups, offsets, delays) = self.fetch_tables(master).await;
-        let offsets = offsets.and_then(|answer| self.take_offsets(&answer, true));
-        let delays = delays.and_then(|answer| self.take_delay_offsets(&answer, true));
+        let offsets = offsets.and_then(|answer| self.apply_offsets(&answer, true));
+        let delays = delays.and_then(|answer| self.apply_delay_offsets(&answer, true));
         if let Err(error) = topics.and(groups).and(offsets).and(delays) {
             tracing::warn!(
                 "the master has stepped down, and its last changes of topics, groups and offsets were not copied: {error}"
@@ -216,44 +230,48 @@ impl Replication {
         }
     }
 
-    async fn table(&self, master: &str, table: MasterTable) -> Result<Bytes, TableError> {
+    async fn fetch_table(
+        &self,
+        master: &str,
+        fetch_table: MasterTable,
+    ) -> Result<Bytes, TableError> {
         Ok(self
             .peers
-            .table(Target::new(master, TIMEOUT), table)
+            .table(Target::new(master, TIMEOUT), fetch_table)
             .await?)
     }
 
     async fn log_end_of(&self, master: &str) -> Result<Option<i64>, TableError> {
-        let figures = self
+        let stats = self
             .peers
             .runtime_info(Target::new(master, TIMEOUT))
             .await?;
-        let end = figures.get("commitLogMaxOffset");
+        let end = stats.get("commitLogMaxOffset");
         Ok(end.and_then(|end| end.parse().ok()))
     }
 
     /// Waits briefly until this slave has all that the master's log holds now. If it does not, returns the end of that log.
-    async fn lacked_end(&self, master: &str) -> Option<i64> {
+    async fn wait_for_master_end(&self, master: &str) -> Option<i64> {
         let Ok(end) = self.log_end_of(master).await else {
             return Some(i64::MAX);
         };
-        let lacked = || end.filter(|end| self.log.end() < *end);
-        let begun = Instant::now();
-        while lacked().is_some() && begun.elapsed() < LOG_LAG {
+        let unreached_end = || end.filter(|end| self.log.end() < *end);
+        let started = Instant::now();
+        while unreached_end().is_some() && started.elapsed() < LOG_CATCH_UP_TIMEOUT {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
-        lacked()
+        unreached_end()
     }
 
     /// Asks where the master's log ends, which `haStatus` compares with the slave's.
     async fn copy_log_end(&self, master: &str) -> Result<(), TableError> {
-        // Before the question, because new messages may overtake the answer.
+        // Read the local range before the request, because new messages may overtake the answer.
         let log = self.store.log();
         let first = log.min_offset().get().max(0);
-        let own_end = log.max_offset().get();
+        let local_end = log.max_offset().get();
         if let Some(end) = self.log_end_of(master).await? {
-            self.master.progress.master_ends_at(end);
-            if own_end > first && end <= first {
+            self.master.progress.set_master_end(end);
+            if local_end > first && end <= first {
                 return Err(TableError::Emptied(end));
             }
         }
@@ -263,7 +281,7 @@ impl Replication {
     async fn copy_topics(self: &Arc<Self>, master: &str) -> Result<(), TableError> {
         // Messages of a deleted topic lie before this offset. If the topic was created again, its new messages lie after it.
         let end = self.store.log().max_offset().get();
-        let answer = self.table(master, MasterTable::Topics).await?;
+        let answer = self.fetch_table(master, MasterTable::Topics).await?;
         let (version, topics) = TopicConfig::read(&answer)?;
         let (before, known) = self.topics.snapshot();
         if version == before {
@@ -287,11 +305,11 @@ impl Replication {
         topics: Vec<String>,
         end: i64,
     ) -> Result<(), TableError> {
-        let _log_does_not_grow = self.master.growing.lock().await;
+        let _log_does_not_grow = self.master.append_lock.lock().await;
         let store = self.store.clone();
         let deleting = tokio::task::spawn_blocking(move || {
             let end_of_log = store.log().dispatch_limit();
-            store.dispatcher().wait_for(end_of_log, CATCH_UP);
+            store.dispatcher().wait_for(end_of_log, DISPATCH_TIMEOUT);
             for topic in topics {
                 let queues = store.queues().of_topic(&topic);
                 if !queues.is_empty() && queues.iter().all(|queue| queue.physical_end() <= end) {
@@ -308,7 +326,7 @@ impl Replication {
     }
 
     async fn copy_groups(self: &Arc<Self>, master: &str) -> Result<(), TableError> {
-        let answer = self.table(master, MasterTable::Groups).await?;
+        let answer = self.fetch_table(master, MasterTable::Groups).await?;
         let (version, groups) = SubscriptionGroupConfig::read(&answer)?;
         if version != self.groups.version() {
             self.replace_tables(|| self.groups.replace(version, groups))?;
@@ -316,20 +334,21 @@ impl Replication {
         Ok(())
     }
 
-    /// Without the master's whole log, the check of transactions keeps its offsets.
-    fn take_offsets(&self, answer: &[u8], has_log: bool) -> Result<(), TableError> {
+    /// Applies the master's consumer offsets. Without the master's whole log (`has_log`), the transaction checker keeps
+    /// its local offsets.
+    fn apply_offsets(&self, answer: &[u8], has_log: bool) -> Result<(), TableError> {
         let mut table = ConsumerOffsetWrapper::from_json(answer)?;
         if !has_log {
             let suffix = format!("@{}", name::TRANS_CONSUMER_GROUP);
-            let mut own = self.offsets.to_wrapper().offset_table;
-            own.retain(|key, _| key.ends_with(&suffix));
+            let mut local = self.offsets.to_wrapper().offset_table;
+            local.retain(|key, _| key.ends_with(&suffix));
             table.offset_table.retain(|key, _| !key.ends_with(&suffix));
-            table.offset_table.extend(own);
+            table.offset_table.extend(local);
         }
         self.replace_tables(|| self.log.tables().replace_offsets(table))
     }
 
-    fn take_delay_offsets(
+    fn apply_delay_offsets(
         self: &Arc<Self>,
         answer: &[u8],
         has_log: bool,
@@ -343,7 +362,7 @@ impl Replication {
 
     /// Copies the master's `brokerRole`. If this slave is elected, it answers sends in the same way.
     async fn copy_role(&self, master: &str) -> Result<(), TableError> {
-        let answer = self.table(master, MasterTable::Settings).await?;
+        let answer = self.fetch_table(master, MasterTable::Settings).await?;
         self.role.files.master_is(
             master,
             role_in(&PropertiesFile::parse(&answer).unwrap_or_default()),

@@ -311,7 +311,10 @@ impl Replication {
                 );
                 let end = self.store.log_store().settled_end();
                 // Sends wait for the disk first, and only a master can confirm them afterwards.
-                tokio::join!(self.slaves.get_all(end.get()), self.safe_end(PREDECESSOR));
+                tokio::join!(
+                    self.slaves.get_all(end.get()),
+                    self.wait_for_durable_end(PREDECESSOR)
+                );
             }
             Action::Save(role) => may_block(|| self.role.files.assign(role))
                 .map_err(|error| Refusal::error(error.to_string()))?,
@@ -355,7 +358,7 @@ impl Replication {
         self.role.is_known.send_replace(false);
         if !self.config.get().is_slave() {
             tracing::warn!("this broker is no longer master: it becomes a slave");
-            self.forwarding.demoted();
+            self.forwarding.on_demoted();
         }
         apply_role(&self.config, BrokerRole::Slave, self.identity.id);
         self.log.journal.follow();
@@ -368,7 +371,7 @@ impl Replication {
     }
 
     fn follow(&self, master: &Places, id: i64) {
-        let is_new = self.master.is_at(master) | (self.config.get().broker.broker_id != id);
+        let is_new = self.master.set_addresses(master) | (self.config.get().broker.broker_id != id);
         if is_new {
             apply_role(&self.config, BrokerRole::Slave, id);
             tracing::info!(
@@ -526,7 +529,7 @@ impl Replication {
             // A failure is logged, and the stop goes on.
             let _ = self.change_role(Event::StepDown { epoch }).await;
             self.forwarding
-                .note_use_before(Duration::from_millis(idle_ms.max(0).unsigned_abs()));
+                .record_use(Duration::from_millis(idle_ms.max(0).unsigned_abs()));
         }
         self.start_again
             .run_until_cancelled(self.forwarding.until_unused())

@@ -8,7 +8,7 @@ use minimq_store::{PhysicalOffset, Store, StoreError, StoreRole};
 use tokio::runtime::Handle;
 
 use crate::base::StartError;
-use crate::ha::{LONGEST_COPY, Members, Remedy, own_copy};
+use crate::ha::{MAX_REPAIR_LEN, RepairAction, RepairSources, local_intact_copy};
 use crate::log::journal::Cause;
 
 use super::{Opened, Opener};
@@ -20,11 +20,11 @@ impl Opener<'_> {
         let DoubtfulEnd { at, epoch } = DoubtfulEnd::of(store, self.store_config.role)?;
         let log = store.log();
         let file_end = log.next_file_start(PhysicalOffset(at)).get();
-        let wanted = at..file_end.min(at + LONGEST_COPY);
+        let wanted = at..file_end.min(at + MAX_REPAIR_LEN);
         let mut members = self.members(store);
         let search = async {
             // A later master has written other records at this offset.
-            members.keep_those_in_epoch(epoch).await;
+            members.retain_in_epoch(epoch).await;
             members.copy_of(&wanted).await
         };
         let mut copy = Handle::current().block_on(search)?;
@@ -78,18 +78,18 @@ impl Opener<'_> {
         let mut copied = 0;
         for part in parts {
             match Handle::current().block_on(members.decide(&part)) {
-                Remedy::Copy(copy) => {
+                RepairAction::Copy(copy) => {
                     tracing::warn!("{copy}");
                     copied += copy.patch.bytes.len() as i64;
                     patches.push(copy.patch);
                 }
-                Remedy::GiveUp if self.store_config.role == StoreRole::Master => {
+                RepairAction::GiveUp if self.store_config.role == StoreRole::Master => {
                     internal::give_up(&opened.store, &part)?
                 }
                 // Any other broker goes on asking while it runs.
-                Remedy::GiveUp | Remedy::Wait(_) => {}
+                RepairAction::GiveUp | RepairAction::Wait(_) => {}
             }
-            if copied >= LONGEST_COPY {
+            if copied >= MAX_REPAIR_LEN {
                 break;
             }
         }
@@ -114,7 +114,8 @@ impl Opener<'_> {
         for gap in opened.journal.gaps() {
             if gap.cause == Cause::Damaged
                 && let Some(part) = opened.journal.log().damaged_part(&gap)
-                && let Some(copy) = copy_of(&part).or_else(|| own_copy(&opened.store, &part))
+                && let Some(copy) =
+                    copy_of(&part).or_else(|| local_intact_copy(&opened.store, &part))
             {
                 tracing::warn!("{copy}");
                 patches.push(copy.patch);
@@ -125,13 +126,13 @@ impl Opener<'_> {
 
     /// The members whose records behind the end of this log can be those that it has lost. A later master has written others there.
     /// With them the slave's log would differ from that master's by its epochs, so it would be cut and copied again at each start.
-    fn members_with_same_end<'s>(&'s self, store: &'s Store) -> Members<'s> {
+    fn members_with_same_end<'s>(&'s self, store: &'s Store) -> RepairSources<'s> {
         let mut members = self.members(store);
         if self.store_config.role == StoreRole::Slave
             && let Some(own) = store.log_store().epochs()
             && let epoch @ 1.. = own.last_epoch(store.log().max_offset().plus(1))
         {
-            Handle::current().block_on(members.keep_those_in_epoch(epoch));
+            Handle::current().block_on(members.retain_in_epoch(epoch));
         }
         members
     }

@@ -20,7 +20,7 @@ use tokio::runtime::Handle;
 
 use crate::base::{Environment, Peers, StartError};
 use crate::config::BrokerConfig;
-use crate::ha::{Members, RoleFiles};
+use crate::ha::{RepairSources, RoleFiles};
 use crate::log::damage::waits_for_copy;
 use crate::log::exports::Exports;
 use crate::log::journal::{Cause, Gap, Journal, StoreLog};
@@ -99,9 +99,9 @@ impl Opener<'_> {
         self.copy_damaged_parts(opened)
     }
 
-    fn members<'s>(&'s self, store: &'s Store) -> Members<'s> {
+    fn members<'s>(&'s self, store: &'s Store) -> RepairSources<'s> {
         let last_master = RoleFiles::last_master_in(&self.keys.store.store_path_root_dir);
-        let members = Members::find(self.keys, self.peers, store, None, last_master);
+        let members = RepairSources::find(self.keys, self.peers, store, None, last_master);
         Handle::current().block_on(members)
     }
 

@@ -320,7 +320,8 @@ impl Registrar {
         } else if self.config.get().is_slave() {
             // Its topics are a copy of its master's, ordered or not.
             if !self.role.is_elected() {
-                self.master.heard(&answer, &self.identity.address);
+                self.master
+                    .update_from_registration(&answer, &self.identity.address);
             }
         } else if let Some(ordered) = &answer.ordered {
             self.take_over_order(topic.as_deref(), ordered);

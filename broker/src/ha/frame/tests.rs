@@ -54,7 +54,7 @@ fn frame() -> impl Strategy<Value = Frame> {
     let master_log =
         (any::<[i64; 3]>(), epochs()).prop_map(|([first, end, newest_epoch], epochs)| {
             Frame::MasterLog(MasterLog {
-                terms: MasterTerms {
+                features: MasterFeatures {
                     checks_forwarded: end % 2 == 0,
                     has_short_lease: newest_epoch % 2 == 0,
                 },
@@ -145,11 +145,11 @@ let mut decoded = Vec::new();
     #[test]
     fn the_signature_covers_the_challenge_and_every_field_of_the_request(one in join(), other in join()) {
         let key = SigningKey::new("12345678");
-        let proof = key.prove(&one.signed(&[1; 32]));
-        prop_assert!(key.proves(&one.signed(&[1; 32]), &proof));
-        prop_assert!(!key.proves(&one.signed(&[2; 32]), &proof));
-        prop_assert_eq!(key.proves(&other.signed(&[1; 32]), &proof), one == other);
-        prop_assert!(!SigningKey::new("12345679").proves(&one.signed(&[1; 32]), &proof));
+        let proof = key.prove(&one.bytes_to_sign(&[1; 32]));
+        prop_assert!(key.proves(&one.bytes_to_sign(&[1; 32]), &proof));
+        prop_assert!(!key.proves(&one.bytes_to_sign(&[2; 32]), &proof));
+        prop_assert_eq!(key.proves(&other.bytes_to_sign(&[1; 32]), &proof), one == other);
+        prop_assert!(!SigningKey::new("12345679").proves(&one.bytes_to_sign(&[1; 32]), &proof));
     }
 }
 
@@ -165,7 +165,7 @@ fn a_block_of_a_rocketmq_master_is_not_a_greeting() {
 #[test]
 fn a_frame_that_is_too_long_is_refused_as_soon_as_its_header_arrives() {
     let mut bytes = header(4, [0; 3], &[]);
-    let len = LONGEST_PAYLOAD + 1;
+    let len = MAX_PAYLOAD_LEN + 1;
     bytes[..4].copy_from_slice(&(len as u32).to_be_bytes());
     let sum = crc32fast::hash(&bytes[..HEADER_LEN - 4]);
     bytes[HEADER_LEN - 4..].copy_from_slice(&sum.to_be_bytes());

@@ -9,7 +9,7 @@ use tokio::sync::watch;
 
 use crate::base::in_thread;
 use crate::ha::exchange::{ConnectionError, WriteHalf, send};
-use crate::ha::frame::{Frame, LONGEST_PAYLOAD, UsersPart};
+use crate::ha::frame::{Frame, MAX_PAYLOAD_LEN, UsersPart};
 use crate::ha::join::JoinError;
 use crate::ha::slave_access::SlaveAccount;
 
@@ -60,7 +60,7 @@ impl Snapshot {
         let mut rest = Bytes::from(self.users.to_json());
         let mut frames = Vec::new();
         while !rest.is_empty() {
-            let bytes = rest.split_to(rest.len().min(LONGEST_PAYLOAD));
+            let bytes = rest.split_to(rest.len().min(MAX_PAYLOAD_LEN));
             frames.push(Frame::Users(UsersPart {
                 revision: self.revision,
                 last_request: self.last_request,

@@ -22,7 +22,7 @@ const CONFIRMED: Duration = Duration::from_secs(2);
 /// Code 31041.
 pub(crate) fn begin(broker: &Arc<Broker>, request: &Command) -> Handled {
     // The backup would claim to be of this moment.
-    if let Some(behind) = broker.replication.why_behind() {
+    if let Some(behind) = broker.replication.lag_problem() {
         return Err(Refusal::error(format!(
             "{behind}. Try again later, or back up the master"
         )));

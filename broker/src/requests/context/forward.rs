@@ -83,10 +83,10 @@ impl Forwarded {
                 });
                 let signing = Signing {
                     has_account: broker.account.is_some(),
-                    master_knows_fields: broker.master.checking_address().is_some(),
+                    master_knows_fields: broker.master.authorizing_address().is_some(),
                 };
                 left = call_all(&master, signing, left, is_last, answers).await;
-                broker.forwarding.note_use_before(Duration::ZERO);
+                broker.forwarding.record_use(Duration::ZERO);
                 let is_through = left.is_empty();
                 left.extend(later);
                 if is_through {
@@ -112,7 +112,7 @@ impl Forwarded {
 pub(crate) fn may_leave_to_master(broker: &Broker) -> bool {
     !broker.role.is_elected()
         && broker.forwarding.open_since().is_none()
-        && !*broker.master.watch_away().borrow()
+        && !*broker.master.watch_unreachable().borrow()
 }
 
 /// Whether this is a slave whose elected master takes its requests, or is expected to soon.
@@ -120,7 +120,7 @@ fn is_elected_slave(broker: &Broker) -> bool {
     broker.config.get().is_slave()
         && broker.role.is_elected()
         && !broker.master.trusts_slaves()
-        && broker.master.time_away() < broker.timings.hold * HOLDS_PER_HANDOVER
+        && broker.master.unreachable_for() < broker.timings.hold * HOLDS_PER_HANDOVER
 }
 
 /// How many requests may be passed on together. If a recall had to be tried again, it would undo the sends behind it.
@@ -163,7 +163,7 @@ async fn master_of(broker: &Broker) -> Option<Connection> {
     ) {
         (true, Some(_)) => broker.master.places()?.clients,
         // The users of a slave may be out of date.
-        (true, None) => broker.master.checking_address()?,
+        (true, None) => broker.master.authorizing_address()?,
         (false, None) => broker.identity.address.clone(),
         (false, Some(_)) => return None,
     };

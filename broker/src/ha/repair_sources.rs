@@ -1,5 +1,6 @@
-//! Decides what becomes of a damaged part of the log, at a start and later: it is copied from another member of the set, waited for,
-//! or given up. All members have the same bytes at the same offsets, except for an end that was never confirmed.
+//! Decides how to handle a corrupt part of the commit log, at startup or while running: copy it from another member of
+//! the broker set (a master and its slaves), wait for a member, or give up its messages. All members have the same
+//! bytes at the same offsets, except for a tail that was never confirmed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -23,29 +24,30 @@ use super::promotion::members_of_set;
 
 /// How long a member may take for an answer.
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// At most so many bytes are copied at once.
-pub(crate) const LONGEST_COPY: i64 = 64 << 20;
-/// The head of a record has its offset, checksum and times within so many bytes.
+/// Maximum number of bytes copied at once.
+pub(crate) const MAX_REPAIR_LEN: i64 = 64 << 20;
+/// Length of the prefix of a record that contains its offset, checksum and timestamps.
 pub(super) const HEAD_LEN: i64 = 64;
-/// Records at these distances after a part are compared. The nearer ones may be damaged in the other log, and the others missing.
-const DISTANCES: [i64; 4] = [0, 1, 8 << 10, 1 << 20];
+/// To verify that a member has the same log, the records at these distances after a corrupt part are compared. Several
+/// are tried, because near records may be corrupt in the member's log too, and far records may be missing.
+const PROBE_DISTANCES: [i64; 4] = [0, 1, 8 << 10, 1 << 20];
 
-/// What to do about a damaged part.
-pub(crate) enum Remedy {
-    Copy(SoundCopy),
-    /// With what an operator has to know.
+/// What to do about a corrupt part.
+pub(crate) enum RepairAction {
+    Copy(IntactCopy),
+    /// Try again later. The string explains the problem to the operator.
     Wait(String),
     GiveUp,
 }
 
-/// Sound records for a damaged part, or for a stretch of it.
-pub(crate) struct SoundCopy {
+/// Intact records that replace all or some of a corrupt part.
+pub(crate) struct IntactCopy {
     pub(crate) patch: Patch,
-    /// The broker that has sent them; `None`: this log has them again.
+    /// The broker that sent the records. `None` if they are readable in the local log again.
     address: Option<String>,
 }
 
-impl std::fmt::Display for SoundCopy {
+impl std::fmt::Display for IntactCopy {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Range { start, end } = self.patch.place();
         write!(
@@ -62,39 +64,40 @@ impl std::fmt::Display for SoundCopy {
     }
 }
 
-/// What the members have of a part.
-struct Answers {
-    best: Option<SoundCopy>,
+/// The result of asking all members for a copy of a corrupt part.
+struct SearchResult {
+    best: Option<IntactCopy>,
     without_copy: BTreeSet<String>,
 }
 
 /// The brokers that may have the same log.
-pub(crate) struct Members<'a> {
-    keys: &'a BrokerConfig,
+pub(crate) struct RepairSources<'a> {
+    config: &'a BrokerConfig,
     peers: &'a dyn Peers,
     store: &'a Store,
     /// A broker that fails to answer is removed, so that it is not waited for again.
     addresses: BTreeSet<String>,
-    /// All these have to say that they have no copy before a part counts as lost. `None` while a member is missing.
-    witnesses: Option<BTreeSet<String>>,
+    /// The members that must all report having no copy before a part counts as lost. `None` while the list of members
+    /// is incomplete.
+    required_members: Option<BTreeSet<String>>,
 }
 
 /// The addresses of all members of an elected set, also of those that are not in the routes. Only the leading name server answers.
-async fn elected_members(keys: &BrokerConfig, peers: &dyn Peers) -> Option<Vec<String>> {
+async fn elected_members(config: &BrokerConfig, peers: &dyn Peers) -> Option<Vec<String>> {
     let ask = |server: String| {
-        peers.elected_members(Target::new(&server, TIMEOUT), &keys.broker.broker_name)
+        peers.elected_members(Target::new(&server, TIMEOUT), &config.broker.broker_name)
     };
-    let answers = join_all(name_servers_of(keys).into_iter().map(ask)).await;
+    let answers = join_all(name_servers_of(config).into_iter().map(ask)).await;
     answers.into_iter().find_map(Result::ok)
 }
 
 /// With configured roles: the addresses in the routes, if these include the master, or all slaves that were in sync.
 fn configured_members(
-    keys: &BrokerConfig,
+    config: &BrokerConfig,
     store: &Store,
     mut routes: BTreeMap<i64, String>,
 ) -> Option<Vec<String>> {
-    let is_complete = if keys.is_slave() {
+    let is_complete = if config.is_slave() {
         routes.contains_key(&MASTER_ID)
     } else {
         // The name servers may still list this master from before its start.
@@ -108,107 +111,109 @@ fn configured_members(
     is_complete.then(|| routes.into_values().collect())
 }
 
-impl<'a> Members<'a> {
-    /// Asks the name servers. A broker that starts does not know its `own_address` yet.
+impl<'a> RepairSources<'a> {
+    /// Looks up the members at the name servers. `local_address` is `None` during startup, when it is not known yet.
     pub(crate) async fn find(
-        keys: &'a BrokerConfig,
+        config: &'a BrokerConfig,
         peers: &'a dyn Peers,
         store: &'a Store,
-        own_address: Option<&str>,
+        local_address: Option<&str>,
         last_master: Option<String>,
     ) -> Self {
-        if store.log_store().epochs().is_none() && !keys.is_slave() {
-            // It has never had a replica.
+        if store.log_store().epochs().is_none() && !config.is_slave() {
+            // This broker has never had a replica.
             return Self {
-                keys,
+                config,
                 peers,
                 store,
                 addresses: BTreeSet::new(),
-                witnesses: Some(BTreeSet::new()),
+                required_members: Some(BTreeSet::new()),
             };
         }
-        let routes = members_of_set(peers, keys).await;
-        let all = if keys.store.enable_controller_mode {
-            elected_members(keys, peers).await
+        let routes = members_of_set(peers, config).await;
+        let all = if config.store.enable_controller_mode {
+            elected_members(config, peers).await
         } else {
-            configured_members(keys, store, routes.clone())
+            configured_members(config, store, routes.clone())
         };
-        let is_other = |address: &String| Some(address.as_str()) != own_address;
+        let is_other = |address: &String| Some(address.as_str()) != local_address;
         let addresses = routes
             .into_values()
             .chain(last_master)
             .chain(all.iter().flatten().cloned());
         Self {
-            keys,
+            config,
             peers,
             store,
             addresses: addresses.filter(is_other).collect(),
-            witnesses: all.map(|all| all.into_iter().filter(is_other).collect()),
+            required_members: all.map(|all| all.into_iter().filter(is_other).collect()),
         }
     }
 
     /// Later searches ask only the members that answer now, and whose last record is of this epoch.
-    pub(crate) async fn keep_those_in_epoch(&mut self, epoch: i64) {
+    pub(crate) async fn retain_in_epoch(&mut self, epoch: i64) {
         let peers = self.peers;
         let if_in_epoch = async |address: String| {
-            let theirs = peers.log_epoch(Target::new(&address, TIMEOUT)).await.ok()?;
-            (theirs == Some(epoch)).then_some(address)
+            let remote_epoch = peers.log_epoch(Target::new(&address, TIMEOUT)).await.ok()?;
+            (remote_epoch == Some(epoch)).then_some(address)
         };
         let answers = join_all(self.addresses.iter().cloned().map(if_in_epoch)).await;
         self.addresses = answers.into_iter().flatten().collect();
     }
 
-    pub(crate) async fn decide(&mut self, part: &DamagedPart) -> Remedy {
-        let place = part.place();
-        // A read error may have passed, or the running broker has written a copy for this start.
-        if let Some(own) = may_block(|| own_copy(self.store, &place)) {
-            return Remedy::Copy(own);
+    pub(crate) async fn decide(&mut self, part: &DamagedPart) -> RepairAction {
+        let corrupt_range = part.place();
+        // Try the local log first: a read error may have been transient, or the broker wrote a repaired copy before it
+        // restarted.
+        if let Some(local) = may_block(|| local_intact_copy(self.store, &corrupt_range)) {
+            return RepairAction::Copy(local);
         }
-        let wanted = match part.state {
-            // Recovery has not seen where the damage ends, so a member may have more.
-            DamageState::LostEnd => place.start..place.start + LONGEST_COPY,
-            _ => place.clone(),
+        let requested = match part.state {
+            // Recovery has not seen where the corruption ends, so a member may have more.
+            DamageState::LostEnd => corrupt_range.start..corrupt_range.start + MAX_REPAIR_LEN,
+            _ => corrupt_range.clone(),
         };
-        let answers = self.search(&wanted).await;
-        if let Some(copy) = answers.best {
-            return Remedy::Copy(copy);
+        let result = self.search(&requested).await;
+        if let Some(copy) = result.best {
+            return RepairAction::Copy(copy);
         }
-        if self.keys.store.skip_damaged_records {
-            return Remedy::GiveUp;
+        if self.config.store.skip_damaged_records {
+            return RepairAction::GiveUp;
         }
         if !self
-            .witnesses
+            .required_members
             .as_ref()
-            .is_some_and(|all| all.is_subset(&answers.without_copy))
+            .is_some_and(|all| all.is_subset(&result.without_copy))
         {
-            return Remedy::Wait(waits_for_copy(&place));
+            return RepairAction::Wait(waits_for_copy(&corrupt_range));
         }
-        match may_block(|| own_bytes(self.store, first_stretch(&place))) {
-            Err(error) if part.state == DamageState::Waiting => Remedy::Wait(format!(
+        match may_block(|| read_local(self.store, first_chunk(&corrupt_range))) {
+            Err(error) if part.state == DamageState::Waiting => RepairAction::Wait(format!(
                 "the log cannot be read from offset {} to {} ({error}), and no other broker has a copy. Check the disk. If the \
                  error lasts, set skipDamagedRecords=true, which gives up these messages",
-                place.start, place.end
+                corrupt_range.start, corrupt_range.end
             )),
-            _ => Remedy::GiveUp,
+            _ => RepairAction::GiveUp,
         }
     }
 
-    /// The longest sound copy of a part that begins at a record. The part may lie beyond the end of this broker's log.
-    pub(crate) async fn copy_of(&mut self, part: &Range<i64>) -> Option<SoundCopy> {
+    /// The longest intact copy of `part`, which must begin at a record. The part may lie beyond the end of this
+    /// broker's log.
+    pub(crate) async fn copy_of(&mut self, part: &Range<i64>) -> Option<IntactCopy> {
         self.search(part).await.best
     }
 
-    async fn search(&mut self, part: &Range<i64>) -> Answers {
-        let mut best: Option<SoundCopy> = None;
+    async fn search(&mut self, part: &Range<i64>) -> SearchResult {
+        let mut best: Option<IntactCopy> = None;
         let mut without_copy = BTreeSet::new();
         for address in self.addresses.clone() {
             let best_len = best.as_ref().map_or(0, |copy| copy.patch.bytes.len());
             if best_len as i64 == part.end - part.start {
                 break;
             }
-            match self.ask(&address, part).await {
+            match self.fetch_patch(&address, part).await {
                 Ok(Some(patch)) if patch.bytes.len() > best_len => {
-                    best = Some(SoundCopy {
+                    best = Some(IntactCopy {
                         patch,
                         address: Some(address),
                     })
@@ -226,15 +231,19 @@ impl<'a> Members<'a> {
                 }
             }
         }
-        Answers { best, without_copy }
+        SearchResult { best, without_copy }
     }
 
-    /// The first sound records that one member has in a part.
-    async fn ask(&self, address: &str, part: &Range<i64>) -> Result<Option<Patch>, PeerError> {
-        let theirs = self.peers.log_range(Target::new(address, TIMEOUT)).await?;
-        let start = part.start.max(theirs.start);
-        let end = part.end.min(theirs.end).min(start + LONGEST_COPY);
-        if end <= start || !self.has_same_log(address, part, &theirs).await? {
+    /// Fetches the first run of intact records that the member at `address` has within `part`.
+    async fn fetch_patch(
+        &self,
+        address: &str,
+        part: &Range<i64>,
+    ) -> Result<Option<Patch>, PeerError> {
+        let remote_range = self.peers.log_range(Target::new(address, TIMEOUT)).await?;
+        let start = part.start.max(remote_range.start);
+        let end = part.end.min(remote_range.end).min(start + MAX_REPAIR_LEN);
+        if end <= start || !self.has_same_log(address, part, &remote_range).await? {
             return Ok(None);
         }
         let bytes = self.read(address, start..end).await?;
@@ -242,7 +251,8 @@ impl<'a> Members<'a> {
         let Some(mut run) = may_block(|| first_sound_run(&bytes, start, log.file_size())) else {
             return Ok(None);
         };
-        // At the end of the log, recovery gets past a damaged record, but not past a hole.
+        // At the end of the log, keep leading corrupt bytes: recovery can skip a corrupt record, but not an unwritten
+        // gap.
         if part.start >= log.max_offset().get() {
             run.start = 0;
         }
@@ -252,32 +262,37 @@ impl<'a> Members<'a> {
         }))
     }
 
-    /// Whether a member has the records at `part` that this broker had there. `theirs` is the range of its log.
+    /// Whether a member has the records at `part` that this broker had there. `remote_range` is the range of the
+    /// member's log.
     async fn has_same_log(
         &self,
         address: &str,
         part: &Range<i64>,
-        theirs: &Range<i64>,
+        remote_range: &Range<i64>,
     ) -> Result<bool, PeerError> {
-        // Logs that have the same record after the part have not diverged before it. The end of a log has only bytes before it.
+        // Logs that have the same record after the part have not diverged before it. If the part ends the log, compare
+        // the bytes before it instead.
         let log = self.store.log();
         let record_after =
             |distance| may_block(|| next_sound_record(log, part.end + distance)).ok();
-        let beside: Vec<i64> = if part.end < log.max_offset().get() {
-            DISTANCES.into_iter().filter_map(record_after).collect()
+        let probes: Vec<i64> = if part.end < log.max_offset().get() {
+            PROBE_DISTANCES
+                .into_iter()
+                .filter_map(record_after)
+                .collect()
         } else {
             vec![part.start - HEAD_LEN]
         };
-        let beside = beside.into_iter().map(|at| at..at + HEAD_LEN);
-        // The member's log may end with the part. Then it is recognised by what is left of it.
+        let probes = probes.into_iter().map(|at| at..at + HEAD_LEN);
+        // The member's log may end with the part. Then compare whatever has survived of the part itself.
         let head = part.start..part.start + HEAD_LEN;
         let rest = head.end..part.end.min(part.start + LONGEST_LOG_READ);
-        for range in beside.chain([head, rest]) {
+        for range in probes.chain([head, rest]) {
             if !range.is_empty()
-                && theirs.start <= range.start
-                && range.end <= theirs.end
-                && let Ok(Some(own)) = may_block(|| own_bytes(self.store, range.clone()))
-                && own == self.read(address, range).await?
+                && remote_range.start <= range.start
+                && range.end <= remote_range.end
+                && let Ok(Some(local)) = may_block(|| read_local(self.store, range.clone()))
+                && local == self.read(address, range).await?
             {
                 return Ok(true);
             }
@@ -295,16 +310,16 @@ impl<'a> Members<'a> {
     }
 }
 
-/// As much of a part as is copied at once.
-fn first_stretch(part: &Range<i64>) -> Range<i64> {
-    part.start..part.end.min(part.start + LONGEST_COPY)
+/// The prefix of `part` that is copied in one step.
+fn first_chunk(part: &Range<i64>) -> Range<i64> {
+    part.start..part.end.min(part.start + MAX_REPAIR_LEN)
 }
 
-/// The sound records with which a part begins in this broker's own log. Waits for the disk.
-pub(crate) fn own_copy(store: &Store, part: &Range<i64>) -> Option<SoundCopy> {
-    let mut bytes = own_bytes(store, first_stretch(part)).ok()??;
+/// The intact records at the start of `part` in the local log. Blocks on disk I/O.
+pub(crate) fn local_intact_copy(store: &Store, part: &Range<i64>) -> Option<IntactCopy> {
+    let mut bytes = read_local(store, first_chunk(part)).ok()??;
     bytes.truncate(sound_len(&bytes, part.start, store.log().file_size()));
-    (!bytes.is_empty()).then_some(SoundCopy {
+    (!bytes.is_empty()).then_some(IntactCopy {
         patch: Patch {
             at: part.start,
             bytes,
@@ -313,8 +328,8 @@ pub(crate) fn own_copy(store: &Store, part: &Range<i64>) -> Option<SoundCopy> {
     })
 }
 
-/// A range of this broker's log, if it has all of it. Waits for the disk.
-fn own_bytes(store: &Store, range: Range<i64>) -> Result<Option<Bytes>, StoreError> {
+/// Reads a range of the local log; `None` unless all of it exists. Blocks on disk I/O.
+fn read_local(store: &Store, range: Range<i64>) -> Result<Option<Bytes>, StoreError> {
     let mut bytes = Vec::new();
     for piece in pieces(range, store.log().file_size()) {
         let Some(piece) = read_bytes(store, piece)? else {
