@@ -48,7 +48,7 @@ pub fn restore_archive(
     let broker = standalone_master(config, environment, storage)?;
     let restored = broker
         .replication
-        .tend_journal()
+        .maintain_journal()
         .and_then(|()| Handle::current().block_on(broker.archiver.restore(inventory, report)))
         // Record the retention settings now: the next start cannot tell that the store comes from a backup, whose
         // messages may have a longer retention time.

@@ -115,7 +115,7 @@ pub(crate) fn assemble(parts: Parts, others: Others) -> Arc<Broker> {
         .map_or(0, |part| part.newest_seen);
     let master = Arc::new(role_files.master(keys.store.ha_master_address.clone()));
     let role = Arc::new(Role::new(role_files, &keys, newest_epoch, timings.lease));
-    let lease = if role.is_quick {
+    let lease = if role.quick_failover {
         SHORT_LEASE
     } else {
         timings.lease

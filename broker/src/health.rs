@@ -12,7 +12,7 @@ use minimq_store::internal::{deleted_log_file, disk_warning, log_losses, sync_mo
 use minimq_store::{AppendError, Shut};
 
 use crate::base::name_servers_of;
-use crate::ha::{Sickness, rival_text};
+use crate::ha::{MachineFault, duplicate_master_message};
 use crate::services::Broker;
 
 impl Broker {
@@ -21,7 +21,7 @@ impl Broker {
         let mut problems = ProblemList::default();
         // The other checks would wait for the disk too.
         if self.replication.disk_hangs() {
-            problems.extend([self.replication.describe(Sickness::HungDisk)]);
+            problems.extend([self.replication.describe_fault(MachineFault::HungDisk)]);
             return problems;
         }
         if self.stopping.is_cancelled() {
@@ -44,8 +44,8 @@ impl Broker {
             &mut problems,
             if waits_for_others { Degraded } else { NotReady },
         );
-        let sickness = self.replication.sickness();
-        problems.extend(sickness.map(|sickness| self.replication.describe(sickness)));
+        let sickness = self.replication.machine_fault();
+        problems.extend(sickness.map(|sickness| self.replication.describe_fault(sickness)));
         if let Some(of_node) = self.node_problems.get() {
             problems.extend(of_node.borrow().problems.clone());
         }
@@ -68,7 +68,12 @@ impl Broker {
 
     fn check_essential_parts(&self, problems: &mut ProblemList, impact: Impact) {
         let config = self.config.to_arc();
-        let rival = self.role.rival.lock().as_deref().map(rival_text);
+        let rival = self
+            .role
+            .duplicate_master
+            .lock()
+            .as_deref()
+            .map(duplicate_master_message);
         let permission = config.broker.broker_permission;
         let unreadable = (!perm::is_readable(permission))
             .then(|| format!("consumers are refused (brokerPermission={permission})"));
@@ -184,7 +189,7 @@ impl Broker {
         if self.role.is_known() {
             return self.master.replication_problem();
         }
-        if let Some(reason) = self.role.election_trouble.lock().clone() {
+        if let Some(reason) = self.role.election_problem.lock().clone() {
             return Some(Problem::new(NotReady, Kind::Elections, reason));
         }
         // A new set needs its broker 0, and no other one.

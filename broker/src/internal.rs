@@ -93,7 +93,7 @@ pub fn membership(running: &Running) -> Membership {
         has_role: broker.role.is_known() && broker.role.epoch() > 0,
         is_master: !keys.is_slave(),
         is_in_sync: in_sync.contains(&broker.identity.id),
-        is_sick: broker.replication.sickness().is_some(),
+        is_sick: broker.replication.machine_fault().is_some(),
         in_sync: in_sync.len(),
         required: keys.store.min_in_sync_replicas,
         standing: broker.catalog.membership(),

@@ -28,7 +28,7 @@ impl Broker {
             // What fails here is logged by the next tick.
             let _ = tokio::task::spawn_blocking(move || {
                 broker.retention.expire(Tier::Local);
-                broker.replication.tend_journal()
+                broker.replication.maintain_journal()
             })
             .await;
             self.dispatched_and_indexed().await;

@@ -106,7 +106,7 @@ impl Broker {
         let slaves_tls = Acceptor::new(config.get().server_tls())?;
         let role_files = RoleFiles::open(&config.to_arc())
             .map_err(|error| StartError::Setting(error.to_string()))?;
-        Role::apply_first(&role_files, &config);
+        Role::apply_initial_role(&role_files, &config);
         let keys = config.to_arc();
         let delay_levels = DelayLevels::parse(&keys.store.message_delay_level)
             .map_err(|error| StartError::Setting(format!("messageDelayLevel: {error}")))?;
@@ -175,15 +175,17 @@ impl Broker {
         }
         let starting = broker.clone();
         // What cannot be written now is reported, and tried again, by the journal's first tick.
-        let _ = tokio::task::spawn_blocking(move || starting.replication.tend_journal()).await;
+        let _ = tokio::task::spawn_blocking(move || starting.replication.maintain_journal()).await;
         let server = listeners.serve(&broker, &keys, latencies.clone())?;
         let stop_on_drop = StopOnDrop(broker.clone());
         if broker.config.get().is_slave() {
             broker.replication.start_following();
         }
-        broker.tasks.spawn(broker.replication.clone().keep_role());
+        broker
+            .tasks
+            .spawn(broker.replication.clone().run_role_loop());
         if let Some(other) = other_master {
-            broker.replication.give_way(&other).await;
+            broker.replication.wait_for_demotion(&other).await;
         }
         broker.registration.changed();
         broker.start_tasks(attachment_check);
@@ -240,7 +242,7 @@ impl Running {
     pub async fn stop(self) -> Result<(), StoreError> {
         let broker = self.broker;
         if !broker.start_again.is_cancelled() {
-            broker.replication.release_clients().await;
+            broker.replication.drain_clients().await;
         }
         broker.replication.leave_master().await;
         broker.stopping.cancel();
@@ -267,7 +269,7 @@ impl Running {
         broker.tasks.wait().await;
         let root = broker.config.get().store.store_path_root_dir.clone();
         let closed = tokio::task::spawn_blocking(move || {
-            let _ = broker.replication.tend_journal();
+            let _ = broker.replication.maintain_journal();
             broker.log.export_all();
             broker.store.on_dispatch(None);
             broker.store.close()

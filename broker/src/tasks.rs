@@ -39,9 +39,9 @@ impl Broker {
             Box::pin(sample_lags(self.clone())),
             Box::pin(self.pulls.clone().answer_due_pulls()),
             Box::pin(export_tables(self.clone())),
-            Box::pin(self.replication.clone().tell_replaced_master()),
+            Box::pin(self.replication.clone().notify_replaced_master()),
             Box::pin(sample_statistics(self.clone())),
-            Box::pin(self.replication.clone().watch_sickness()),
+            Box::pin(self.replication.clone().watch_machine_health()),
             Box::pin(watch_access(self.clone())),
             Box::pin(enforce_withdrawals(self.clone())),
         ]);
@@ -63,7 +63,7 @@ impl Broker {
             Box::pin(self.sends.dedup.clone().keep_windows(self.stopping.clone())),
             Box::pin(watch_slaves(self.clone())),
             Box::pin(scrub_store(self.clone())),
-            Box::pin(self.replication.clone().take_part_in_elections()),
+            Box::pin(self.replication.clone().run_election_heartbeats()),
             Box::pin(self.replication.clone().run_repair_loop()),
             Box::pin(self.catalog.clone().keep_following()),
         ]);
@@ -107,7 +107,7 @@ async fn keep_journal(broker: Arc<Broker>) {
         broker.waiting.advance_retention();
         if broker.has_journal_work() {
             let replication = broker.replication.clone();
-            let outcome = in_thread(move || replication.tend_journal()).await;
+            let outcome = in_thread(move || replication.maintain_journal()).await;
             broker
                 .log
                 .note_tick(outcome.unwrap_or_else(|error| Err(error.into())));
@@ -205,7 +205,7 @@ async fn watch_slaves(broker: Arc<Broker>) {
             () = tokio::time::sleep(period.min(broker.slaves.lease_left())) => {}
         }
         broker.slaves.pass(&broker.config.get());
-        broker.replication.report_change_of_set();
+        broker.replication.report_in_sync_change();
         broker.note_health();
         if std::mem::replace(&mut hides, broker.store.hides_messages()) && !hides {
             broker.pulls.release_pulls();

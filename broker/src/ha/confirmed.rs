@@ -95,7 +95,7 @@ impl Replication {
     pub(super) fn truncation_policy(&self, master: &MasterLog) -> TruncationPolicy {
         let newest = |epochs: &[Epoch]| epochs.last().map(|epoch| epoch.number);
         let log_store = self.store.log_store();
-        let uses_elections = self.role.is_elected();
+        let uses_elections = self.role.uses_elections();
         let slave = SlaveState {
             confirmed: internal::confirmed(&self.store),
             epoch: log_store

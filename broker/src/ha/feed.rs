@@ -147,10 +147,10 @@ impl Replication {
             () = self.slaves.ended.cancelled() => return,
             ended = self.serve_slave(stream, peer, eviction) => ended,
         };
-        if self.role.is_quick {
+        if self.role.quick_failover {
             // Sends still wait for this slave until the name servers have removed it.
             self.slaves.leaves(peer);
-            self.report_change_of_set();
+            self.report_in_sync_change();
         }
         let was_connected = self.slaves.end(peer);
         match ended {
@@ -162,7 +162,7 @@ impl Replication {
                 }
             }
             // A broker that was elected takes a moment to become master. Its slaves try again.
-            Err(error) if error.needs_operator() && !self.role.is_elected() => {
+            Err(error) if error.needs_operator() && !self.role.uses_elections() => {
                 if self.slaves.tells(peer) {
                     tracing::error!("the slave at {peer} is refused: {error}");
                 }
@@ -242,7 +242,7 @@ impl Replication {
                         }
                         Frame::Leave => {
                             self.slaves.leaves(peer);
-                            self.role.hurry.notify_one();
+                            self.role.heartbeat_now.notify_one();
                             leave_requested.cancel();
                             continue;
                         }
@@ -377,7 +377,7 @@ impl Replication {
         let max_lag = Duration::from_millis(config.store.ha_max_time_slave_not_catchup);
         match (framed, all_confirmed) {
             (false, _) => interval,
-            (true, true) if self.role.is_quick => interval
+            (true, true) if self.role.quick_failover => interval
                 .min(max_lag / 4)
                 .min(SHORT_LEASE / RENEWALS_PER_LEASE),
             (true, true) => interval.min(max_lag / 4),

@@ -211,7 +211,7 @@ impl Follower<'_> {
         loop {
             let master = self.ha.wait_for_master_addresses().await;
             let mut address_watch = self.ha.master.watch();
-            let uses_elections = self.ha.role.is_elected();
+            let uses_elections = self.ha.role.uses_elections();
             // Watch for a new master during the handshake too, since a vanished master never answers it.
             let ended = tokio::select! {
                 biased;
@@ -246,7 +246,7 @@ impl Follower<'_> {
                 if !self.ha.master.writes_journal() {
                     self.ha.copy_last_tables(&master.clients).await;
                 }
-                self.ha.role.release();
+                self.ha.role.release_lease();
             }
             if self.ha.master.leaving.is_cancelled() {
                 return std::future::pending().await;
@@ -278,7 +278,7 @@ impl Follower<'_> {
 
     /// Whether the master may be one that is just taking over.
     fn may_be_failing_over(&self) -> bool {
-        self.ha.role.is_elected()
+        self.ha.role.uses_elections()
             || self.started.elapsed() < ELECTION_GRACE && self.ha.role.files.assigned().is_some()
     }
 
@@ -331,12 +331,12 @@ impl Follower<'_> {
                 let start =
                     CopyStart::by_epochs(local_range, &epochs, master_log, self.compare_len);
                 if local_range.is_empty() || range::share_an_epoch(&epochs, master_log) {
-                    self.ha.role.files.belongs_to(&self.ha.identity.name);
+                    self.ha.role.files.save_set_name(&self.ha.identity.name);
                 }
                 lost_from = match start {
                     Err(LogMismatch::Lost(at)) => Some(at),
                     // The master could not copy across the gap between the logs, but another member can be elected.
-                    Err(LogMismatch::Emptied { .. }) if self.ha.role.is_elected() => {
+                    Err(LogMismatch::Emptied { .. }) if self.ha.role.uses_elections() => {
                         range::divergence(local_range, &epochs, master_log)
                     }
                     _ => None,
@@ -355,7 +355,7 @@ impl Follower<'_> {
         self.ha.master.progress.record_connect(master_end);
         self.has_connected = true;
         // An elected master would be elected again and again if only a member that cannot lead had the records.
-        let can_restore = !self.ha.role.is_elected() || self.ha.role.files.is_electable();
+        let can_restore = !self.ha.role.uses_elections() || self.ha.role.files.is_electable();
         if let Some(at) = lost_from
             && self.truncation_policy.forbids_truncation_at(at)
             && can_restore
@@ -405,7 +405,7 @@ impl Follower<'_> {
         let address = master.clients.clone();
         if role.is_some() {
             blocking(move || {
-                ha.role.files.master_is(&address, role);
+                ha.role.files.save_last_master(&address, role);
                 ha.log.journal.reload()
             })
             .await?;

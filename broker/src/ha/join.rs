@@ -156,12 +156,12 @@ impl Replication {
             .map_err(JoinError::Refused)?;
         let store = self.store.clone();
         let epoch_state = blocking(move || store.log_store().take_part(StoreRole::Master)).await?;
-        let is_outdated = if self.role.is_elected() {
+        let is_outdated = if self.role.uses_elections() {
             join.newest_epoch > epoch_state.newest_seen
         } else {
             epoch_state.is_outdated_by(join.newest_epoch)
         };
-        if is_outdated && self.role.is_elected() {
+        if is_outdated && self.role.uses_elections() {
             return Err(JoinError::Refused(format!(
                 "the slave knows epoch {}, and the master's is {}: it had a configured role before, or belongs to another set. If its \
                  messages are of this set, run `mqadmin broker elect {}`: the next epoch is above both",
@@ -197,7 +197,7 @@ impl Replication {
         let mut master_log = self.describe_log(StoreRole::Master).await?;
         if join.log_file_size.is_some() {
             master_log.features.checks_forwarded = true;
-            master_log.features.has_short_lease = self.role.is_quick;
+            master_log.features.has_short_lease = self.role.quick_failover;
         }
         send(writer, &Frame::MasterLog(master_log)).await?;
         let at = match received.next(reader, self.timings.handshake_step).await? {
@@ -215,7 +215,7 @@ impl Replication {
                 "the slave requests offset {at}, but the master's log goes from {first} to {end}"
             )));
         }
-        self.role.files.belongs_to(&self.identity.name);
+        self.role.files.save_set_name(&self.identity.name);
         if join.needs_snapshot {
             self.log.want_snapshot();
         }

@@ -33,7 +33,9 @@ mod feed;
 mod follow;
 mod forwarding;
 mod frame;
+mod heartbeat;
 mod join;
+mod machine_health;
 mod master;
 mod plain;
 pub(crate) mod port;
@@ -41,11 +43,9 @@ mod promotion;
 mod range;
 mod repair;
 mod repair_sources;
-mod report;
 mod restore;
 mod role;
 mod role_files;
-mod sickness;
 #[cfg(test)]
 mod simulated_copies;
 #[cfg(test)]
@@ -77,13 +77,13 @@ use crate::state::{DelayQueue, GroupTable, OffsetTable, TopicTable};
 use crate::waiting::Waiting;
 
 pub(crate) use forwarding::Forwarding;
+pub(crate) use machine_health::MachineFault;
 pub(crate) use master::{Master, Places};
 pub(crate) use promotion::CATCH_UP;
 pub(crate) use repair_sources::{MAX_REPAIR_LEN, RepairAction, RepairSources, local_intact_copy};
 pub(crate) use role::Event;
 pub(crate) use role_files::{AssignedRole, RoleFiles};
-pub(crate) use sickness::Sickness;
-pub(crate) use transition::{Role, rival_text};
+pub(crate) use transition::{Role, duplicate_master_message};
 pub(crate) use users::{RequestHash, SetUsers, UsersFolderLock};
 
 /// Maximum number of log bytes sent or received at once. A chunk fits in the CPU cache while it is checked and copied.
@@ -119,7 +119,7 @@ pub(crate) struct Replication {
     /// Why a corrupt part of the log is not repaired yet.
     pub(crate) repair_problem: Mutex<Option<String>>,
     pub(crate) restore_offers: restore::RestoreOffers,
-    pub(crate) machine_health: sickness::Diagnosis,
+    pub(crate) machine_health: machine_health::MachineHealth,
     pub(crate) stopping: CancellationToken,
     /// Cancelling this token restarts the broker.
     pub(crate) start_again: CancellationToken,

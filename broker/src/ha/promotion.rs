@@ -19,8 +19,8 @@ use crate::config::{BrokerConfig, BrokerRole};
 use super::Replication;
 use super::master::NO_MASTER;
 use super::role::{Event, Phase};
-use super::role_files::{AssignedRole, Replaced};
-use super::transition::rival_text;
+use super::role_files::{AssignedRole, ReplacedMaster};
+use super::transition::duplicate_master_message;
 
 /// How long another broker may take for an answer.
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -29,21 +29,21 @@ const NAME_SERVER_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a master waits for its slave to catch up.
 pub(crate) const CATCH_UP: Duration = Duration::from_secs(5);
 /// How long the old master may be unreachable after it was told to step down. Up to 0.1.1 it restarts then.
-const RESTART: Duration = Duration::from_secs(15);
+const RESTART_TIMEOUT: Duration = Duration::from_secs(15);
 /// Pause between attempts to notify an unreachable old master.
-const RETRY: Duration = Duration::from_secs(1);
-/// How long a master that starts waits to be told of another one.
-const GIVE_WAY: Duration = Duration::from_secs(5);
+const RETRY_BACKOFF: Duration = Duration::from_secs(1);
+/// How long a starting master that finds another master waits for the request to follow it.
+const FOLLOW_REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A new master.
-pub(crate) struct Elected {
+/// The outcome of a promotion.
+pub(crate) struct PromotionOutcome {
     pub(crate) role: BrokerRole,
     pub(crate) log_end: i64,
     pub(crate) old_master: Option<String>,
     pub(crate) handed_over: bool,
 }
 
-/// The addresses of the members of this set that name servers know, by `brokerId`.
+/// The addresses that the name servers know for this broker set (a master and its slaves), by `brokerId`.
 pub(super) async fn members_of_set(
     peers: &dyn Peers,
     config: &BrokerConfig,
@@ -61,7 +61,7 @@ pub(super) async fn members_of_set(
 }
 
 /// The state that another broker of the set reports.
-struct Other {
+struct PeerState {
     /// The newest epoch in its log.
     epoch: i64,
     log_end: i64,
@@ -69,22 +69,25 @@ struct Other {
 }
 
 impl Replication {
-    pub(crate) async fn become_master(self: &Arc<Self>, force: bool) -> Result<Elected, Refusal> {
-        if self.role.is_elected() {
+    pub(crate) async fn become_master(
+        self: &Arc<Self>,
+        force: bool,
+    ) -> Result<PromotionOutcome, Refusal> {
+        if self.role.uses_elections() {
             return Err(Refusal::error(
                 "the name servers elect the master of this broker's set (enableControllerMode): ask them, with `mqadmin broker elect \
                  BROKERNAME`",
             ));
         }
-        let Ok(_one_at_a_time) = self.role.promoting.try_lock() else {
+        let Ok(_one_at_a_time) = self.role.promotion_lock.try_lock() else {
             return Err(Refusal::error(
                 "this broker's role is being changed right now; see `mqadmin cluster list`, and try again if need be",
             ));
         };
-        let own_role = self.config.get().store.broker_role;
-        if own_role != BrokerRole::Slave {
-            return Ok(Elected {
-                role: own_role,
+        let current_role = self.config.get().store.broker_role;
+        if current_role != BrokerRole::Slave {
+            return Ok(PromotionOutcome {
+                role: current_role,
                 log_end: self.log.end(),
                 old_master: None,
                 handed_over: false,
@@ -99,9 +102,9 @@ impl Replication {
                 "{reason}. Elect another member, or use --force and lose the users"
             )));
         }
-        let elected = self.election_time();
-        let own_id = self.config.get().broker.broker_id;
-        let master = self.master.places().map(|places| places.clients);
+        let elected_at_ms = self.election_time();
+        let local_id = self.config.get().broker.broker_id;
+        let master = self.master.places().map(|addresses| addresses.clients);
         let master = master.or_else(|| self.role.files.last_master());
         if master.is_none() && !force {
             return Err(Refusal::error(format!(
@@ -113,8 +116,13 @@ impl Replication {
             .filter(|address| *address != self.identity.address_in_routes(&self.config.get()));
         let mut handed_over = false;
         match &master {
-            Some(address) if self.ask(address).await.is_some_and(|other| other.is_master) => {
-                match self.take_over_from(address, own_id, elected).await {
+            Some(address)
+                if self
+                    .fetch_peer_state(address)
+                    .await
+                    .is_some_and(|other| other.is_master) =>
+            {
+                match self.take_over_from(address, local_id, elected_at_ms).await {
                     Ok(()) => handed_over = true,
                     Err(why) if force => {
                         tracing::warn!("the master at {address} does not hand over: {why}");
@@ -132,7 +140,7 @@ impl Replication {
                 .store
                 .log_store()
                 .epochs()
-                .is_some_and(|own| !own.intact) =>
+                .is_some_and(|epoch_state| !epoch_state.intact) =>
             {
                 return Err(Refusal::error(
                     "a power cut or damage may have taken the end of this slave's log, and it has not caught up since. Start the \
@@ -141,16 +149,16 @@ impl Replication {
             }
             _ => self.refuse_if_another_has_more().await?,
         }
-        let role = self.role.files.own_kind();
+        let role = self.role.files.role_as_master();
         let replaced = master.clone().filter(|_| !handed_over);
         let assigned = AssignedRole {
-            elected,
+            elected_at_ms,
             role,
             id: 0,
             master: None,
-            replaced: replaced.map(|address| Replaced {
+            replaced: replaced.map(|address| ReplacedMaster {
                 address,
-                id: own_id,
+                id: local_id,
             }),
         };
         self.change_role(Event::Promote {
@@ -159,7 +167,7 @@ impl Replication {
         })
         .await?;
         let log_end = self.slaves.end_at_start();
-        Ok(Elected {
+        Ok(PromotionOutcome {
             role,
             log_end,
             old_master: master,
@@ -171,22 +179,22 @@ impl Replication {
     /// even if another broker's clock was ahead.
     fn election_time(&self) -> i64 {
         let now = self.clock.now_ms();
-        let part = self.store.log_store().epochs();
-        let time = part.map_or(now, |part| part.promotion_time(now));
+        let epoch_state = self.store.log_store().epochs();
+        let time = epoch_state.map_or(now, |epoch_state| epoch_state.promotion_time(now));
         let assigned = self.role.files.assigned();
         assigned.map_or(time, |assigned| {
-            time.max(assigned.elected.saturating_add(1))
+            time.max(assigned.elected_at_ms.saturating_add(1))
         })
     }
 
     /// Requests the state of the broker at `address`; `None` if there is no valid answer.
-    async fn ask(&self, address: &str) -> Option<Other> {
+    async fn fetch_peer_state(&self, address: &str) -> Option<PeerState> {
         let table = self
             .peers
             .runtime_info(Target::new(address, TIMEOUT))
             .await
             .ok()?;
-        Some(Other {
+        Some(PeerState {
             epoch: table
                 .get("commitLogEpoch")
                 .and_then(|epoch| epoch.parse().ok())
@@ -201,18 +209,18 @@ impl Replication {
     async fn take_over_from(
         self: &Arc<Self>,
         master: &str,
-        own_id: i64,
-        elected: i64,
+        local_id: i64,
+        elected_at_ms: i64,
     ) -> Result<(), String> {
         if self.master.places().is_none() {
             return Err(NO_MASTER.to_owned());
         }
-        let call = async |step: &str| self.hand_over(master, step, own_id, elected).await;
+        let call = async |step: &str| self.hand_over(master, step, local_id, elected_at_ms).await;
         let end = call("pause").await.map_err(|error| error.to_string())?;
-        let begun = Instant::now();
+        let started = Instant::now();
         // The length alone is not enough: a diverged log may be just as long.
         while self.log.end() < end || self.master.trouble().is_some() {
-            if begun.elapsed() >= CATCH_UP {
+            if started.elapsed() >= CATCH_UP {
                 // If this request is lost, the master resumes when its pause expires.
                 let _ = call("resume").await;
                 return Err(self.master.trouble().unwrap_or_else(|| {
@@ -234,14 +242,14 @@ impl Replication {
         loop {
             match call("stepDown").await {
                 Ok(_) => return Ok(()),
-                Err(NoHandOver::Refused(why)) => return Err(why),
+                Err(HandOverError::Refused(why)) => return Err(why),
                 // The master may have stepped down and be restarting.
-                Err(NoHandOver::Call(error)) if begun.elapsed() >= RESTART => {
+                Err(HandOverError::Call(error)) if started.elapsed() >= RESTART_TIMEOUT => {
                     return Err(format!(
                         "it does not say whether it has become a slave: {error}"
                     ));
                 }
-                Err(NoHandOver::Call(_)) => tokio::time::sleep(RETRY).await,
+                Err(HandOverError::Call(_)) => tokio::time::sleep(RETRY_BACKOFF).await,
             }
         }
     }
@@ -252,77 +260,80 @@ impl Replication {
         master: &str,
         step: &str,
         broker_id: i64,
-        elected: i64,
-    ) -> Result<i64, NoHandOver> {
+        elected_at_ms: i64,
+    ) -> Result<i64, HandOverError> {
         let header = HandOverRequest {
             step,
             broker_name: &self.identity.name,
             broker_id,
             master_addr: &self.identity.address,
             ha_server_addr: &self.identity.ha_address,
-            elected,
+            elected: elected_at_ms,
         };
         let answer = self
             .peers
             .hand_over(Target::new(master, TIMEOUT), &header)
             .await;
         answer.map_err(|error| match error {
-            PeerError::Call(error) => NoHandOver::Call(error),
+            PeerError::Call(error) => HandOverError::Call(error),
             PeerError::Refused {
                 code: response::REQUEST_CODE_NOT_SUPPORTED,
                 ..
-            } => NoHandOver::Refused(
+            } => HandOverError::Refused(
                 "it is no mini-MQ broker, or an old one, and does not know how".to_owned(),
             ),
-            PeerError::Refused { remark, .. } => NoHandOver::Refused(remark),
+            PeerError::Refused { remark, .. } => HandOverError::Refused(remark),
         })
     }
 
     /// The other brokers of this name that name servers know, by `brokerId`.
-    async fn others(&self) -> BTreeMap<i64, String> {
+    async fn other_members(&self) -> BTreeMap<i64, String> {
         let mut others = members_of_set(&*self.peers, &self.config.to_arc()).await;
         others.retain(|_, address| *address != self.identity.address_in_routes(&self.config.get()));
         others
     }
 
     /// Called when a master starts. Returns the broker that has replaced it, if the name servers know one. In that case
-    /// sends are refused until [`Replication::give_way`] returns.
+    /// sends are refused until `wait_for_demotion` returns.
     pub(crate) async fn other_master(self: &Arc<Self>) -> Option<String> {
         if self.config.get().is_slave() {
             return None;
         }
-        let other = self.others().await.remove(&0)?;
-        self.ask(&other).await.filter(|other| other.is_master)?;
+        let other = self.other_members().await.remove(&0)?;
+        self.fetch_peer_state(&other)
+            .await
+            .filter(|other| other.is_master)?;
         let pause = Event::Pause {
-            time: GIVE_WAY,
+            time: FOLLOW_REQUEST_TIMEOUT,
             for_master: other.clone(),
         };
         self.change_role(pause).await.ok().map(|()| other)
     }
 
-    /// Waits until the other master has told this one to follow it. One that was not elected by command never does.
-    pub(crate) async fn give_way(&self, other: &str) {
+    /// Waits until the other master has asked this broker to follow it, or the pause expires. A master that was not
+    /// promoted by command never asks, and is then reported as a duplicate.
+    pub(crate) async fn wait_for_demotion(&self, other: &str) {
         let phase = || self.role.machine.lock().phase();
         while matches!(phase(), Phase::Paused { .. }) {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
         if phase() == Phase::Leading {
-            *self.role.rival.lock() = Some(other.to_owned());
-            tracing::error!("{}", rival_text(other));
+            *self.role.duplicate_master.lock() = Some(other.to_owned());
+            tracing::error!("{}", duplicate_master_message(other));
         }
-        self.role.settled().await;
+        self.role.wait_for_transition().await;
     }
 
-    /// Without a master the slave with the most messages has to take its place.
+    /// Fails if another member has more of the log: without a handover, the most complete slave has to become master.
     async fn refuse_if_another_has_more(&self) -> Result<(), Refusal> {
-        for address in self.others().await.values() {
-            let Some(other) = self.ask(address).await else {
+        for address in self.other_members().await.values() {
+            let Some(other) = self.fetch_peer_state(address).await else {
                 continue;
             };
             let end = self.store.log().max_offset();
-            let part = self.store.log_store().epochs();
-            let epoch = part.map_or(0, |part| part.last_epoch(end));
-            // An older version does not tell its epoch.
+            let epoch_state = self.store.log_store().epochs();
+            let epoch = epoch_state.map_or(0, |epoch_state| epoch_state.last_epoch(end));
+            // An older version does not report its epoch.
             let has_more = match other.epoch.min(epoch) {
                 0 => other.log_end > end.get(),
                 _ => (other.epoch, other.log_end) > (epoch, end.get()),
@@ -339,43 +350,47 @@ impl Replication {
     }
 
     /// Tells the old master to become a slave. Retries until it answers or this broker stops.
-    pub(crate) async fn tell_replaced_master(self: Arc<Self>) {
+    pub(crate) async fn notify_replaced_master(self: Arc<Self>) {
         let Some(assigned) = self.role.files.assigned() else {
             return;
         };
-        let Some(Replaced { address, id }) = assigned.replaced.clone() else {
+        let Some(ReplacedMaster { address, id }) = assigned.replaced.clone() else {
             return;
         };
-        let mut told = None;
+        let mut logged_refusal = None;
         loop {
             if self.role.files.assigned().as_ref() != Some(&assigned) {
-                // Another broker has taken the place of this one meanwhile.
+                // Another broker has replaced this master meanwhile.
                 return;
             }
             match self
-                .hand_over(&address, "follow", id, assigned.elected)
+                .hand_over(&address, "follow", id, assigned.elected_at_ms)
                 .await
             {
                 Ok(_) => break,
-                Err(NoHandOver::Refused(why)) if told.as_ref() != Some(&why) => {
+                Err(HandOverError::Refused(why)) if logged_refusal.as_ref() != Some(&why) => {
                     tracing::error!(
                         "the broker at {address} was master before this one, and does not follow it: {why}. Stop it, or there are \
                          two masters"
                     );
-                    told = Some(why);
+                    logged_refusal = Some(why);
                 }
                 Err(_) => {}
             }
             tokio::select! {
                 biased;
                 () = self.stopping.cancelled() => return,
-                () = tokio::time::sleep(RETRY) => {}
+                () = tokio::time::sleep(RETRY_BACKOFF) => {}
             }
         }
         tracing::info!("the broker at {address}, master before this one, follows it now");
         // The old master may have registered as master meanwhile.
         self.registration.changed();
-        if let Err(error) = self.role.files.replaced_follows(assigned.elected) {
+        if let Err(error) = self
+            .role
+            .files
+            .clear_replaced_master(assigned.elected_at_ms)
+        {
             tracing::warn!(%error, "it will be told once more");
         }
     }
@@ -383,7 +398,7 @@ impl Replication {
 
 /// Why a step of the handover failed.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum NoHandOver {
+pub(super) enum HandOverError {
     #[error(transparent)]
     Call(#[from] CallError),
     #[error("{0}")]

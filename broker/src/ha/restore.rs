@@ -74,7 +74,7 @@ impl Replication {
 
     /// Saves which slaves are in sync: after a power cut, only they are sure to have all acknowledged messages. Waits for the disk.
     pub(crate) fn save_in_sync_set(&self) -> Result<(), StoreError> {
-        if self.role.is_elected() || self.config.get().is_slave() || self.log.must_restore() {
+        if self.role.uses_elections() || self.config.get().is_slave() || self.log.must_restore() {
             return Ok(());
         }
         let log_store = self.store.log_store();

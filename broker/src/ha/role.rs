@@ -1,5 +1,6 @@
-//! Whether this broker is master or slave: one state machine for configured and for elected roles. It uses no connection, disk
-//! or clock. `transition` carries out its actions, and the simulation does the same for simulated brokers.
+//! The state machine that decides whether this broker is master or slave, both for roles from the configuration and for
+//! roles that the name servers elect. It performs no I/O and reads no clock: it takes an `Event` and returns the
+//! `Action`s that the caller has to execute.
 //!
 //! ```text
 //!              elected                    lease over
@@ -9,10 +10,10 @@
 //!    └───────────────────────┴──── another one is master ──┴───────────┘
 //! ```
 //!
-//! In a set that elects its master, two rules keep an old master from acknowledging messages beside a new one. Neither involves
-//! the name servers:
+//! With elections, two rules keep an old and a new master from acknowledging messages at the same time. Neither
+//! involves the name servers:
 //!
-//! * The old one needs the acknowledgements of all brokers in sync, and the new one was among these.
+//! * The old master needs the acknowledgements of all in-sync brokers, and the new master was one of them.
 //! * Each acknowledgement grants the master a lease: the slave does not become master before it ends. A master refuses
 //!   messages when one of its leases is about to expire.
 
@@ -25,11 +26,11 @@ use super::master::Places;
 use super::role_files::AssignedRole;
 
 /// A master that has stepped down asks not to be elected for this long, unless another one is elected sooner.
-const STANDS_BACK: Duration = Duration::from_secs(2);
+const REELECTION_BACKOFF: Duration = Duration::from_secs(2);
 
-/// What the name servers agree on for a set.
+/// The state of a broker set (a master and its slaves) that the name servers have committed through Raft.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Agreed {
+pub(crate) struct CommittedSetState {
     pub(super) epoch: i64,
     /// Version of the in-sync set.
     pub(super) version: i64,
@@ -41,7 +42,8 @@ pub(crate) struct Agreed {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Phase {
     Following,
-    /// It was elected, and waits until the lease that it has granted is over. `is_clean`: it was in sync.
+    /// This broker was elected, and waits until the lease that it granted the old master expires. `is_clean`: this
+    /// broker was in sync.
     Elected {
         is_clean: bool,
     },
@@ -54,13 +56,14 @@ pub(super) enum Phase {
     Leaving,
 }
 
-/// What happens to a broker.
+/// An input of the state machine.
 #[derive(Clone, Debug)]
 pub(crate) enum Event {
     /// Time has passed.
     Tick,
-    /// A name server has answered. Its epoch must be saved first: see [`Machine::unsaved_epoch`].
-    Agreed(Agreed),
+    /// A name server has sent the committed state. The caller must first persist the epoch that `unsaved_epoch`
+    /// returns.
+    Committed(CommittedSetState),
     /// The master of this epoch is to hand over, because a name server asks for it or because it stops.
     StepDown {
         epoch: i64,
@@ -91,12 +94,14 @@ pub(crate) enum Event {
     },
 }
 
-/// What a broker has to do, in this order. If an action fails, the broker starts again and finds its role as after a crash.
+/// An output of the state machine, to be executed in order. If an action fails, the broker restarts and finds its role
+/// as after a crash.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Action {
-    /// Write what the journal has gathered, and refuse messages and changes. With the address of the successor, if it is known.
-    Shut(Option<String>),
-    Open,
+    /// Write the buffered metadata changes to the journal, then refuse messages and changes. Holds the successor's
+    /// address, if known.
+    BlockWrites(Option<String>),
+    UnblockWrites,
     /// Wait briefly until the slaves have the end of the log; then [`Event::Drained`].
     Drain,
     /// Save a role that a command has assigned.
@@ -109,12 +114,13 @@ pub(super) enum Action {
         id: i64,
     },
     StopFollowing,
-    /// Tell the old master, which may be cut off from the name servers. If it has stopped, [`Machine::release`].
-    TellPredecessor {
+    /// Notify the old master, which may be cut off from the name servers. If it confirms that it has stopped, call
+    /// `release_lease`.
+    NotifyPredecessor {
         epoch: i64,
     },
-    /// The name servers agree on these slaves.
-    CountOn {
+    /// Apply the in-sync slaves that the name servers have committed.
+    SetInSyncSlaves {
         version: i64,
         slaves: BTreeSet<i64>,
     },
@@ -127,53 +133,53 @@ pub(super) enum Action {
 
 /// The role of one broker.
 #[derive(Debug)]
-pub(super) struct Machine {
+pub(super) struct RoleMachine {
     /// `brokerId` of the configuration.
     id: i64,
     /// Whether name servers elect the master.
-    is_elected: bool,
+    uses_elections: bool,
     phase: Phase,
-    /// The election from which it has its role: its epoch, or with configured roles its time. 0: none.
+    /// The election that gave this broker its role: the epoch, or with configured roles the timestamp. 0: none.
     term: i64,
-    /// The newest epoch that it has heard of, also before this start.
-    newest: i64,
-    agreed: Agreed,
-    /// It does not become master before this time.
+    /// The newest epoch that this broker has seen, including before its last restart.
+    newest_epoch: i64,
+    committed: CommittedSetState,
+    /// End of the lease granted to the master. This broker does not become master before then.
     lease_ends: Option<Duration>,
-    /// Until when it asks not to be elected.
-    stands_back: Duration,
-    /// Whether its log has all that it has acknowledged. A power cut makes this false.
+    /// Until when this broker asks not to be elected.
+    declines_election_until: Duration,
+    /// Whether the log has everything that this broker has acknowledged. A power cut makes this false.
     is_intact: bool,
 }
 
-impl Machine {
+impl RoleMachine {
     /// A broker with a configured role, or with one that a command assigned at the time `term`.
     pub(super) fn configured(id: i64, leads: bool, term: i64) -> Self {
         Self {
             id,
-            is_elected: false,
+            uses_elections: false,
             phase: if leads {
                 Phase::Leading
             } else {
                 Phase::Following
             },
             term,
-            newest: 0,
-            agreed: Agreed::default(),
+            newest_epoch: 0,
+            committed: CommittedSetState::default(),
             lease_ends: None,
-            stands_back: Duration::ZERO,
+            declines_election_until: Duration::ZERO,
             is_intact: true,
         }
     }
 
     /// A member of a set that elects its master. It starts as a slave.
-    pub(super) fn elected(id: i64, newest: i64, lease: Duration, now: Duration) -> Self {
+    pub(super) fn elected(id: i64, newest_epoch: i64, lease: Duration, now: Duration) -> Self {
         Self {
-            is_elected: true,
-            newest,
+            uses_elections: true,
+            newest_epoch,
             // An acknowledgement may have been sent right before the last stop, and for the longest lease.
-            // A store that has heard of no epoch has never acknowledged anything.
-            lease_ends: (newest > 0).then_some(now + lease),
+            // A store that has seen no epoch has never acknowledged anything.
+            lease_ends: (newest_epoch > 0).then_some(now + lease),
             ..Self::configured(id, false, 0)
         }
     }
@@ -186,35 +192,37 @@ impl Machine {
         self.term
     }
 
-    /// The members that the name servers count as in sync, as far as this one has heard.
+    /// The in-sync set in the last committed state that this broker has received.
     pub(super) fn in_sync(&self) -> &BTreeSet<i64> {
-        &self.agreed.in_sync
+        &self.committed.in_sync
     }
 
-    pub(super) fn is_elected(&self) -> bool {
-        self.is_elected
+    pub(super) fn uses_elections(&self) -> bool {
+        self.uses_elections
     }
 
-    /// Whether it has stepped down, and another broker should be elected.
-    pub(super) fn stands_back(&self, now: Duration) -> bool {
-        now < self.stands_back
+    /// Whether this broker has just stepped down, so that another broker should be elected.
+    pub(super) fn declines_election(&self, now: Duration) -> bool {
+        now < self.declines_election_until
     }
 
-    /// Called before [`Event::Agreed`].
+    /// Must be called before each `Event::Committed`.
     pub(super) fn set_intact(&mut self, is_intact: bool) {
         self.is_intact = is_intact;
     }
 
-    /// Called before an acknowledgement is sent. A shorter lease replaces a longer one, because earlier masters stopped before this one began.
+    /// Grants the master a lease; called before an acknowledgement is sent. A shorter lease may replace a longer one,
+    /// because earlier masters stopped before the current master began.
     pub(super) fn grant_lease(&mut self, until: Duration) {
-        if self.is_elected {
+        if self.uses_elections {
             assert!(!self.is_master(), "a master acknowledges to nobody");
             self.lease_ends = Some(until);
         }
     }
 
-    /// The master has stopped accepting messages, so the lease ends early. Earlier masters stopped before it began.
-    pub(super) fn release(&mut self) {
+    /// Ends the lease early, because the master has stopped accepting messages. Earlier masters stopped before that
+    /// master began.
+    pub(super) fn release_lease(&mut self) {
         self.lease_ends = None;
     }
 
@@ -227,17 +235,18 @@ impl Machine {
         }
     }
 
-    /// The epoch that must be on disk before this state is an event, so that no restart lets the broker begin it again.
-    pub(super) fn unsaved_epoch(&self, agreed: &Agreed) -> Option<i64> {
-        (self.is_news(agreed) && agreed.epoch > self.term).then_some(agreed.epoch)
+    /// The epoch that must be persisted before `committed` is passed to `step`, so that the broker cannot begin that
+    /// epoch again after a restart.
+    pub(super) fn unsaved_epoch(&self, committed: &CommittedSetState) -> Option<i64> {
+        (self.should_apply(committed) && committed.epoch > self.term).then_some(committed.epoch)
     }
 
     /// The event that demotes this master, if the name servers have elected another broker since.
-    pub(super) fn replacement(&self, agreed: &Agreed) -> Option<Event> {
+    pub(super) fn replacement(&self, committed: &CommittedSetState) -> Option<Event> {
         let epoch = self
-            .unsaved_epoch(agreed)
-            .filter(|_| self.is_master() && !self.is_own(agreed))?;
-        let (id, master) = agreed.master.clone()?;
+            .unsaved_epoch(committed)
+            .filter(|_| self.is_master() && !self.elects_this_broker(committed))?;
+        let (id, master) = committed.master.clone()?;
         Some(Event::Replaced { epoch, id, master })
     }
 
@@ -248,18 +257,23 @@ impl Machine {
         )
     }
 
-    fn is_own(&self, agreed: &Agreed) -> bool {
-        agreed.master.as_ref().is_some_and(|(id, _)| *id == self.id)
+    fn elects_this_broker(&self, committed: &CommittedSetState) -> bool {
+        committed
+            .master
+            .as_ref()
+            .is_some_and(|(id, _)| *id == self.id)
     }
 
-    fn is_news(&self, agreed: &Agreed) -> bool {
+    fn should_apply(&self, committed: &CommittedSetState) -> bool {
         // The state only goes forward, but name servers may answer with an older one.
-        let is_newer = (agreed.epoch, agreed.version) > (self.agreed.epoch, self.agreed.version);
-        // A broker that has restarted or stepped down since its election does not take that epoch up again. It reports none, which
-        // causes a new election.
-        let is_spent =
-            self.is_own(agreed) && agreed.epoch != self.term && agreed.epoch <= self.newest;
-        is_newer && !is_spent
+        let is_newer =
+            (committed.epoch, committed.version) > (self.committed.epoch, self.committed.version);
+        // A broker that has restarted or stepped down since its election does not resume that epoch. Its heartbeats
+        // carry no epoch, which causes a new election.
+        let is_epoch_used = self.elects_this_broker(committed)
+            && committed.epoch != self.term
+            && committed.epoch <= self.newest_epoch;
+        is_newer && !is_epoch_used
     }
 
     /// Returns what has to be done. An error says why a request of another broker is refused; nothing has changed then.
@@ -269,22 +283,22 @@ impl Machine {
         now: Duration,
     ) -> Result<Vec<Action>, &'static str> {
         let was_master = self.is_master();
-        let newest = self.newest;
-        let actions = if self.is_elected {
+        let newest_epoch = self.newest_epoch;
+        let actions = if self.uses_elections {
             self.step_elected(event, now)?
         } else {
             self.step_configured(event, now)?
         };
-        assert!(self.newest >= newest, "no epoch is forgotten");
-        let has = |wanted: fn(&Action) -> bool| actions.iter().any(wanted);
+        assert!(self.newest_epoch >= newest_epoch, "no epoch is forgotten");
+        let has = |predicate: fn(&Action) -> bool| actions.iter().any(predicate);
         assert_eq!(
             has(|action| matches!(action, Action::Lead { .. })),
             !was_master && self.is_master()
         );
         assert!(has(|action| *action == Action::Demote) || !was_master || self.is_master());
-        if self.is_elected && self.is_master() {
+        if self.uses_elections && self.is_master() {
             assert!(
-                self.is_own(&self.agreed) && self.term == self.agreed.epoch,
+                self.elects_this_broker(&self.committed) && self.term == self.committed.epoch,
                 "only the elected broker leads"
             );
             assert!(
@@ -297,7 +311,9 @@ impl Machine {
 
     fn step_elected(&mut self, event: Event, now: Duration) -> Result<Vec<Action>, &'static str> {
         Ok(match (self.phase, event) {
-            (_, Event::Agreed(agreed)) if self.is_news(&agreed) => self.adopt(agreed),
+            (_, Event::Committed(committed)) if self.should_apply(&committed) => {
+                self.apply_committed(committed)
+            }
             (Phase::Elected { is_clean }, Event::Tick) if self.deadline() <= Some(now) => {
                 self.phase = Phase::Leading;
                 self.lease_ends = None;
@@ -308,15 +324,15 @@ impl Machine {
             }
             (Phase::Leading, Event::StepDown { epoch }) if epoch == self.term => {
                 self.phase = Phase::Leaving;
-                vec![Action::Shut(None), Action::Drain]
+                vec![Action::BlockWrites(None), Action::Drain]
             }
             (Phase::Leaving, Event::Drained) => {
                 self.phase = Phase::Following;
                 self.term = 0;
-                self.stands_back = now + STANDS_BACK;
+                self.declines_election_until = now + REELECTION_BACKOFF;
                 vec![Action::Demote]
             }
-            // Perhaps the master before this one still accepts messages.
+            // Refuse, so that the sender waits out its lease: an earlier master may still accept messages.
             (_, Event::Replaced { .. }) if !self.is_master() => {
                 return Err("this broker is a slave");
             }
@@ -327,7 +343,7 @@ impl Machine {
                 self.phase = Phase::Following;
                 self.term = 0;
                 vec![
-                    Action::Shut(Some(master.clients.clone())),
+                    Action::BlockWrites(Some(master.clients.clone())),
                     Action::Demote,
                     self.follow(id, master),
                 ]
@@ -345,54 +361,57 @@ impl Machine {
         })
     }
 
-    /// Whether the name servers may have gone by a report from before a power cut. When they know of one, they elect this broker
-    /// only as the last choice, and with nobody else in sync.
-    fn is_elected_by_old_report(&self, agreed: &Agreed) -> bool {
-        let is_first_since_start = self.agreed.epoch == 0 && agreed.epoch > 1;
-        !self.is_intact && (is_first_since_start || agreed.in_sync.len() > 1)
+    /// Whether the election may rest on a heartbeat from before a power cut. Name servers that know of the power cut
+    /// elect this broker only as the last choice, and with no other broker in sync.
+    fn is_elected_on_stale_heartbeat(&self, committed: &CommittedSetState) -> bool {
+        let is_first_since_start = self.committed.epoch == 0 && committed.epoch > 1;
+        !self.is_intact && (is_first_since_start || committed.in_sync.len() > 1)
     }
 
-    fn adopt(&mut self, agreed: Agreed) -> Vec<Action> {
-        let is_own = self.is_own(&agreed);
-        if is_own && self.phase == Phase::Following && self.is_elected_by_old_report(&agreed) {
-            // It reports no epoch, so the name servers elect again, and now they know of its loss.
+    fn apply_committed(&mut self, committed: CommittedSetState) -> Vec<Action> {
+        let elects_this_broker = self.elects_this_broker(&committed);
+        if elects_this_broker
+            && self.phase == Phase::Following
+            && self.is_elected_on_stale_heartbeat(&committed)
+        {
+            // Decline by reporting no epoch. The name servers then elect again, knowing of the data loss.
             self.term = 0;
-            self.newest = self.newest.max(agreed.epoch);
-            self.agreed = agreed;
+            self.newest_epoch = self.newest_epoch.max(committed.epoch);
+            self.committed = committed;
             return Vec::new();
         }
         let mut actions = Vec::new();
-        if agreed.epoch > self.agreed.epoch {
-            self.stands_back = Duration::ZERO;
+        if committed.epoch > self.committed.epoch {
+            self.declines_election_until = Duration::ZERO;
         }
-        if is_own {
-            let slaves = agreed
+        if elects_this_broker {
+            let slaves = committed
                 .in_sync
                 .iter()
                 .copied()
                 .filter(|id| *id != self.id)
                 .collect();
-            actions.push(Action::CountOn {
-                version: agreed.version,
+            actions.push(Action::SetInSyncSlaves {
+                version: committed.version,
                 slaves,
             });
             if self.phase == Phase::Following {
                 // A broker that is elected without having been in sync begins alone.
-                let is_clean = agreed.epoch == 1
-                    || agreed.in_sync.len() > 1
-                    || self.is_intact && self.agreed.in_sync.contains(&self.id);
+                let is_clean = committed.epoch == 1
+                    || committed.in_sync.len() > 1
+                    || self.is_intact && self.committed.in_sync.contains(&self.id);
                 self.phase = Phase::Elected { is_clean };
                 actions.extend([
                     Action::StopFollowing,
-                    Action::TellPredecessor {
-                        epoch: agreed.epoch,
+                    Action::NotifyPredecessor {
+                        epoch: committed.epoch,
                     },
                 ]);
             }
         } else {
             if self.is_master() {
-                actions.push(Action::Shut(
-                    agreed
+                actions.push(Action::BlockWrites(
+                    committed
                         .master
                         .as_ref()
                         .map(|(_, master)| master.clients.clone()),
@@ -403,20 +422,20 @@ impl Machine {
                 actions.push(Action::Demote);
             }
             actions.extend(
-                agreed
+                committed
                     .master
                     .clone()
                     .map(|(id, master)| self.follow(id, master)),
             );
         }
-        self.term = agreed.epoch;
-        self.newest = self.newest.max(agreed.epoch);
-        self.agreed = agreed;
+        self.term = committed.epoch;
+        self.newest_epoch = self.newest_epoch.max(committed.epoch);
+        self.committed = committed;
         actions
     }
 
     fn follow(&self, master_id: i64, master: Places) -> Action {
-        // Routes know the master as 0, so broker 0 takes the number that became free.
+        // Routes list the master as broker 0, so a slave configured as 0 registers with the master's configured id.
         Action::Follow {
             master,
             id: if self.id == 0 { master_id } else { self.id },
@@ -431,8 +450,8 @@ impl Machine {
         Ok(match (self.phase, event) {
             (Phase::Following, Event::Promote { role, is_clean }) => {
                 self.phase = Phase::Leading;
-                self.term = role.elected;
-                let epoch = Action::BeginEpoch(Beginning::Promotion(role.elected));
+                self.term = role.elected_at_ms;
+                let epoch = Action::BeginEpoch(Beginning::Promotion(role.elected_at_ms));
                 vec![
                     Action::StopFollowing,
                     epoch,
@@ -440,16 +459,16 @@ impl Machine {
                     Action::Lead { is_clean },
                 ]
             }
-            // It has stepped down already, and its answer was lost.
+            // A retried request: this broker has stepped down already, and its answer was lost.
             (Phase::Following, _) => Vec::new(),
             (_, Event::Pause { time, for_master }) => {
                 self.phase = Phase::Paused { until: now + time };
-                vec![Action::Shut(Some(for_master))]
+                vec![Action::BlockWrites(Some(for_master))]
             }
             (Phase::Paused { until }, Event::Tick) if now < until => Vec::new(),
             (Phase::Paused { .. }, Event::Tick | Event::Resume) => {
                 self.phase = Phase::Leading;
-                vec![Action::Open]
+                vec![Action::UnblockWrites]
             }
             (
                 Phase::Leading,
@@ -463,15 +482,15 @@ impl Machine {
                     role,
                     after_pause: false,
                 },
-            ) if role.elected <= self.term => return Err("it was elected later"),
+            ) if role.elected_at_ms <= self.term => return Err("it was elected later"),
             (_, Event::Yield { role, .. }) => {
                 let master = role.master.clone().ok_or("the new master has no address")?;
                 let id = role.id;
                 self.phase = Phase::Following;
-                self.term = role.elected;
-                let shut = Action::Shut(Some(master.clients.clone()));
+                self.term = role.elected_at_ms;
+                let block_writes = Action::BlockWrites(Some(master.clients.clone()));
                 vec![
-                    shut,
+                    block_writes,
                     Action::Save(role),
                     Action::Demote,
                     Action::Follow { master, id },
@@ -503,8 +522,8 @@ mod tests {
         }
     }
 
-    fn agreed(epoch: i64, version: i64, master: i64) -> Event {
-        Event::Agreed(Agreed {
+    fn committed(epoch: i64, version: i64, master: i64) -> Event {
+        Event::Committed(CommittedSetState {
             epoch,
             version,
             master: Some((master, places())),
@@ -512,9 +531,9 @@ mod tests {
         })
     }
 
-    fn assigned(elected: i64) -> AssignedRole {
+    fn assigned(elected_at_ms: i64) -> AssignedRole {
         AssignedRole {
-            elected,
+            elected_at_ms,
             role: BrokerRole::Slave,
             id: 1,
             master: Some(places()),
@@ -525,16 +544,16 @@ mod tests {
     #[test]
     fn a_broker_declines_an_election_that_may_be_from_before_its_power_cut() {
         let alone = |epoch| {
-            Event::Agreed(Agreed {
+            Event::Committed(CommittedSetState {
                 epoch,
                 version: epoch,
                 master: Some((0, places())),
                 in_sync: [0].into(),
             })
         };
-        let mut machine = Machine::elected(0, 1, LEASE, NOW);
+        let mut machine = RoleMachine::elected(0, 1, LEASE, NOW);
         machine.set_intact(false);
-        for declined in [alone(2), alone(2), agreed(3, 3, 0)] {
+        for declined in [alone(2), alone(2), committed(3, 3, 0)] {
             assert_eq!(machine.step(declined, NOW), Ok(vec![]));
             assert_eq!((machine.phase(), machine.term()), (Phase::Following, 0));
         }
@@ -544,23 +563,23 @@ mod tests {
 
     #[test]
     fn an_elected_broker_waits_for_the_lease_that_it_was_given() {
-        let mut machine = Machine::elected(0, 1, LEASE / 3, NOW);
-        machine.step(agreed(2, 2, 0), NOW).unwrap();
+        let mut machine = RoleMachine::elected(0, 1, LEASE / 3, NOW);
+        machine.step(committed(2, 2, 0), NOW).unwrap();
         assert_eq!(machine.deadline(), Some(NOW + LEASE / 3));
     }
 
     #[test]
     fn a_new_store_has_granted_no_lease_and_leads_at_once() {
-        let mut machine = Machine::elected(0, 0, LEASE, NOW);
-        machine.step(agreed(1, 1, 0), NOW).unwrap();
+        let mut machine = RoleMachine::elected(0, 0, LEASE, NOW);
+        machine.step(committed(1, 1, 0), NOW).unwrap();
         machine.step(Event::Tick, NOW).unwrap();
         assert_eq!(machine.phase(), Phase::Leading);
     }
 
     #[test]
     fn an_elected_broker_leads_when_its_lease_is_over_and_only_once_in_an_epoch() {
-        let mut machine = Machine::elected(0, 1, LEASE, NOW);
-        machine.step(agreed(2, 2, 0), NOW).unwrap();
+        let mut machine = RoleMachine::elected(0, 1, LEASE, NOW);
+        machine.step(committed(2, 2, 0), NOW).unwrap();
         assert_eq!(machine.step(Event::Tick, NOW + LEASE / 2), Ok(vec![]));
         machine.step(Event::Tick, NOW + LEASE).unwrap();
         assert_eq!(machine.phase(), Phase::Leading);
@@ -582,7 +601,7 @@ mod tests {
             ]
         );
         assert_eq!(
-            machine.step(agreed(2, 3, 0), NOW),
+            machine.step(committed(2, 3, 0), NOW),
             Ok(vec![]),
             "a late answer"
         );
@@ -591,21 +610,21 @@ mod tests {
 
     #[test]
     fn a_master_keeps_its_epoch_until_its_slaves_have_its_log() {
-        let mut machine = Machine::elected(0, 0, LEASE, Duration::ZERO);
-        machine.step(agreed(1, 1, 0), NOW).unwrap();
+        let mut machine = RoleMachine::elected(0, 0, LEASE, Duration::ZERO);
+        machine.step(committed(1, 1, 0), NOW).unwrap();
         machine.step(Event::Tick, NOW).unwrap();
         assert_eq!(
             machine.step(Event::StepDown { epoch: 1 }, NOW),
-            Ok(vec![Action::Shut(None), Action::Drain])
+            Ok(vec![Action::BlockWrites(None), Action::Drain])
         );
-        assert_eq!((machine.term(), machine.stands_back(NOW)), (1, false));
+        assert_eq!((machine.term(), machine.declines_election(NOW)), (1, false));
         assert_eq!(machine.step(Event::Drained, NOW), Ok(vec![Action::Demote]));
-        assert_eq!((machine.term(), machine.stands_back(NOW)), (0, true));
+        assert_eq!((machine.term(), machine.declines_election(NOW)), (0, true));
     }
 
     #[test]
     fn a_configured_master_yields_during_a_pause_or_to_a_later_election() {
-        let mut machine = Machine::configured(0, true, 7);
+        let mut machine = RoleMachine::configured(0, true, 7);
         let yields = |elected, after_pause| Event::Yield {
             role: assigned(elected),
             after_pause,
@@ -618,7 +637,7 @@ mod tests {
         machine.step(pause.clone(), NOW).unwrap();
         assert_eq!(
             machine.step(Event::Tick, NOW + LEASE),
-            Ok(vec![Action::Open])
+            Ok(vec![Action::UnblockWrites])
         );
         assert!(
             machine.step(yields(8, true), NOW + LEASE).is_err(),

@@ -1,5 +1,6 @@
-//! What a broker keeps of its role across restarts. `config/role.properties` has the role that `mqadmin electMaster` assigned. It
-//! overrides the configured `brokerRole` and `brokerId`, until the configuration matches it.
+//! The files that persist a broker's role, its last master, and the name of its broker set (a master and its slaves).
+//! `config/role.properties` has the role that `mqadmin electMaster` assigned. It overrides the configured `brokerRole`
+//! and `brokerId`, until the configuration matches it.
 
 use std::path::{Path, PathBuf};
 use std::sync::Once;
@@ -14,12 +15,12 @@ use crate::config::{BrokerConfig, BrokerRole};
 
 use super::master::{Master, Places};
 
-const FILE: &str = "config/role.properties";
+const ROLE_FILE: &str = "config/role.properties";
 /// The file in which a slave saves its master's `brokerRole` and address.
 const MASTER_FILE: &str = "config/master.properties";
 /// The `brokerName` of the set whose messages the store has. A store that was never replicated has no such file.
 const SET_FILE: &str = "config/set.properties";
-const HEAD: &str = "# Written by mqadmin electMaster. It counts more than brokerRole and brokerId of the configuration.
+const ROLE_FILE_HEADER: &str = "# Written by mqadmin electMaster. It counts more than brokerRole and brokerId of the configuration.
 # To have those count again, delete this file while the broker is stopped.
 ";
 
@@ -35,12 +36,12 @@ pub(crate) enum RoleError {
         "{path}: {key} is missing or wrong. The file says whether this broker is a master or a slave; delete it to have \
          brokerRole and brokerId of the configuration count, if no other broker is master in its place"
     )]
-    Damaged { path: PathBuf, key: &'static str },
+    Corrupt { path: PathBuf, key: &'static str },
     #[error(
         "the store belongs to the broker set {theirs}, but this broker has brokerName={own}: correct storePathRootDir or brokerName, \
          or use an empty store. To rename the whole set, delete {path} on each of its brokers"
     )]
-    Foreign {
+    WrongBrokerSet {
         path: PathBuf,
         theirs: String,
         own: String,
@@ -58,19 +59,19 @@ pub(crate) enum RoleError {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct AssignedRole {
     /// Time of the election, ms since 1970. Of two masters, the later one wins.
-    pub(crate) elected: i64,
+    pub(crate) elected_at_ms: i64,
     pub(crate) role: BrokerRole,
     /// `brokerId`.
     pub(crate) id: i64,
     /// On a slave: the master's addresses, until name servers report others.
     pub(crate) master: Option<Places>,
     /// On a master: the old master, if it has not been notified yet.
-    pub(crate) replaced: Option<Replaced>,
+    pub(crate) replaced: Option<ReplacedMaster>,
 }
 
 /// A master that an election has replaced.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Replaced {
+pub(crate) struct ReplacedMaster {
     /// Where clients reach it.
     pub(super) address: String,
     /// Its `brokerId` as a slave.
@@ -83,7 +84,7 @@ impl AssignedRole {
         let text = |key: &'static str| file.get(key).map(|text| text.trim().to_owned());
         let number = |key| text(key).and_then(|text| text.parse().ok()).ok_or(key);
         let replaced = match text("replaced") {
-            Some(address) => Some(Replaced {
+            Some(address) => Some(ReplacedMaster {
                 address,
                 id: number("replacedId")?,
             }),
@@ -91,8 +92,8 @@ impl AssignedRole {
         };
         let master = text("masterLogAddr").zip(text("masterAddr"));
         Ok(Self {
-            elected: number("elected")?,
-            role: role_in(file).ok_or("brokerRole")?,
+            elected_at_ms: number("elected")?,
+            role: parse_broker_role(file).ok_or("brokerRole")?,
             id: number("brokerId")?,
             master: master.map(|(log, clients)| Places { log, clients }),
             replaced,
@@ -100,16 +101,16 @@ impl AssignedRole {
     }
 
     fn to_text(&self) -> String {
-        let mut text = HEAD.to_owned();
+        let mut text = ROLE_FILE_HEADER.to_owned();
         let mut pair = |key: &str, value: &str| append_pair(&mut text, key, value);
         pair("brokerRole", self.role.text());
         pair("brokerId", &self.id.to_string());
-        pair("elected", &self.elected.to_string());
+        pair("elected", &self.elected_at_ms.to_string());
         if let Some(Places { log, clients }) = &self.master {
             pair("masterLogAddr", log);
             pair("masterAddr", clients);
         }
-        if let Some(Replaced { address, id }) = &self.replaced {
+        if let Some(ReplacedMaster { address, id }) = &self.replaced {
             pair("replaced", address);
             pair("replacedId", &id.to_string());
         }
@@ -127,24 +128,24 @@ fn remove(path: &Path) -> Result<(), RoleError> {
     }
 }
 
-pub(super) fn role_in(file: &PropertiesFile) -> Option<BrokerRole> {
+pub(super) fn parse_broker_role(file: &PropertiesFile) -> Option<BrokerRole> {
     BrokerRole::parse(file.get("brokerRole")?.trim(), Reading::Start).ok()
 }
 
-/// Refuses the store of another broker set. Its messages would reach the consumers of this one, and the tables of the master would
-/// replace those of the slaves.
+/// Refuses a store that belongs to another broker set. Its messages would reach this set's consumers, and on a master
+/// its metadata tables would replace those of the slaves.
 fn check_set(root: &Path, own: &str) -> Result<(), RoleError> {
     let path = root.join(SET_FILE);
-    match set_in(&path) {
+    match read_set_name(&path) {
         Some(theirs) if theirs != own => {
             let own = own.to_owned();
-            Err(RoleError::Foreign { path, theirs, own })
+            Err(RoleError::WrongBrokerSet { path, theirs, own })
         }
         _ => Ok(()),
     }
 }
 
-fn set_in(path: &Path) -> Option<String> {
+fn read_set_name(path: &Path) -> Option<String> {
     let file = PropertiesFile::parse(&std::fs::read(path).ok()?).ok()?;
     file.get("brokerName").map(str::to_owned)
 }
@@ -163,38 +164,41 @@ impl LastMaster {
         let saved = std::fs::read(path).unwrap_or_default();
         let saved = PropertiesFile::parse(&saved).unwrap_or_default();
         Self {
-            role: role_in(&saved),
+            role: parse_broker_role(&saved),
             address: saved.get("masterAddr").map(str::to_owned),
         }
     }
 }
 
-/// The files, and their content.
+/// The paths of the role files, and their cached content.
 #[derive(Debug)]
 pub(crate) struct RoleFiles {
     path: PathBuf,
     /// `brokerRole` and `brokerId` of the configuration.
     configured: (BrokerRole, i64),
     assigned: Mutex<Option<AssignedRole>>,
-    /// `master_path` keeps it across restarts.
+    /// Persisted in `master_path`.
     last_master: Mutex<LastMaster>,
     master_path: PathBuf,
     /// The file that names the store's broker set. It is written at most once after a start.
     set_path: PathBuf,
-    set_noted: Once,
+    set_name_saved: Once,
 }
 
 impl RoleFiles {
     /// Loads the assigned role, if any. A member of a set that elects its master discards it.
-    /// `keys` must still have the configured role, because the file is removed if it says the same.
+    /// `config` must still have the configured role, because the file is removed if it says the same.
     ///
     /// # Errors
     /// When the file is unreadable or invalid, or the store belongs to another set.
-    pub(crate) fn open(keys: &BrokerConfig) -> Result<Self, RoleError> {
-        check_set(&keys.store.store_path_root_dir, &keys.broker.broker_name)?;
-        let path = keys.store.store_path_root_dir.join(FILE);
-        let configured = (keys.store.broker_role, keys.broker.broker_id);
-        if keys.store.enable_controller_mode {
+    pub(crate) fn open(config: &BrokerConfig) -> Result<Self, RoleError> {
+        check_set(
+            &config.store.store_path_root_dir,
+            &config.broker.broker_name,
+        )?;
+        let path = config.store.store_path_root_dir.join(ROLE_FILE);
+        let configured = (config.store.broker_role, config.broker.broker_id);
+        if config.store.enable_controller_mode {
             remove(&path)?;
         }
         let assigned = match std::fs::read(&path) {
@@ -202,19 +206,19 @@ impl RoleFiles {
                 let file = PropertiesFile::parse(&bytes).unwrap_or_default();
                 let assigned = AssignedRole::parse(&file).map_err(|key| {
                     let path = path.clone();
-                    RoleError::Damaged { path, key }
+                    RoleError::Corrupt { path, key }
                 })?;
                 Some(assigned)
             }
             Err(source) if source.kind() == std::io::ErrorKind::NotFound => None,
             Err(source) => return Err(RoleError::Read { path, source }),
         };
-        let master_path = keys.store.store_path_root_dir.join(MASTER_FILE);
+        let master_path = config.store.store_path_root_dir.join(MASTER_FILE);
         let role = Self {
             last_master: Mutex::new(LastMaster::read(&master_path)),
             master_path,
-            set_path: keys.store.store_path_root_dir.join(SET_FILE),
-            set_noted: Once::new(),
+            set_path: config.store.store_path_root_dir.join(SET_FILE),
+            set_name_saved: Once::new(),
             path,
             configured,
             assigned: Mutex::default(),
@@ -234,10 +238,11 @@ impl RoleFiles {
         Ok(role)
     }
 
-    /// Whether this broker, as master, has the short lease and may be replaced on a suspicion. A wrong one would cost an `ASYNC_MASTER`
-    /// messages, and without a minimum a dropped slave could leave one copy.
-    pub(crate) fn fails_over_quickly(&self, keys: &BrokerConfig) -> bool {
-        keys.fails_over_quickly_as(self.own_kind())
+    /// Whether quick failover applies to this broker as master: it has the short lease, and may be replaced on a mere
+    /// suspicion of failure. A false suspicion would cost an `ASYNC_MASTER` messages, and without a minimum of in-sync
+    /// replicas a dropped slave could leave a single copy.
+    pub(crate) fn fails_over_quickly(&self, config: &BrokerConfig) -> bool {
+        config.fails_over_quickly_as(self.role_as_master())
     }
 
     /// Whether the file is needed: the role differs from the configuration, or the old master must still be notified.
@@ -253,12 +258,13 @@ impl RoleFiles {
         self.save(&mut self.assigned.lock(), assigned)
     }
 
-    /// The master that was replaced at the time `elected` follows this one, and need not be told again.
-    pub(super) fn replaced_follows(&self, elected: i64) -> Result<(), RoleError> {
-        let mut known = self.assigned.lock();
-        match known.clone().filter(|role| role.elected == elected) {
+    /// Records that the master replaced at the time `elected` now follows this broker, and needs no further
+    /// notification.
+    pub(super) fn clear_replaced_master(&self, elected: i64) -> Result<(), RoleError> {
+        let mut current = self.assigned.lock();
+        match current.clone().filter(|role| role.elected_at_ms == elected) {
             Some(role) => self.save(
-                &mut known,
+                &mut current,
                 AssignedRole {
                     replaced: None,
                     ..role
@@ -270,31 +276,32 @@ impl RoleFiles {
 
     fn save(
         &self,
-        known: &mut Option<AssignedRole>,
+        current: &mut Option<AssignedRole>,
         mut assigned: AssignedRole,
     ) -> Result<(), RoleError> {
         if assigned.role != BrokerRole::Slave {
-            assigned.role = self.as_master(Some(assigned.role));
+            assigned.role = self.master_role_or(Some(assigned.role));
         }
         if self.is_needed(&assigned) {
             atomic_file::write_with_backup(&self.path, assigned.to_text().as_bytes())?;
         } else {
             remove(&self.path)?;
         }
-        *known = Some(assigned);
+        *current = Some(assigned);
         Ok(())
     }
 
     /// A slave's master: the assigned one, or else the configured one.
     pub(crate) fn master(&self, configured: Option<String>) -> Master {
-        let told = self.assigned().and_then(|assigned| assigned.master);
-        told.map_or_else(|| Master::new(configured), Master::with_addresses)
+        let assigned_master = self.assigned().and_then(|assigned| assigned.master);
+        assigned_master.map_or_else(|| Master::new(configured), Master::with_addresses)
     }
 
-    /// Notes that the store has the messages of the broker set `name`. No broker of another set starts with it from now on.
-    pub(super) fn belongs_to(&self, name: &str) {
-        self.set_noted.call_once(|| {
-            if set_in(&self.set_path).is_some() {
+    /// Records that the store has the messages of the broker set `name`. From now on, no broker of another set starts
+    /// with this store.
+    pub(super) fn save_set_name(&self, name: &str) {
+        self.set_name_saved.call_once(|| {
+            if read_set_name(&self.set_path).is_some() {
                 return;
             }
             let mut text = String::new();
@@ -306,7 +313,7 @@ impl RoleFiles {
     }
 
     /// Saves the master's address and its `brokerRole`.
-    pub(super) fn master_is(&self, address: &str, role: Option<BrokerRole>) {
+    pub(super) fn save_last_master(&self, address: &str, role: Option<BrokerRole>) {
         let Some(role) = role.filter(|role| *role != BrokerRole::Slave) else {
             return;
         };
@@ -314,15 +321,15 @@ impl RoleFiles {
             role: Some(role),
             address: Some(address.to_owned()),
         };
-        let mut known = self.last_master.lock();
-        if *known == master {
+        let mut current = self.last_master.lock();
+        if *current == master {
             return;
         }
         let mut text = String::new();
         append_pair(&mut text, "brokerRole", role.text());
         append_pair(&mut text, "masterAddr", address);
         match atomic_file::write_with_backup(&self.master_path, text.as_bytes()) {
-            Ok(()) => *known = master,
+            Ok(()) => *current = master,
             Err(error) => tracing::warn!(%error, "cannot save the master's role and address"),
         }
     }
@@ -338,18 +345,18 @@ impl RoleFiles {
     }
 
     /// The `brokerRole` after a promotion: the configured one, or else that of the last master.
-    pub(super) fn own_kind(&self) -> BrokerRole {
+    pub(super) fn role_as_master(&self) -> BrokerRole {
         let assigned = self
             .assigned()
             .map(|assigned| assigned.role)
             .filter(|role| *role != BrokerRole::Slave);
-        self.as_master(assigned.or(self.last_master.lock().role))
+        self.master_role_or(assigned.or(self.last_master.lock().role))
     }
 
-    fn as_master(&self, before: Option<BrokerRole>) -> BrokerRole {
-        let known = [Some(self.configured.0), before];
-        let mut known = known.into_iter().flatten();
-        let master = known.find(|role| *role != BrokerRole::Slave);
+    fn master_role_or(&self, fallback: Option<BrokerRole>) -> BrokerRole {
+        let candidates = [Some(self.configured.0), fallback];
+        let mut candidates = candidates.into_iter().flatten();
+        let master = candidates.find(|role| *role != BrokerRole::Slave);
         master.unwrap_or(BrokerRole::AsyncMaster)
     }
 
@@ -374,7 +381,7 @@ mod tests {
     /// As a start does.
     fn take_up(config: &Config<BrokerConfig>) -> Result<RoleFiles, RoleError> {
         let files = RoleFiles::open(&config.to_arc())?;
-        Role::apply_first(&files, config);
+        Role::apply_initial_role(&files, config);
         Ok(files)
     }
 
@@ -388,17 +395,17 @@ mod tests {
     }
 
     fn role(config: &Config<BrokerConfig>) -> (BrokerRole, i64) {
-        let keys = config.get();
-        (keys.store.broker_role, keys.broker.broker_id)
+        let config = config.get();
+        (config.store.broker_role, config.broker.broker_id)
     }
 
     fn master() -> AssignedRole {
         AssignedRole {
-            elected: 7,
+            elected_at_ms: 7,
             role: BrokerRole::SyncMaster,
             id: 0,
             master: None,
-            replaced: Some(Replaced {
+            replaced: Some(ReplacedMaster {
                 address: "a:1".into(),
                 id: 3,
             }),
@@ -421,7 +428,7 @@ mod tests {
 
         let changed = config(folder.path(), &["brokerRole=ASYNC_MASTER"]);
         let after = take_up(&changed).unwrap();
-        after.replaced_follows(7).unwrap();
+        after.clear_replaced_master(7).unwrap();
         assert_eq!(role(&changed), (BrokerRole::AsyncMaster, 0), "its own kind");
         let back = config(folder.path(), &slave);
         take_up(&back).unwrap();
@@ -433,22 +440,26 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let config = config(folder.path(), &["brokerRole=SLAVE", "brokerId=3"]);
         let before = take_up(&config).unwrap();
-        assert_eq!(before.own_kind(), BrokerRole::AsyncMaster, "not known");
-        for told in ["SYNC_MASTER", "SLAVE", "?"] {
-            let settings = format!("brokerRole={told}\n");
-            before.master_is(
+        assert_eq!(
+            before.role_as_master(),
+            BrokerRole::AsyncMaster,
+            "not known"
+        );
+        for assigned_master in ["SYNC_MASTER", "SLAVE", "?"] {
+            let settings = format!("brokerRole={assigned_master}\n");
+            before.save_last_master(
                 "m:1",
-                role_in(&PropertiesFile::parse(settings.as_bytes()).unwrap()),
+                parse_broker_role(&PropertiesFile::parse(settings.as_bytes()).unwrap()),
             );
         }
         let after = take_up(&config).unwrap();
-        assert_eq!(after.own_kind(), BrokerRole::SyncMaster);
+        assert_eq!(after.role_as_master(), BrokerRole::SyncMaster);
     }
 
     #[test]
     fn a_damaged_role_file_prevents_the_start() {
         let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join(FILE);
+        let path = folder.path().join(ROLE_FILE);
         std::fs::create_dir(path.parent().unwrap()).unwrap();
         for (text, key) in [
             ("", "elected"),

@@ -1,13 +1,14 @@
-//! Three brokers in one thread: a synchronous master and its slaves. Network, disks, time and whoever elects masters are
-//! simulated; what brokers decide is the code that they run (`frame`, `in_sync`, `range`, and the epochs of the store).
+//! A deterministic simulation test of log replication, with a synchronous master and two slaves in one thread. Network,
+//! disks, time and elections are simulated; the brokers' decisions come from the production code (`frame`, `in_sync`,
+//! `range`, and the epochs of the store).
 //!
-//! Each seed is another schedule of sends, delays, lost connections, kills, power cuts and elections. After each step this
-//! must be so:
+//! Each seed gives another schedule of sends, delays, lost connections, kills, power cuts and elections. These
+//! invariants must hold after each step:
 //!
 //! * What was acknowledged is in the log of the master, and of each slave in sync.
-//! * What consumers have seen on any broker stays in the master's log, at its place.
-//! * A slave that copies has a beginning of its master's log.
-//! * No broker forgets the newest epoch that it has heard of.
+//! * What consumers have seen on any broker stays in the master's log, at the same offset.
+//! * The log of a replicating slave is a prefix of its master's log.
+//! * No broker forgets the newest epoch that it has seen.
 //!
 //! A master that lost the end of its log in a power cut may lose what was acknowledged there (`docs/reference/replication.md`). So may
 //! an election while a slave has not caught up since a power cut, or since the last election.
@@ -29,24 +30,24 @@ use super::range::{CopyStart, LogBounds, LogMismatch};
 
 const BROKERS: usize = 3;
 const STEPS: usize = 1_000;
-/// Bytes of a record: its number.
-const RECORD: usize = 4;
-const COMPARED: i64 = 4 * RECORD as i64;
-const PATIENCE: Duration = Duration::from_millis(800);
+/// Length of a simulated record, which holds only its sequence number.
+const RECORD_LEN: usize = 4;
+const COMPARE_LEN: i64 = 4 * RECORD_LEN as i64;
+const MAX_LAG: Duration = Duration::from_millis(800);
 
 struct Node {
     log: Vec<u8>,
-    /// What a power cut leaves.
+    /// Length of the log that survives a power cut.
     flushed: usize,
     epochs: EpochsContent,
     is_up: bool,
-    /// It has not caught up since a power cut took some of its log, or since the last election.
-    lacks: bool,
+    /// The broker has not caught up since a power cut took some of its log, or since the last election.
+    lacks_records: bool,
     /// Its consumers may see the log up to here.
-    shown: i64,
-    /// Where its log ended at the last start, when its queues were filled.
-    filled: i64,
-    /// Of a master.
+    high_watermark: i64,
+    /// Where the log ended at the last start, when the consume queues were filled.
+    end_at_start: i64,
+    /// The in-sync set, used only on a master.
     in_sync: InSync,
 }
 
@@ -64,17 +65,17 @@ struct Link {
     to_slave: VecDeque<BytesMut>,
     /// The master has sent the log up to here, once it was asked.
     sent: Option<i64>,
-    copy: Option<Copying>,
-    /// How much is compared the next time.
-    compared: i64,
+    copy: Option<CopyState>,
+    /// Number of bytes to compare on the next connection.
+    compare_len: i64,
 }
 
 /// What a slave knows while it copies.
-struct Copying {
-    begin: CopyStart,
-    follow: MasterLog,
+struct CopyState {
+    start: CopyStart,
+    master_log: MasterLog,
     at: i64,
-    rest: Vec<u8>,
+    partial: Vec<u8>,
     is_compared: bool,
 }
 
@@ -87,9 +88,9 @@ struct World {
     /// Who was elected last.
     master: usize,
     /// `minInSyncReplicas`.
-    least: usize,
+    min_in_sync: usize,
     records: u32,
-    /// Ends of sends without an answer yet.
+    /// End offsets of the sends that are not acknowledged yet.
     waiting: Vec<i64>,
     /// The log up to the last message that was acknowledged.
     acknowledged: Vec<u8>,
@@ -104,8 +105,8 @@ fn bytes_of(frame: &Frame) -> BytesMut {
     bytes
 }
 
-fn equal_len(one: &[u8], other: &[u8]) -> usize {
-    one.iter().zip(other).take_while(|(a, b)| a == b).count()
+fn common_prefix_len(left: &[u8], right: &[u8]) -> usize {
+    left.iter().zip(right).take_while(|(a, b)| a == b).count()
 }
 
 impl World {
@@ -115,9 +116,9 @@ impl World {
             flushed: 0,
             epochs: EpochsContent::new(number as u128),
             is_up: true,
-            lacks: false,
-            shown: 0,
-            filled: 0,
+            lacks_records: false,
+            high_watermark: 0,
+            end_at_start: 0,
             in_sync: InSync::default(),
         };
         let mut rng = Rng::with_seed(seed);
@@ -127,7 +128,7 @@ impl World {
             brokers: (0..BROKERS).map(broker).collect(),
             links: (0..BROKERS).map(|_| Link::default()).collect(),
             master: 0,
-            least: rng.usize(1..=2),
+            min_in_sync: rng.usize(1..=2),
             records: 0,
             waiting: Vec::new(),
             acknowledged: Vec::new(),
@@ -135,7 +136,7 @@ impl World {
             rng,
         };
         world.append();
-        let log = (PhysicalOffset(0), PhysicalOffset(RECORD as i64));
+        let log = (PhysicalOffset(0), PhysicalOffset(RECORD_LEN as i64));
         world.brokers[0].epochs.begin_next(Beginning::Start, log);
         world
     }
@@ -144,26 +145,26 @@ impl World {
         Now {
             end: self.brokers[self.master].end(),
             time: self.time,
-            patience: PATIENCE,
-            least: self.least,
+            patience: MAX_LAG,
+            least: self.min_in_sync,
         }
     }
 
     fn step(&mut self) {
-        let other = self.rng.usize(0..BROKERS);
+        let broker = self.rng.usize(0..BROKERS);
         match self.rng.u8(..200) {
             0..30 => self.send(),
-            30..78 => self.feed(other),
-            78..126 => self.master_receives(other),
-            126..174 => self.slave_receives(other),
+            30..78 => self.feed(broker),
+            78..126 => self.master_receives(broker),
+            126..174 => self.slave_receives(broker),
             174..180 => self.time += Duration::from_millis(self.rng.u64(..100)),
-            180..186 => self.connect(other),
-            186 => self.close(other),
-            187..190 => self.brokers[other].flushed = self.brokers[other].log.len(),
-            190 => self.stop(other, false),
-            191 => self.stop(other, true),
-            192..197 => self.start(other),
-            _ => self.elect(other),
+            180..186 => self.connect(broker),
+            186 => self.close(broker),
+            187..190 => self.brokers[broker].flushed = self.brokers[broker].log.len(),
+            190 => self.stop(broker, false),
+            191 => self.stop(broker, true),
+            192..197 => self.start(broker),
+            _ => self.elect(broker),
         }
         let now = self.now();
         let master = &mut self.brokers[self.master];
@@ -188,7 +189,7 @@ impl World {
 
     fn send(&mut self) {
         let master = &self.brokers[self.master];
-        if !master.is_up || master.in_sync.brokers() < self.least {
+        if !master.is_up || master.in_sync.brokers() < self.min_in_sync {
             return;
         }
         let is_waited_for = !master.in_sync.is_alone();
@@ -198,21 +199,24 @@ impl World {
         }
     }
 
-    /// Answers sends, and shows consumers what they may see.
+    /// Acknowledges replicated sends, and advances the master's high watermark.
     fn answer(&mut self) {
         let master = &mut self.brokers[self.master];
         if !master.is_up {
             return;
         }
-        let copied = master.in_sync.copied(self.least);
+        let copied = master.in_sync.copied(self.min_in_sync);
         let answered = self.waiting.extract_if(.., |end| *end <= copied);
         if let Some(end) = answered.max()
             && end as usize > self.acknowledged.len()
         {
             self.acknowledged = master.log[..end as usize].to_vec();
         }
-        master.shown = master.in_sync.limit(self.least).unwrap_or(master.end());
-        if master.shown >= master.filled {
+        master.high_watermark = master
+            .in_sync
+            .limit(self.min_in_sync)
+            .unwrap_or(master.end());
+        if master.high_watermark >= master.end_at_start {
             master.epochs.shown = None;
         }
     }
@@ -225,7 +229,7 @@ impl World {
             return;
         }
         link.is_open = true;
-        link.compared = link.compared.max(COMPARED);
+        link.compare_len = link.compare_len.max(COMPARE_LEN);
         let join = Join {
             needs_snapshot: false,
             wants_users: false,
@@ -243,23 +247,23 @@ impl World {
     }
 
     fn close(&mut self, slave: usize) {
-        let compared = self.links[slave].compared;
+        let compare_len = self.links[slave].compare_len;
         self.links[slave] = Link {
-            compared,
+            compare_len,
             ..Link::default()
         };
     }
 
-    /// The master sends a slave some of its log, or a sign of life.
+    /// The master sends a slave some of its log, or a heartbeat.
     fn feed(&mut self, slave: usize) {
         let link = &mut self.links[slave];
         let master = &self.brokers[self.master];
         let Some(at) = link.sent else { return };
         let rest = &master.log[at as usize..];
-        let len = self.rng.usize(..=rest.len().min(8 * RECORD));
+        let len = self.rng.usize(..=rest.len().min(8 * RECORD_LEN));
         let data = Data {
             at,
-            confirmed: master.in_sync.limit(self.least).unwrap_or(i64::MAX),
+            confirmed: master.in_sync.limit(self.min_in_sync).unwrap_or(i64::MAX),
             time: 0,
             bytes: Bytes::copy_from_slice(&rest[..len]),
         };
@@ -280,7 +284,7 @@ impl World {
                 panic!("seed {}: the master is outdated", self.seed)
             }
             Frame::Join(..) => {
-                let follow = MasterLog {
+                let master_log = MasterLog {
                     features: Default::default(),
                     journaling_role: None,
                     first: 0,
@@ -288,7 +292,8 @@ impl World {
                     newest_epoch: master.epochs.newest_seen,
                     epochs: master.epochs.epochs.clone(),
                 };
-                link.to_slave.push_back(bytes_of(&Frame::MasterLog(follow)));
+                link.to_slave
+                    .push_back(bytes_of(&Frame::MasterLog(master_log)));
             }
             Frame::StartAt(at) => link.sent = Some(at),
             Frame::Ack { end, .. } => {
@@ -302,7 +307,7 @@ impl World {
                     store_id: slave as u128,
                 };
                 master.in_sync.hears(member, end, &now);
-                self.brokers[slave].lacks &= !self.has_all(slave);
+                self.brokers[slave].lacks_records &= !self.has_all(slave);
             }
             frame => panic!("seed {}: {frame:?}", self.seed),
         }
@@ -315,27 +320,35 @@ impl World {
         let Some(mut bytes) = link.to_slave.pop_front() else {
             return;
         };
-        let own = LogBounds {
+        let local = LogBounds {
             first: 0,
             end: broker.end(),
         };
         let done = match Frame::decode(&mut bytes).unwrap().unwrap() {
-            Frame::MasterLog(follow) => {
-                let begin =
-                    CopyStart::by_epochs(own, &broker.epochs.epochs, &follow, link.compared);
-                begin.map(|begin| {
-                    let want = Frame::StartAt(begin.from);
+            Frame::MasterLog(master_log) => {
+                let start = CopyStart::by_epochs(
+                    local,
+                    &broker.epochs.epochs,
+                    &master_log,
+                    link.compare_len,
+                );
+                start.map(|start| {
+                    let want = Frame::StartAt(start.from);
                     link.to_master.push_back(bytes_of(&want));
-                    link.copy = Some(Copying {
-                        begin,
-                        follow,
-                        at: begin.from,
-                        rest: begin.first_bytes().to_vec(),
+                    link.copy = Some(CopyState {
+                        start,
+                        master_log,
+                        at: start.from,
+                        partial: start.first_bytes().to_vec(),
                         is_compared: false,
                     });
                 })
             }
-            Frame::Data(data) => link.copy.as_mut().unwrap().take(broker, &data),
+            Frame::Data(data) => link
+                .copy
+                .as_mut()
+                .unwrap()
+                .compare_and_append(broker, &data),
             frame => panic!("seed {}: {frame:?}", self.seed),
         };
         match done {
@@ -348,18 +361,18 @@ impl World {
             }
             Ok(()) => {}
             Err(LogMismatch::CompareMore(_)) => {
-                link.compared *= 16;
+                link.compare_len *= 16;
                 self.close(slave);
             }
             Err(LogMismatch::Lost(at) | LogMismatch::Differs(at)) => {
-                let point = at as usize - at as usize % RECORD;
+                let point = at as usize - at as usize % RECORD_LEN;
                 broker.log.truncate(point);
                 broker.flushed = broker.flushed.min(point);
                 broker.epochs.end_at(PhysicalOffset(point as i64));
                 self.stop(slave, false);
                 self.start(slave);
             }
-            Err(apart) => panic!("seed {}: {apart}", self.seed),
+            Err(mismatch) => panic!("seed {}: {mismatch}", self.seed),
         }
     }
 
@@ -367,11 +380,11 @@ impl World {
     fn stop(&mut self, number: usize, loses_power: bool) {
         let broker = &mut self.brokers[number];
         if loses_power {
-            // Slaves refuse a master that lost everything, until somebody decides.
-            let least = broker.flushed.max(RECORD).min(broker.log.len());
-            let kept = self.rng.usize(least..=broker.log.len());
-            let kept = kept - kept % RECORD;
-            broker.lacks |= kept < broker.log.len();
+            // Keep at least one record: slaves refuse a master that lost everything until an operator steps in.
+            let min_len = broker.flushed.max(RECORD_LEN).min(broker.log.len());
+            let kept = self.rng.usize(min_len..=broker.log.len());
+            let kept = kept - kept % RECORD_LEN;
+            broker.lacks_records |= kept < broker.log.len();
             broker.log.truncate(kept);
         }
         broker.is_up = false;
@@ -388,48 +401,53 @@ impl World {
             return;
         }
         let end = PhysicalOffset(broker.end());
-        // Of the last entries in its queues some were in memory only.
-        let shown = PhysicalOffset(broker.shown.min(end.get()) - self.rng.i64(0..=RECORD as i64));
-        broker.epochs.note_shown(shown.max(PhysicalOffset(0)), end);
-        broker.filled = end.get();
-        broker.shown = broker.epochs.shown.unwrap_or(end).get();
+        // The last consume queue entries may have been in memory only.
+        let visible = PhysicalOffset(
+            broker.high_watermark.min(end.get()) - self.rng.i64(0..=RECORD_LEN as i64),
+        );
+        broker
+            .epochs
+            .note_shown(visible.max(PhysicalOffset(0)), end);
+        broker.end_at_start = end.get();
+        broker.high_watermark = broker.epochs.shown.unwrap_or(end).get();
         broker.flushed = broker.log.len();
         if number == self.master {
             let log = (PhysicalOffset(0), end);
             broker.epochs.begin_next(Beginning::Start, log);
-            broker.lacks = false;
+            broker.lacks_records = false;
             self.lead();
             self.acknowledged.truncate(self.brokers[number].log.len());
             self.seen.truncate(self.brokers[number].log.len());
         }
     }
 
-    /// The master begins.
+    /// Resets the in-sync set of a broker that starts as master.
     fn lead(&mut self) {
         let now = self.now();
         let master = &mut self.brokers[self.master];
         master.in_sync = InSync::default();
-        master.in_sync.resume(master.shown, &now);
+        master.in_sync.resume(master.high_watermark, &now);
     }
 
-    /// A slave takes the place of a master that is lost, if it has a log, and no other slave has more.
+    /// Promotes the slave `number` if the master is down, the slave has a log, and no other slave has more.
     fn elect(&mut self, number: usize) {
-        let before = self.master;
+        let old_master = self.master;
         let rank = |broker: &Node| {
             let end = PhysicalOffset(broker.end());
             (broker.epochs.last_epoch(end), end)
         };
-        let slaves = (0..BROKERS).filter(|slave| *slave != before);
+        let slaves = (0..BROKERS).filter(|slave| *slave != old_master);
         let mut slaves = slaves.map(|slave| &self.brokers[slave]);
-        let own = rank(&self.brokers[number]);
-        if number == before
+        let candidate_rank = rank(&self.brokers[number]);
+        if number == old_master
             || self.brokers[number].log.is_empty()
-            || self.brokers[before].is_up
-            || !slaves.all(|slave| slave.is_up && rank(slave) <= own)
+            || self.brokers[old_master].is_up
+            || !slaves.all(|slave| slave.is_up && rank(slave) <= candidate_rank)
         {
             return;
         }
-        let is_excused = (0..BROKERS).any(|slave| slave != before && self.brokers[slave].lacks);
+        let is_loss_allowed =
+            (0..BROKERS).any(|slave| slave != old_master && self.brokers[slave].lacks_records);
         self.close(number);
         self.master = number;
         let broker = &mut self.brokers[number];
@@ -437,20 +455,20 @@ impl World {
         self.time += Duration::from_millis(1);
         let beginning = Beginning::Promotion(self.time.as_millis() as i64);
         broker.epochs.begin_next(beginning, log);
-        if is_excused {
-            let kept = equal_len(&self.acknowledged, &broker.log);
+        if is_loss_allowed {
+            let kept = common_prefix_len(&self.acknowledged, &broker.log);
             self.acknowledged.truncate(kept);
         }
-        if is_excused || self.least == 1 {
-            // A master alone shows what nobody else has.
-            let kept = equal_len(&self.seen, &broker.log);
+        if is_loss_allowed || self.min_in_sync == 1 {
+            // A master without slaves lets consumers read records that no other broker has.
+            let kept = common_prefix_len(&self.seen, &broker.log);
             self.seen.truncate(kept);
         }
-        // Its consumers may have seen what a master lost since.
-        let shown = &broker.log[..broker.shown as usize];
-        let new = shown.get(self.seen.len()..).unwrap_or_default();
+        // The new master's consumers may have seen records that an earlier master has lost since.
+        let visible = &broker.log[..broker.high_watermark as usize];
+        let new = visible.get(self.seen.len()..).unwrap_or_default();
         self.seen.extend_from_slice(new);
-        (0..BROKERS).for_each(|slave| self.brokers[slave].lacks = !self.has_all(slave));
+        (0..BROKERS).for_each(|slave| self.brokers[slave].lacks_records = !self.has_all(slave));
         self.lead();
     }
 
@@ -461,20 +479,20 @@ impl World {
             return;
         }
         for (number, broker) in self.brokers.iter().enumerate() {
-            let is_copying = |copy: &Copying| copy.is_compared;
+            let is_copying = |copy: &CopyState| copy.is_compared;
             let copies = self.links[number].copy.as_ref().is_some_and(is_copying);
             if copies || number == self.master {
                 assert!(
                     master.log.starts_with(&broker.log),
                     "seed {seed}: {number} differs"
                 );
-                let shown = &broker.log[..broker.shown.min(broker.end()) as usize];
-                let common = equal_len(shown, &self.seen);
+                let visible = &broker.log[..broker.high_watermark.min(broker.end()) as usize];
+                let common = common_prefix_len(visible, &self.seen);
                 assert!(
-                    common == shown.len().min(self.seen.len()),
+                    common == visible.len().min(self.seen.len()),
                     "seed {seed}: consumers of {number} see something else at {common}"
                 );
-                self.seen.extend_from_slice(&shown[common..]);
+                self.seen.extend_from_slice(&visible[common..]);
             }
         }
         assert!(
@@ -488,7 +506,7 @@ impl World {
         for member in master.in_sync.members() {
             let slave = &self.brokers[member.broker_id as usize];
             assert!(
-                slave.lacks || slave.log.starts_with(&self.acknowledged),
+                slave.lacks_records || slave.log.starts_with(&self.acknowledged),
                 "seed {seed}: {} is in sync without what was acknowledged",
                 member.broker_id
             );
@@ -496,31 +514,33 @@ impl World {
     }
 }
 
-impl Copying {
+impl CopyState {
     /// Compares and appends, as `copy` does.
-    fn take(&mut self, broker: &mut Node, data: &Data) -> Result<(), LogMismatch> {
+    fn compare_and_append(&mut self, broker: &mut Node, data: &Data) -> Result<(), LogMismatch> {
         assert_eq!(data.at, self.at);
-        let both = (self.begin.local.end - self.at).clamp(0, data.bytes.len() as i64) as usize;
-        let (theirs, new) = data.bytes.split_at(both);
+        let overlap = (self.start.local.end - self.at).clamp(0, data.bytes.len() as i64) as usize;
+        let (from_master, new) = data.bytes.split_at(overlap);
         let at = self.at as usize;
-        let own = broker.log.get(at..at + both).unwrap_or_default();
-        self.begin.compare(self.at, own, theirs)?;
+        let local = broker.log.get(at..at + overlap).unwrap_or_default();
+        self.start.compare(self.at, local, from_master)?;
         self.at += data.bytes.len() as i64;
-        self.rest.extend_from_slice(new);
-        if self.at < self.begin.local.end {
+        self.partial.extend_from_slice(new);
+        if self.at < self.start.local.end {
             return Ok(());
         }
         if !self.is_compared {
             let before = broker.epochs.newest_seen;
-            let follow = &self.follow;
-            broker.epochs.adopt(follow.newest_epoch, &follow.epochs);
+            let master_log = &self.master_log;
+            broker
+                .epochs
+                .adopt(master_log.newest_epoch, &master_log.epochs);
             assert!(broker.epochs.newest_seen >= before);
             self.is_compared = true;
         }
-        let whole = self.rest.len() - self.rest.len() % RECORD;
-        broker.log.extend(self.rest.drain(..whole));
-        broker.shown = data.confirmed.min(broker.end());
-        if broker.shown >= broker.filled {
+        let whole = self.partial.len() - self.partial.len() % RECORD_LEN;
+        broker.log.extend(self.partial.drain(..whole));
+        broker.high_watermark = data.confirmed.min(broker.end());
+        if broker.high_watermark >= broker.end_at_start {
             broker.epochs.shown = None;
         }
         Ok(())
@@ -539,7 +559,7 @@ fn nothing_acknowledged_or_seen_is_lost_whatever_fails_when() {
             let before = world.acknowledged.len();
             world.step();
             elected += usize::from(world.master != master);
-            acknowledged += world.acknowledged.len().saturating_sub(before) / RECORD;
+            acknowledged += world.acknowledged.len().saturating_sub(before) / RECORD_LEN;
         }
     }
     println!(

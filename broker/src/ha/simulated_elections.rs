@@ -1,10 +1,10 @@
-//! Three brokers that elect their master by three name servers, in one thread. Network, disks and time are simulated. The code
-//! that runs decides who is elected (`minimq_namesrv::consensus`), which role a broker has ([`Machine`]), which slaves a master
-//! counts on ([`InSync`]) and what its tables hold (the journal). All else is simplified here, so that many orders of
-//! reports and elections can be tried. `crate::simulation` runs whole brokers.
+//! A deterministic simulation test of master elections, with three brokers and three name servers in one thread.
+//! Network, disks and time are simulated. Production code decides who is elected (`minimq_namesrv::consensus`), which
+//! role a broker has, which slaves are in sync, and what the metadata tables hold (the journal). All else is
+//! simplified, so that many orders of heartbeats and elections can be tried. `crate::simulation` runs whole brokers.
 //!
-//! Each seed is another schedule of requests (`clients`), kills, power cuts, handovers, partitions and late answers. After each
-//! step this must be so:
+//! Each seed gives another schedule of requests (`clients`), kills, power cuts, handovers, partitions and late answers.
+//! These invariants must hold after each step:
 //!
 //! * An epoch has one master.
 //! * Two brokers never acknowledge messages at the same time.
@@ -31,21 +31,21 @@ use crate::log::journal::{Journal, JournalLog};
 use crate::log::slaves::in_sync::{InSync, Now, relied_on};
 
 use super::master::Places;
-use super::role::{Action, Agreed, Event, Machine, Phase};
+use super::role::{Action, CommittedSetState, Event, Phase, RoleMachine};
 use clients::{Clients, Request};
 
 const MEMBERS: usize = 3;
 const STEPS: usize = 2_000;
-const PATIENCE: Duration = Duration::from_secs(3);
+const MAX_LAG: Duration = Duration::from_secs(3);
 const SET: &str = "a";
 
 /// What outlives a broker's process.
 #[derive(Clone, Default)]
 struct Disk {
     log: MemoryLog,
-    /// What a power cut leaves.
+    /// Length of the log that survives a power cut.
     flushed: usize,
-    /// Whether messages that it acknowledged may be missing.
+    /// Whether messages that the broker acknowledged may be missing.
     lost: bool,
     newest_seen: i64,
 }
@@ -53,19 +53,20 @@ struct Disk {
 struct Node {
     disk: Disk,
     is_up: bool,
-    machine: Machine,
+    machine: RoleMachine,
     journal: Journal<MemoryLog>,
     /// From [`Action::Lead`] to [`Action::Demote`].
     is_master: bool,
-    /// Of a slave: its master, and the epoch in which that has admitted it.
+    /// On a slave: its master, and the epoch in which that master has admitted it.
     master: Option<usize>,
     admitted: Option<i64>,
     in_sync: InSync,
-    /// Of a master: when the lease from each slave expires.
+    /// On a master: when the lease from each slave expires.
     leases: BTreeMap<i64, Duration>,
     /// Requests without an answer yet, with the end of their records.
     waiting: Vec<(usize, Request)>,
-    /// Acknowledgements that are on their way to it: from whom, in which epoch, which end, and when it sent what they answer.
+    /// Acknowledgements in flight to this master: (slave, epoch, log end, time at which the acknowledged data was
+    /// sent).
     acks: Vec<(usize, i64, usize, Duration)>,
 }
 
@@ -74,7 +75,7 @@ impl Node {
         disk.log.0.borrow_mut().limit = 0;
         Self {
             is_up: true,
-            machine: Machine::elected(id as i64, disk.newest_seen, LEASE, now),
+            machine: RoleMachine::elected(id as i64, disk.newest_seen, LEASE, now),
             journal: disk.log.journal(),
             is_master: false,
             master: None,
@@ -91,12 +92,13 @@ impl Node {
         self.disk.log.end() as usize
     }
 
-    /// The epoch in which it writes.
+    /// The epoch in which this broker writes.
     fn epoch(&self) -> i64 {
         self.disk.log.0.borrow().epoch
     }
 
-    /// Whether it is master, and no slave can have been elected in its place, as `log::slaves` decides it.
+    /// Whether this broker is master and holds a lease from every slave that could replace it, as `log::slaves` decides
+    /// it.
     fn takes_requests(&self, now: Duration) -> bool {
         let holds = |id| self.leases.get(&id).is_some_and(|until| *until >= now);
         self.machine.phase() == Phase::Leading && self.in_sync.may_take_over().all(holds)
@@ -104,15 +106,18 @@ impl Node {
 }
 
 /// How many entries two logs have in common.
-fn common(one: &[Entry], other: &[Entry]) -> usize {
-    let last = one.iter().zip(other).rposition(|(a, b)| a.epoch == b.epoch);
+fn common_prefix_len(left: &[Entry], right: &[Entry]) -> usize {
+    let last = left
+        .iter()
+        .zip(right)
+        .rposition(|(a, b)| a.epoch == b.epoch);
     last.map_or(0, |last| last + 1)
 }
 
-/// A name server: the brokers that it hears, and how much of what was agreed on it has applied.
+/// A name server: the heartbeats that it has received, and the index in `history` that it has applied.
 #[derive(Default)]
 struct NameServer {
-    heard: Brokers,
+    heartbeats: Brokers,
     applied: usize,
 }
 
@@ -128,9 +133,9 @@ struct World {
     /// Commands that may still take effect.
     pending: Vec<Command>,
     /// Pairs of brokers, and of a broker and a name server (from `MEMBERS` on), that do not reach each other.
-    apart: BTreeSet<(usize, usize)>,
+    partitions: BTreeSet<(usize, usize)>,
     /// `minInSyncReplicas`.
-    least: usize,
+    min_in_sync: usize,
     acknowledged: Vec<Entry>,
     masters: BTreeMap<i64, usize>,
     clients: Clients,
@@ -140,10 +145,10 @@ impl World {
     fn new(seed: u64) -> Self {
         let mut rng = Rng::with_seed(seed);
         let time = Duration::from_secs(1);
-        let longest_body = rng.usize(40..600);
+        let max_body_len = rng.usize(40..600);
         let broker = |id| {
             let disk = Disk::default();
-            disk.log.0.borrow_mut().longest_body = longest_body;
+            disk.log.0.borrow_mut().longest_body = max_body_len;
             Node::start(id, disk, time)
         };
         Self {
@@ -154,8 +159,8 @@ impl World {
             sets: Sets::default(),
             history: vec![BrokerSet::default()],
             pending: Vec::new(),
-            apart: BTreeSet::new(),
-            least: rng.usize(1..=2),
+            partitions: BTreeSet::new(),
+            min_in_sync: rng.usize(1..=2),
             acknowledged: Vec::new(),
             masters: BTreeMap::new(),
             clients: Clients::default(),
@@ -164,30 +169,30 @@ impl World {
     }
 
     fn step(&mut self, has_faults: bool) {
-        let one = self.rng.usize(0..MEMBERS);
+        let target = self.rng.usize(0..MEMBERS);
         let other = self.rng.usize(0..MEMBERS);
         match self.rng.u16(..1000) {
-            0..180 => self.request(one),
-            180..400 => self.copy(one),
-            400..620 => self.hear_slave(one),
-            620..680 => self.tend_journal(one),
-            680..810 => self.report(one),
-            810..860 => self.lead(),
-            860..910 => self.agree(),
+            0..180 => self.request(target),
+            180..400 => self.copy(target),
+            400..620 => self.deliver_acks(target),
+            620..680 => self.maintain_journal(target),
+            680..810 => self.send_heartbeats(target),
+            810..860 => self.propose_commands(),
+            860..910 => self.commit_command(),
             910..945 => self.time += Duration::from_millis(self.rng.u64(..900)),
-            945..955 => _ = self.event(one, Event::Drained),
-            955..959 => self.apart.clear(),
-            959..965 => self.brokers[one].disk.flushed = self.brokers[one].end(),
-            965..987 if !self.brokers[one].is_up => self.start(one),
+            945..955 => _ = self.event(target, Event::Drained),
+            955..959 => self.partitions.clear(),
+            959..965 => self.brokers[target].disk.flushed = self.brokers[target].end(),
+            965..987 if !self.brokers[target].is_up => self.start(target),
             _ if !has_faults => {}
-            987..990 => self.part(one, other),
+            987..990 => self.partition(target, other),
             990 => self.leader = self.rng.usize(0..3),
-            991..993 => self.kill(one),
+            991..993 => self.kill(target),
             993..998 => {
                 _ = self.event(
-                    one,
+                    target,
                     Event::StepDown {
-                        epoch: self.brokers[one].machine.term(),
+                        epoch: self.brokers[target].machine.term(),
                     },
                 )
             }
@@ -208,33 +213,38 @@ impl World {
     }
 
     /// The network fails between two brokers, between a broker and some name servers, or between the other brokers and the rest.
-    fn part(&mut self, one: usize, other: usize) {
+    fn partition(&mut self, target: usize, other: usize) {
         let servers = MEMBERS..MEMBERS + 3;
         match self.rng.u8(..3) {
-            0 => _ = self.apart.insert((one.min(other), one.max(other))),
+            0 => {
+                _ = self
+                    .partitions
+                    .insert((target.min(other), target.max(other)))
+            }
             1 => self
-                .apart
-                .extend(servers.skip(other).map(|server| (one, server))),
+                .partitions
+                .extend(servers.skip(other).map(|server| (target, server))),
             _ => {
-                for broker in (0..MEMBERS).filter(|broker| *broker != one) {
-                    self.apart.insert((one.min(broker), one.max(broker)));
-                    self.apart
+                for broker in (0..MEMBERS).filter(|broker| *broker != target) {
+                    self.partitions
+                        .insert((target.min(broker), target.max(broker)));
+                    self.partitions
                         .extend(servers.clone().map(|server| (broker, server)));
                 }
             }
         }
     }
 
-    fn reach(&self, one: usize, other: usize) -> bool {
-        !self.apart.contains(&(one.min(other), one.max(other)))
+    fn can_reach(&self, from: usize, to: usize) -> bool {
+        !self.partitions.contains(&(from.min(to), from.max(to)))
     }
 
     fn now(&self, id: usize) -> Now {
         Now {
             end: self.brokers[id].end() as i64,
             time: self.time,
-            patience: PATIENCE,
-            least: self.least,
+            patience: MAX_LAG,
+            least: self.min_in_sync,
         }
     }
 
@@ -242,18 +252,18 @@ impl World {
         self.time.as_millis() as i64
     }
 
-    /// As `Replication::change_role`. Returns whether the broker took the event.
+    /// Mirrors `Replication::change_role`. Returns whether the broker accepted the event.
     fn event(&mut self, id: usize, event: Event) -> bool {
         let broker = &mut self.brokers[id];
         if !broker.is_up {
             return false;
         }
-        if let Event::Agreed(agreed) = &event {
+        if let Event::Committed(committed) = &event {
             broker.machine.set_intact(!broker.disk.lost);
             broker.disk.newest_seen = broker
                 .disk
                 .newest_seen
-                .max(broker.machine.unsaved_epoch(agreed).unwrap_or(0));
+                .max(broker.machine.unsaved_epoch(committed).unwrap_or(0));
         }
         let Ok(actions) = broker.machine.step(event, self.time) else {
             return false;
@@ -265,7 +275,7 @@ impl World {
     fn act(&mut self, id: usize, action: Action) {
         let broker = &mut self.brokers[id];
         match action {
-            Action::Shut(_) => {
+            Action::BlockWrites(_) => {
                 let _ = broker
                     .journal
                     .writer()
@@ -282,21 +292,19 @@ impl World {
                 }
             }
             Action::StopFollowing => broker.admitted = None,
-            Action::TellPredecessor { epoch } => {
+            Action::NotifyPredecessor { epoch } => {
                 let replaced = Event::Replaced {
                     epoch,
                     id: id as i64,
-                    master: places(id as i64),
+                    master: addresses_of(id as i64),
                 };
-                if broker
-                    .master
-                    .take()
-                    .is_some_and(|before| self.reach(id, before) && self.event(before, replaced))
-                {
-                    self.brokers[id].machine.release();
+                if broker.master.take().is_some_and(|before| {
+                    self.can_reach(id, before) && self.event(before, replaced)
+                }) {
+                    self.brokers[id].machine.release_lease();
                 }
             }
-            Action::CountOn { version, slaves } => broker.in_sync.agree(version, slaves),
+            Action::SetInSyncSlaves { version, slaves } => broker.in_sync.agree(version, slaves),
             Action::BeginEpoch(Beginning::Elected(epoch)) => {
                 broker.disk.log.0.borrow_mut().epoch = epoch;
                 assert_eq!(
@@ -319,17 +327,18 @@ impl World {
         broker.leases.clear();
         broker.waiting.clear();
         for slave in 0..MEMBERS {
-            let hears = epoch.is_some()
+            let sees_step_down = epoch.is_some()
                 && self.brokers[slave].admitted == epoch
-                && self.reach(id, slave)
+                && self.can_reach(id, slave)
                 && self.rng.u8(..10) > 0;
-            if hears {
-                self.brokers[slave].machine.release();
+            if sees_step_down {
+                self.brokers[slave].machine.release_lease();
             }
         }
     }
 
-    /// Then the longest log is elected, even that of a broker which was not in sync.
+    /// Whether all in-sync brokers before `epoch` have lost messages. In that case the longest log is elected, even
+    /// that of a broker which was not in sync.
     fn all_in_sync_lost_messages_before(&self, epoch: i64) -> bool {
         let before = self.history.iter().rfind(|set| set.epoch < epoch);
         before.is_some_and(|set| {
@@ -348,18 +357,18 @@ impl World {
         broker.is_master = true;
         broker.in_sync.begin(&now);
         broker.in_sync.resume(now.end, &now);
-        let kept = common(&self.acknowledged, &broker.disk.log.0.borrow().entries);
+        let kept = common_prefix_len(&self.acknowledged, &broker.disk.log.0.borrow().entries);
         // A broker that lacks messages is elected only if all others in sync lack some too.
         if std::mem::take(&mut broker.disk.lost) || all_lost {
             self.acknowledged.truncate(kept);
-            self.clients.forget_promises();
+            self.clients.forget_acknowledged();
         }
         assert_eq!(
             kept,
             self.acknowledged.len(),
             "{id} lacks acknowledged messages"
         );
-        self.clients.check_promises(broker.journal.tables());
+        self.clients.check_acknowledged(broker.journal.tables());
     }
 
     fn request(&mut self, id: usize) {
@@ -367,7 +376,7 @@ impl World {
         let master = &mut self.brokers[id];
         if master.is_up
             && master.takes_requests(self.time)
-            && master.in_sync.brokers() >= self.least
+            && master.in_sync.brokers() >= self.min_in_sync
         {
             let request = self.clients.request(&master.journal, &mut self.rng, now_ms);
             if let Some(request @ Request::Lock { .. }) =
@@ -390,10 +399,10 @@ impl World {
             return;
         }
         master.in_sync.pass(&now);
-        let copied = master.in_sync.copied(self.least) as usize;
+        let copied = master.in_sync.copied(self.min_in_sync) as usize;
         for (end, request) in master.waiting.extract_if(.., |(end, _)| *end <= copied) {
             let log = &master.disk.log.0.borrow().entries[..end];
-            let both = common(log, &self.acknowledged);
+            let both = common_prefix_len(log, &self.acknowledged);
             assert_eq!(
                 both,
                 end.min(self.acknowledged.len()),
@@ -404,13 +413,13 @@ impl World {
         }
     }
 
-    /// As the journal's tick.
-    fn tend_journal(&mut self, id: usize) {
+    /// Mirrors the journal's periodic maintenance.
+    fn maintain_journal(&mut self, id: usize) {
         let broker = &self.brokers[id];
         if !broker.is_up {
             return;
         }
-        // A master whose log is shut cannot write.
+        // Errors are ignored: a master whose log is closed cannot write.
         match (broker.journal.writer(), self.rng.u8(..8)) {
             (Ok(mut writer), 0) => _ = writer.snapshot(),
             (Ok(mut writer), 1..5) => _ = writer.write_gathered(),
@@ -425,7 +434,7 @@ impl World {
         let slave = &self.brokers[id];
         let Some(master_id) = slave
             .master
-            .filter(|master| slave.is_up && self.reach(id, *master))
+            .filter(|master| slave.is_up && self.can_reach(id, *master))
         else {
             return;
         };
@@ -437,21 +446,22 @@ impl World {
         }
         let epoch = master.epoch();
         let source = master.disk.log.clone();
-        let own = slave.disk.log.clone();
+        let slave_log = slave.disk.log.clone();
         let source = &source.0.borrow().entries;
-        let confirmed = master.in_sync.limit(self.least);
-        let equal = common(source, &own.0.borrow().entries);
+        let confirmed = master.in_sync.limit(self.min_in_sync);
+        let equal = common_prefix_len(source, &slave_log.0.borrow().entries);
         if equal < slave.end() {
-            own.0.borrow_mut().entries.truncate(equal);
+            slave_log.0.borrow_mut().entries.truncate(equal);
             self.brokers[id].disk.flushed = self.brokers[id].disk.flushed.min(equal);
             return self.start(id);
         }
         let end = equal + self.rng.usize(..=(source.len() - equal).min(20));
-        own.0
+        slave_log
+            .0
             .borrow_mut()
             .entries
             .extend_from_slice(&source[equal..end]);
-        own.0.borrow_mut().confirmed = confirmed.map(|confirmed| confirmed as usize);
+        slave_log.0.borrow_mut().confirmed = confirmed.map(|confirmed| confirmed as usize);
         let slave = &mut self.brokers[id];
         slave.admitted = Some(epoch);
         slave.disk.lost &= end < source.len();
@@ -461,8 +471,8 @@ impl World {
             .push((id, epoch, end, self.time));
     }
 
-    /// A master hears of a slave, perhaps late.
-    fn hear_slave(&mut self, id: usize) {
+    /// Delivers some of the acknowledgements that are in flight to a master.
+    fn deliver_acks(&mut self, id: usize) {
         let now = self.now(id);
         let master = &mut self.brokers[id];
         let count = self.rng.usize(..=master.acks.len());
@@ -483,16 +493,16 @@ impl World {
         }
     }
 
-    /// A broker reports to the name servers that it reaches, and takes their answers.
-    fn report(&mut self, id: usize) {
+    /// A broker sends heartbeats to the name servers that it reaches, and applies their answers.
+    fn send_heartbeats(&mut self, id: usize) {
         let now = self.time_ms();
         for server in 0..3 {
-            if !self.brokers[id].is_up || !self.reach(id, MEMBERS + server) {
+            if !self.brokers[id].is_up || !self.can_reach(id, MEMBERS + server) {
                 continue;
             }
             let broker = &mut self.brokers[id];
             let proposal = (broker.machine.phase() == Phase::Leading)
-                .then(|| broker.in_sync.propose(self.least))
+                .then(|| broker.in_sync.propose(self.min_in_sync))
                 .flatten();
             let in_sync = proposal.as_ref().map(|(_, slaves)| {
                 let ids = slaves.iter().map(|id| format!(",{id}"));
@@ -517,38 +527,38 @@ impl World {
                 log_end: broker.end() as i64,
                 intact: !broker.disk.lost,
                 electable: true,
-                leaving: broker.machine.stands_back(self.time),
+                leaving: broker.machine.declines_election(self.time),
                 in_sync,
                 version: proposal.map(|(version, _)| version),
             };
             let name_server = &mut self.servers[server];
-            name_server.heard.hear(&report, None, now).unwrap();
-            // It may lag behind, but not go back.
+            name_server.heartbeats.hear(&report, None, now).unwrap();
+            // A name server's applied state may lag behind, but never goes back.
             name_server.applied = self.rng.usize(name_server.applied..self.history.len());
             let set = &self.history[name_server.applied];
-            let agreed = Agreed {
+            let committed = CommittedSetState {
                 epoch: set.epoch,
                 version: set.version,
-                master: set.master.map(|master| (master, places(master))),
+                master: set.master.map(|master| (master, addresses_of(master))),
                 in_sync: set.in_sync.clone(),
             };
             // The answer may be lost.
             if self.rng.u8(..10) > 0 {
-                self.event(id, Event::Agreed(agreed));
+                self.event(id, Event::Committed(committed));
             }
         }
     }
 
-    /// The leader of the name servers makes changes, which may take effect later.
-    fn lead(&mut self) {
+    /// The leader of the name servers proposes commands, which may be committed later.
+    fn propose_commands(&mut self) {
         let now = self.time_ms();
         let commands = self.servers[self.leader]
-            .heard
+            .heartbeats
             .news(&self.sets, now, 0, false);
         self.pending.extend(commands);
     }
 
-    fn agree(&mut self) {
+    fn commit_command(&mut self) {
         if self.pending.is_empty() {
             return;
         }
@@ -583,7 +593,7 @@ impl World {
 
     /// Goes on without faults until there is a master.
     fn finish(&mut self) {
-        self.apart.clear();
+        self.partitions.clear();
         for _ in 0..100 * STEPS {
             self.step(false);
             let is_master = |broker: &Node| broker.is_up && broker.takes_requests(self.time);
@@ -595,7 +605,7 @@ impl World {
     }
 }
 
-fn places(id: i64) -> Places {
+fn addresses_of(id: i64) -> Places {
     Places {
         log: String::new(),
         clients: id.to_string(),

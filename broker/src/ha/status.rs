@@ -100,7 +100,7 @@ impl Replication {
         let is_silent = received_at.is_none_or(|at| at.elapsed() > limit);
         // A master does not wait for a slave that was excluded for a machine fault, even if the slave keeps up.
         let is_excluded =
-            self.sickness().is_some() && !self.role.in_sync().contains(&self.identity.id);
+            self.machine_fault().is_some() && !self.role.in_sync().contains(&self.identity.id);
         is_silent
             || is_excluded
             || self.master.replication_problem().is_some()
@@ -120,7 +120,7 @@ impl Replication {
                 max_offset: end,
                 transferred_byte_in_second: state.throughput.per_second(),
             };
-            let no_master = copy.master_addr.is_none() && !self.role.is_elected();
+            let no_master = copy.master_addr.is_none() && !self.role.uses_elections();
             return HaRuntimeInfo {
                 ha_client_runtime_info: copy,
                 trouble: self

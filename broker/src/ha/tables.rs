@@ -20,7 +20,7 @@ use crate::base::{MasterTable, PeerError, Target, may_block};
 use crate::state::Item;
 
 use super::Replication;
-use super::role_files::role_in;
+use super::role_files::parse_broker_role;
 
 /// Pause after a failure, and interval at which the slave looks for messages of new topics.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -363,9 +363,9 @@ impl Replication {
     /// Copies the master's `brokerRole`. If this slave is elected, it answers sends in the same way.
     async fn copy_role(&self, master: &str) -> Result<(), TableError> {
         let answer = self.fetch_table(master, MasterTable::Settings).await?;
-        self.role.files.master_is(
+        self.role.files.save_last_master(
             master,
-            role_in(&PropertiesFile::parse(&answer).unwrap_or_default()),
+            parse_broker_role(&PropertiesFile::parse(&answer).unwrap_or_default()),
         );
         Ok(())
     }

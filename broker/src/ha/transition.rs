@@ -1,5 +1,9 @@
-//! Carries out what the state machine in `role` decides. Nothing else changes the role: this is the only place that shuts the
-//! store's gate for a slave, and that writes `brokerRole` and `brokerId` into the running configuration.
+//! Changes a running broker between master and slave, by executing the actions of the role state machine. Nothing else
+//! changes the role: only this file closes the store to writes for a slave, and sets `brokerRole` and `brokerId` in the
+//! running configuration.
+//!
+//! The journal is the sequence of metadata changes in the commit log, which a master writes and a slave applies. A
+//! lease is the time after a slave's acknowledgement in which that slave must not become master.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -18,12 +22,12 @@ use crate::log::exports::OFFSETS;
 use crate::state::{HANDLED_GROUP, Tables};
 
 use super::master::Places;
-use super::role::{Action, Event, Machine, Phase};
+use super::role::{Action, Event, Phase, RoleMachine};
 use super::role_files::RoleFiles;
 use super::{Replication, blocking};
 
 /// How long the old master may take to answer its successor.
-const PREDECESSOR: Duration = Duration::from_secs(1);
+const PREDECESSOR_TIMEOUT: Duration = Duration::from_secs(1);
 /// The default of `haMaxTimeSlaveNotCatchup` in an elected set without `brokerRole`. A lost slave has to leave the in-sync set
 /// before the sends that wait for it time out, which takes 3 s at the broker and in stock clients.
 const MAX_LAG_WITHOUT_ROLE_MS: u64 = 2000;
@@ -34,58 +38,58 @@ const QUICK_HEARTBEAT_MS: u64 = 250;
 /// The role of a running broker.
 #[derive(Debug)]
 pub(crate) struct Role {
-    pub(super) machine: Mutex<Machine>,
+    pub(super) machine: Mutex<RoleMachine>,
     pub(super) files: RoleFiles,
-    /// See [`RoleFiles::fails_over_quickly`].
-    pub(crate) is_quick: bool,
-    /// It is about to stop, and must not be elected.
+    /// Whether `quickFailover` is in effect: as master, this broker has the short lease.
+    pub(crate) quick_failover: bool,
+    /// This broker is about to stop, and must not be elected.
     pub(super) is_stopping: AtomicBool,
-    /// Empty in `mqbroker`.
+    /// The deployment that this broker is a node of. Unset in a standalone `mqbroker`.
     deployment: std::sync::OnceLock<Deployment>,
     /// Held while actions are carried out.
-    changing: tokio::sync::Mutex<()>,
+    transition_lock: tokio::sync::Mutex<()>,
     /// Held while a command promotes this broker.
-    pub(super) promoting: tokio::sync::Mutex<()>,
+    pub(super) promotion_lock: tokio::sync::Mutex<()>,
     /// Events of tasks that must not wait for a transition.
     inbox: Mutex<VecDeque<Event>>,
-    /// There is an event, or the machine has another deadline.
-    woken: Notify,
-    /// Another report to the name servers is due at once.
-    pub(super) hurry: Notify,
-    /// Whether it is master, or knows under which `brokerId` it is a slave.
+    /// Signals a new event in `inbox`, or a changed deadline of the state machine.
+    wakeup: Notify,
+    /// Triggers an immediate heartbeat to the name servers.
+    pub(super) heartbeat_now: Notify,
+    /// Whether this broker is master, or knows under which `brokerId` it is a slave.
     is_known: watch::Sender<bool>,
-    /// Another master with the same name.
-    pub(crate) rival: Mutex<Option<String>>,
+    /// The address of another master with the same `brokerName`.
+    pub(crate) duplicate_master: Mutex<Option<String>>,
     /// Why this broker cannot take part in elections.
-    pub(crate) election_trouble: Mutex<Option<String>>,
+    pub(crate) election_problem: Mutex<Option<String>>,
 }
 
 impl Role {
     /// Applies the role with which the broker starts to its configuration. To be called before the store opens.
-    pub(crate) fn apply_first(files: &RoleFiles, config: &Config<BrokerConfig>) {
-        let is_elected = config.get().store.enable_controller_mode;
+    pub(crate) fn apply_initial_role(files: &RoleFiles, config: &Config<BrokerConfig>) {
+        let uses_elections = config.get().store.enable_controller_mode;
         let id = config.get().broker.broker_id;
         Self::derive_defaults(config, files.fails_over_quickly(&config.get()));
         match files.assigned() {
             Some(assigned) => apply_role(config, assigned.role, assigned.id),
-            None if is_elected => apply_role(config, BrokerRole::Slave, id),
+            None if uses_elections => apply_role(config, BrokerRole::Slave, id),
             None => {}
         }
     }
 
-    /// Sets the keys whose defaults depend on how the set fails over.
-    pub(crate) fn derive_defaults(config: &Config<BrokerConfig>, is_quick: bool) {
+    /// Sets the configuration keys whose defaults depend on the failover mode.
+    pub(crate) fn derive_defaults(config: &Config<BrokerConfig>, quick_failover: bool) {
         if !config.is_given("haMaxTimeSlaveNotCatchup")
-            && (is_quick || WhenAlone::of(config) == WhenAlone::Succeeds)
+            && (quick_failover || WhenAlone::of(config) == WhenAlone::Succeeds)
         {
-            let max_lag = if is_quick {
+            let max_lag = if quick_failover {
                 QUICK_MAX_LAG_MS
             } else {
                 MAX_LAG_WITHOUT_ROLE_MS
             };
             config.override_with(|keys| keys.store.ha_max_time_slave_not_catchup = max_lag);
         }
-        if is_quick && !config.is_given("brokerHeartbeatInterval") {
+        if quick_failover && !config.is_given("brokerHeartbeatInterval") {
             config.override_with(|keys| keys.store.broker_heartbeat_interval = QUICK_HEARTBEAT_MS);
         }
     }
@@ -93,41 +97,41 @@ impl Role {
     /// `newest_epoch`: the newest that the store knows.
     pub(crate) fn new(
         files: RoleFiles,
-        keys: &BrokerConfig,
+        config: &BrokerConfig,
         newest_epoch: i64,
         lease: Duration,
     ) -> Self {
-        let id = keys.broker.broker_id;
-        let is_elected = keys.store.enable_controller_mode;
-        let machine = if is_elected {
-            Machine::elected(id, newest_epoch, lease, boot_time())
+        let id = config.broker.broker_id;
+        let uses_elections = config.store.enable_controller_mode;
+        let machine = if uses_elections {
+            RoleMachine::elected(id, newest_epoch, lease, boot_time())
         } else {
-            Machine::configured(
+            RoleMachine::configured(
                 id,
-                !keys.is_slave(),
-                files.assigned().map_or(0, |role| role.elected),
+                !config.is_slave(),
+                files.assigned().map_or(0, |role| role.elected_at_ms),
             )
         };
         Self {
             machine: Mutex::new(machine),
-            is_quick: files.fails_over_quickly(keys),
+            quick_failover: files.fails_over_quickly(config),
             is_stopping: AtomicBool::new(false),
             deployment: std::sync::OnceLock::new(),
             files,
-            changing: tokio::sync::Mutex::default(),
-            promoting: tokio::sync::Mutex::default(),
+            transition_lock: tokio::sync::Mutex::default(),
+            promotion_lock: tokio::sync::Mutex::default(),
             inbox: Mutex::default(),
-            woken: Notify::new(),
-            hurry: Notify::new(),
-            is_known: watch::Sender::new(!is_elected),
-            rival: Mutex::default(),
-            election_trouble: Mutex::default(),
+            wakeup: Notify::new(),
+            heartbeat_now: Notify::new(),
+            is_known: watch::Sender::new(!uses_elections),
+            duplicate_master: Mutex::default(),
+            election_problem: Mutex::default(),
         }
     }
 
     /// Whether name servers elect the master.
-    pub(crate) fn is_elected(&self) -> bool {
-        self.machine.lock().is_elected()
+    pub(crate) fn uses_elections(&self) -> bool {
+        self.machine.lock().uses_elections()
     }
 
     /// In a set that elects its master: the epoch in which this broker has its role. 0: it has none.
@@ -141,7 +145,7 @@ impl Role {
     }
 
     /// Returns when this broker is master, or knows its master.
-    pub(crate) async fn known(&self) {
+    pub(crate) async fn wait_until_known(&self) {
         // `self` owns the sender, so this cannot fail.
         let _ = self
             .is_known
@@ -150,16 +154,17 @@ impl Role {
             .await;
     }
 
-    /// Says so if a failover may lose messages that this broker has acknowledged as master, or takes longer than its keys suggest.
+    /// Returns a warning if a failover may lose messages that this broker has acknowledged as master, or takes longer
+    /// than its configuration suggests.
     pub(crate) fn warning(&self, config: &Config<BrokerConfig>) -> Option<&'static str> {
         let answers_early =
-            self.files.is_electable() && self.files.own_kind() == BrokerRole::AsyncMaster;
+            self.files.is_electable() && self.files.role_as_master() == BrokerRole::AsyncMaster;
         let wants_quick = config.is_given("quickFailover") && config.get().store.quick_failover;
-        if answers_early && self.is_elected() {
+        if answers_early && self.uses_elections() {
             Some(
                 "with brokerRole=ASYNC_MASTER, a failover loses the acknowledged messages that no slave has copied yet: remove that key",
             )
-        } else if wants_quick && self.files.is_electable() && !self.is_quick {
+        } else if wants_quick && self.files.is_electable() && !self.quick_failover {
             Some(
                 "quickFailover=true has no effect: start the broker with enableControllerMode=true and minInSyncReplicas=2, or remove that key",
             )
@@ -168,31 +173,32 @@ impl Role {
         }
     }
 
-    /// Returns when no transition is under way.
-    pub(super) async fn settled(&self) {
-        drop(self.changing.lock().await);
+    /// Returns when no transition is in progress.
+    pub(super) async fn wait_for_transition(&self) {
+        drop(self.transition_lock.lock().await);
     }
 
     pub(crate) fn is_known(&self) -> bool {
         *self.is_known.borrow()
     }
 
-    /// Hands an event to [`Replication::keep_role`].
+    /// Queues an event for `Replication::run_role_loop`.
     pub(super) fn post(&self, event: Event) {
         self.inbox.lock().push_back(event);
-        self.woken.notify_one();
+        self.wakeup.notify_one();
     }
 
-    /// See [`Machine::grant_lease`].
+    /// Promises the master that this slave will not become master within `lease`.
     pub(super) fn grant_lease(&self, lease: Duration) {
         self.machine.lock().grant_lease(boot_time() + lease);
     }
 
     pub(crate) fn declare_deployment(&self, deployment: Deployment) {
         self.deployment.get_or_init(|| deployment);
-        // A start counts as the grant of a lease, but a lone node has had no master that could rely on one.
+        // After a start, a broker assumes that it has just granted a lease. A single node has had no master that could
+        // rely on that.
         if self.is_lone_node() && !self.is_known() {
-            self.release();
+            self.release_lease();
         }
     }
 
@@ -205,11 +211,11 @@ impl Role {
             .is_some_and(|deployment| deployment.peers.len() == 1)
     }
 
-    /// See [`Machine::release`].
-    pub(super) fn release(&self) {
-        self.machine.lock().release();
-        self.woken.notify_one();
-        self.hurry.notify_one();
+    /// Ends the granted lease early, because the master has stopped accepting messages.
+    pub(super) fn release_lease(&self) {
+        self.machine.lock().release_lease();
+        self.wakeup.notify_one();
+        self.heartbeat_now.notify_one();
     }
 }
 
@@ -218,18 +224,18 @@ fn apply_role(config: &Config<BrokerConfig>, role: BrokerRole, id: i64) {
 }
 
 impl Replication {
-    /// Takes posted events and the passing of time, until the broker stops.
-    pub(crate) async fn keep_role(self: Arc<Self>) {
+    /// Feeds queued events and expired deadlines to the state machine, until the broker stops.
+    pub(crate) async fn run_role_loop(self: Arc<Self>) {
         while !self.stopping.is_cancelled() {
             let event = self.role.inbox.lock().pop_front();
-            let left = self
+            let remaining = self
                 .role
                 .machine
                 .lock()
                 .deadline()
                 .map(|deadline| deadline.saturating_sub(boot_time()));
-            if event.is_some() || left == Some(Duration::ZERO) {
-                // A failure is logged, and makes the broker start again.
+            if event.is_some() || remaining == Some(Duration::ZERO) {
+                // A failure is logged, and restarts the broker.
                 let _ = self.change_role(event.unwrap_or(Event::Tick)).await;
                 if self.start_again.is_cancelled() {
                     return;
@@ -239,26 +245,27 @@ impl Replication {
             tokio::select! {
                 biased;
                 () = self.stopping.cancelled() => {}
-                () = self.role.woken.notified() => {}
-                () = tokio::time::sleep(left.unwrap_or_default()), if left.is_some() => {}
+                () = self.role.wakeup.notified() => {}
+                () = tokio::time::sleep(remaining.unwrap_or_default()), if remaining.is_some() => {}
             }
         }
     }
 
-    /// Has the state machine take an event, and carries out its actions. Must not be cancelled.
+    /// Passes an event to the state machine, and executes the resulting actions. Must not be cancelled.
     pub(crate) async fn change_role(self: &Arc<Self>, event: Event) -> Result<(), Refusal> {
-        let _one_at_a_time = self.role.changing.lock().await;
-        if let Event::Agreed(agreed) = &event {
-            // Before the epoch is saved: a replaced master has to forward requests even if its disk hangs or is full.
-            let replacement = self.role.machine.lock().replacement(agreed);
+        let _one_at_a_time = self.role.transition_lock.lock().await;
+        if let Event::Committed(committed) = &event {
+            // Demote before the epoch is saved: a replaced master has to forward requests even if its disk hangs or is
+            // full.
+            let replacement = self.role.machine.lock().replacement(committed);
             if let Some(replacement) = replacement {
                 self.apply_event(replacement).await?;
             }
             let epochs = self.store.log_store().epochs();
-            let is_intact =
-                epochs.is_none_or(|own| own.intact) && self.log.why_unrepaired().is_none();
+            let is_intact = epochs.is_none_or(|epoch_state| epoch_state.intact)
+                && self.log.why_unrepaired().is_none();
             self.role.machine.lock().set_intact(is_intact);
-            let unsaved = self.role.machine.lock().unsaved_epoch(agreed);
+            let unsaved = self.role.machine.lock().unsaved_epoch(committed);
             if let Some(epoch) = unsaved {
                 let store = self.store.clone();
                 let saved = blocking(move || store.log_store().hear_of_epoch(epoch)).await;
@@ -281,7 +288,7 @@ impl Replication {
                 .map_err(Refusal::error)?;
             for action in actions {
                 next = (action == Action::Drain).then_some(Event::Drained);
-                if let Err(refusal) = self.act(action).await {
+                if let Err(refusal) = self.execute_action(action).await {
                     tracing::error!(
                         "the role of this broker cannot be changed, so it starts again: {}",
                         refusal.remark
@@ -291,14 +298,14 @@ impl Replication {
                 }
             }
         }
-        self.role.woken.notify_one();
+        self.role.wakeup.notify_one();
         Ok(())
     }
 
-    async fn act(self: &Arc<Self>, action: Action) -> Result<(), Refusal> {
+    async fn execute_action(self: &Arc<Self>, action: Action) -> Result<(), Refusal> {
         match action {
-            Action::Shut(successor) => self.shut(successor),
-            Action::Open => {
+            Action::BlockWrites(successor) => self.block_writes(successor),
+            Action::UnblockWrites => {
                 self.forwarding.end();
                 self.store.log_store().gate().set_slave(None);
                 tracing::warn!(
@@ -310,10 +317,11 @@ impl Replication {
                     "this master hands over: it stops, it cannot write, its disk is slow, or an administrator wants another one"
                 );
                 let end = self.store.log_store().settled_end();
-                // Sends wait for the disk first, and only a master can confirm them afterwards.
+                // Wait for the fsync too: pending sends need it first, and can be confirmed only while this broker is
+                // master.
                 tokio::join!(
                     self.slaves.get_all(end.get()),
-                    self.wait_for_durable_end(PREDECESSOR)
+                    self.wait_for_durable_end(PREDECESSOR_TIMEOUT)
                 );
             }
             Action::Save(role) => may_block(|| self.role.files.assign(role))
@@ -321,8 +329,8 @@ impl Replication {
             Action::Demote => self.demote().await,
             Action::Follow { master, id } => self.follow(&master, id),
             Action::StopFollowing => self.stop_following().await?,
-            Action::TellPredecessor { epoch } => self.tell_predecessor(epoch).await,
-            Action::CountOn { version, slaves } => self.slaves.agreed(version, slaves),
+            Action::NotifyPredecessor { epoch } => self.notify_predecessor(epoch).await,
+            Action::SetInSyncSlaves { version, slaves } => self.slaves.agreed(version, slaves),
             Action::BeginEpoch(beginning) => {
                 if let Some(reason) = self.log.why_unrepaired() {
                     return Err(Refusal::error(reason));
@@ -335,8 +343,9 @@ impl Replication {
         Ok(())
     }
 
-    fn shut(&self, successor: Option<String>) {
-        // From here on commits go to the successor. Those that came before are in the log that it gets.
+    fn block_writes(&self, successor: Option<String>) {
+        // From here on, offset commits are forwarded to the successor. Earlier commits are written to the log that it
+        // copies.
         self.forwarding.begin();
         let _ = self
             .log
@@ -348,7 +357,7 @@ impl Replication {
         });
         self.store.log_store().gate().set_slave(Some(Shut {
             path: self.config.get().store.store_path_root_dir.clone(),
-            // Clients of 0.1.1 look for the last words.
+            // Clients of 0.1.1 match on the end of this message.
             reason: format!("{successor} becomes master in the place of this one"),
             until_restart: false,
         }));
@@ -367,7 +376,7 @@ impl Replication {
         self.store.reconfigure(&self.config.get().store_config());
         self.master.forget();
         self.start_following();
-        self.role.hurry.notify_one();
+        self.role.heartbeat_now.notify_one();
     }
 
     fn follow(&self, master: &Places, id: i64) {
@@ -384,17 +393,20 @@ impl Replication {
         self.role.is_known.send_replace(true);
     }
 
-    async fn tell_predecessor(&self, epoch: i64) {
+    async fn notify_predecessor(&self, epoch: i64) {
         tracing::info!(
             "this broker was elected master of {} in epoch {epoch}",
             self.identity.name
         );
         let lease_ends = self.role.machine.lock().deadline().unwrap_or_default();
-        let left = lease_ends.saturating_sub(boot_time());
-        if let Some(before) = self.master.places().filter(|_| !left.is_zero()) {
-            let told = self.hand_over(&before.clients, "elected", self.identity.id, epoch);
-            if let Ok(Ok(_)) = tokio::time::timeout(PREDECESSOR.min(left), told).await {
-                self.role.release();
+        let remaining = lease_ends.saturating_sub(boot_time());
+        if let Some(predecessor) = self.master.places().filter(|_| !remaining.is_zero()) {
+            let notification =
+                self.hand_over(&predecessor.clients, "elected", self.identity.id, epoch);
+            if let Ok(Ok(_)) =
+                tokio::time::timeout(PREDECESSOR_TIMEOUT.min(remaining), notification).await
+            {
+                self.role.release_lease();
             }
         }
     }
@@ -402,21 +414,28 @@ impl Replication {
     async fn lead(self: &Arc<Self>, is_clean: bool) -> Result<(), Refusal> {
         let ha = self.clone();
         let log_end = self.log.end();
-        let role = self.role.files.own_kind();
+        let role = self.role.files.role_as_master();
         blocking(move || ha.take_over_tables(is_clean)).await?;
         self.forwarding.end();
         self.slaves.lead(role, log_end);
         self.log.expiry_clock.note_promotion();
         apply_role(&self.config, role, 0);
-        self.log.catch_up.lead(is_clean && !self.role.is_elected());
+        self.log
+            .catch_up
+            .lead(is_clean && !self.role.uses_elections());
         self.slaves.pass(&self.config.get());
         self.store.reconfigure(&self.config.get().store_config());
         self.store.log_store().gate().set_slave(None);
         let ha = self.clone();
         // What cannot be written now is reported, and tried again, by the journal's next tick.
-        let _ = in_thread(move || ha.metadata.register_topics_anew().and(ha.tend_journal())).await;
+        let _ = in_thread(move || {
+            ha.metadata
+                .register_topics_anew()
+                .and(ha.maintain_journal())
+        })
+        .await;
         self.role.is_known.send_replace(true);
-        self.tasks.spawn(self.clone().tell_replaced_master());
+        self.tasks.spawn(self.clone().notify_replaced_master());
         self.registration.soon_told(&self.stopping).await;
         tracing::warn!(
             "this broker is master now ({}), its log goes on at {log_end}",
@@ -425,11 +444,12 @@ impl Replication {
         Ok(())
     }
 
-    /// Makes the tables of a slave those of a master.
+    /// Brings the metadata tables up to date and makes them writable. `is_clean`: this broker has all that the old
+    /// master had.
     fn take_over_tables(&self, is_clean: bool) -> Result<(), StoreError> {
         let log_store = self.store.log_store();
-        if self.role.is_elected() {
-            self.role.files.belongs_to(&self.identity.name);
+        if self.role.uses_elections() {
+            self.role.files.save_set_name(&self.identity.name);
         }
         if !is_clean {
             self.positions.rewinds.record_failover(log_store);
@@ -446,14 +466,14 @@ impl Replication {
         Ok(())
     }
 
-    /// One tick of the journal, on a master or a slave. Waits for the disk.
-    pub(crate) fn tend_journal(&self) -> Result<(), Refusal> {
+    /// Runs the journal's periodic maintenance, on a master or a slave. Blocks on disk I/O.
+    pub(crate) fn maintain_journal(&self) -> Result<(), Refusal> {
         self.lead_journal_if_master()?;
         self.log
             .tend(|writer| self.metadata.add_system_items(writer))
     }
 
-    /// Lets the journal of a master accept changes. One that has to get its log back from a slave does that first.
+    /// Makes the journal of a master writable, unless the master still has to restore its log from a slave.
     fn lead_journal_if_master(&self) -> Result<(), StoreError> {
         if self.config.get().is_slave()
             || self.log.must_restore()
@@ -461,8 +481,8 @@ impl Replication {
         {
             return Ok(());
         }
-        // A transition decides by itself.
-        match self.role.changing.try_lock() {
+        // If a role transition is in progress, leave the decision to it.
+        match self.role.transition_lock.try_lock() {
             Ok(_unchanged) if !self.config.get().is_slave() => self.lead_journal(),
             _ => Ok(()),
         }
@@ -494,7 +514,7 @@ impl Replication {
             self.lower_offsets_beyond_ends();
         }
         if is_empty {
-            // New dead letters will get the offsets of those that were handled.
+            // In an empty log, new dead letters reuse the offsets of old ones, and must not count as handled.
             self.offsets.remove(HANDLED_GROUP, None);
         }
         self.metadata
@@ -504,7 +524,8 @@ impl Replication {
         Ok(())
     }
 
-    /// A broker that has copied a log without any waiting message would number new ones from 0, and take them for done.
+    /// Raises the next offsets of the delay, transaction and timer queues to the progress in the tables. Otherwise a
+    /// broker whose copied log has no such message would number new ones from 0, and treat them as already processed.
     fn continue_numbering(&self, tables: &Tables) {
         let levels = tables.delay.to_wrapper().offset_table.into_iter();
         let levels = levels.map(|(level, next)| (SCHEDULE_TOPIC, level.saturating_sub(1), next));
@@ -521,10 +542,10 @@ impl Replication {
 
     /// Before a broker stops: an elected master that has a successor hands over, and clients with an old route are served until they
     /// have the new one.
-    pub(crate) async fn release_clients(self: &Arc<Self>) {
+    pub(crate) async fn drain_clients(self: &Arc<Self>) {
         self.role.is_stopping.store(true, Ordering::Relaxed);
         let epoch = self.role.epoch();
-        if self.role.is_elected() && !self.slaves.in_sync_members().is_empty() {
+        if self.role.uses_elections() && !self.slaves.in_sync_members().is_empty() {
             let idle_ms = self.clock.now_ms() - self.store.log().last_store_timestamp();
             // A failure is logged, and the stop goes on.
             let _ = self.change_role(Event::StepDown { epoch }).await;
@@ -538,20 +559,20 @@ impl Replication {
 
     /// Before an elected broker stops: a master hands over, and the name servers learn that it leaves.
     pub(crate) async fn leave_set(self: &Arc<Self>) {
-        let (is_elected, epoch, phase) = {
+        let (uses_elections, epoch, phase) = {
             let machine = self.role.machine.lock();
-            (machine.is_elected(), machine.term(), machine.phase())
+            (machine.uses_elections(), machine.term(), machine.phase())
         };
-        if phase == Phase::Leading && is_elected {
+        if phase == Phase::Leading && uses_elections {
             let _ = self.change_role(Event::StepDown { epoch }).await;
         }
-        if is_elected {
-            self.report_leaving().await;
+        if uses_elections {
+            self.send_final_heartbeat().await;
         }
     }
 }
 
-pub(crate) fn rival_text(other: &str) -> String {
+pub(crate) fn duplicate_master_message(other: &str) -> String {
     format!(
         "the broker at {other} has the name of this one and is master too: clients reach now one, now the other. Give them \
          different brokerNames, or make one the slave of the other"

@@ -4,25 +4,25 @@ use std::fmt;
 
 use minimq_common::monitoring::Series;
 
-use crate::ha::Sickness;
+use crate::ha::MachineFault;
 use crate::services::Broker;
 
 pub(super) fn figures(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
     let replication = &broker.replication;
-    let found = replication.sickness();
+    let found = replication.machine_fault();
     for (sickness, name, help) in [
         (
-            Sickness::HungDisk,
+            MachineFault::HungDisk,
             "minimq_disk_hung",
             "1 while a write or sync has waited for over 3 s",
         ),
         (
-            Sickness::SlowDisk,
+            MachineFault::SlowDisk,
             "minimq_disk_slow",
             "1 while the name servers find this disk much slower than those of the other members",
         ),
         (
-            Sickness::Unreachable,
+            MachineFault::Unreachable,
             "minimq_replication_unreachable",
             "1 for 30 s after this master was replaced because its slaves could not reach it",
         ),

@@ -97,7 +97,7 @@ impl Registrar {
             }
         });
         // With elections, the broker registers when the name servers have decided on its role.
-        if !self.role.is_elected() {
+        if !self.role.uses_elections() {
             self.registration
                 .told_within(FIRST_PATIENCE, &self.stopping)
                 .await;
@@ -147,7 +147,7 @@ impl Registrar {
             // Its number in the route depends on its role.
             if self
                 .stopping
-                .run_until_cancelled(self.role.known())
+                .run_until_cancelled(self.role.wait_until_known())
                 .await
                 .is_none()
             {
@@ -307,7 +307,7 @@ impl Registrar {
         self.registration.note(server, refusal);
         let registrar = self.clone();
         let replaced = answer.replaced_master.clone();
-        if topic.is_none() && !self.role.is_elected() {
+        if topic.is_none() && !self.role.uses_elections() {
             self.tasks.spawn(async move {
                 registrar
                     .stopping
@@ -319,7 +319,7 @@ impl Registrar {
             tracing::warn!(server, code, remark, "registration refused");
         } else if self.config.get().is_slave() {
             // Its topics are a copy of its master's, ordered or not.
-            if !self.role.is_elected() {
+            if !self.role.uses_elections() {
                 self.master
                     .update_from_registration(&answer, &self.identity.address);
             }
@@ -405,7 +405,7 @@ impl Registrar {
             body_crc32: body.crc,
         };
         let master_epoch =
-            (self.role.is_elected() && header.broker_id == 0).then(|| self.role.epoch());
+            (self.role.uses_elections() && header.broker_id == 0).then(|| self.role.epoch());
         let keys = self.config.get();
         let extras = RegistrationExtras {
             fingerprint: &identity.fingerprint,

@@ -11,7 +11,7 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 impl Registrar {
     /// Asks the broker that this master has just replaced, or else the last rival, whether it is master.
     pub(super) async fn look_for_rival(&self, replaced: Option<String>) {
-        let Some(other) = replaced.or_else(|| self.role.rival.lock().clone()) else {
+        let Some(other) = replaced.or_else(|| self.role.duplicate_master.lock().clone()) else {
             return;
         };
         let answer = self.peers.runtime_info(Target::new(&other, TIMEOUT)).await;
@@ -21,6 +21,7 @@ impl Registrar {
             figure("bootTimestamp").is_some_and(|boot| boot != self.started_ms.to_string())
                 && figure("brokerActive") != Some("false")
         });
-        *self.role.rival.lock() = (is_rival && !self.config.get().is_slave()).then_some(other);
+        *self.role.duplicate_master.lock() =
+            (is_rival && !self.config.get().is_slave()).then_some(other);
     }
 }

@@ -50,7 +50,7 @@ pub(crate) async fn take_step(broker: &Arc<Broker>, command: &Command) -> Handle
         "resume" => Event::Resume,
         "stepDown" | "follow" => Event::Yield {
             role: AssignedRole {
-                elected: header.elected,
+                elected_at_ms: header.elected,
                 role: BrokerRole::Slave,
                 id: header.broker_id,
                 master: Some(master),

@@ -292,7 +292,7 @@ impl Host {
         let entered = runtime.enter();
         let config = self.config();
         let role_files = RoleFiles::open(&config.to_arc()).unwrap();
-        Role::apply_first(&role_files, &config);
+        Role::apply_initial_role(&role_files, &config);
         let keys = config.to_arc();
         let environment = self.environment();
         let node = self.node();
@@ -333,14 +333,14 @@ impl Host {
         };
         let broker = assemble(parts, others);
         broker.catalog.probe().now_or_never().unwrap();
-        let _ = broker.replication.tend_journal();
+        let _ = broker.replication.maintain_journal();
         if keys.is_slave() {
             broker.replication.start_following();
         }
         broker.registration.changed();
         broker.start_log_tasks();
         let slaves = broker.slaves.clone();
-        tokio::spawn(broker.replication.clone().keep_role());
+        tokio::spawn(broker.replication.clone().run_role_loop());
         tokio::spawn(broker.registrar.clone().keep_registered());
         tokio::spawn(broker.pulls.clone().answer_due_pulls());
         tokio::spawn(async move { slaves.expire().await });
@@ -377,7 +377,7 @@ impl Host {
             let may_flush = self.syncs.advance(&broker.store);
             // A full disk fails here, and the threads of a store would try again.
             let _ = internal::do_background_work(&broker.store, checkpoint && may_flush);
-            broker.replication.check_sickness();
+            broker.replication.check_machine_health();
             broker
                 .waiting
                 .deliver_round(broker.clock.now_ms(), timers_busy_since);

@@ -1,4 +1,5 @@
-//! What simulated clients ask of a master, and what its answers promise.
+//! The clients of the election simulation. They send random messages, metadata changes and queue lock requests to a
+//! master, and check that acknowledged changes survive failovers and that a lock never has two holders.
 
 use std::collections::HashMap;
 
@@ -11,8 +12,8 @@ use crate::state::{Change, Tables};
 
 const NAMES: [&str; 2] = ["A", "B"];
 const TOPIC: &str = "topic";
-/// How long a stock consumer relies on a lock.
-const TRUSTED_MS: i64 = 30_000;
+/// How long a RocketMQ consumer relies on a queue lock.
+const LOCK_LEASE_MS: i64 = 30_000;
 
 /// An entry of a table. Its value is the number of the request that set it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -46,24 +47,25 @@ pub(super) enum Request {
 }
 
 /// The value of each key, and the holder of the lock.
-type Seen = (Vec<Option<u32>>, Option<String>);
+type TableState = (Vec<Option<u32>>, Option<String>);
 
 #[derive(Default)]
 pub(super) struct Clients {
     requests: u32,
     /// For each key, the last request that was acknowledged, and the last one that deleted it.
-    promised: HashMap<Key, u32>,
+    last_acknowledged: HashMap<Key, u32>,
     deleted: HashMap<Key, u32>,
     /// Who relies on the lock, and until when.
     holder: Option<(&'static str, i64)>,
     /// When each client last unlocked.
     unlocked: HashMap<&'static str, i64>,
     /// The tables after a record, by its offset and epoch.
-    tables: HashMap<(i64, i64), Seen>,
+    tables: HashMap<(i64, i64), TableState>,
 }
 
 impl Clients {
-    /// Has a master take a request. Returns it unless it gets no answer, or a refusal.
+    /// Executes a random request on a master's journal. Returns the request, or `None` if it is refused or expects no
+    /// answer.
     pub(super) fn request(
         &mut self,
         journal: &Journal<MemoryLog>,
@@ -156,37 +158,39 @@ impl Clients {
     pub(super) fn acknowledged(&mut self, request: Request, now_ms: i64) {
         match request {
             Request::Message => {}
-            Request::Change(key, number) => _ = self.promised.insert(key, number),
+            Request::Change(key, number) => _ = self.last_acknowledged.insert(key, number),
             Request::Lock { client, sent_ms }
-                if self.unlocked.get(client) < Some(&sent_ms) && now_ms < sent_ms + TRUSTED_MS =>
+                if self.unlocked.get(client) < Some(&sent_ms)
+                    && now_ms < sent_ms + LOCK_LEASE_MS =>
             {
                 let other = self
                     .holder
                     .filter(|(holder, until)| *holder != client && now_ms < *until);
                 assert_eq!(other, None, "{client} gets the lock at {now_ms}");
-                self.holder = Some((client, sent_ms + TRUSTED_MS));
+                self.holder = Some((client, sent_ms + LOCK_LEASE_MS));
             }
             Request::Lock { .. } => {}
         }
     }
 
-    pub(super) fn forget_promises(&mut self) {
-        self.promised.clear();
+    pub(super) fn forget_acknowledged(&mut self) {
+        self.last_acknowledged.clear();
 
         self.holder = None;
     }
 
-    /// A new master has each acknowledged change, or a later one.
-    pub(super) fn check_promises(&self, tables: &Tables) {
-        for (key, promised) in &self.promised {
+    /// Asserts that a new master has each acknowledged change, or a later change of the same key.
+    pub(super) fn check_acknowledged(&self, tables: &Tables) {
+        for (key, last_acknowledged) in &self.last_acknowledged {
             let found = key.value(tables).or(self.deleted.get(key).copied());
             assert!(
-                found >= Some(*promised),
-                "{key:?} is {found:?}, but request {promised} was acknowledged"
+                found >= Some(*last_acknowledged),
+                "{key:?} is {found:?}, but request {last_acknowledged} was acknowledged"
             );
         }
     }
 
+    /// Asserts that all brokers have the same tables after applying the same record.
     pub(super) fn compare_tables(&mut self, journal: &Journal<MemoryLog>) {
         let tables = journal.tables();
         let Some(at) = journal
@@ -200,14 +204,14 @@ impl Clients {
             .snapshot()
             .pop()
             .map(|(.., lock)| lock.client_id);
-        let own = (Key::all().map(|key| key.value(tables)).collect(), holder);
+        let state = (Key::all().map(|key| key.value(tables)).collect(), holder);
         let epoch = journal.log().0.borrow().entries[at as usize].epoch;
         assert_eq!(
             *self
                 .tables
                 .entry((at, epoch))
-                .or_insert_with(|| own.clone()),
-            own,
+                .or_insert_with(|| state.clone()),
+            state,
             "the tables after record {at}"
         );
     }

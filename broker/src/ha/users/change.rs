@@ -72,7 +72,7 @@ impl SetUsers {
 impl Replication {
     /// Whether tools may send the same change to other members too.
     pub(crate) fn has_other_members(&self) -> bool {
-        self.config.get().is_slave() || self.role.is_elected() || self.slaves.has_served()
+        self.config.get().is_slave() || self.role.uses_elections() || self.slaves.has_served()
     }
 
     /// Changes the users of a master. Waits for the disk.

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 
 use crate::base::may_block;
 use crate::ha::Replication;
-use crate::ha::role::Agreed;
+use crate::ha::role::CommittedSetState;
 
 const FIRST_EPOCH: i64 = 1;
 
@@ -16,7 +16,7 @@ impl Replication {
     }
 
     /// Learns whether the set has had a master. Returns false for an election that this member has won before it knew that.
-    pub(in crate::ha) fn check_users_for(&self, agreed: &Agreed) -> bool {
+    pub(in crate::ha) fn check_users_for(&self, agreed: &CommittedSetState) -> bool {
         let Some(users) = self.users.as_ref().filter(|_| self.is_new_slave()) else {
             return true;
         };

@@ -126,7 +126,7 @@ fn read(broker: &Broker, command: &Command, at: i64) -> Result<MessageView, Refu
 /// A former master may have passed the send on, and has yet to copy the message from its successor.
 fn wait_for_copy(broker: &Broker, at: i64) {
     if broker.forwarding.open_since().is_some()
-        || broker.config.get().is_slave() && broker.role.is_elected()
+        || broker.config.get().is_slave() && broker.role.uses_elections()
     {
         wait_for_dispatch(broker, at);
     }

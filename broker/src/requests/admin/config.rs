@@ -190,7 +190,7 @@ fn check_changes(broker: &Broker, wanted: &PropertiesFile) -> Result<(), String>
     let host = &after.broker.broker_ip1;
     let port = after.server.listen_port;
     if (host, port) != (&before.broker.broker_ip1, before.server.listen_port) {
-        if broker.role.is_elected() || before.is_slave() {
+        if broker.role.uses_elections() || before.is_slave() {
             return Err("the other members of its set know this broker by its address: change brokerIP1 and listenPort in its file, and restart it".to_owned());
         }
         if port == 0 && before.server.listen_port != 0 {

@@ -40,7 +40,7 @@ impl Forwarded {
     /// Whether the requests of this connection are passed on. With configured roles, a connection that was opened after the
     /// handover is refused: that is how a script sees that the handover is complete.
     pub(crate) fn is_open(&self, broker: &Broker) -> bool {
-        let is_meant = |since| self.opened <= since || broker.role.is_elected();
+        let is_meant = |since| self.opened <= since || broker.role.uses_elections();
         (broker.forwarding.open_since().is_some_and(is_meant) || is_elected_slave(broker))
             && !broker.stopping.is_cancelled()
     }
@@ -110,7 +110,7 @@ impl Forwarded {
 /// Whether a slave may answer a deletion with success and leave it to its master, for tools that ask every member of a set. It
 /// must not if the sender may take it for the master, and so asks nobody else.
 pub(crate) fn may_leave_to_master(broker: &Broker) -> bool {
-    !broker.role.is_elected()
+    !broker.role.uses_elections()
         && broker.forwarding.open_since().is_none()
         && !*broker.master.watch_unreachable().borrow()
 }
@@ -118,7 +118,7 @@ pub(crate) fn may_leave_to_master(broker: &Broker) -> bool {
 /// Whether this is a slave whose elected master takes its requests, or is expected to soon.
 fn is_elected_slave(broker: &Broker) -> bool {
     broker.config.get().is_slave()
-        && broker.role.is_elected()
+        && broker.role.uses_elections()
         && !broker.master.trusts_slaves()
         && broker.master.unreachable_for() < broker.timings.hold * HOLDS_PER_HANDOVER
 }

@@ -67,7 +67,7 @@ async fn wait_until_ready(broker: &Broker, pending_queues: &mut Lanes) {
     if !pending_queues.is_empty() {
         Box::pin(pending_queues.drain(broker)).await;
     }
-    if broker.role.is_quick && broker.store.log_store().gate().check().is_err() {
+    if broker.role.quick_failover && broker.store.log_store().gate().check().is_err() {
         Box::pin(wait_for_slaves(broker)).await;
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::ha::Sickness;
+use crate::ha::MachineFault;
 
 use super::super::scenario::{Access, Roles, Scenario};
 use super::super::set::Set;
@@ -80,8 +80,8 @@ impl Episode {
         (agreed.epoch, agreed.version)
     }
 
-    fn sickness(&mut self, host: usize) -> Option<Sickness> {
-        self.set().hosts[host].broker().replication.sickness()
+    fn sickness(&mut self, host: usize) -> Option<MachineFault> {
+        self.set().hosts[host].broker().replication.machine_fault()
     }
 
     /// Checks that nothing was lost.
@@ -99,7 +99,7 @@ fn a_master_whose_disk_hangs_is_replaced_within_6_s_and_comes_back() {
         episode.slow_down(0, Duration::MAX, 9_000);
         assert!(episode.send_for(8_000) < 6_000);
         episode.assert_roles(1, [1, 2]);
-        assert_eq!(episode.sickness(0), Some(Sickness::HungDisk));
+        assert_eq!(episode.sickness(0), Some(MachineFault::HungDisk));
         episode.send_for(4_000);
         episode.assert_roles(1, [0, 1, 2]);
         episode.finish();
@@ -113,7 +113,7 @@ fn a_master_that_no_slave_reaches_is_replaced_within_6_s() {
         block_ports_of(episode.set(), 0);
         assert!(episode.send_for(10_000) < 6_000);
         episode.assert_roles(1, [0, 1, 2]);
-        assert_eq!(episode.sickness(0), Some(Sickness::Unreachable));
+        assert_eq!(episode.sickness(0), Some(MachineFault::Unreachable));
         episode.finish();
     });
 }
@@ -125,7 +125,7 @@ fn a_slow_master_hands_over_and_is_taken_back_when_it_has_recovered() {
         episode.slow_down(0, SLOW, 8_000);
         assert!(episode.send_for(30_000) < 2_000);
         episode.assert_roles(1, [1, 2]);
-        assert_eq!(episode.sickness(0), Some(Sickness::SlowDisk));
+        assert_eq!(episode.sickness(0), Some(MachineFault::SlowDisk));
         episode.send_for(10_000);
         episode.assert_roles(1, [0, 1, 2]);
         episode.finish();

@@ -1,6 +1,7 @@
-//! Whether this broker's machine is sick: its disk hangs or is slow, or its slaves could not reach it.
+//! Detects faults of this broker's machine: its disk hangs or is slow, or its slaves could not reach it.
 //!
-//! The broker itself notices a hung disk. The rest needs a comparison with the other members, which the name servers make.
+//! The broker itself notices a hung disk. For the other faults, the name servers compare the heartbeats of a master and
+//! its slaves, and answer with a verdict.
 //! Nothing here waits for the disk, or for a lock that is held during a write.
 
 use std::sync::Arc;
@@ -17,34 +18,35 @@ use crate::base::{Mutex, boot_time};
 use super::Replication;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
-/// A verdict expires, because the next leader of the name servers may be of a release that gives none.
-const VERDICT_LIFE: Duration = Duration::from_secs(10);
+/// How long a verdict is valid. It has to expire, because the next leader of the name servers may run a release that
+/// sends no verdicts.
+const VERDICT_TTL: Duration = Duration::from_secs(10);
 
 /// What is wrong with a machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Sickness {
+pub(crate) enum MachineFault {
     HungDisk,
     SlowDisk,
-    /// As master, it was not reached by its slaves.
+    /// The slaves could not reach this broker while it was master.
     Unreachable,
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Diagnosis {
+pub(crate) struct MachineHealth {
     /// The name servers' last verdict, and the [`boot_time`] of its arrival.
     verdict: Mutex<Option<(Verdict, Duration)>>,
     /// What the last check has found.
-    last: Mutex<Option<Sickness>>,
+    last_fault: Mutex<Option<MachineFault>>,
 }
 
-impl Diagnosis {
+impl MachineHealth {
     pub(super) fn set_verdict(&self, verdict: Verdict) {
         *self.verdict.lock() = Some((verdict, boot_time()));
     }
 
     fn read_verdict<T>(&self, read: impl FnOnce(&Verdict) -> T) -> T {
         match &*self.verdict.lock() {
-            Some((verdict, arrival)) if boot_time() < *arrival + VERDICT_LIFE => read(verdict),
+            Some((verdict, arrival)) if boot_time() < *arrival + VERDICT_TTL => read(verdict),
             _ => read(&Verdict::default()),
         }
     }
@@ -58,8 +60,8 @@ impl Diagnosis {
 impl Replication {
     /// How long the oldest unfinished append or sync has waited for the disk, ms.
     pub(crate) fn disk_stall_ms(&self) -> i64 {
-        let of_sync = sync_monitor(&self.store).stall(boot_time()).as_millis() as i64;
-        of_sync.max(self.store.log_store().append_lock_held_ms())
+        let fsync_stall_ms = sync_monitor(&self.store).stall(boot_time()).as_millis() as i64;
+        fsync_stall_ms.max(self.store.log_store().append_lock_held_ms())
     }
 
     pub(crate) fn disk_hangs(&self) -> bool {
@@ -70,9 +72,9 @@ impl Replication {
         sync_monitor(&self.store).times(boot_time())
     }
 
-    /// For the report to the name servers.
+    /// The disk and network measurements for the heartbeat to the name servers.
     pub(super) fn vitals(&self) -> Vitals {
-        // A slave that catches up has long syncs because they are large.
+        // Discard the fsync times of a slave that is catching up: its fsyncs are slow because they are large.
         if self.lag_problem().is_some() {
             sync_monitor(&self.store).reset_times();
         }
@@ -81,40 +83,40 @@ impl Replication {
         Vitals::new(self.slaves.is_isolated(), self.disk_stall_ms(), sync_times)
     }
 
-    pub(crate) fn sickness(&self) -> Option<Sickness> {
+    pub(crate) fn machine_fault(&self) -> Option<MachineFault> {
         if self.disk_hangs() {
-            return Some(Sickness::HungDisk);
+            return Some(MachineFault::HungDisk);
         }
         let id = self.identity.id;
         self.machine_health.read_verdict(|verdict| {
             if verdict.slow.contains(&id) {
-                Some(Sickness::SlowDisk)
+                Some(MachineFault::SlowDisk)
             } else {
                 verdict
                     .unreachable
                     .contains(&id)
-                    .then_some(Sickness::Unreachable)
+                    .then_some(MachineFault::Unreachable)
             }
         })
     }
 
-    /// The cause and the remedy of a sickness, for health and the log.
-    pub(crate) fn describe(&self, sickness: Sickness) -> Problem {
+    /// The cause and the remedy of a fault, for the health report and the log.
+    pub(crate) fn describe_fault(&self, fault: MachineFault) -> Problem {
         let root = self.config.get().store.store_path_root_dir.clone();
         let disk = format!(
             "the disk of {} on {}",
             root.display(),
             self.identity.address
         );
-        match sickness {
-            Sickness::HungDisk => {
+        match fault {
+            MachineFault::HungDisk => {
                 let reason = format!(
                     "{disk} hangs: a write has not finished within {} s. Check the volume, and whether its file system is frozen",
                     HUNG_AFTER_MS / 1000
                 );
                 Problem::new(Impact::NotReady, ProblemKind::Disk, reason)
             }
-            Sickness::SlowDisk => {
+            MachineFault::SlowDisk => {
                 let (impact, effect) = match self.role.in_sync().contains(&self.identity.id) {
                     true => (Impact::Degraded, "Sends wait for it while the set needs it"),
                     false => (Impact::NotReady, "It is out of the in-sync set"),
@@ -125,7 +127,7 @@ impl Replication {
                 );
                 Problem::new(impact, ProblemKind::Disk, reason)
             }
-            Sickness::Unreachable => {
+            MachineFault::Unreachable => {
                 let reason = format!(
                     "the other members could not reach this broker at {} while it was master, so another one was elected. \
                      Check the firewall and the network of this machine",
@@ -136,34 +138,36 @@ impl Replication {
         }
     }
 
-    /// Logs a change of the sickness, and applies it.
-    pub(crate) fn check_sickness(&self) {
-        let sickness = self.sickness();
-        if std::mem::replace(&mut *self.machine_health.last.lock(), sickness) == sickness {
+    /// Logs a change of the fault, and makes the store refuse writes while the disk hangs.
+    pub(crate) fn check_machine_health(&self) {
+        let fault = self.machine_fault();
+        if std::mem::replace(&mut *self.machine_health.last_fault.lock(), fault) == fault {
             return;
         }
-        // A refusal makes producers look for the successor. Without one, it tells them what `SYNC_FLUSH` says by a timeout.
-        let needs_refusal = self.role.is_elected() || !self.store.log_store().is_sync_flush();
-        let refuses = sickness == Some(Sickness::HungDisk) && needs_refusal;
+        // With elections, a refusal makes producers look for the new master. Otherwise it is needed only with
+        // `ASYNC_FLUSH`: with `SYNC_FLUSH`, producers get a flush timeout.
+        let needs_refusal = self.role.uses_elections() || !self.store.log_store().is_sync_flush();
+        let refuses = fault == Some(MachineFault::HungDisk) && needs_refusal;
         let refusal = refuses.then(|| Refusal {
             path: self.config.get().store.store_path_root_dir.clone(),
             reason: "the disk hangs".to_owned(),
             until_restart: false,
         });
-        // Before the log, which may hang too.
+        // Do this before logging, which may hang too.
         set_disk_hung(&self.store, refusal);
-        match sickness {
-            Some(sickness) => tracing::error!("{}", self.describe(sickness).reason),
+        match fault {
+            Some(fault) => tracing::error!("{}", self.describe_fault(fault).reason),
             None => tracing::warn!("this broker's machine counts as healthy again"),
         }
     }
 
-    /// Checks until the broker stops. That takes a thread, because a frozen disk blocks those of the runtime.
-    pub(crate) async fn watch_sickness(self: Arc<Self>) {
+    /// Runs the check until the broker stops. It needs its own thread, because a frozen disk blocks the runtime's
+    /// workers.
+    pub(crate) async fn watch_machine_health(self: Arc<Self>) {
         let (_guard, ticks) = blocking_ticks(CHECK_INTERVAL);
         let ha = self.clone();
         self.tasks
-            .spawn_blocking(move || ticks.for_each(|()| ha.check_sickness()));
+            .spawn_blocking(move || ticks.for_each(|()| ha.check_machine_health()));
         self.stopping.cancelled().await;
     }
 }

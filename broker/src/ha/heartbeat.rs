@@ -1,0 +1,319 @@
+//! Heartbeats to the name servers, in a broker set (a master and its slaves) whose master they elect
+//! (`enableControllerMode`). A heartbeat carries the state of this broker's log and, from a master, the proposed
+//! in-sync set. The answers say who is master in which epoch, and become events of the role state machine.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use minimq_protocol::code::response;
+use minimq_protocol::header::{ReportMemberRequest, ReportMemberResponse};
+use minimq_store::{StoreError, StoreRole};
+use tokio::time::Instant;
+
+use crate::base::{PeerError, Target, boot_time, name_servers_of};
+use crate::base::{ReportAnswer, ReportExtras};
+
+use super::master::Places;
+use super::role::{CommittedSetState, Event, Phase};
+use super::{Replication, blocking};
+
+/// How long a name server may take for an answer.
+const TIMEOUT: Duration = Duration::from_secs(1);
+/// Heartbeat interval while the master or the in-sync set is about to change.
+const FAST_INTERVAL: Duration = Duration::from_millis(100);
+/// With `quickFailover`, a master is replaced after this number of missed heartbeats.
+const MAX_MISSED_HEARTBEATS: u64 = 6;
+const MIN_SILENCE_MS: u64 = 1_500;
+/// A larger clock skew is logged. `mqadmin clusterDiagnose` has the same limit.
+const MAX_CLOCK_SKEW_MS: u64 = 5_000;
+
+/// The outcome of one heartbeat to one name server.
+struct HeartbeatOutcome {
+    server: String,
+    /// The epoch that the heartbeat carried.
+    epoch: i64,
+    sent_ms: i64,
+    answer: Result<Option<ReportAnswer>, PeerError>,
+}
+
+#[derive(Debug, PartialEq)]
+enum Reply {
+    Accepted,
+    Refused(String),
+    NoAnswer,
+}
+
+fn parse_committed_state(header: ReportMemberResponse<'_>) -> Option<CommittedSetState> {
+    let addresses = header.ha_server_addr.zip(header.master_addr);
+    let addresses = addresses.map(|(log, clients)| Places {
+        log: log.into_owned(),
+        clients: clients.into_owned(),
+    });
+    let in_sync = header.in_sync.split(',').filter(|id| !id.is_empty());
+    Some(CommittedSetState {
+        epoch: header.epoch,
+        version: header.version,
+        master: header.master_broker_id.zip(addresses),
+        in_sync: in_sync.map(|id| id.parse().ok()).collect::<Option<_>>()?,
+    })
+}
+
+/// What has been logged, so that it is not logged again.
+#[derive(Debug, Default)]
+struct LoggedProblems {
+    /// Why name servers refuse the heartbeats.
+    problem: Option<String>,
+    /// Each name server's reply to the last heartbeat.
+    replies: BTreeMap<String, Reply>,
+    /// The name servers whose clock differs.
+    skewed_servers: BTreeSet<String>,
+}
+
+impl LoggedProblems {
+    /// Logs clock skew once for each name server. `server_ms` is its time; `asked` and `answered` are local times.
+    fn compare_clocks(&mut self, server: &str, server_ms: i64, (asked, answered): (i64, i64)) {
+        let local_ms = server_ms.max(asked).min(answered);
+        let skew_ms = local_ms.abs_diff(server_ms);
+        let warned = &mut self.skewed_servers;
+        if skew_ms <= MAX_CLOCK_SKEW_MS / 2 {
+            warned.remove(server);
+        } else if skew_ms > MAX_CLOCK_SKEW_MS && warned.insert(server.to_owned()) {
+            let side = if local_ms > server_ms {
+                "ahead of"
+            } else {
+                "behind"
+            };
+            tracing::warn!(
+                "the clock of this broker is {} s {side} that of the name server {server}. Elections do not depend on it, but \
+                 delayed messages, searches by time and retention go by the brokers' clocks: synchronise the clocks, by NTP for \
+                 instance",
+                skew_ms / 1000
+            );
+        }
+    }
+
+    /// Logs an error unless it repeats the last one.
+    fn log_if_changed(&mut self, problem: Option<String>) {
+        let last_logged = &mut self.problem;
+        if *last_logged != problem {
+            if let Some(problem) = &problem {
+                tracing::error!("{problem}");
+            }
+            *last_logged = problem;
+        }
+    }
+}
+
+impl Replication {
+    /// Sends heartbeats to the name servers until the broker stops.
+    pub(crate) async fn run_election_heartbeats(self: Arc<Self>) {
+        if !self.role.uses_elections() {
+            return;
+        }
+        let mut logged = LoggedProblems::default();
+        self.update_election_problem(&mut logged);
+        let mut calls = FuturesUnordered::new();
+        // A name server that has vanished must not delay the heartbeats to the others.
+        let mut in_flight = BTreeSet::new();
+        let mut sent = None::<Instant>;
+        let heartbeat_loop = async {
+            loop {
+                let interval = self.config.get().store.broker_heartbeat_interval;
+                let pause = if self.changes_soon() {
+                    FAST_INTERVAL
+                } else {
+                    Duration::from_millis(interval)
+                };
+                let due = sent.map_or_else(Instant::now, |sent| sent + pause);
+                tokio::select! {
+                    biased;
+                    Some(outcome) = calls.next() => {
+                        let HeartbeatOutcome { server, .. } = &outcome;
+                        in_flight.remove(server);
+                        self.handle_answer(outcome, &mut logged);
+                        continue;
+                    }
+                    () = tokio::time::sleep_until(due) => {}
+                    () = self.role.heartbeat_now.notified() => {}
+                }
+                sent = Some(Instant::now());
+                let mut servers = name_servers_of(&self.config.get());
+                logged.replies.retain(|server, _| servers.contains(server));
+                servers.retain(|server| !in_flight.contains(server));
+                match self.send_heartbeats(&servers, false).await {
+                    Ok(heartbeats) => {
+                        calls.extend(heartbeats);
+                        in_flight.extend(servers);
+                    }
+                    Err(error) => logged.log_if_changed(Some(format!(
+                        "this broker takes no part in elections: {error}"
+                    ))),
+                }
+            }
+        };
+        self.stopping.run_until_cancelled(heartbeat_loop).await;
+    }
+
+    /// Sends a last heartbeat, which announces that this broker stops.
+    pub(super) async fn send_final_heartbeat(self: &Arc<Self>) {
+        let servers = name_servers_of(&self.config.get());
+        // If this fails, the name servers notice the stop a little later.
+        if let Ok(heartbeats) = self.send_heartbeats(&servers, true).await {
+            futures_util::future::join_all(heartbeats).await;
+        }
+    }
+
+    /// Whether the in-sync set or the master is likely to change.
+    fn changes_soon(&self) -> bool {
+        if self.config.get().is_slave() {
+            self.master.trouble().is_some() || !self.role.is_known()
+        } else {
+            self.slaves.proposes_change()
+        }
+    }
+
+    /// Turns a name server's answer into events for the role state machine.
+    fn handle_answer(&self, outcome: HeartbeatOutcome, logged: &mut LoggedProblems) {
+        let HeartbeatOutcome {
+            server,
+            epoch,
+            sent_ms,
+            answer,
+        } = outcome;
+        let reply = match answer {
+            Ok(Some(ReportAnswer { header, verdict })) => {
+                if let Some(verdict) = verdict {
+                    self.machine_health.set_verdict(verdict);
+                }
+                if let Some(time) = header.time {
+                    logged.compare_clocks(&server, time, (sent_ms, self.clock.now_ms()));
+                }
+                if header.step_down {
+                    self.role.post(Event::StepDown { epoch });
+                }
+                if let Some(committed) = parse_committed_state(header)
+                    && self.check_users_for(&committed)
+                {
+                    self.role.post(Event::Committed(committed));
+                }
+                Reply::Accepted
+            }
+            Ok(None) => Reply::Accepted,
+            Err(PeerError::Refused {
+                code: response::REQUEST_CODE_NOT_SUPPORTED,
+                ..
+            }) => Reply::Refused(format!(
+                "enableControllerMode=true, but the name server {server} elects no masters: start it with enableControllerInNamesrv=true"
+            )),
+            Err(PeerError::Refused { remark, .. }) => Reply::Refused(format!(
+                "the name server {server} refuses this broker as a member of {}: {remark}",
+                self.identity.name
+            )),
+            // Registrations log that a name server does not answer.
+            Err(PeerError::Call(_)) => Reply::NoAnswer,
+        };
+        logged.replies.insert(server, reply);
+        self.update_election_problem(logged);
+    }
+
+    fn update_election_problem(&self, logged: &mut LoggedProblems) {
+        let is_silent = |server: &String| logged.replies.get(server) == Some(&Reply::NoAnswer);
+        let problem = if name_servers_of(&self.config.get()).iter().all(is_silent) {
+            Some("no name server answers this broker (namesrvAddr): it keeps its role, and gets no new one".to_owned())
+        } else {
+            logged.replies.values().find_map(|reply| match reply {
+                Reply::Refused(reason) => Some(reason.clone()),
+                Reply::Accepted | Reply::NoAnswer => None,
+            })
+        };
+        self.role.election_problem.lock().clone_from(&problem);
+        logged.log_if_changed(problem);
+    }
+
+    /// Triggers a heartbeat at once if this master proposes another in-sync set, because sends wait for a lost slave
+    /// until the name servers have removed it.
+    pub(crate) fn report_in_sync_change(&self) {
+        if self.slaves.proposal().is_some() && self.slaves.proposes_change() {
+            self.role.heartbeat_now.notify_one();
+        }
+    }
+
+    /// Sends a heartbeat to each of `servers`. Returns a future for each outcome.
+    async fn send_heartbeats(
+        &self,
+        servers: &[String],
+        leaving: bool,
+    ) -> Result<Vec<impl Future<Output = HeartbeatOutcome> + use<>>, StoreError> {
+        let store = self.store.clone();
+        let epoch_state = blocking(move || store.log_store().take_part(StoreRole::Slave)).await?;
+        let end = self.store.log().max_offset();
+        let (epoch, phase, declines_election) = {
+            let machine = self.role.machine.lock();
+            (
+                machine.term(),
+                machine.phase(),
+                machine.declines_election(boot_time()),
+            )
+        };
+        let leads = phase == Phase::Leading && !self.config.get().is_slave();
+        self.slaves.set_slow(self.machine_health.slow_members());
+        let proposal = leads.then(|| self.slaves.proposal()).flatten();
+        let in_sync = proposal.as_ref().map(|(_, in_sync)| {
+            let local_id = std::iter::once(self.identity.id);
+            let ids: Vec<String> = local_id
+                .chain(in_sync.iter().copied())
+                .map(|id| id.to_string())
+                .collect();
+            ids.join(",").into()
+        });
+        let header = ReportMemberRequest {
+            broker_name: &self.identity.name,
+            broker_id: self.identity.id,
+            store_id: &format!("{:032x}", epoch_state.store_id),
+            broker_addr: &self.identity.address,
+            ha_server_addr: &self.identity.ha_address,
+            epoch,
+            newest_epoch: epoch_state.newest_seen,
+            log_epoch: epoch_state.last_epoch(end),
+            log_end: end.get(),
+            intact: epoch_state.intact,
+            electable: self.role.files.is_electable()
+                && !self.role.is_stopping.load(Ordering::Relaxed)
+                && self.log.refuse_while_damaged().is_ok()
+                && self.has_users_to_lead(),
+            leaving: leaving || declines_election,
+            in_sync,
+            version: proposal.map(|(version, _)| version),
+        };
+        let config = self.config.get();
+        let quick_failover =
+            self.role.quick_failover && self.role.files.fails_over_quickly(&config);
+        let extras = ReportExtras {
+            name_server_count: name_servers_of(&config).len(),
+            cannot_write: self.store.log_store().gate().cannot_write(),
+            allowed_silence_ms: quick_failover.then(|| {
+                (MAX_MISSED_HEARTBEATS * config.store.broker_heartbeat_interval).max(MIN_SILENCE_MS)
+                    as i64
+            }),
+            vitals: self.vitals(),
+        };
+        let sent_ms = self.clock.now_ms();
+        let call = |server: String| {
+            let answer = self
+                .peers
+                .report(Target::new(&server, TIMEOUT), &header, extras);
+            async move {
+                HeartbeatOutcome {
+                    server,
+                    epoch,
+                    sent_ms,
+                    answer: answer.await,
+                }
+            }
+        };
+        Ok(servers.iter().cloned().map(call).collect())
+    }
+}
