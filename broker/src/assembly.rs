@@ -26,7 +26,7 @@ use crate::consume::pull::{HeldPulls, OldReads, Pulls};
 use crate::consume::receive::ReceiveService;
 use crate::consume::retries::Retries;
 use crate::dedup::Dedup;
-use crate::ha::{Forwarding, Replication, Role, RoleFiles, SetUsers};
+use crate::ha::{Forwarding, ReplicatedUsers, Replication, Role, RoleFiles};
 use crate::log::Log;
 use crate::log::slaves::Slaves;
 use crate::metadata::{Metadata, Registration};
@@ -243,7 +243,7 @@ pub(crate) fn assemble(parts: Parts, others: Others) -> Arc<Broker> {
             stopping, start_again, tasks],
         starts_empty [machine_health, repair_problem, restore_offers],
         timings,
-        users: SetUsers::open(access.as_ref(), &log, &keys),
+        users: ReplicatedUsers::open(access.as_ref(), &log, &keys),
     });
     let registrar = service!(Registrar {
         uses [config, identity, clock, log, topics, filter_servers, registration, role, master,

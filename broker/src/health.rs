@@ -30,7 +30,11 @@ impl Broker {
         }
         let damage = self.log.refuse_while_damaged().err();
         problems.add(NotReady, Kind::Store, damage.map(|refusal| refusal.remark));
-        problems.add(NotReady, Kind::Access, self.replication.why_no_users());
+        problems.add(
+            NotReady,
+            Kind::Access,
+            self.replication.missing_users_problem(),
+        );
         // The cleaner's last look at the disks can be 10 s old.
         self.store.cleaner().check_disks();
         problems.extend(self.why_no_messages());
@@ -101,7 +105,7 @@ impl Broker {
             // Only the readers of the damaged records wait.
             (Kind::Store, unreadable_part),
             (Kind::Store, self.scrub.error()),
-            (Kind::Access, self.replication.why_users_unstored()),
+            (Kind::Access, self.replication.unsaved_users_problem()),
             (Kind::Catalog, self.catalog.warning()),
             // All members share the archive. If its outage made them unready, it would stop every topic.
             (Kind::Archive, self.archiver.problem()),

@@ -136,7 +136,7 @@ impl Broker {
             .await
             .map_err(|e| StartError::Setting(format!("opening the store failed: {e}")));
         let opened = opened??;
-        let users_lock = ha::UsersFolderLock::take(&keys)?;
+        let users_lock = ha::UsersFolderLock::acquire(&keys)?;
         let access = access::open(&keys, clock.clone())?;
 
         let listeners = Listeners::bind(&keys, port)?;

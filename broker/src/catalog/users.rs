@@ -13,7 +13,7 @@ use minimq_protocol::internal::catalog::map::{Read, Version};
 use minimq_protocol::internal::catalog::setting::Kind;
 
 use crate::base::{Refusal, may_block};
-use crate::ha::SetUsers;
+use crate::ha::ReplicatedUsers;
 
 use super::Catalog;
 
@@ -26,7 +26,7 @@ impl Catalog {
     /// proposed them.
     pub(super) fn apply_users(&self, catalog: &Content) -> Result<(), String> {
         match &self.replication.users {
-            Some(users) if CatalogUsers::last_change(catalog).is_some() => users.take_from(catalog),
+            Some(users) if CatalogUsers::last_change(catalog).is_some() => users.apply_catalog(catalog),
             None if catalog.of_kind(Kind::User).next().is_some() => Err(
                 "the cluster has users, which this broker ignores: give `minimq node` its --key, or set authenticationEnabled=true and authorizationEnabled=true".to_owned(),
             ),
@@ -38,7 +38,7 @@ impl Catalog {
         self.replication
             .users
             .as_ref()?
-            .in_force()
+            .active()
             .catalog_version()
             .cloned()
     }
@@ -46,12 +46,7 @@ impl Catalog {
     /// Whether a set that has not joined yet can adopt the catalog's users without losing local changes. Adopting them
     /// early locks out deleted administrators.
     pub(super) fn may_adopt_users_before_join(&self, catalog: &Version) -> bool {
-        let Some(local_users) = self
-            .replication
-            .users
-            .as_ref()
-            .map(|users| users.in_force())
-        else {
+        let Some(local_users) = self.replication.users.as_ref().map(|users| users.active()) else {
             return false;
         };
         match local_users.catalog_version() {
@@ -71,7 +66,7 @@ impl Catalog {
 
     pub(super) fn export_users(&self, settings: &mut Edits) {
         if let Some(users) = &self.replication.users {
-            users.in_force().render(settings);
+            users.active().render(settings);
         }
     }
 
@@ -133,7 +128,7 @@ impl Catalog {
         loop {
             let is_due = self.latest().map(|catalog| {
                 may_block(|| {
-                    !local_users.are_as_taken() || self.changed_signers(&catalog).is_some()
+                    !local_users.match_catalog() || self.changed_signers(&catalog).is_some()
                 })
             });
             let outcome = match is_due {
@@ -176,7 +171,7 @@ impl Catalog {
 
     async fn fetch_users(
         &self,
-        local_users: &SetUsers,
+        local_users: &ReplicatedUsers,
         catalog: &mut Content,
     ) -> Result<(), String> {
         let mut read = Read::default();
@@ -186,16 +181,16 @@ impl Catalog {
         // would not reveal.
         let answer = answer.inspect_err(|_| *catalog = Content::default());
         catalog.update(answer.map_err(|refusal| refusal.remark)?);
-        let revision = local_users.in_force().revision_in(&catalog.version.id);
+        let revision = local_users.active().revision_in(&catalog.version.id);
         if revision.is_some() && revision < CatalogUsers::last_change(catalog) {
-            may_block(|| local_users.take_from(catalog))?;
+            may_block(|| local_users.apply_catalog(catalog))?;
         }
         Ok(())
     }
 
     /// Proposes edited passwords and changed signers. Catching up reverts all other edits of `users.json`. While the
     /// name servers have no leader those edits remain, so that an operator can still revoke a right.
-    async fn propose_local_users(&self, local_users: &SetUsers) -> Result<(), Refusal> {
+    async fn propose_local_users(&self, local_users: &ReplicatedUsers) -> Result<(), Refusal> {
         self.change(|catalog, edits| {
             edit_users(local_users, catalog, edits, |_| Ok(()))?;
             if let Some(signers) = self.changed_signers(catalog) {
@@ -209,13 +204,13 @@ impl Catalog {
 
 /// Adds the edits for a change of users, and for what this master has yet to propose.
 fn edit_users<T>(
-    local_users: &SetUsers,
+    local_users: &ReplicatedUsers,
     catalog: &Content,
     edits: &mut Edits,
     edit: impl FnOnce(&mut Users) -> Result<T, Refusal>,
 ) -> Result<T, Refusal> {
     let before = CatalogUsers::of(catalog).users;
-    let in_force = local_users.in_force();
+    let in_force = local_users.active();
     let is_first = CatalogUsers::last_change(catalog).is_none();
     let mut after = Users::clone(if is_first { &in_force } else { &before });
     after.take_edited_passwords(&in_force, catalog);

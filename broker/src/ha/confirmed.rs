@@ -155,7 +155,7 @@ impl Replication {
         let log_store = self.store.log_store();
         log_store.update_epochs(|epoch_state| epoch_state.intact = false)?;
         if let Some(users) = &self.users {
-            users.log_is_lost_from(at);
+            users.mark_unconfirmed_from(at);
         }
         if at < self.log.end() {
             let point = PhysicalOffset(record_start(&self.store, at)?);

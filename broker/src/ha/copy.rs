@@ -117,7 +117,7 @@ impl Protocol {
             Self::Frames { confirmed, time } => loop {
                 break match Frame::decode(received).map_err(ConnectionError::from)? {
                     Some(Frame::Users(part)) => {
-                        users.take(&part)?;
+                        users.receive_part(&part)?;
                         continue;
                     }
                     Some(Frame::Data(data)) => {
@@ -396,7 +396,7 @@ impl<'b> CopySession<'b> {
                     send(stream, &Frame::Leave).await.map_err(ConnectionError::from)?;
                     continue;
                 }
-                () = self.users.edited() => return Ok(()),
+                () = self.users.wait_for_local_edit() => return Ok(()),
                 Some(_) = OptionFuture::from(self.pending_fsync.as_mut()) => {
                     self.pending_fsync = None;
                     return Ok(());
@@ -448,7 +448,7 @@ impl<'b> CopySession<'b> {
     /// Compares the part with the slave's log as far as that goes, and keeps the rest for [`Self::append`].
     async fn compare_and_buffer(&mut self, part: LogChunk) -> Result<(), CopyError> {
         let LogChunk { at, mut bytes } = part;
-        self.users.log_has_begun();
+        self.users.on_log_data();
         let local_end = self.start.local.end;
         if self.start.from == 0 && self.next_offset == 0 && local_end == 0 {
             self.next_offset = at;

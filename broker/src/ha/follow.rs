@@ -78,7 +78,7 @@ impl Replication {
             return Err(LogMismatch::LacksConfirmed(point).into());
         }
         if let Some(users) = &self.users {
-            users.log_is_lost_from(at);
+            users.mark_unconfirmed_from(at);
         }
         let quarantine_kind = policy.quarantine_kind(point);
         let quarantine_path = cut_log(&self.store, PhysicalOffset(point), quarantine_kind)?;

@@ -84,7 +84,7 @@ pub(crate) use repair_sources::{MAX_REPAIR_LEN, RepairAction, RepairSources, loc
 pub(crate) use role::Event;
 pub(crate) use role_files::{AssignedRole, RoleFiles};
 pub(crate) use transition::{Role, duplicate_master_message};
-pub(crate) use users::{RequestHash, SetUsers, UsersFolderLock};
+pub(crate) use users::{ReplicatedUsers, RequestHash, UsersFolderLock};
 
 /// Maximum number of log bytes sent or received at once. A chunk fits in the CPU cache while it is checked and copied.
 const CHUNK_LEN: i64 = 256 << 10;
@@ -115,7 +115,7 @@ pub(crate) struct Replication {
     pub(crate) account: Option<Credentials>,
     pub(crate) access: Option<Arc<AccessControl>>,
     /// `None` if ACL 2.0 is off.
-    pub(crate) users: Option<Arc<SetUsers>>,
+    pub(crate) users: Option<Arc<ReplicatedUsers>>,
     /// Why a corrupt part of the log is not repaired yet.
     pub(crate) repair_problem: Mutex<Option<String>>,
     pub(crate) restore_offers: restore::RestoreOffers,

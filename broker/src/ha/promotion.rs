@@ -94,10 +94,10 @@ impl Replication {
             });
         }
         self.log.refuse_while_damaged()?;
-        if let Some(reason) = self.why_no_successor() {
+        if let Some(reason) = self.promotion_blocker() {
             return Err(Refusal::error(reason));
         }
-        if !force && let Some(reason) = self.why_no_users() {
+        if !force && let Some(reason) = self.missing_users_problem() {
             return Err(Refusal::error(format!(
                 "{reason}. Elect another member, or use --force and lose the users"
             )));

@@ -1,4 +1,5 @@
-//! A master takes the users of its cluster's catalog. Its slaves get them as they get any other change.
+//! Applies the ACL users of the catalog (the cluster-wide metadata that the name servers keep) to a master's
+//! `users.json`. The slaves then receive them like any other change of the users.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -6,46 +7,47 @@ use std::sync::atomic::Ordering;
 use minimq_common::acl::internal::{CatalogUsers, Users, replace_users};
 use minimq_protocol::internal::catalog::content::Content;
 
-use super::SetUsers;
+use super::ReplicatedUsers;
 
-impl SetUsers {
-    /// Whether the users in force are exactly those that were last taken from a catalog.
-    pub(crate) fn are_as_taken(&self) -> bool {
-        let in_force = Arc::downgrade(&self.in_force());
-        self.state.lock().taken.ptr_eq(&in_force)
+impl ReplicatedUsers {
+    /// Whether the active users are exactly those that were last applied from a catalog.
+    pub(crate) fn match_catalog(&self) -> bool {
+        let active = Arc::downgrade(&self.active());
+        self.state.lock().applied_from_catalog.ptr_eq(&active)
     }
 
-    /// Puts the catalog's users in force, except that an edited password stays until it is proposed. Waits for the disk.
-    pub(crate) fn take_from(&self, catalog: &Content) -> Result<(), String> {
+    /// Activates the catalog's users. A password that was edited in the local file stays until it is proposed to the
+    /// catalog. Blocks on disk I/O.
+    pub(crate) fn apply_catalog(&self, catalog: &Content) -> Result<(), String> {
         let mut state = self.state.lock();
         self.control.poll();
-        let own = self.in_force();
-        let revision = own.revision_in(&catalog.version.id);
+        let local = self.active();
+        let revision = local.revision_in(&catalog.version.id);
         if let Some(revision) = revision.filter(|revision| *revision > catalog.version.revision) {
             return Err(format!(
                 "the users are of revision {revision}, which the name servers have lost: rebuild the catalog with `mqadmin cluster init`"
             ));
         }
-        let has_news = revision < CatalogUsers::last_change(catalog);
-        if !has_news && state.taken.ptr_eq(&Arc::downgrade(&own)) {
+        let catalog_is_newer = revision < CatalogUsers::last_change(catalog);
+        if !catalog_is_newer && state.applied_from_catalog.ptr_eq(&Arc::downgrade(&local)) {
             return Ok(());
         }
         let CatalogUsers {
             mut users,
             decode_error,
         } = CatalogUsers::of(catalog);
-        users.take_edited_passwords(&own, catalog);
+        users.take_edited_passwords(&local, catalog);
         let has_edits = users.are_edited();
-        let is_file_refused = self.control.trouble().is_some();
-        if has_news
-            || is_file_refused
-            || !own.has_same_users(&users)
-            || own.are_edited() != has_edits
+        let is_file_invalid = self.control.trouble().is_some();
+        if catalog_is_newer
+            || is_file_invalid
+            || !local.has_same_users(&users)
+            || local.are_edited() != has_edits
         {
-            if self.has_more_than(&own, &users, catalog)
-                && let Err(error) = self.files.keep_aside(&users)
+            if self.may_have_local_changes(&local, &users, catalog)
+                && let Err(error) = self.files.quarantine(&users)
             {
-                // A withdrawal must not wait for room on the disk.
+                // Continue anyway: revoking access must not wait for disk space.
                 tracing::warn!(
                     "the catalog's users replace those in users.json, which cannot be kept aside: {error}"
                 );
@@ -55,21 +57,21 @@ impl SetUsers {
             })?;
             self.was_lost.store(false, Ordering::Relaxed);
         }
-        let in_force = self.in_force();
-        if decode_error.is_none() && !has_edits && in_force.has_same_users(&users) {
-            state.taken = Arc::downgrade(&in_force);
+        let active = self.active();
+        if decode_error.is_none() && !has_edits && active.has_same_users(&users) {
+            state.applied_from_catalog = Arc::downgrade(&active);
         }
         drop(state);
-        // From now on, a start without the file does not create the configured users again.
+        // Record a revision, so that a start without `users.json` does not create the configured users again.
         self.snapshot();
         decode_error.map_or(Ok(()), Err)
     }
 
-    /// Whether the file, whose users are `own`, may have something that the catalog never had.
-    fn has_more_than(&self, own: &Users, new: &Users, catalog: &Content) -> bool {
-        let is_foreign = own.revision_in(&catalog.version.id).is_none();
+    /// Whether `users.json`, whose users are `local`, may have changes that the catalog never had.
+    fn may_have_local_changes(&self, local: &Users, new: &Users, catalog: &Content) -> bool {
+        let is_foreign = local.revision_in(&catalog.version.id).is_none();
         self.control.trouble().is_some()
-            || own.are_edited() && !own.has_same_users(new)
-            || is_foreign && own.has_created_users_beyond(new)
+            || local.are_edited() && !local.has_same_users(new)
+            || is_foreign && local.has_created_users_beyond(new)
     }
 }

@@ -1,4 +1,6 @@
-//! An empty member must not lead a set that has users: it would lock them out, and accept a first password that the set has retired.
+//! Keeps a new, empty broker from becoming master before it has received the ACL users of its broker set (a master and
+//! its slaves). With only the users from its configuration, it would lock out the real users, and accept an initial
+//! password that has since been changed.
 
 use std::sync::atomic::Ordering;
 
@@ -10,49 +12,51 @@ const FIRST_EPOCH: i64 = 1;
 
 impl Replication {
     pub(in crate::ha) fn has_users_to_lead(&self) -> bool {
-        self.users
-            .as_ref()
-            .is_none_or(|users| users.why_lost().is_none() && self.why_unelectable().is_none())
+        self.users.as_ref().is_none_or(|users| {
+            users.missing_file_problem().is_none() && self.election_blocker().is_none()
+        })
     }
 
-    /// Learns whether the set has had a master. Returns false for an election that this member has won before it knew that.
-    pub(in crate::ha) fn check_users_for(&self, agreed: &CommittedSetState) -> bool {
+    /// Records from the name servers' committed state whether the set has had a master. Returns false if that state
+    /// must be ignored, because it elects this broker although it lacks the users.
+    pub(in crate::ha) fn check_users_for(&self, committed: &CommittedSetState) -> bool {
         let Some(users) = self.users.as_ref().filter(|_| self.is_new_slave()) else {
             return true;
         };
-        let is_elected = agreed
+        let is_elected = committed
             .master
             .as_ref()
             .is_some_and(|(id, _)| *id == self.identity.id);
-        if agreed.epoch == FIRST_EPOCH && agreed.in_sync.iter().eq([&self.identity.id]) {
+        if committed.epoch == FIRST_EPOCH && committed.in_sync.iter().eq([&self.identity.id]) {
             // The users of the first master are those of the set, even if it restarts with an empty log.
             may_block(|| users.snapshot());
-        } else if agreed.epoch >= FIRST_EPOCH
+        } else if committed.epoch >= FIRST_EPOCH
             && !users.set_had_master.swap(true, Ordering::Relaxed)
-            && let Some(reason) = self.why_no_successor()
+            && let Some(reason) = self.promotion_blocker()
         {
             tracing::info!("{reason}");
         }
-        !is_elected || self.why_unelectable().is_none()
+        !is_elected || self.election_blocker().is_none()
     }
 
-    /// The first master of a set has nobody to get users from.
-    pub(super) fn why_unelectable(&self) -> Option<String> {
+    /// Why this broker must not be elected, if so. The first master of a set is exempt, since it has no broker to get
+    /// users from.
+    pub(super) fn election_blocker(&self) -> Option<String> {
         let had_master = self.users.as_ref()?.set_had_master.load(Ordering::Relaxed);
-        had_master.then(|| self.why_no_successor())?
+        had_master.then(|| self.promotion_blocker())?
     }
 
-    /// Why not even force lets this member take the place of a master.
-    pub(in crate::ha) fn why_no_successor(&self) -> Option<String> {
+    /// Why this broker must not replace a master, even with `--force`: it has only the users from its configuration.
+    pub(in crate::ha) fn promotion_blocker(&self) -> Option<String> {
         let users = self.users.as_ref().filter(|_| self.is_new_slave())?;
-        // An earlier release has left no other sign that a store with an empty log belongs to the set.
+        // In a store of an earlier release with an empty log, the epochs are the only sign that it belongs to the set.
         let has_epochs = self
             .store
             .log_store()
             .epochs()
-            .is_some_and(|own| !own.epochs.is_empty());
+            .is_some_and(|epoch_state| !epoch_state.epochs.is_empty());
         let configured = self.config.get().users.configured().ok()?;
-        (!has_epochs && configured.are_unchanged_in(&users.in_force())).then(|| {
+        (!has_epochs && configured.are_unchanged_in(&users.active())).then(|| {
             format!(
                 "this member has yet to get the users of its set, and cannot become master with those of its configuration. It gets \
                  them from a master. If no other member is left, restore {} from a backup, or add a Super user to it and remove the first one",

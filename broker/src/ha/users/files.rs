@@ -1,4 +1,6 @@
-//! The files that keep a master from overwriting users that only its slave has.
+//! Protects local changes of `users.json` from being lost when the ACL users of the master, or of the cluster's
+//! catalog, replace them. A revision file records which users were last replicated; a `users.json` with other changes
+//! is first quarantined as `users.json.kept-N`.
 
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -7,20 +9,21 @@ use std::path::{Path, PathBuf};
 use minimq_common::acl::internal::Users;
 use minimq_common::atomic_file::write_private_with_backup;
 
-/// A number follows.
-const KEPT_PREFIX: &str = "users.json.kept-";
+/// Name of a quarantined copy, without its sequence number.
+const QUARANTINE_PREFIX: &str = "users.json.kept-";
 
-/// The users that a broker has last sent to a slave, or taken from a master. It decides only whether a file is kept aside.
+/// Identifies the users that a broker has last sent to a slave, or received from a master. Used only to decide whether
+/// to quarantine the file.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Revision {
-    /// The first is 1. A later one is at least the end of the master's log when it shared them, so a slave with more of that log
-    /// has them.
+    /// Starts at 1. A later number is at least the end offset of the master's log when it sent these users, so a slave
+    /// with more of that log has them.
     pub(super) number: i64,
     pub(super) digest: String,
 }
 
 impl Revision {
-    /// Matches no users, so they count as this broker's own.
+    /// Returns this revision with a digest that matches no users, so that the current users count as local changes.
     pub(super) fn unconfirmed(self) -> Self {
         Self {
             digest: "unconfirmed".to_owned(),
@@ -29,12 +32,12 @@ impl Revision {
     }
 }
 
-pub(super) struct Files {
+pub(super) struct UserFiles {
     pub(super) users: PathBuf,
     pub(super) revision: PathBuf,
 }
 
-impl Files {
+impl UserFiles {
     pub(super) fn read_revision(&self) -> Option<Revision> {
         let text = fs::read_to_string(&self.revision).ok()?;
         let (number, digest) = text.trim().split_once(' ')?;
@@ -44,7 +47,8 @@ impl Files {
         })
     }
 
-    /// A failure does not stop replication: at worst, a file is later kept aside without need.
+    /// Sets `current` to `new` and saves it. A write error does not stop replication: at worst, a file is later
+    /// quarantined needlessly.
     pub(super) fn update_revision(&self, current: &mut Option<Revision>, new: Revision) {
         if current.as_ref() == Some(&new) {
             return;
@@ -56,19 +60,21 @@ impl Files {
         *current = Some(new);
     }
 
-    /// Copies the file of users before `taken` replace them, unless an equal copy exists.
-    pub(super) fn keep_aside(&self, taken: &Users) -> io::Result<()> {
+    /// Copies `users.json` before the `incoming` users replace it, unless an equal copy exists.
+    pub(super) fn quarantine(&self, incoming: &Users) -> io::Result<()> {
         let content = match fs::read(&self.users) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
             read => read?,
         };
         for number in 1.. {
-            let path = self.users.with_file_name(format!("{KEPT_PREFIX}{number}"));
+            let path = self
+                .users
+                .with_file_name(format!("{QUARANTINE_PREFIX}{number}"));
             if !path.exists() {
                 write_private_with_backup(&path, &content).map_err(io::Error::other)?;
             }
             if fs::read(&path)? == content {
-                tracing::warn!("{}", kept_text(&path, taken));
+                tracing::warn!("{}", quarantine_message(&path, incoming));
                 break;
             }
         }
@@ -76,7 +82,7 @@ impl Files {
     }
 
     /// The copies that no operator has deleted yet.
-    pub(super) fn kept(&self) -> Vec<PathBuf> {
+    pub(super) fn quarantined(&self) -> Vec<PathBuf> {
         let folder = self
             .users
             .parent()
@@ -85,7 +91,12 @@ impl Files {
             .into_iter()
             .flatten()
             .flatten()
-            .filter(|entry| entry.file_name().to_string_lossy().starts_with(KEPT_PREFIX))
+            .filter(|entry| {
+                entry
+                    .file_name()
+                    .to_string_lossy()
+                    .starts_with(QUARANTINE_PREFIX)
+            })
             .map(|entry| entry.path())
             .collect();
         paths.sort();
@@ -93,8 +104,8 @@ impl Files {
     }
 }
 
-pub(super) fn kept_text(path: &Path, taken: &Users) -> String {
-    let source = taken.catalog_version().map_or("master", |_| "catalog");
+pub(super) fn quarantine_message(path: &Path, incoming: &Users) -> String {
+    let source = incoming.catalog_version().map_or("master", |_| "catalog");
     format!(
         "this broker had other users or policies than its {source}, and has taken the {source}'s. Its own are kept in {}: repeat the \
          changes that you still want, and delete that file",

@@ -1,4 +1,5 @@
-//! Keeps a slave from sharing `users.json` with another broker, whose changes it would take for edits and undo.
+//! A file lock that keeps a slave from sharing the folder of `users.json` (the ACL users) with another broker. A slave
+//! reverts every edit of that file to its master's users, so it would undo the other broker's changes.
 
 use std::fs::{File, TryLockError};
 
@@ -9,16 +10,16 @@ use crate::config::{BrokerConfig, users_folder};
 
 const LOCK_FILE: &str = "users.lock";
 
-/// Held while a broker runs. Masters may share it.
+/// Held while a broker runs: exclusively by a slave, shared by masters.
 pub(crate) struct UsersFolderLock(File);
 
 impl UsersFolderLock {
-    /// `None` without users, and in a folder that is read-only or has no locks.
-    pub(crate) fn take(keys: &BrokerConfig) -> Result<Option<Self>, StartError> {
-        if !keys.users.authentication_enabled {
+    /// Locks the folder. Returns `None` if authentication is off, or the folder is read-only or does not support locks.
+    pub(crate) fn acquire(config: &BrokerConfig) -> Result<Option<Self>, StartError> {
+        if !config.users.authentication_enabled {
             return Ok(None);
         }
-        let folder = users_folder(keys);
+        let folder = users_folder(config);
         let open = |()| {
             File::options()
                 .read(true)
@@ -29,7 +30,7 @@ impl UsersFolderLock {
         let Ok(file) = create_private_folder(&folder).and_then(open) else {
             return Ok(None);
         };
-        let locked = if keys.is_slave() {
+        let locked = if config.is_slave() {
             file.try_lock()
         } else {
             file.try_lock_shared()

@@ -1,23 +1,25 @@
-//! The members of a set have their master's users and policies.
+//! Replicates ACL 2.0 users and policies within a broker set (a master and its slaves).
 //!
 //! Passwords must stay out of the log, so the users travel beside it, on the same connection. Three rules tie them to the log:
 //!
-//! 1. The master stores a change in `users.json`, and then appends a *mark*: a journal record that changes nothing.
+//! 1. The master stores a change in `users.json`, and then appends a *marker* to the log: a record that changes
+//!    nothing.
 //! 2. It sends a slave its users before any part of the log that it has read since they changed.
 //! 3. The slave stores them before it appends or acknowledges that part.
 //!
-//! So whoever has the mark has the change. Waiting for slaves, the in-sync set and elections all go by the log, and need to know
-//! nothing of users. A slave always takes all of its master's users, which also undoes what a former master never got confirmed.
+//! So every broker that has the marker has the change. Waiting for slaves, the in-sync set and elections all depend
+//! only on the log, and need to know nothing of users. A slave always replaces all its users by the master's, which
+//! also undoes unconfirmed changes of a former master.
 //!
 //! | module | what |
 //! |---|---|
 //! | `change` | rule 1, and repeated requests |
-//! | `catalog` | a master takes the users of its cluster's catalog |
+//! | `catalog` | a master applies the users of the cluster-wide catalog |
 //! | `send` | rule 2 |
 //! | `receive` | rule 3 |
-//! | `files` | the revision, and files that are kept aside |
+//! | `files` | the revision file, and quarantined copies of `users.json` |
 //! | `election` | whether a member has the users to become master |
-//! | `folder_lock` | a slave has its file to itself |
+//! | `folder_lock` | keeps a slave from sharing `users.json` with another broker |
 
 mod catalog;
 mod change;
@@ -41,7 +43,7 @@ use crate::log::Log;
 use super::Replication;
 use super::slave_access::SlaveAccount;
 use change::LastChange;
-use files::{Files, Revision};
+use files::{Revision, UserFiles};
 
 pub(crate) use change::RequestHash;
 pub(crate) use folder_lock::UsersFolderLock;
@@ -49,10 +51,10 @@ pub(super) use receive::{ReceiveError, UserReceiver};
 pub(super) use send::UserSender;
 
 /// This broker's copy of the users of its set.
-pub(crate) struct SetUsers {
+pub(crate) struct ReplicatedUsers {
     control: Arc<AccessControl>,
     log: Arc<Log>,
-    files: Files,
+    files: UserFiles,
     /// Held while the users are changed or replaced, which waits for the disk.
     state: Mutex<State, { rank::TABLE }>,
     /// The accounts of the connected slaves.
@@ -60,9 +62,9 @@ pub(crate) struct SetUsers {
     /// The [`RequestHash`] of the last change in the set.
     last_request: AtomicI64,
     last_change: Mutex<Option<LastChange>>,
-    /// The revision that this broker has last taken from a master.
-    received: watch::Sender<i64>,
-    /// The file was gone at the start, and no master has sent another.
+    /// The revision that this broker has last received from a master.
+    received_revision: watch::Sender<i64>,
+    /// `users.json` was missing at startup, and no master has sent the users since.
     was_lost: AtomicBool,
     /// This store has shared users with another member, or has learnt that its master has none.
     has_joined: AtomicBool,
@@ -73,33 +75,33 @@ pub(crate) struct SetUsers {
 struct State {
     /// `None`: this store has never shared its users.
     revision: Option<Revision>,
-    /// The users in force when they were last found equal to those of the cluster's catalog.
-    taken: Weak<Users>,
+    /// The active users when they were last found equal to those of the cluster's catalog.
+    applied_from_catalog: Weak<Users>,
 }
 
-impl SetUsers {
+impl ReplicatedUsers {
     /// `None` if ACL 2.0 is off.
     pub(crate) fn open(
         control: Option<&Arc<AccessControl>>,
         log: &Arc<Log>,
-        keys: &BrokerConfig,
+        config: &BrokerConfig,
     ) -> Option<Arc<Self>> {
         let control = control.filter(|control| control.users().is_ok())?.clone();
         // Masters with configured roles may share a file: see `folder_lock`.
-        if keys.is_slave()
-            || keys
+        if config.is_slave()
+            || config
                 .users_file()
-                .starts_with(keys.store_config().store_path_root_dir)
+                .starts_with(config.store_config().store_path_root_dir)
         {
             declare_only_writer(&control);
         }
-        let files = Files {
-            users: keys.users_file(),
-            revision: keys.users_revision_file(),
+        let files = UserFiles {
+            users: config.users_file(),
+            revision: config.users_revision_file(),
         };
         let state = State {
             revision: files.read_revision(),
-            taken: Weak::new(),
+            applied_from_catalog: Weak::new(),
         };
         let users = Self {
             control,
@@ -110,22 +112,22 @@ impl SetUsers {
             slave_accounts: Mutex::default(),
             last_request: AtomicI64::new(0),
             last_change: Mutex::default(),
-            received: watch::Sender::new(0),
+            received_revision: watch::Sender::new(0),
             set_had_master: AtomicBool::new(false),
-            was_lost: keys.has_lost_users().into(),
+            was_lost: config.has_lost_users().into(),
         };
-        if let Some(reason) = users.why_lost() {
+        if let Some(reason) = users.missing_file_problem() {
             tracing::error!("{reason}");
         }
         Some(Arc::new(users))
     }
 
-    pub(crate) fn in_force(&self) -> Arc<Users> {
+    pub(crate) fn active(&self) -> Arc<Users> {
         self.control.users().unwrap_or_default()
     }
 
-    fn why_lost(&self) -> Option<String> {
-        (self.was_lost.load(Ordering::Relaxed) && self.in_force().is_empty()).then(|| {
+    fn missing_file_problem(&self) -> Option<String> {
+        (self.was_lost.load(Ordering::Relaxed) && self.active().is_empty()).then(|| {
             format!(
                 "{} is missing. A slave gets it from its master; otherwise copy it from another member. Or delete {} and restart: \
                  the broker then takes the users of its catalog, which a node has, and without one begins with new users",
@@ -138,11 +140,11 @@ impl SetUsers {
 
 impl Replication {
     /// Why this broker does not have the users of its set, if it does not.
-    pub(crate) fn why_no_users(&self) -> Option<String> {
-        self.users.as_ref()?.why_lost().or_else(|| {
+    pub(crate) fn missing_users_problem(&self) -> Option<String> {
+        self.users.as_ref()?.missing_file_problem().or_else(|| {
             if !self.role.is_known() {
-                // For any other member without a role, the election's trouble says more.
-                return self.why_unelectable();
+                // For any other broker without a role, the election's own problem report is more useful.
+                return self.election_blocker();
             }
             self.is_new_slave().then(|| {
                 let cause = self.master.trouble();
@@ -154,24 +156,24 @@ impl Replication {
         })
     }
 
-    /// Why withdrawals that are in force would not survive a restart.
-    pub(crate) fn why_users_unstored(&self) -> Option<String> {
+    /// Why revocations that are in effect could not be saved, and so would not survive a restart.
+    pub(crate) fn unsaved_users_problem(&self) -> Option<String> {
         unsaved_revocation_warning(self.access.as_ref()?)
     }
 
     /// Whether this is a slave that has got nothing from a master yet. The log of a new set is empty on all members.
     fn is_new_slave(&self) -> bool {
-        let has_joined = |users: &Arc<SetUsers>| users.has_joined.load(Ordering::Relaxed);
+        let has_joined = |users: &Arc<ReplicatedUsers>| users.has_joined.load(Ordering::Relaxed);
         self.config.get().is_slave()
             && self.log.end() == 0
             && !self.users.as_ref().is_some_and(has_joined)
     }
 
-    /// What an operator has to look at, although clients are served.
+    /// A problem with the users that needs an operator, but does not stop this broker from serving clients.
     pub(crate) fn users_warning(&self) -> Option<String> {
         let users = self.users.as_ref()?;
         if let Ok(Some((name, _))) = self.config.get().users.inner_account()
-            && self.own_admin_account().is_none()
+            && self.local_admin_account().is_none()
         {
             return Some(format!(
                 "innerClientAuthenticationCredentials names {name}, which is no enabled Super user with that password, so a slave \
@@ -180,13 +182,13 @@ impl Replication {
         }
         users
             .files
-            .kept()
+            .quarantined()
             .first()
-            .map(|path| files::kept_text(path, &users.in_force()))
+            .map(|path| files::quarantine_message(path, &users.active()))
     }
 
     /// The account that signs this broker's requests, if this broker itself would admit a slave with it.
-    fn own_admin_account(&self) -> Option<&str> {
+    fn local_admin_account(&self) -> Option<&str> {
         let account = self.account.as_ref()?;
         let name = account.access_key();
         self.access

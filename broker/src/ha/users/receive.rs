@@ -1,4 +1,5 @@
-//! A slave takes the users of its master.
+//! The slave's side of replicating ACL users: receives the master's users on the replication connection, and stores
+//! them in `users.json` before the log that follows them is appended. Local edits of that file are reverted.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -13,14 +14,14 @@ use crate::base::{MasterTable, PeerError, Target, may_block};
 use crate::ha::Replication;
 use crate::ha::frame::UsersPart;
 
-use super::SetUsers;
+use super::ReplicatedUsers;
 use super::files::Revision;
 
-/// Far more than requests can create.
+/// Maximum size of the users as JSON; far more than admin requests can create.
 const MAX_LEN: usize = 64 << 20;
 const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Why a slave lacks the users. "It" is the master.
+/// Why a slave lacks the users. In the messages, "it" is the master.
 #[derive(Debug, thiserror::Error)]
 pub(in crate::ha) enum ReceiveError {
     #[error("this slave cannot store its users: {0}")]
@@ -43,10 +44,11 @@ struct Received {
 enum Phase {
     /// A master that sends users does so before its log, and neither has arrived.
     Undecided,
-    /// The master sends none. If it runs an earlier release, it may have some all the same.
+    /// The log arrived without users. A master of an earlier release may still have users, so they have to be
+    /// requested.
     MustFetch,
     MustStore(Received),
-    /// `stored` was in force when the master's users had been stored.
+    /// The master's users are stored. `stored` is what was active right afterwards, to detect local edits.
     Stored {
         received: Received,
         stored: Arc<Users>,
@@ -82,13 +84,13 @@ impl<'b> UserReceiver<'b> {
         matches!(self.phase, Phase::Undecided)
     }
 
-    pub(in crate::ha) fn log_has_begun(&mut self) {
+    pub(in crate::ha) fn on_log_data(&mut self) {
         if self.is_undecided() {
             self.phase = Phase::MustFetch;
         }
     }
 
-    pub(in crate::ha) fn take(&mut self, part: &UsersPart) -> Result<(), ReceiveError> {
+    pub(in crate::ha) fn receive_part(&mut self, part: &UsersPart) -> Result<(), ReceiveError> {
         if matches!(self.phase, Phase::Idle) {
             return Err(UserError::from("they were not asked for".to_owned()).into());
         }
@@ -108,7 +110,7 @@ impl<'b> UserReceiver<'b> {
     }
 
     /// Returns when an edit of this slave's file has displaced the master's users. [`Self::store`] then undoes it.
-    pub(in crate::ha) async fn edited(&mut self) {
+    pub(in crate::ha) async fn wait_for_local_edit(&mut self) {
         let (
             Some(users),
             Phase::Stored {
@@ -118,23 +120,24 @@ impl<'b> UserReceiver<'b> {
         else {
             return std::future::pending().await;
         };
-        while changes.changed().await.is_ok() && Arc::ptr_eq(stored, &users.in_force()) {}
+        while changes.changed().await.is_ok() && Arc::ptr_eq(stored, &users.active()) {}
         if let Phase::Stored { received, .. } = std::mem::replace(&mut self.phase, Phase::Idle) {
             self.phase = Phase::MustStore(received);
         }
     }
 
-    /// Stores what has arrived, and puts it in force.
+    /// Stores and activates the users that have arrived.
     ///
-    /// It blocks this task, because another thread could go on writing after this broker has become master.
+    /// The write blocks this task on purpose: a separate thread could still be writing after this broker has become
+    /// master.
     pub(in crate::ha) async fn store(&mut self) -> Result<(), ReceiveError> {
         let Some(users) = &self.ha.users else {
             return Ok(());
         };
         match std::mem::replace(&mut self.phase, Phase::Idle) {
             Phase::MustFetch => {
-                if let Some(theirs) = self.fetch().await? {
-                    may_block(|| users.adopt(theirs, 0, self.ha.is_new_slave()))?;
+                if let Some(master_users) = self.fetch().await? {
+                    may_block(|| users.adopt(master_users, 0, self.ha.is_new_slave()))?;
                 }
             }
             Phase::MustStore(received) => {
@@ -143,12 +146,12 @@ impl<'b> UserReceiver<'b> {
                     .last_request
                     .store(received.last_request, Ordering::Release);
                 may_block(|| {
-                    let theirs = Users::from_json(&received.json)?;
-                    users.adopt(theirs, received.revision, self.ha.is_new_slave())
+                    let master_users = Users::from_json(&received.json)?;
+                    users.adopt(master_users, received.revision, self.ha.is_new_slave())
                 })?;
                 self.phase = Phase::Stored {
                     received,
-                    stored: users.in_force(),
+                    stored: users.active(),
                     changes,
                 };
             }
@@ -158,7 +161,8 @@ impl<'b> UserReceiver<'b> {
         Ok(())
     }
 
-    /// An upgrade makes a slave master before the master is upgraded. Without this, the slave's file would replace the master's.
+    /// Requests the users from a master that does not send them. A rolling upgrade promotes a slave before the master
+    /// is upgraded; without this request, the slave's users would then replace the master's.
     async fn fetch(&self) -> Result<Option<Users>, ReceiveError> {
         let Some(master) = self.ha.master.places() else {
             return Ok(None);
@@ -169,7 +173,7 @@ impl<'b> UserReceiver<'b> {
                 .table(Target::new(&master.clients, FETCH_TIMEOUT), table)
         };
         let users = match list(MasterTable::Users).await {
-            // It has ACL 2.0 off, or does not know it.
+            // The master has ACL 2.0 off, or does not support it.
             Err(PeerError::Refused {
                 code: response::SYSTEM_ERROR | response::REQUEST_CODE_NOT_SUPPORTED,
                 ..
@@ -182,62 +186,73 @@ impl<'b> UserReceiver<'b> {
         };
         let acls = list(MasterTable::Acls).await.map_err(ReceiveError::Call)?;
         Ok(Some(may_block(|| {
-            Users::from_lists(&items_in(&users)?, &items_in(&acls)?)
+            Users::from_lists(&decode_list(&users)?, &decode_list(&acls)?)
         })?))
     }
 }
 
-/// An empty list has no body.
-fn items_in<T: FromValue>(body: &[u8]) -> Result<Vec<T>, UserError> {
+/// Decodes a JSON list. An empty body stands for an empty list.
+fn decode_list<T: FromValue>(body: &[u8]) -> Result<Vec<T>, UserError> {
     if body.is_empty() {
         return Ok(Vec::new());
     }
     Ok(json::decode_with(body, Limits::LARGE)?)
 }
 
-impl SetUsers {
-    /// Replaces the users by the master's. The file is kept aside if it may have something that the master never had.
-    fn adopt(&self, mut theirs: Users, number: i64, is_new_member: bool) -> Result<(), UserError> {
+impl ReplicatedUsers {
+    /// Replaces the users by the master's, whose revision is `number`. The local file is quarantined first if it may
+    /// have changes that the master never had.
+    fn adopt(
+        &self,
+        mut master_users: Users,
+        number: i64,
+        is_new_member: bool,
+    ) -> Result<(), UserError> {
         let mut state = self.state.lock();
         self.control.poll();
-        let own = self.in_force();
-        let own_digest = own.digest();
-        let is_of_same_catalog = theirs
+        let local = self.active();
+        let local_digest = local.digest();
+        let is_of_same_catalog = master_users
             .catalog_version()
-            .is_some_and(|version| own.revision_in(&version.id).is_some() && !own.are_edited());
+            .is_some_and(|version| local.revision_in(&version.id).is_some() && !local.are_edited());
         let revision = |users: &Users| Some(users.catalog_version()?.revision);
-        // A master that has not caught up must not bring back a deleted user. Its operator can still withdraw a right by an edit.
-        if is_of_same_catalog && revision(&own) > revision(&theirs) && !theirs.are_edited() {
-            theirs = Users::clone(&own);
+        // A master that lags behind the cluster's catalog must not bring back a deleted user. Its operator can still
+        // revoke a permission by editing the file.
+        if is_of_same_catalog
+            && revision(&local) > revision(&master_users)
+            && !master_users.are_edited()
+        {
+            master_users = Users::clone(&local);
         }
-        let digest = theirs.digest();
+        let digest = master_users.digest();
         let is_only_behind = match &state.revision {
             _ if is_of_same_catalog => true,
-            Some(last) => last.digest == own_digest && last.number < number,
-            None => is_new_member && own.are_all_initial(),
+            Some(last) => last.digest == local_digest && last.number < number,
+            None => is_new_member && local.are_all_initial(),
         };
-        let is_damaged = self.control.trouble().is_some();
-        if is_damaged || own_digest != digest && !is_only_behind {
+        let is_file_invalid = self.control.trouble().is_some();
+        if is_file_invalid || local_digest != digest && !is_only_behind {
             self.files
-                .keep_aside(&theirs)
+                .quarantine(&master_users)
                 .map_err(|error| format!("its own cannot be kept aside: {error}"))?;
         }
-        replace_users(&self.control, theirs).inspect_err(|_| {
-            // What is in force now has come from the master, so the next attempt need not keep it aside.
+        replace_users(&self.control, master_users).inspect_err(|_| {
+            // The active users now come from the master, so the next attempt need not quarantine them.
             state.revision = Some(Revision {
                 number: number.saturating_sub(1),
-                digest: self.in_force().digest(),
+                digest: self.active().digest(),
             });
         })?;
         self.files
             .update_revision(&mut state.revision, Revision { number, digest });
         self.was_lost.store(false, Ordering::Relaxed);
-        self.received.send_replace(number);
+        self.received_revision.send_replace(number);
         Ok(())
     }
 
-    /// The master lacks this slave's log from `offset` on, and so may lack users that were shared there. Waits for the disk.
-    pub(in crate::ha) fn log_is_lost_from(&self, offset: i64) {
+    /// Marks users that were replicated at or after `offset` as local changes: the master lacks the log from there on,
+    /// and so may lack them too. Blocks on disk I/O.
+    pub(in crate::ha) fn mark_unconfirmed_from(&self, offset: i64) {
         let mut state = self.state.lock();
         if let Some(last) = state.revision.clone().filter(|last| last.number >= offset) {
             self.files
@@ -245,11 +260,11 @@ impl SetUsers {
         }
     }
 
-    /// Returns when this slave has put a revision of its master's users in force.
+    /// Returns when this slave has activated revision `number` of its master's users, or a later one.
     pub(crate) async fn wait_for_revision(&self, number: i64) {
         // `self` owns the sender, so this cannot fail.
         let _ = self
-            .received
+            .received_revision
             .subscribe()
             .wait_for(|received| *received >= number)
             .await;

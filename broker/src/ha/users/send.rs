@@ -1,4 +1,5 @@
-//! A master sends its users to a slave.
+//! The master's side of replicating ACL users: sends all users and policies on a slave's replication connection, at its
+//! start and after each change. They travel in frames of their own, so that passwords stay out of the commit log.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -13,31 +14,32 @@ use crate::ha::frame::{Frame, MAX_PAYLOAD_LEN, UsersPart};
 use crate::ha::join::JoinError;
 use crate::ha::slave_access::SlaveAccount;
 
-use super::SetUsers;
+use super::ReplicatedUsers;
 use super::files::Revision;
 
-/// The users in force at one moment.
+/// The active users at one moment.
 pub(crate) struct Snapshot {
     users: Arc<Users>,
     pub(crate) revision: i64,
+    /// The hash of the request that last changed the users.
     last_request: i64,
 }
 
-impl SetUsers {
+impl ReplicatedUsers {
     /// Whether a slave may get the passwords. A white list is not enough.
     pub(in crate::ha) fn check_receiver(&self, account: &SlaveAccount) -> Result<(), String> {
         if !account.is_admin(&self.control) {
             return Err("the slave needs the master's users, and a white list gives no access to passwords: set \
                         innerClientAuthenticationCredentials on the slave to a Super user of the master".to_owned());
         }
-        self.why_lost()
+        self.missing_file_problem()
             .map_or(Ok(()), |reason| Err(format!("on the master, {reason}")))
     }
 
-    /// Gives the users a new revision if they have changed. Waits for the disk.
+    /// Returns the active users, and saves a new revision number if they have changed. Blocks on disk I/O.
     pub(crate) fn snapshot(&self) -> Snapshot {
         let mut state = self.state.lock();
-        let users = self.in_force();
+        let users = self.active();
         let digest = users.digest();
         let number = match &state.revision {
             None => 1,
@@ -76,14 +78,14 @@ impl Snapshot {
 pub(in crate::ha) struct UserSender(Option<Subscription>);
 
 struct Subscription {
-    users: Arc<SetUsers>,
+    users: Arc<ReplicatedUsers>,
     account: Arc<SlaveAccount>,
     changes: watch::Receiver<()>,
 }
 
 impl UserSender {
     pub(in crate::ha) fn new(
-        users: Option<&Arc<SetUsers>>,
+        users: Option<&Arc<ReplicatedUsers>>,
         account: Option<&Arc<SlaveAccount>>,
     ) -> Self {
         let Some((users, account)) = users.zip(account) else {
@@ -113,7 +115,7 @@ impl UserSender {
 
     pub(in crate::ha) async fn send_if_changed(
         &mut self,
-        writing: &mut WriteHalf<'_>,
+        writer: &mut WriteHalf<'_>,
     ) -> Result<(), JoinError> {
         let Some(subscription) = &mut self.0 else {
             return Ok(());
@@ -125,13 +127,13 @@ impl UserSender {
         let users = subscription.users.clone();
         let frames = in_thread(move || users.snapshot().to_frames()).await;
         let frames = frames.map_err(|error| ConnectionError::Io(error.into()))?;
-        // This very change may have replaced the slave's password.
+        // Check the account again: this very change may have replaced the slave's password.
         subscription
             .users
             .check_receiver(&subscription.account)
             .map_err(JoinError::Refused)?;
         for frame in &frames {
-            send(writing, frame).await?;
+            send(writer, frame).await?;
         }
         Ok(())
     }

@@ -99,7 +99,7 @@ pub(crate) fn users(broker: &Arc<Broker>, request: &Command) -> Handled {
     if !control.is_signed_by_admin(request) {
         return Err(UserError::from("only a Super user may back up users".to_owned()).into());
     }
-    if let Some(reason) = broker.replication.why_no_users() {
+    if let Some(reason) = broker.replication.missing_users_problem() {
         return Err(Refusal::error(reason));
     }
     Ok(success(request).with_body(control.users()?.to_json()))

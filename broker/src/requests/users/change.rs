@@ -225,7 +225,7 @@ impl ClientChange<'_> {
             // The master runs an earlier release, or has ACL 2.0 off.
             let edit = self.edit()?;
             may_block(|| {
-                ha.change_own_users(hash_of(self.request), |users| {
+                ha.change_local_users(hash_of(self.request), |users| {
                     self.apply(&edit, users, &mut answer)
                 })
             })?;

@@ -48,7 +48,7 @@ pub(super) fn list(broker: &Arc<Broker>, request: &Command) -> Handled {
         return Err(UserError::from("only a Super user may copy users".to_owned()).into());
     }
     // A first password that the set has retired must not reveal that of the brokers.
-    if with_passwords && let Some(reason) = broker.replication.why_no_users() {
+    if with_passwords && let Some(reason) = broker.replication.missing_users_problem() {
         return Err(UserError::from(reason).into());
     }
     let users = control
