@@ -52,7 +52,7 @@ pub fn restore_archive(
         .and_then(|()| Handle::current().block_on(broker.archiver.restore(inventory, report)))
         // Record the retention settings now: the next start cannot tell that the store comes from a backup, whose
         // messages may have a longer retention time.
-        .and_then(|()| broker.log.record_expiry_terms());
+        .and_then(|()| broker.log.write_expiry_edits());
     broker.log.export_all();
     let closed = broker.store.close();
     restored.map_err(to_start_error)?;

@@ -28,7 +28,7 @@ impl Broker {
             problems.add(NotReady, Kind::Server, Some("the broker is stopping"));
             return problems;
         }
-        let damage = self.log.refuse_while_damaged().err();
+        let damage = self.log.refuse_while_corrupt().err();
         problems.add(NotReady, Kind::Store, damage.map(|refusal| refusal.remark));
         problems.add(
             NotReady,
@@ -84,7 +84,7 @@ impl Broker {
         let access = self.access.as_ref().and_then(|access| access.trouble());
         let registration = self.registration.trouble(&name_servers_of(&config));
         for (kind, reason) in [
-            (Kind::Store, self.log.trouble()),
+            (Kind::Store, self.log.journal_problem()),
             (Kind::Catalog, self.catalog.why_closed()),
             (Kind::Timers, self.waiting.state.problem()),
             (Kind::Replication, rival),

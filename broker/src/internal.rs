@@ -27,7 +27,9 @@ pub use crate::opening::repair_journal;
 /// Returns when a broker no longer holds requests in order to catch up with a catalog.
 pub async fn until_caught_up(running: &Running) {
     let catch_up = &running.broker.log.catch_up;
-    catch_up.until(|state| state.phase != Phase::Waiting).await;
+    catch_up
+        .wait_until(|state| state.phase != Phase::Waiting)
+        .await;
 }
 
 /// Starts the broker of a node. Its health includes these problems and those of the proxy.

@@ -54,7 +54,7 @@ impl Broker {
     pub(crate) fn start_log_tasks(self: &Arc<Self>) {
         self.spawn_all([
             Box::pin(keep_journal(self.clone())),
-            Box::pin(self.log.clone().keep_expiry_terms(self.stopping.clone())),
+            Box::pin(self.log.clone().run_expiry_clock(self.stopping.clone())),
             Box::pin(adopt_readers(self.clone(), self.registrar.peers.clone())),
             Box::pin(self.archiver.clone().run()),
             Box::pin(self.transactions.clone().check_transactions()),
@@ -110,7 +110,7 @@ async fn keep_journal(broker: Arc<Broker>) {
             let outcome = in_thread(move || replication.maintain_journal()).await;
             broker
                 .log
-                .note_tick(outcome.unwrap_or_else(|error| Err(error.into())));
+                .record_tick_outcome(outcome.unwrap_or_else(|error| Err(error.into())));
         }
     }
 }
@@ -130,7 +130,7 @@ async fn precompile_filters(broker: Arc<Broker>) {
 async fn scrub_store(broker: Arc<Broker>) {
     broker
         .scrub
-        .repeat(&broker.store, &broker.config, &broker.stopping)
+        .run(&broker.store, &broker.config, &broker.stopping)
         .await;
 }
 

@@ -19,7 +19,7 @@ impl Archiver {
         let ages = self.log.expiry_clock.ages().ok()?;
         let retention_ms = self
             .retention_hours(topic)
-            .max(self.log.former_hours(topic))
+            .max(self.log.former_retention_hours(topic))
             .saturating_mul(HOUR_MS);
         let segments = self.archived.segments(topic);
         let last = segments

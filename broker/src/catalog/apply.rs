@@ -170,7 +170,7 @@ impl Catalog {
             match change {
                 Change::Topic(_, topic)
                     if matches!(route_changes, RouteChanges::None)
-                        && !self.log.catch_up.has_left(topic) =>
+                        && !self.log.catch_up.is_unassigned(topic) =>
                 {
                     *route_changes = RouteChanges::One(topic.base.clone());
                 }
@@ -195,7 +195,7 @@ impl Catalog {
             .finish_shortenings(&mut writer, &batch.shortenings)?;
         drop(writer);
         if batch.sets_log_retention {
-            self.log.note_requested_time();
+            self.log.on_retention_set_by_request();
         }
         for (key, outcome) in outcomes {
             if outcome.is_ok() {

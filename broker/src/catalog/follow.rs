@@ -45,7 +45,7 @@ impl Catalog {
             .flatten()
             .max()
         {
-            self.log.catch_up.hear_name_server(has_catalog);
+            self.log.catch_up.on_name_server_answer(has_catalog);
         }
     }
 
@@ -65,7 +65,7 @@ impl Catalog {
             tokio::select! {
                 biased;
                 () = self.stopping.cancelled() => return,
-                _ = self.log.catch_up.until(|state| state.term != term) => {}
+                _ = self.log.catch_up.wait_until(|state| state.term != term) => {}
                 _ = tasks => {}
             }
         }
@@ -76,7 +76,7 @@ impl Catalog {
         let caught_up = self
             .log
             .catch_up
-            .until(|state| state.phase != Phase::Waiting);
+            .wait_until(|state| state.phase != Phase::Waiting);
         self.stopping
             .run_until_cancelled(timeout(limit, caught_up))
             .await;

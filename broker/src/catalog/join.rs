@@ -59,7 +59,7 @@ impl Catalog {
         self.log.refuse_on_slave()?;
         self.log.refuse_changes()?;
         // From here on, all changes of settings go through the catalog.
-        self.log.catch_up.hear_name_server(true);
+        self.log.catch_up.on_name_server_answer(true);
         let mut sync = self.lock_sync().await;
         self.catch_up(&mut sync).await?;
         let content = self.content();

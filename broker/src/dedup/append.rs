@@ -12,7 +12,7 @@ use minimq_store::{AppendError, AppendMessage, AppendOutcome, Appended, RoomTick
 use tokio::time::timeout;
 
 use crate::base::{Refusal, may_block};
-use crate::log::records::{ROOM_WAIT, wait_for_room};
+use crate::log::records::{ROOM_TIMEOUT, wait_for_room};
 
 use super::Dedup;
 use super::first_copy::FirstCopy;
@@ -96,12 +96,12 @@ impl Dedup {
                     appending.refuse_incomplete();
                 }
                 Err(Obstacle::NoRoom(ticket)) => {
-                    if timeout(ROOM_WAIT, wait_for_room(&self.store, ticket))
+                    if timeout(ROOM_TIMEOUT, wait_for_room(&self.store, ticket))
                         .await
                         .is_err()
                     {
                         let why = format!(
-                            "the commit log has had no room for {ROOM_WAIT:?}: its disk is too slow, so try again later"
+                            "the commit log has had no room for {ROOM_TIMEOUT:?}: its disk is too slow, so try again later"
                         );
                         appending.refuse(&Refusal::new(response::SYSTEM_BUSY, why), |_| true);
                     }

@@ -9,7 +9,7 @@ use minimq_protocol::timer::{RecallHandle, stored_due_ms};
 use minimq_store::{AppendMessage, AppendResult, PhysicalOffset, QueueOffset};
 
 use crate::base::Refusal;
-use crate::log::records::{message_at, place_of};
+use crate::log::records::{append_result_of, message_at};
 use crate::transaction::real_queue;
 
 use super::Dedup;
@@ -65,7 +65,7 @@ impl Dedup {
         }
         let first = as_appended(&record);
         if !is_commit(&first) {
-            return Ok(Some(self.first_copy(&first, place_of(&record))));
+            return Ok(Some(self.first_copy(&first, append_result_of(&record))));
         }
         // The sender needs the offsets of a half message, but it is the commit that has to be durable.
         let half = self.record_at(record.prepared_transaction_offset());
@@ -74,9 +74,9 @@ impl Dedup {
             .map(|half| FirstCopy {
                 place: AppendResult {
                     queue_offset: QueueOffset(half.queue_offset()),
-                    ..place_of(&record)
+                    ..append_result_of(&record)
                 },
-                ..self.first_copy(&as_appended(&half), place_of(&half))
+                ..self.first_copy(&as_appended(&half), append_result_of(&half))
             }))
     }
 

@@ -237,7 +237,7 @@ impl Replication {
                             wants_to_delete,
                             time,
                         } => {
-                            self.log.note_slave_wants_to_delete(wants_to_delete);
+                            self.log.record_slave_deletion_request(wants_to_delete);
                             (end, time)
                         }
                         Frame::Leave => {

@@ -217,7 +217,7 @@ impl Replication {
         }
         self.role.files.save_set_name(&self.identity.name);
         if join.needs_snapshot {
-            self.log.want_snapshot();
+            self.log.request_snapshot();
         }
         self.slaves
             .begin(peer, Some(join.member), at, at)

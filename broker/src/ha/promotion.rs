@@ -93,7 +93,7 @@ impl Replication {
                 handed_over: false,
             });
         }
-        self.log.refuse_while_damaged()?;
+        self.log.refuse_while_corrupt()?;
         if let Some(reason) = self.promotion_blocker() {
             return Err(Refusal::error(reason));
         }

@@ -111,7 +111,7 @@ impl Replication {
                 RepairAction::GiveUp => {
                     // The part may hold records of the metadata journal. Their changes are still in memory, but without
                     // a new snapshot a restart would miss them.
-                    self.log.want_snapshot();
+                    self.log.request_snapshot();
                     may_block(|| internal::give_up(&self.store, &part))?;
                 }
             }

@@ -17,7 +17,7 @@ use minimq_store::{Store, StoreError};
 
 use crate::base::{MASTER_ID, PeerError, Peers, Target, may_block, name_servers_of};
 use crate::config::BrokerConfig;
-use crate::log::damage::waits_for_copy;
+use crate::log::damage::awaiting_repair_message;
 use crate::log::records::read_bytes;
 
 use super::promotion::members_of_set;
@@ -185,7 +185,7 @@ impl<'a> RepairSources<'a> {
             .as_ref()
             .is_some_and(|all| all.is_subset(&result.without_copy))
         {
-            return RepairAction::Wait(waits_for_copy(&corrupt_range));
+            return RepairAction::Wait(awaiting_repair_message(&corrupt_range));
         }
         match may_block(|| read_local(self.store, first_chunk(&corrupt_range))) {
             Err(error) if part.state == DamageState::Waiting => RepairAction::Wait(format!(

@@ -127,7 +127,7 @@ impl Replication {
                     .master
                     .trouble()
                     .or_else(|| no_master.then(|| super::master::NO_MASTER.to_owned()))
-                    .or_else(|| self.log.trouble()),
+                    .or_else(|| self.log.journal_problem()),
                 ..HaRuntimeInfo::default()
             };
         }
@@ -152,7 +152,7 @@ impl Replication {
             in_sync_slave_nums: i32::try_from(in_sync).unwrap_or(i32::MAX),
             master: true,
             master_commit_log_max_offset: end,
-            trouble: self.slaves.trouble().or_else(|| self.log.trouble()),
+            trouble: self.slaves.trouble().or_else(|| self.log.journal_problem()),
             ..HaRuntimeInfo::default()
         }
     }

@@ -152,7 +152,7 @@ impl Replication {
             return Ok(());
         }
         Ok(self.log.journal.replace_tables(|| {
-            may_block(|| self.log.journal.log().exports.release()).map(|()| replace())
+            may_block(|| self.log.journal.log().exports.mark_for_import()).map(|()| replace())
         })?)
     }
 

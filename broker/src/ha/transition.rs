@@ -263,7 +263,7 @@ impl Replication {
             }
             let epochs = self.store.log_store().epochs();
             let is_intact = epochs.is_none_or(|epoch_state| epoch_state.intact)
-                && self.log.why_unrepaired().is_none();
+                && self.log.unrepaired_corruption().is_none();
             self.role.machine.lock().set_intact(is_intact);
             let unsaved = self.role.machine.lock().unsaved_epoch(committed);
             if let Some(epoch) = unsaved {
@@ -332,7 +332,7 @@ impl Replication {
             Action::NotifyPredecessor { epoch } => self.notify_predecessor(epoch).await,
             Action::SetInSyncSlaves { version, slaves } => self.slaves.agreed(version, slaves),
             Action::BeginEpoch(beginning) => {
-                if let Some(reason) = self.log.why_unrepaired() {
+                if let Some(reason) = self.log.unrepaired_corruption() {
                     return Err(Refusal::error(reason));
                 }
                 let store = self.store.clone();
@@ -418,7 +418,7 @@ impl Replication {
         blocking(move || ha.take_over_tables(is_clean)).await?;
         self.forwarding.end();
         self.slaves.lead(role, log_end);
-        self.log.expiry_clock.note_promotion();
+        self.log.expiry_clock.on_promotion();
         apply_role(&self.config, role, 0);
         self.log
             .catch_up
@@ -470,7 +470,7 @@ impl Replication {
     pub(crate) fn maintain_journal(&self) -> Result<(), Refusal> {
         self.lead_journal_if_master()?;
         self.log
-            .tend(|writer| self.metadata.add_system_items(writer))
+            .maintain(|writer| self.metadata.add_system_items(writer))
     }
 
     /// Makes the journal of a master writable, unless the master still has to restore its log from a slave.

@@ -1,4 +1,6 @@
-//! Whether the tables have caught up with the cluster's catalog. `catalog/` decides that, and the services below it ask here.
+//! Tracks whether this broker's metadata tables have caught up with the catalog (the cluster-wide settings that the
+//! name servers keep). The `catalog` module advances the phase. Other services read it to decide whether to serve
+//! clients, and whether filters and retention may drop messages.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,13 +17,14 @@ use super::Log;
 /// What a broker may do with the settings that it has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Phase {
-    /// Requests wait until it has caught up.
+    /// Requests wait until the broker has caught up.
     Waiting,
-    /// It serves, but drops no messages by a filter or a topic's time. It has waited in vain, or has yet to check its copy.
+    /// The broker serves clients, but drops no messages by a filter or a topic's retention time. Its wait has timed
+    /// out, or it has yet to verify its copy of the catalog.
     Stale,
-    /// It has caught up, or knows of no catalog.
+    /// The broker has caught up, or knows of no catalog.
     Current,
-    /// Its set has to join the catalog first.
+    /// Producers and consumers are refused until this broker set (a master and its slaves) has joined the catalog.
     AdminsOnly,
 }
 
@@ -38,15 +41,15 @@ pub(crate) struct TermPhase {
     pub(crate) phase: Phase,
 }
 
-pub(crate) struct CatchUp {
-    copy: Arc<CatalogCopy>,
+pub(crate) struct CatalogCatchUp {
+    catalog_copy: Arc<CatalogCopy>,
     state: OrderedWatch<TermPhase>,
-    /// This and the next repeat the phase for the paths of messages, which take no lock for it.
+    /// `serves` and `is_current` cache the phase, so that the message paths need no lock.
     serves: AtomicBool,
     is_current: AtomicBool,
     /// A name server has said that the cluster has a catalog.
     is_announced: AtomicBool,
-    has_heard_name_server: AtomicBool,
+    has_name_server_answer: AtomicBool,
     /// This master had caught up as a slave.
     was_current_slave: AtomicBool,
 }
@@ -56,7 +59,7 @@ impl Log {
     pub(crate) fn routed_topics(&self) -> FullTopicTable {
         let mut body = self.tables().topics.to_body();
         let topics = &mut body.topic_config_table;
-        topics.retain(|_, topic| !self.catch_up.has_left(topic));
+        topics.retain(|_, topic| !self.catch_up.is_unassigned(topic));
         if self.catch_up.state().phase == Phase::AdminsOnly {
             // Tools find a broker by its system topics.
             let system = system_topics(&self.config());
@@ -68,10 +71,10 @@ impl Log {
     }
 }
 
-impl CatchUp {
-    pub(super) fn new(copy: Arc<CatalogCopy>) -> Self {
+impl CatalogCatchUp {
+    pub(super) fn new(catalog_copy: Arc<CatalogCopy>) -> Self {
         let catch_up = Self {
-            copy,
+            catalog_copy,
             state: OrderedWatch::new(TermPhase {
                 term: 0,
                 phase: Phase::Current,
@@ -79,7 +82,7 @@ impl CatchUp {
             serves: true.into(),
             is_current: true.into(),
             is_announced: false.into(),
-            has_heard_name_server: false.into(),
+            has_name_server_answer: false.into(),
             was_current_slave: false.into(),
         };
         catch_up.begin_term(catch_up.has_catalog());
@@ -88,7 +91,7 @@ impl CatchUp {
 
     /// Whether the cluster has a catalog, or had one that this set has joined.
     pub(crate) fn has_catalog(&self) -> bool {
-        self.is_announced.load(Ordering::Acquire) || self.copy.version().is_some()
+        self.is_announced.load(Ordering::Acquire) || self.catalog_copy.version().is_some()
     }
 
     /// Whether producers and consumers are served.
@@ -101,7 +104,8 @@ impl CatchUp {
         self.is_current.load(Ordering::Acquire)
     }
 
-    /// Whether this master waits after a failover. After a start, its tables may also have been edited by hand.
+    /// Whether this master is waiting after a failover, as opposed to a start, before which its tables may have been
+    /// edited by hand.
     pub(crate) fn waits_after_failover(&self) -> bool {
         self.state().phase == Phase::Waiting && self.was_current_slave.load(Ordering::Acquire)
     }
@@ -110,39 +114,43 @@ impl CatchUp {
         self.state.get()
     }
 
-    pub(crate) async fn until(&self, is_reached: impl Fn(TermPhase) -> bool) -> TermPhase {
+    pub(crate) async fn wait_until(&self, is_reached: impl Fn(TermPhase) -> bool) -> TermPhase {
         self.state.until(is_reached).await
     }
 
     /// Whether the catalog has taken a topic away from this set, which only keeps its messages.
-    pub(crate) fn has_left(&self, topic: &TopicConfig) -> bool {
+    pub(crate) fn is_unassigned(&self, topic: &TopicConfig) -> bool {
         Placement::of(topic) == Placement::NONE && self.has_catalog()
     }
 
-    /// Takes what a name server says. A broker that has served before there was a catalog goes on.
-    pub(crate) fn hear_name_server(&self, has_catalog: bool) {
-        let is_start = !self.has_heard_name_server.swap(true, Ordering::AcqRel);
+    /// Records whether a name server has a catalog. A broker that was already serving when the catalog appeared keeps
+    /// serving.
+    pub(crate) fn on_name_server_answer(&self, has_catalog: bool) {
+        let is_start = !self.has_name_server_answer.swap(true, Ordering::AcqRel);
         if has_catalog
             && !self.is_announced.swap(true, Ordering::AcqRel)
-            && self.copy.version().is_none()
+            && self.catalog_copy.version().is_none()
         {
             self.begin_term(is_start);
         }
     }
 
-    /// The leader of the name servers has no catalog.
+    /// Called when the leader of the name servers turns out to have no catalog.
     pub(crate) fn withdraw_announcement(&self) {
         self.is_announced.store(false, Ordering::Release);
     }
 
-    /// This broker becomes master. In a handover it has all that the old master had.
+    /// Called when this broker becomes master. After a handover it need not wait, since it has all that the old master
+    /// had.
     pub(crate) fn lead(&self, is_handover: bool) {
         self.was_current_slave
             .store(self.is_current(), Ordering::Release);
-        self.begin_term(!is_handover && (self.copy.version().is_some() || !self.is_current()));
+        self.begin_term(
+            !is_handover && (self.catalog_copy.version().is_some() || !self.is_current()),
+        );
     }
 
-    /// This broker is no longer master.
+    /// Called when this broker is no longer master.
     pub(crate) fn follow(&self) {
         self.begin_term(false);
     }
@@ -156,7 +164,7 @@ impl CatchUp {
         });
     }
 
-    /// Changes the phase, unless the term is over. Returns the phase before.
+    /// Changes the phase, unless `term` is over. Returns the previous phase.
     pub(crate) fn advance(&self, term: u64, next: impl FnOnce(Phase) -> Phase) -> Phase {
         let mut before = Phase::Current;
         self.change(|state| {

@@ -1,4 +1,6 @@
-//! Completes the tables of a journal with gaps from the exported files. These may be some seconds older than the last change.
+//! Part of journal repair. When records of the journal (the metadata changes in the commit log) are lost, this fills in
+//! topics, groups and offsets from the JSON files that the broker exports to `config/`. Those files may be some seconds
+//! older than the last change.
 
 use minimq_common::atomic_file::AtomicFileError;
 use minimq_protocol::body::{ConsumerOffsetWrapper, DelayOffsetWrapper};
@@ -8,7 +10,7 @@ use crate::log::exports::{DELAYS, Exports, GROUPS, OFFSETS, TOPICS};
 use crate::log::journal::{Journal, StoreLog};
 use crate::state::{Item, OffsetTable, Table};
 
-/// Returns what the files have changed, line by line.
+/// Merges the exported files into the tables. Returns a line for the operator about each restored or removed item.
 pub(crate) fn complete_from_exports(
     journal: &Journal<StoreLog>,
 ) -> Result<Vec<String>, AtomicFileError> {
@@ -16,7 +18,8 @@ pub(crate) fn complete_from_exports(
     let tables = journal.tables();
     let mut lines = complete_table(exports, TOPICS, &tables.topics)?;
     lines.extend(complete_table(exports, GROUPS, &tables.groups)?);
-    // An exported offset was right at some time, so it skips no message. One of the journal may be from before a lost reset.
+    // Prefer the exported offsets: they were valid at some time, so they skip no message. An offset in the journal may
+    // predate a reset whose record is lost.
     let exported = read_saved(
         &exports.path(OFFSETS),
         decode_table::<ConsumerOffsetWrapper>,
@@ -39,7 +42,8 @@ pub(crate) fn complete_from_exports(
     Ok(lines)
 }
 
-/// A file that is as new as the table replaces it. An older one only adds what the table lacks.
+/// Merges one file into its table. A file that is at least as new as the table replaces it; an older file only adds
+/// missing items.
 fn complete_table<V: Item>(
     exports: &Exports,
     file: &str,
@@ -48,19 +52,20 @@ fn complete_table<V: Item>(
     let Some((version, mut items)) = read_saved(&exports.path(file), V::read)? else {
         return Ok(Vec::new());
     };
-    let (known_version, known) = table.entries();
-    let added = items.keys().filter(|name| !known.contains_key(*name));
+    let (current_version, current) = table.entries();
+    let added = items.keys().filter(|name| !current.contains_key(*name));
     let mut lines: Vec<String> = added
         .map(|name| format!("{name} is restored from {file}"))
         .collect();
-    if version.counter >= known_version.counter {
-        let gone = known.keys().filter(|name| !items.contains_key(*name));
-        lines
-            .extend(gone.map(|name| format!("{name} is removed, because {file} does not have it")));
+    if version.counter >= current_version.counter {
+        let removed = current.keys().filter(|name| !items.contains_key(*name));
+        lines.extend(
+            removed.map(|name| format!("{name} is removed, because {file} does not have it")),
+        );
         table.replace(version, items);
     } else {
-        items.extend(known);
-        table.replace(known_version, items);
+        items.extend(current);
+        table.replace(current_version, items);
     }
     Ok(lines)
 }

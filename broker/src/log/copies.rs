@@ -1,4 +1,6 @@
-//! Appends copies of messages that wait, for their time or for the end of their transaction.
+//! Appends copies of waiting (delayed, timed or transactional) messages to the commit log, to deliver them or to move
+//! them out of an old file. Each copy names its original (its `Origin`), from which the metadata journal learns that
+//! the original is done.
 
 use minimq_store::{AppendMessage, AppendOutcome, Author, internal};
 
@@ -10,45 +12,46 @@ use super::Log;
 
 /// How full the disk may be for the copy of a waiting message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum CopyRoom {
+pub(crate) enum DiskAllowance {
+    /// The disk usage limit applies, as for a producer's send.
     AsForSends,
-    /// Above its limit too, since the message keeps its log file until it is copied.
+    /// The limit may be exceeded, since the message pins its log file until it is copied.
     AboveLimit,
-    /// The message keeps the oldest file, which is to be deleted.
+    /// The reserved space may be used too: the message pins the oldest file, which is to be deleted.
     Reserve,
 }
 
 impl Log {
-    /// The right to append copies of waiting messages. Refused while the store refuses messages.
-    pub(crate) fn copier(&self) -> Result<Writer<'_, StoreLog>, Refusal> {
+    /// Locks the journal for appending copies. Fails while the store refuses messages.
+    pub(crate) fn writer_for_copies(&self) -> Result<Writer<'_, StoreLog>, Refusal> {
         self.refuse_messages()?;
         self.journal.writer()
     }
 
-    /// Appends copies, all or none, and notes the progress that their origins stand for.
+    /// Appends the copies atomically, and records that their originals are done.
     pub(crate) fn append_copies(
         &self,
         writer: &mut Writer<'_, StoreLog>,
         copies: &[AppendMessage<'_>],
     ) -> Result<Vec<AppendOutcome>, Refusal> {
         debug_assert!(copies.iter().skip(1).all(|copy| copy.joins_previous));
-        self.append_copies_as(CopyRoom::AsForSends, writer, copies)
+        self.append_copies_as(DiskAllowance::AsForSends, writer, copies)
     }
 
     /// As [`Log::append_copies`], but each copy may be stored without the others.
     pub(crate) fn append_copies_as(
         &self,
-        room: CopyRoom,
+        allowance: DiskAllowance,
         writer: &mut Writer<'_, StoreLog>,
         copies: &[AppendMessage<'_>],
     ) -> Result<Vec<AppendOutcome>, Refusal> {
         writer.before_copies()?;
-        let author = match room {
-            CopyRoom::AsForSends => Author::Producer,
-            CopyRoom::AboveLimit | CopyRoom::Reserve => Author::Timer,
+        let author = match allowance {
+            DiskAllowance::AsForSends => Author::Producer,
+            DiskAllowance::AboveLimit | DiskAllowance::Reserve => Author::Timer,
         };
-        // Only the holder of the writer appends copies, so this counts for no others.
-        internal::lend_reserve(&self.store, room == CopyRoom::Reserve);
+        // Only the holder of the writer appends copies, so no other append gets the reserve.
+        internal::lend_reserve(&self.store, allowance == DiskAllowance::Reserve);
         let outcomes = append(&self.store, author, copies);
         for (copy, stored) in copies.iter().zip(&outcomes) {
             let Ok(stored) = stored else { continue };

@@ -1,5 +1,5 @@
-//! A change is appended, and then waits for the disk and for slaves as `flushDiskType` and `brokerRole` say. No request that changes
-//! anything is answered with 0 before that.
+//! Waits until an appended message or metadata change is durable: fsynced and replicated to slaves, as far as
+//! `flushDiskType` and `brokerRole` require. No request that changes anything is answered with `SUCCESS` before that.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,63 +14,66 @@ use crate::config::{BrokerConfig, BrokerRole, FlushDiskType};
 
 use super::Log;
 
-/// What records that were just appended wait for.
+/// What must happen before newly appended records are durable.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Awaited {
-    pub(crate) disk: bool,
-    /// How long they wait for slaves. `None`: they do not.
-    slaves_until: Option<Instant>,
-    /// They should wait for a slave, but there is none.
+pub(crate) struct DurabilityWait {
+    pub(crate) needs_fsync: bool,
+    /// Deadline of the wait for slaves. `None` if the records do not wait for slaves.
+    slave_deadline: Option<Instant>,
+    /// Replication is required, but no slave is available.
     pub(crate) lacks_slave: bool,
 }
 
-impl Awaited {
+impl DurabilityWait {
     /// Whether there is anything to wait for.
-    pub(crate) fn any(&self) -> bool {
-        self.disk || self.slaves_until.is_some()
+    pub(crate) fn must_wait(&self) -> bool {
+        self.needs_fsync || self.slave_deadline.is_some()
     }
 }
 
-/// The end of a wait: `SUCCESS`, `FLUSH_DISK_TIMEOUT` or `FLUSH_SLAVE_TIMEOUT`. An error: the disk has failed.
-pub(crate) type Waited = Result<i32, Refusal>;
+/// The outcome of a wait: `SUCCESS`, `FLUSH_DISK_TIMEOUT` or `FLUSH_SLAVE_TIMEOUT`, or an error if the disk has failed.
+pub(crate) type WaitOutcome = Result<i32, Refusal>;
 
 impl Log {
-    /// What records wait for whose append began at `begun`.
-    pub(crate) fn awaited(&self, config: &BrokerConfig, begun: Instant) -> Awaited {
-        let keys = &config.store;
-        let is_copied = keys.broker_role == BrokerRole::SyncMaster;
-        let has_slave = is_copied
+    /// Returns the wait that is required for records whose append began at `started`.
+    pub(crate) fn required_wait(&self, config: &BrokerConfig, started: Instant) -> DurabilityWait {
+        let store_config = &config.store;
+        let needs_replication = store_config.broker_role == BrokerRole::SyncMaster;
+        let has_slave = needs_replication
             && self.slaves.are_near(
                 self.store.log().max_offset().get(),
-                keys.ha_slave_fallbehind_max,
+                store_config.ha_slave_fallbehind_max,
             );
-        // Such a master takes nothing without a slave, so it has just stepped down. The wait fails at once.
-        let is_replaced =
-            is_copied && !has_slave && keys.enable_controller_mode && keys.min_in_sync_replicas > 1;
-        let timeout = Duration::from_millis(keys.slave_timeout.max(0) as u64);
-        Awaited {
-            disk: keys.flush_disk_type == FlushDiskType::SyncFlush,
-            slaves_until: has_slave
-                .then(|| begun + timeout)
-                .or(is_replaced.then_some(begun)),
-            lacks_slave: is_copied && !has_slave && !is_replaced,
+        // An elected master with `minInSyncReplicas` above 1 accepts nothing without a slave, so it must have just
+        // stepped down. The wait fails at once.
+        let is_replaced = needs_replication
+            && !has_slave
+            && store_config.enable_controller_mode
+            && store_config.min_in_sync_replicas > 1;
+        let timeout = Duration::from_millis(store_config.slave_timeout.max(0) as u64);
+        DurabilityWait {
+            needs_fsync: store_config.flush_disk_type == FlushDiskType::SyncFlush,
+            slave_deadline: has_slave
+                .then(|| started + timeout)
+                .or(is_replaced.then_some(started)),
+            lacks_slave: needs_replication && !has_slave && !is_replaced,
         }
     }
 
-    /// Calls `then` when the log is on disk and on the slaves up to `end`, as far as that is awaited. A result about slaves
-    /// replaces one about the disk.
+    /// Calls `on_done` when the log up to `end` is on disk and on the slaves, as far as `required`. A slave timeout
+    /// takes precedence over a disk timeout.
     pub(crate) fn when_durable(
         self: &Arc<Self>,
         end: i64,
-        awaited: Awaited,
-        then: impl FnOnce(&Self, Waited) + Send + 'static,
+        required: DurabilityWait,
+        on_done: impl FnOnce(&Self, WaitOutcome) + Send + 'static,
     ) {
         let log = self.clone();
-        let for_slaves = move |waited: Waited| match (waited, awaited.slaves_until) {
+        let wait_for_slaves = move |result: WaitOutcome| match (result, required.slave_deadline) {
             (Ok(code), Some(deadline)) => {
                 let waiter = log.clone();
                 let waiter = move |in_time| {
-                    then(
+                    on_done(
                         &waiter,
                         Ok(if in_time {
                             code
@@ -81,13 +84,13 @@ impl Log {
                 };
                 log.slaves.wait(end, deadline, Box::new(waiter));
             }
-            (waited, _) => then(&log, waited),
+            (result, _) => on_done(&log, result),
         };
-        if !awaited.disk {
-            return for_slaves(Ok(response::SUCCESS));
+        if !required.needs_fsync {
+            return wait_for_slaves(Ok(response::SUCCESS));
         }
         let waiter = move |outcome: FlushOutcome| {
-            for_slaves(match outcome {
+            wait_for_slaves(match outcome {
                 FlushOutcome::Flushed => Ok(response::SUCCESS),
                 FlushOutcome::TimedOut => Ok(response::FLUSH_DISK_TIMEOUT),
                 FlushOutcome::Failed(cause) => Err(Refusal::unavailable(
@@ -100,23 +103,28 @@ impl Log {
             .wait_flushed(PhysicalOffset(end), Box::new(waiter));
     }
 
-    /// Stock producers take a slave's timeout for a success. Where a failover may lose the message, they get an error, and send it again.
-    pub(crate) fn for_producer(&self, waited: Waited) -> Waited {
-        let code = waited?;
-        let keys = &self.config.get().store;
-        let may_be_lost = || keys.min_in_sync_replicas > 1 || self.refuse_changes().is_err();
-        if code == response::FLUSH_SLAVE_TIMEOUT && keys.enable_controller_mode && may_be_lost() {
-            let why = "the slaves have not confirmed the message, so a failover may lose it: send it again";
-            return Err(Refusal::unavailable(RefusalKind::Unconfirmed, why));
+    /// Turns a slave timeout into an error if a failover may lose the message. RocketMQ producers treat that timeout as
+    /// a success, but resend after an error.
+    pub(crate) fn for_producer(&self, result: WaitOutcome) -> WaitOutcome {
+        let code = result?;
+        let store_config = &self.config.get().store;
+        let may_be_lost =
+            || store_config.min_in_sync_replicas > 1 || self.refuse_changes().is_err();
+        if code == response::FLUSH_SLAVE_TIMEOUT
+            && store_config.enable_controller_mode
+            && may_be_lost()
+        {
+            let reason = "the slaves have not confirmed the message, so a failover may lose it: send it again";
+            return Err(Refusal::unavailable(RefusalKind::Unconfirmed, reason));
         }
         Ok(code)
     }
 
-    /// To be called before a change whose answer waits for it.
+    /// Captures the durability requirements. Call this before making a change whose answer waits for durability.
     pub(crate) fn begin_change(&self) -> Durability {
         Durability {
             config: self.config.to_arc(),
-            is_synced: false,
+            forces_fsync: false,
             needs_slave: true,
         }
     }
@@ -127,25 +135,26 @@ impl Log {
 #[derive(Clone)]
 pub(crate) struct Durability {
     config: Arc<BrokerConfig>,
-    is_synced: bool,
+    forces_fsync: bool,
     needs_slave: bool,
 }
 
 impl Durability {
-    /// Also with `ASYNC_FLUSH` it is on disk.
+    /// Requires an fsync even with `ASYNC_FLUSH`.
     pub(crate) fn synced(self) -> Self {
         Self {
-            is_synced: true,
+            forces_fsync: true,
             ..self
         }
     }
 
-    /// For a change that ends at this offset of the log.
+    /// Binds the requirements to a change that ends at the log offset `end`.
     pub(crate) fn until(self, end: i64) -> PendingChange {
         PendingChange(Some((self, end)))
     }
 
-    /// A `SYNC_MASTER` that may accept messages without a slave answers with 0 then. For what consumers cannot go on without.
+    /// Lets the change succeed on a `SYNC_MASTER` that may accept messages without a slave, and has none. Meant for
+    /// changes without which consumers cannot continue.
     pub(crate) fn allow_without_slave(self) -> Self {
         Self {
             needs_slave: false,
@@ -155,35 +164,35 @@ impl Durability {
 
     /// Whether an appended change may be answered at once.
     pub(crate) fn is_met(&self, log: &Log) -> bool {
-        let awaited = self.awaited(log);
-        !awaited.any() && !awaited.lacks_slave && !self.config.is_slave()
+        let required = self.required_wait(log);
+        !required.must_wait() && !required.lacks_slave && !self.config.is_slave()
     }
 
-    /// Whether it needs a slave, and there is none.
+    /// Whether the change needs a slave, and there is none.
     pub(crate) fn lacks_slave(&self, log: &Log) -> bool {
-        self.awaited(log).lacks_slave
+        self.required_wait(log).lacks_slave
     }
 
-    fn awaited(&self, log: &Log) -> Awaited {
-        let awaited = log.awaited(&self.config, Instant::now());
-        Awaited {
-            disk: awaited.disk || self.is_synced,
-            lacks_slave: awaited.lacks_slave && (self.needs_slave || log.config.get().is_slave()),
-            ..awaited
+    fn required_wait(&self, log: &Log) -> DurabilityWait {
+        let required = log.required_wait(&self.config, Instant::now());
+        DurabilityWait {
+            needs_fsync: required.needs_fsync || self.forces_fsync,
+            lacks_slave: required.lacks_slave && (self.needs_slave || log.config.get().is_slave()),
+            ..required
         }
     }
 
     /// Returns when the log is durable up to `end`, or with the reason why that is not known.
     pub(crate) async fn wait(&self, log: &Arc<Log>, end: i64) -> Result<(), Refusal> {
         if self.config.is_slave() {
-            let why = "This broker became master while it made the change: try again";
-            return Err(Refusal::unavailable(RefusalKind::Unconfirmed, why));
+            let reason = "This broker became master while it made the change: try again";
+            return Err(Refusal::unavailable(RefusalKind::Unconfirmed, reason));
         }
-        let awaited = self.awaited(log);
-        let (done, waited) = tokio::sync::oneshot::channel();
-        log.when_durable(end, awaited, |_, waited| _ = done.send(waited));
+        let required = self.required_wait(log);
+        let (done, result) = tokio::sync::oneshot::channel();
+        log.when_durable(end, required, |_, result| _ = done.send(result));
         let closed = |_| Refusal::unavailable(RefusalKind::Stopping, AppendError::Closed);
-        verdict(waited.await.map_err(closed)??, awaited)
+        code_to_result(result.await.map_err(closed)??, required)
     }
 }
 
@@ -195,14 +204,14 @@ impl PendingChange {
     /// Nothing was changed.
     pub(crate) const NONE: Self = Self(None);
 
-    /// Whether it may be answered at once.
+    /// Whether the change may be answered at once.
     pub(crate) fn is_durable(&self, log: &Log) -> bool {
         self.0
             .as_ref()
             .is_none_or(|(durability, _)| durability.is_met(log))
     }
 
-    /// Returns when it is durable, or with the reason why that is not known.
+    /// Returns when the change is durable, or with the reason why that is not known.
     pub(crate) async fn wait(&self, log: &Arc<Log>) -> Result<(), Refusal> {
         match &self.0 {
             Some((durability, end)) => durability.wait(log, *end).await,
@@ -211,9 +220,9 @@ impl PendingChange {
     }
 }
 
-fn verdict(code: i32, awaited: Awaited) -> Result<(), Refusal> {
-    let (code, kind, why) = match code {
-        response::SUCCESS if !awaited.lacks_slave => return Ok(()),
+fn code_to_result(code: i32, required: DurabilityWait) -> Result<(), Refusal> {
+    let (code, kind, reason) = match code {
+        response::SUCCESS if !required.lacks_slave => return Ok(()),
         response::SUCCESS => (
             response::SLAVE_NOT_AVAILABLE,
             RefusalKind::NoSlave,
@@ -231,7 +240,7 @@ fn verdict(code: i32, awaited: Awaited) -> Result<(), Refusal> {
         ),
     };
     let remark = format!(
-        "the master has made the change, but {why}: the change is lost if the master is lost now"
+        "the master has made the change, but {reason}: the change is lost if the master is lost now"
     );
     Err(Refusal::new(code, remark).of_kind(kind))
 }

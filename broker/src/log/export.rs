@@ -1,4 +1,5 @@
-//! Exports the tables to their files, from time to time and at a stop.
+//! Exports the metadata tables (topics, groups, consumer offsets and delay offsets) to RocketMQ's JSON files in
+//! `config/`, periodically and at shutdown. The journal in the commit log remains the source of truth.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,16 +15,16 @@ use crate::state::Tables;
 
 use super::Log;
 
-/// Exporting a table takes at most this fraction of the time.
-const REST: u32 = 20;
+/// Two exports of a table are at least this many times the duration of an export apart.
+const THROTTLE_FACTOR: u32 = 20;
 
 /// When a file is exported next, and the version of its table at the last export.
 #[derive(Clone, Copy)]
 struct Schedule {
     name: &'static str,
-    rested: Instant,
-    last: Instant,
-    exported: Option<DataVersion>,
+    throttled_until: Instant,
+    last_check: Instant,
+    exported_version: Option<DataVersion>,
 }
 
 impl Log {
@@ -36,9 +37,9 @@ impl Log {
         let now = Instant::now();
         let mut files = [TOPICS, GROUPS, OFFSETS, DELAYS].map(|name| Schedule {
             name,
-            rested: now,
-            last: now,
-            exported: None,
+            throttled_until: now,
+            last_check: now,
+            exported_version: None,
         });
         loop {
             let first = files.iter().map(|file| self.next_export(file)).min();
@@ -54,53 +55,54 @@ impl Log {
                 files
             });
             match exporting.await {
-                Ok(later) => files = later,
+                Ok(updated) => files = updated,
                 Err(error) => return tracing::error!(%error, "the tables are no longer exported"),
             }
         }
     }
 
     fn next_export(&self, file: &Schedule) -> Instant {
-        let keys = self.config.get();
+        let config = self.config.get();
         let period = match file.name {
-            DELAYS => keys.store.flush_delay_offset_interval,
-            _ => keys.broker.flush_consumer_offset_interval,
+            DELAYS => config.store.flush_delay_offset_interval,
+            _ => config.broker.flush_consumer_offset_interval,
         };
-        file.rested
-            .max(file.last + Duration::from_millis(period.max(100) as u64))
+        file.throttled_until
+            .max(file.last_check + Duration::from_millis(period.max(100) as u64))
     }
 
     fn export_if_due(&self, file: &mut Schedule) {
-        let begun = Instant::now();
-        if self.next_export(file) > begun {
+        let started = Instant::now();
+        if self.next_export(file) > started {
             return;
         }
-        let counted = |counter| DataVersion {
+        let version_from_counter = |counter| DataVersion {
             counter,
             timestamp: 0,
         };
         let version = Some(match file.name {
             TOPICS => self.tables().topics.version(),
             GROUPS => self.tables().groups.version(),
-            OFFSETS => counted(self.tables().offsets.changes()),
-            _ => counted(self.tables().delay.to_wrapper().offset_table.values().sum()),
+            OFFSETS => version_from_counter(self.tables().offsets.changes()),
+            _ => version_from_counter(self.tables().delay.to_wrapper().offset_table.values().sum()),
         });
-        if file.exported != version && self.export(file.name) {
-            file.exported = version;
+        if file.exported_version != version && self.export(file.name) {
+            file.exported_version = version;
         }
-        file.last = begun;
-        file.rested = begun + begun.elapsed() * REST;
+        file.last_check = started;
+        file.throttled_until = started + started.elapsed() * THROTTLE_FACTOR;
     }
 
-    /// Writes a file. A failure is logged.
+    /// Writes a file, and returns whether that succeeded. A failure is logged.
     fn export(&self, name: &'static str) -> bool {
-        // A repair needs the files as they were before the gap was found.
+        // If the journal has lost records (a gap), its repair needs the files as they were before.
         if self.journal.gap().is_some() {
             return false;
         }
         let content = || {
             let content = table_json(self.tables(), name, Fastjson);
-            // RocketMQ would trust a progress whose messages a power cut has removed. The store logs a failed sync.
+            // Fsync the log first: RocketMQ would trust offsets whose messages a power cut has removed. The store logs
+            // a failed fsync.
             if matches!(name, OFFSETS | DELAYS) {
                 let _ = self.store.log_store().flush();
             }
@@ -112,7 +114,7 @@ impl Log {
             .is_ok()
     }
 
-    /// Exports everything, for a stop.
+    /// Exports all tables, at shutdown.
     pub(crate) fn export_all(&self) {
         for name in [TOPICS, GROUPS, OFFSETS, DELAYS] {
             self.export(name);

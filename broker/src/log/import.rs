@@ -1,4 +1,6 @@
-//! Reads tables from their files at a start, if somebody else has written them.
+//! At startup, imports the metadata tables (topics, groups and offsets) from the JSON files in `config/`, if an
+//! operator, RocketMQ or an earlier release has written them. Otherwise the tables come from the journal, the metadata
+//! records in the commit log.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -21,18 +23,18 @@ use super::export::table_json;
 use super::exports::legacy;
 
 /// How many of the changes that a file makes are logged.
-const NAMED: usize = 100;
+const MAX_LOGGED_CHANGES: usize = 100;
 
 /// Replaces each table whose file somebody else has written, and all of them if the log has no journal.
-pub(crate) fn take_files(
+pub(crate) fn import_files(
     journal: &Journal<StoreLog>,
-    keys: &BrokerConfig,
+    config: &BrokerConfig,
     now_ms: i64,
 ) -> Result<(), AtomicFileError> {
     let exports = &journal.log().exports;
     let tables = journal.tables();
     // The files of an earlier release lag behind the log if it was the slave of a master with a journal.
-    if !exports.has_list()
+    if !exports.has_checksum_file()
         && journal
             .last_record()
             .is_some_and(|at| journal.log().is_in_last_epoch(at))
@@ -45,7 +47,7 @@ pub(crate) fn take_files(
             continue;
         }
         let path = exports.path(name);
-        if has_journal && !replaces_table(name, &path, journal.log(), keys) {
+        if has_journal && !replaces_table(name, &path, journal.log(), config) {
             continue;
         }
         let content = || {
@@ -55,8 +57,10 @@ pub(crate) fn take_files(
         let before = has_journal.then(content);
         journal.replace_tables(|| {
             match name {
-                TOPICS => take_table(exports, name, &tables.topics, system_topics(keys), now_ms)?,
-                GROUPS => take_table(exports, name, &tables.groups, system_groups(), now_ms)?,
+                TOPICS => {
+                    import_table(exports, name, &tables.topics, system_topics(config), now_ms)?
+                }
+                GROUPS => import_table(exports, name, &tables.groups, system_groups(), now_ms)?,
                 OFFSETS => tables.replace_offsets(
                     read_saved(&path, decode_table::<ConsumerOffsetWrapper>)?.unwrap_or_default(),
                 ),
@@ -73,41 +77,44 @@ pub(crate) fn take_files(
     Ok(())
 }
 
-/// No checksum tells an edit from damage, so an operator has to see what a file has changed.
+/// Logs what an imported file has changed. No checksum can distinguish an edit from corruption, so an operator has to
+/// see this.
 fn log_changes(path: &Path, before: &Value, after: &Value) {
     let mut changes = Vec::new();
     list_changes("", before, after, &mut changes);
     changes.retain(|change| !change.starts_with("/dataVersion"));
     if !changes.is_empty() {
-        let some = changes[..changes.len().min(NAMED)].join("; ");
-        tracing::warn!(path = %path.display(), count = changes.len(), "the file changes values of the journal: {some}");
+        let listed = changes[..changes.len().min(MAX_LOGGED_CHANGES)].join("; ");
+        tracing::warn!(path = %path.display(), count = changes.len(), "the file changes values of the journal: {listed}");
     }
 }
 
-fn list_changes(place: &str, before: &Value, after: &Value, changes: &mut Vec<String>) {
+fn list_changes(json_path: &str, before: &Value, after: &Value, changes: &mut Vec<String>) {
     match (before, after) {
         _ if before == after => {}
         (Value::Object(old), Value::Object(new)) => {
             for key in old.keys().chain(new.keys()).collect::<BTreeSet<_>>() {
                 list_changes(
-                    &format!("{place}/{key}"),
+                    &format!("{json_path}/{key}"),
                     &before[key],
                     &after[key],
                     changes,
                 );
             }
         }
-        (Value::Null, _) => changes.push(format!("{place} is added as {after}")),
-        (_, Value::Null) => changes.push(format!("{place} is removed and was {before}")),
-        _ => changes.push(format!("{place} from {before} to {after}")),
+        (Value::Null, _) => changes.push(format!("{json_path} is added as {after}")),
+        (_, Value::Null) => changes.push(format!("{json_path} is removed and was {before}")),
+        _ => changes.push(format!("{json_path} from {before} to {after}")),
     }
 }
 
-/// Whether a file that somebody else has written counts for more than the journal. Logs what becomes of it.
-fn replaces_table(name: &str, path: &Path, log: &StoreLog, keys: &BrokerConfig) -> bool {
-    let Some(why) = damage(name, path).or_else(|| why_no_edits(log, keys).map(str::to_owned))
+/// Whether a file that this broker did not export takes precedence over the journal. Logs the decision, and quarantines
+/// a refused file.
+fn replaces_table(name: &str, path: &Path, log: &StoreLog, config: &BrokerConfig) -> bool {
+    let Some(reason) =
+        validation_error(name, path).or_else(|| edit_refusal(log, config).map(str::to_owned))
     else {
-        let unless = if keys.store.enable_controller_mode {
+        let unless = if config.store.enable_controller_mode {
             ", unless this broker becomes a slave"
         } else {
             ""
@@ -115,27 +122,28 @@ fn replaces_table(name: &str, path: &Path, log: &StoreLog, keys: &BrokerConfig) 
         tracing::warn!(path = %path.display(), "the file is not as this broker exported it: its content replaces the table{unless}");
         return true;
     };
-    let aside = path.with_extension("json.refused");
-    let _ = std::fs::copy(path, &aside);
-    tracing::error!(path = %path.display(), "the file is not used ({why}): the table comes from the journal, and the file is kept as {}", aside.display());
+    let quarantine_path = path.with_extension("json.refused");
+    let _ = std::fs::copy(path, &quarantine_path);
+    tracing::error!(path = %path.display(), "the file is not used ({reason}): the table comes from the journal, and the file is kept as {}", quarantine_path.display());
     false
 }
 
-/// Why this broker takes no edited file.
-fn why_no_edits(log: &StoreLog, keys: &BrokerConfig) -> Option<&'static str> {
-    if keys.store.enable_controller_mode {
-        // Damage looks like an edit, and would replace the sound tables of all members if this one were elected.
-        (log.has_epochs() && log.exports.has_sums()).then_some(
+/// Why this broker accepts no edited file, if so.
+fn edit_refusal(log: &StoreLog, config: &BrokerConfig) -> Option<&'static str> {
+    if config.store.enable_controller_mode {
+        // Corruption looks like an edit, and would replace the intact tables of all replicas if this broker were
+        // elected.
+        (log.has_epochs() && log.exports.has_checksums()).then_some(
             "it is damaged or was edited, and a set with elections takes changes only from requests such as those of mqadmin",
         )
     } else {
-        (keys.is_slave() && log.exports.has_list())
+        (config.is_slave() && log.exports.has_checksum_file())
             .then_some("a slave has the tables of its master")
     }
 }
 
-/// Why a file that is there is not valid. Its backup is older than the journal.
-fn damage(name: &str, path: &Path) -> Option<String> {
+/// Why an existing file is invalid, if it is. Its backup is no substitute, being older than the journal.
+fn validation_error(name: &str, path: &Path) -> Option<String> {
     let bytes = std::fs::read(path).ok()?;
     let json = user_text::decode(&bytes);
     let (table, error) = match name {
@@ -156,16 +164,16 @@ fn damage(name: &str, path: &Path) -> Option<String> {
         .or_else(|| lacks_table().then(|| format!("it has no {table}")))
 }
 
-fn take_table<V: Item>(
+fn import_table<V: Item>(
     exports: &Exports,
     name: &str,
     table: &Table<V>,
-    always: impl IntoIterator<Item = V>,
+    built_in: impl IntoIterator<Item = V>,
     now_ms: i64,
 ) -> Result<(), AtomicFileError> {
     let path = exports.path(name);
     let named = |item: V| (item.name().to_owned(), item.into());
-    let mut items: Entries<V> = always.into_iter().map(named).collect();
+    let mut items: Entries<V> = built_in.into_iter().map(named).collect();
     let version = read_saved(&path, V::read)?.map(|(version, saved)| {
         items.extend(saved);
         version
@@ -176,8 +184,8 @@ fn take_table<V: Item>(
     };
     let version = legacy::replay::<V>(&path, version, &mut items)?.unwrap_or(first);
     for (name, entry) in &mut items {
-        for why in V::remove_unsupported(&mut entry.extras) {
-            tracing::warn!(path = %path.display(), "{name} loses an attribute: {why}");
+        for reason in V::remove_unsupported(&mut entry.extras) {
+            tracing::warn!(path = %path.display(), "{name} loses an attribute: {reason}");
         }
     }
     table.replace(version, items);

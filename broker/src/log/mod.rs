@@ -1,16 +1,18 @@
-//! The one way into the log: the store, the journal, and the waits for the disk and for slaves.
+//! The layer through which the broker writes to the commit log. It joins the store, the waits for fsync and
+//! replication, and the *journal*: the records in the commit log from which the metadata tables (topics, groups,
+//! offsets and more) are built.
 //!
 //! | module | what |
 //! |---|---|
-//! | `records` | single records |
+//! | `records` | builds, appends and reads single records |
 //! | `exports` | the files in `config/`, in RocketMQ's form |
 //! | `journal` | builds the tables from the log, and is the only way to change them |
 //! | `slaves` | the connected slaves, and the changes that wait for them |
 //! | `durable` | when a change may be answered |
 //! | `catch_up` | whether the tables have caught up with the cluster's catalog |
-//! | `copies` | appends copies of waiting messages |
-//! | `damage` | what is refused while a damaged part waits for a copy |
-//! | `keeper` | the work on the journal that no request asks for |
+//! | `copies` | appends copies of delayed and transactional messages |
+//! | `damage` | refusals while a corrupt part of the log awaits repair |
+//! | `maintenance` | periodic work on the journal |
 //! | `expiry_clock` | the time by which messages expire |
 //! | `old_files` | which log files this broker or a slave would delete |
 //! | `scrub` | the pace and the findings of the store's scrub |
@@ -26,7 +28,7 @@ mod export;
 pub(crate) mod exports;
 mod import;
 pub(crate) mod journal;
-mod keeper;
+mod maintenance;
 mod old_files;
 mod purged;
 pub(crate) mod records;
@@ -48,12 +50,12 @@ use crate::state::Tables;
 use journal::{Journal, StoreLog, Writer};
 use slaves::Slaves;
 
-pub(crate) use catch_up::{CatchUp, Phase};
+pub(crate) use catch_up::{CatalogCatchUp, Phase};
 pub(crate) use complete::complete_from_exports;
-pub(crate) use copies::CopyRoom;
-pub(crate) use durable::{Awaited, Durability, PendingChange, Waited};
+pub(crate) use copies::DiskAllowance;
+pub(crate) use durable::{Durability, DurabilityWait, PendingChange, WaitOutcome};
 pub(crate) use expiry_clock::ExpiryClock;
-pub(crate) use import::take_files;
+pub(crate) use import::import_files;
 pub(crate) use purged::is_topic_deleted;
 
 /// The log of a running broker.
@@ -63,17 +65,17 @@ pub(crate) struct Log {
     store: Arc<Store>,
     slaves: Arc<Slaves>,
     pub(crate) journal: Journal<StoreLog>,
-    pub(crate) catch_up: CatchUp,
+    pub(crate) catch_up: CatalogCatchUp,
     pub(crate) expiry_clock: Arc<ExpiryClock>,
     /// When a backup of this log last succeeded, in ms since 1970. It is 0 if none has since the start.
     pub(crate) last_backup_ms: AtomicI64,
-    /// Why the journal's last tick has failed.
-    trouble: Mutex<Option<String>>,
+    /// Why the journal's last maintenance tick has failed.
+    tick_error: Mutex<Option<String>>,
     /// A slave has asked for a snapshot.
-    snapshot_wanted: AtomicBool,
+    snapshot_requested: AtomicBool,
     /// The archive needs the log from this offset on.
     archive_from: AtomicI64,
-    slave_request: Mutex<Option<old_files::SlaveRequest>>,
+    slave_deletion_request: Mutex<Option<old_files::DeletionRequest>>,
 }
 
 impl Log {
@@ -95,13 +97,13 @@ impl Log {
             clock,
             store,
             slaves,
-            catch_up: CatchUp::new(journal.tables().catalog.clone()),
+            catch_up: CatalogCatchUp::new(journal.tables().catalog.clone()),
             journal,
             last_backup_ms: AtomicI64::new(0),
-            trouble: Mutex::default(),
-            snapshot_wanted: AtomicBool::new(false),
+            tick_error: Mutex::default(),
+            snapshot_requested: AtomicBool::new(false),
             archive_from: AtomicI64::new(archive_from),
-            slave_request: Mutex::default(),
+            slave_deletion_request: Mutex::default(),
         }
     }
 
@@ -119,7 +121,8 @@ impl Log {
         self.store.log().max_offset().get()
     }
 
-    /// The right to make a change that a client is told of. Refused if it could not become durable.
+    /// Locks the journal for a change that will be acknowledged to a client. Fails if the change could not become
+    /// durable.
     pub(crate) fn writer(&self) -> Result<Writer<'_, StoreLog>, Refusal> {
         self.refuse_changes()?;
         self.journal.writer()
@@ -135,7 +138,8 @@ impl Log {
         Ok(())
     }
 
-    /// Refuses a change that could not become durable. A full disk is no reason: the journal has room of its own.
+    /// Fails if a metadata change could not become durable. A full disk does not count, since space is reserved for the
+    /// journal.
     pub(crate) fn refuse_changes(&self) -> Result<(), Refusal> {
         match self.store.log_store().gate().shut() {
             Some((Shut::Slave | Shut::FewCopies, why)) => {
@@ -145,14 +149,15 @@ impl Log {
         }
     }
 
-    /// Refuses while the store takes no messages from producers.
+    /// Fails while the store accepts no messages from producers.
     pub(crate) fn refuse_messages(&self) -> Result<(), Refusal> {
         let gate = self.store.log_store().gate();
         gate.check()
             .map_err(|error| Refusal::of_store(&self.store, &error))
     }
 
-    /// Whether this master has to ask its slaves for the end of its log before it admits them.
+    /// Whether this master may have lost the end of its log in a power cut, and has to copy it back from its slaves
+    /// before it admits them.
     pub(crate) fn must_restore(&self) -> bool {
         slaves::must_restore(&self.config.get(), &self.store)
     }

@@ -1,5 +1,6 @@
-//! Which old log files a member would delete if they held no waiting message and no snapshot. Only the master can write those again,
-//! so it does that for its slaves too: their disks may be smaller.
+//! Tracks which old commit log files retention would delete if they were not pinned by a pending delayed or
+//! transactional message, or by the metadata snapshot. Only the master can unpin a file, by appending those records
+//! again. It does so for its slaves too, whose disks may be smaller.
 
 use std::time::Duration;
 
@@ -7,35 +8,35 @@ use tokio::time::Instant;
 
 use super::Log;
 
-/// A slave repeats its request with each acknowledgement, until it has deleted the files.
-const REQUEST_LIFE: Duration = Duration::from_secs(15);
+/// How long a slave's request is valid. The slave repeats it with each acknowledgement, until it has deleted the files.
+const REQUEST_TTL: Duration = Duration::from_secs(15);
 
-/// A slave would delete its log below an offset.
+/// A slave's request to unpin the log below an offset.
 #[derive(Clone, Copy)]
-pub(super) struct SlaveRequest {
+pub(super) struct DeletionRequest {
     below: i64,
     received: Instant,
 }
 
 impl Log {
-    /// This broker would delete its log below this offset.
+    /// The offset below which this broker's retention would delete the log, if files there are still kept.
     pub(crate) fn wants_to_delete(&self) -> Option<i64> {
         let below = self.store.cleaner().wants_to_delete().get();
         self.has_log_below(below).then_some(below)
     }
 
-    /// A slave would delete its log below this offset.
+    /// The offset below which a slave would delete its log, if one has said so recently.
     pub(crate) fn slave_wants_to_delete(&self) -> Option<i64> {
-        let request = (*self.slave_request.lock())?;
-        (request.received.elapsed() < REQUEST_LIFE).then_some(request.below)
+        let request = (*self.slave_deletion_request.lock())?;
+        (request.received.elapsed() < REQUEST_TTL).then_some(request.below)
     }
 
-    /// Notes the offset in a slave's acknowledgement.
-    pub(crate) fn note_slave_wants_to_delete(&self, below: i64) {
-        // With an offset beyond the end, the copies would be moved again and again.
+    /// Records the deletion offset that a slave's acknowledgement carries.
+    pub(crate) fn record_slave_deletion_request(&self, below: i64) {
+        // Ignore an offset beyond the end of the log: the pinning records would be moved again and again.
         if self.has_log_below(below) && below <= self.end() {
             let received = Instant::now();
-            *self.slave_request.lock() = Some(SlaveRequest { below, received });
+            *self.slave_deletion_request.lock() = Some(DeletionRequest { below, received });
         }
     }
 

@@ -1,4 +1,5 @@
-//! Which records that are still in the log no longer count as messages of their topics.
+//! Decides whether a record that is still in the commit log is logically deleted: it lies below its topic's low
+//! watermark, which expiry and purges raise, or its topic was deleted.
 
 use minimq_protocol::properties::name as property;
 use minimq_protocol::timer::added;
@@ -9,11 +10,12 @@ use crate::base::Refusal;
 use crate::state::ArchiveEdit;
 
 use super::journal::first_half;
-use super::records::is_below_floor;
+use super::records::is_below_low_watermark;
 use super::{Log, PendingChange};
 
 impl Log {
-    /// Ends the grace period of the archived messages below a topic's floor, or of those before a time.
+    /// Makes a purge final in the archive: ends the grace period of the archived messages below the topic's low
+    /// watermark, or only of those before `before_ms`.
     pub(crate) fn record_purge(
         &self,
         topic: &str,
@@ -22,32 +24,33 @@ impl Log {
         let durability = self.begin_change().synced();
         let mut writer = self.writer()?;
         let tables = self.tables();
-        let edit = tables.floors.get(topic).and_then(|floor| {
+        let edit = tables.floors.get(topic).and_then(|watermark| {
             tables
                 .archived
-                .look(topic, |entry| entry.purge(floor, before_ms))?
+                .look(topic, |entry| entry.purge(watermark, before_ms))?
         });
         let changes = ArchiveEdit::changes(topic, edit, writer.most_queues());
         writer.write(changes)?;
         Ok(durability.until(writer.end()))
     }
 
-    /// Whether a record's message has expired, was purged, or was deleted with its topic. The id that the sender of a delayed or
-    /// transactional message gets is that of a record in an internal queue. While that record waits, only a deletion ends it.
+    /// Whether a record's message has expired, was purged, or was deleted with its topic. The sender of a delayed or
+    /// transactional message gets the id of a record in an internal queue. While that record is pending, only the
+    /// deletion of its real topic removes it.
     pub(crate) fn is_gone(&self, message: &MessageView) -> bool {
         let tables = self.tables();
         let at = message.physical_offset();
-        let Some(has_waited) = self.has_waited(message) else {
+        let Some(is_wait_over) = self.is_wait_over(message) else {
             return internal::is_topic_deleted(&self.store, message.topic(), PhysicalOffset(at))
-                || is_below_floor(&self.store, message);
+                || is_below_low_watermark(&self.store, message);
         };
         let topic = message.properties().get(property::REAL_TOPIC);
         is_topic_deleted(message, &self.store)
-            || topic.is_some_and(|topic| has_waited && at < tables.floors.below(topic))
+            || topic.is_some_and(|topic| is_wait_over && at < tables.floors.below(topic))
     }
 
     /// Whether the wait of a timed, delayed or half message is over. `None` for other records.
-    pub(crate) fn has_waited(&self, message: &MessageView) -> Option<bool> {
+    pub(crate) fn is_wait_over(&self, message: &MessageView) -> Option<bool> {
         let (tables, offset) = (self.tables(), message.queue_offset());
         Some(match message.topic() {
             name::SCHEDULE_TOPIC => {
@@ -60,10 +63,11 @@ impl Log {
     }
 }
 
-/// Whether the topic for which a record waits was deleted after the record was stored. A retry also goes with the topic on which
-/// it has failed, since consumers take it for a message of that topic.
+/// Whether the target topic of a delayed or transactional record was deleted after the record was stored. A retry is
+/// also deleted with the topic on which it has failed, since consumers see it as a message of that topic.
 ///
-/// A copy of the record would hide the deletion. So ask with the journal's writer, and append the copy with the same one.
+/// A copy of the record, at a later offset, would escape the deletion. So hold the journal's writer from this check
+/// until the copy is appended.
 pub(crate) fn is_topic_deleted(record: &MessageView, store: &Store) -> bool {
     let properties = record.properties();
     let at = PhysicalOffset(record.physical_offset());

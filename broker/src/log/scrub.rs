@@ -1,4 +1,5 @@
-//! Sets the pace of the store's scrub, and tells operators what it has found.
+//! Runs the store's scrub, a background check of the commit log, consume queues and index for corruption, at the
+//! configured rate. Reports its findings to operators.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
@@ -14,47 +15,55 @@ use tokio_util::sync::CancellationToken;
 use crate::base::{Mutex, in_thread};
 use crate::config::BrokerConfig;
 
-/// Interval between looks at the key while the scrub rests. The first pass also begins this long after the start.
-const REST: Duration = Duration::from_secs(3);
-/// Bytes of one step. The store reads a mebibyte at once, which then has the step's last record too.
+/// Interval for rereading the configured rate while the scrub is idle. The first pass also begins this long after the
+/// start.
+const IDLE_INTERVAL: Duration = Duration::from_secs(3);
+/// Bytes checked in one step. Slightly less than the mebibyte that the store reads at once, so that this read includes
+/// the step's last record.
 const STEP_BYTES: u64 = 960 << 10;
-/// A short log is checked only as often as one of so many files.
-const LEAST_FILES: i64 = 16;
+/// A shorter log is scrubbed only as often as a log with this number of files.
+const MIN_FILES_PER_PASS: i64 = 16;
 
 /// The scrub of a broker's store.
 #[derive(Debug, Default)]
 pub(crate) struct Scrub {
     remaining_bytes: AtomicI64,
-    /// The findings before the last pass that had none.
+    /// The number of findings before the last clean pass. These no longer cause a warning.
     past_findings: AtomicU64,
-    /// Stays until a pass has no error.
+    /// The last error. Cleared by a pass without errors.
     error: Mutex<Option<String>>,
 }
 
 impl Scrub {
-    /// Runs one pass after the other, until the broker stops. A step is never left behind, since it may write to the store.
-    pub(crate) async fn repeat(
+    /// Runs one pass after the other, until the broker stops. A running step is always awaited, since it may write to
+    /// the store.
+    pub(crate) async fn run(
         &self,
         store: &Arc<Store>,
         config: &Config<BrokerConfig>,
         stopping: &CancellationToken,
     ) {
         let rate = || config.get().scrub_bytes_per_second.0;
-        let least_bytes = (store.log().file_size() * LEAST_FILES) as u64;
-        let mut last_begun: Option<Instant> = None;
-        while stopping.run_until_cancelled(sleep(REST)).await.is_some() {
+        let min_pass_bytes = (store.log().file_size() * MIN_FILES_PER_PASS) as u64;
+        let mut last_start: Option<Instant> = None;
+        while stopping
+            .run_until_cancelled(sleep(IDLE_INTERVAL))
+            .await
+            .is_some()
+        {
             if rate() > 0
-                && last_begun.is_none_or(|begun| begun.elapsed() >= time_for(least_bytes, rate()))
+                && last_start
+                    .is_none_or(|started| started.elapsed() >= time_for(min_pass_bytes, rate()))
             {
-                last_begun = Some(Instant::now());
-                if let Err(error) = self.pass(store, rate, stopping).await {
+                last_start = Some(Instant::now());
+                if let Err(error) = self.run_pass(store, rate, stopping).await {
                     *self.error.lock() = Some(error.to_string());
                 }
             }
         }
     }
 
-    async fn pass(
+    async fn run_pass(
         &self,
         store: &Arc<Store>,
         rate: impl Fn() -> u64,
@@ -68,7 +77,7 @@ impl Scrub {
         while !pass.is_finished() && !stopping.is_cancelled() {
             let rate = rate();
             if rate == 0 {
-                stopping.run_until_cancelled(sleep(REST)).await;
+                stopping.run_until_cancelled(sleep(IDLE_INTERVAL)).await;
             } else if ahead > 0 {
                 // At most a second, so that a new rate applies soon.
                 stopping
@@ -90,7 +99,7 @@ impl Scrub {
             }
         }
         *self.error.lock() = last_error;
-        // The first pass may be over before anybody has seen what the start has found.
+        // Keep the warning after the first pass, which may end before anybody has seen the findings from startup.
         let passes = check_counters(store).scrub_passes.load(Ordering::Relaxed);
         if findings(store) == findings_before && passes > 1 {
             self.past_findings.store(findings_before, Ordering::Relaxed);
@@ -111,7 +120,7 @@ impl Scrub {
         ))
     }
 
-    /// Says so if queues or index were damaged lately.
+    /// A warning if corruption was recently found in the consume queues or the index.
     pub(crate) fn warning(&self, store: &Store) -> Option<String> {
         let recent = findings(store).saturating_sub(self.past_findings.load(Ordering::Relaxed));
         (recent > 0).then(|| {
@@ -128,7 +137,8 @@ fn time_for(bytes: u64, rate: u64) -> Duration {
     Duration::from_secs_f64(bytes as f64 / rate.max(1) as f64)
 }
 
-/// What the start, readers and the scrub have found in queues and index. Damage of the log has its own list.
+/// The number of faults that startup, readers and the scrub have found in consume queues and index. Corruption of the
+/// commit log is tracked separately.
 fn findings(store: &Store) -> u64 {
     let counters = check_counters(store);
     [

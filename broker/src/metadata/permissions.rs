@@ -29,7 +29,7 @@ impl Metadata {
                 self.identity.store_host.ip()
             )));
         }
-        self.log.refuse_while_damaged()?;
+        self.log.refuse_while_corrupt()?;
         let settings = self.group_or_create(group).ok_or_else(|| {
             let missing = format!("subscription group [{group}] does not exist, {FAQ}");
             self.no_group(group, missing)

@@ -54,7 +54,7 @@ impl Metadata {
             .log
             .tables()
             .kept_hours(&self.config.to_arc(), topic)
-            .max(self.log.former_hours(topic));
+            .max(self.log.former_retention_hours(topic));
         (new_hours < old_hours && self.topics.contains(topic)).then(|| Shortening {
             topic: topic.to_owned(),
             old_hours,

@@ -21,10 +21,10 @@ use tokio::runtime::Handle;
 use crate::base::{Environment, Peers, StartError};
 use crate::config::BrokerConfig;
 use crate::ha::{RepairSources, RoleFiles};
-use crate::log::damage::waits_for_copy;
+use crate::log::damage::awaiting_repair_message;
 use crate::log::exports::Exports;
 use crate::log::journal::{Cause, Gap, Journal, StoreLog};
-use crate::log::{complete_from_exports, take_files};
+use crate::log::{complete_from_exports, import_files};
 use crate::selector::registered::{RegisteredFilters, StoredBefore};
 use crate::state::Tables;
 
@@ -65,12 +65,12 @@ impl Opener<'_> {
         {
             if !may_follow {
                 opened.close()?;
-                return Err(StartError::Setting(waits_for_copy(&part)));
+                return Err(StartError::Setting(awaiting_repair_message(&part)));
             }
-            tracing::error!("{}", waits_for_copy(&part));
+            tracing::error!("{}", awaiting_repair_message(&part));
         }
         if gaps.is_empty() {
-            take_files(journal, keys, self.environment.clock.now_ms())?;
+            import_files(journal, keys, self.environment.clock.now_ms())?;
         } else if journal.log().are_accepted(&gaps) {
             for line in opened.salvage()? {
                 tracing::error!("{line}");
@@ -132,7 +132,7 @@ impl Opener<'_> {
         let filters = RegisteredFilters::load(root, keys, clock.now_ms(), stored_before)?;
         let log = StoreLog::new(store.clone(), clock.clone(), Exports::open(root)?, root)?;
         let journal = Journal::open(log, Tables::empty(filters.into()))?;
-        if !journal.is_source() && journal.log().exports.are_own()? {
+        if !journal.is_source() && journal.log().exports.are_all_exported()? {
             journal.expect_snapshot();
         }
         Ok(Opened { store, journal })

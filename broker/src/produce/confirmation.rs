@@ -2,7 +2,7 @@
 
 use minimq_protocol::code::response;
 
-use crate::log::Awaited;
+use crate::log::DurabilityWait;
 
 use super::Plan;
 
@@ -23,10 +23,10 @@ pub(crate) struct Confirmation {
 }
 
 impl Confirmation {
-    pub(crate) fn of(plan: &Plan<'_>, awaited: Awaited) -> Self {
+    pub(crate) fn of(plan: &Plan<'_>, awaited: DurabilityWait) -> Self {
         let wait = if plan.made_topic {
             Wait::NewTopic
-        } else if plan.waits && awaited.any() {
+        } else if plan.waits && awaited.must_wait() {
             Wait::Durability
         } else {
             Wait::Nothing

@@ -23,7 +23,7 @@ use crate::base::{Identity, Refusal, may_block};
 use crate::config::BrokerConfig;
 use crate::dedup::{Dedup, Skipped};
 use crate::log::Log;
-use crate::log::records::{ROOM_WAIT, wait_for_room};
+use crate::log::records::{ROOM_TIMEOUT, wait_for_room};
 use crate::metadata::Metadata;
 use crate::state::TopicTable;
 use crate::statistics::Stats;
@@ -117,7 +117,7 @@ impl Sends {
             };
             // Boxed, because the task of every connection would otherwise have room for the timer.
             let room = Box::pin(tokio::time::timeout(
-                ROOM_WAIT,
+                ROOM_TIMEOUT,
                 wait_for_room(&self.store, ticket),
             ));
             if room.await.is_err() {

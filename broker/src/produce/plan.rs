@@ -22,7 +22,7 @@ use crate::base::Refusal;
 use crate::config::BrokerConfig;
 use crate::dedup;
 use crate::log::records::{
-    delay_place, illegal_message, room_for_properties, room_in_file, shrink_to_fit,
+    delay_target, illegal_message, room_for_properties, room_in_file, shrink_to_fit,
 };
 use crate::metadata::Wanted;
 use crate::waiting::{refuse_timer, validated_due_ms};
@@ -401,7 +401,7 @@ impl Planner<'_> {
             message_flag::TRANSACTION_NONE | message_flag::TRANSACTION_COMMIT
         );
         if let Some(place) =
-            delay_place(&self.sends.delay_levels, found.delay_level).filter(|_| may_delay)
+            delay_target(&self.sends.delay_levels, found.delay_level).filter(|_| may_delay)
         {
             let level_text = place.level.to_string();
             let [cluster, topic, queue] = origin;

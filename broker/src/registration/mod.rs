@@ -189,7 +189,7 @@ impl Registrar {
                 () = tokio::time::sleep_until(next_period) => {
                     last_period = Instant::now();
                     // Only the answer to a registration has the time of a name server.
-                    if self.config.get().broker.force_register || self.log.expiry_clock.trouble().is_some() {
+                    if self.config.get().broker.force_register || self.log.expiry_clock.suspension_reason().is_some() {
                         self.registration.changed();
                     } else {
                         self.tasks.spawn(self.clone().tell_if_versions_differ());
@@ -299,10 +299,12 @@ impl Registrar {
         }
         let refusal = answer.refusal.as_ref().map(|(_, remark)| remark.clone());
         if refusal.is_none() {
-            self.log.catch_up.hear_name_server(answer.has_catalog);
-            self.log
-                .expiry_clock
-                .note_name_server(server, answer.time_ms, &self.identity.address);
+            self.log.catch_up.on_name_server_answer(answer.has_catalog);
+            self.log.expiry_clock.record_name_server_time(
+                server,
+                answer.time_ms,
+                &self.identity.address,
+            );
         }
         self.registration.note(server, refusal);
         let registrar = self.clone();

@@ -112,7 +112,7 @@ pub(crate) fn get(broker: &Arc<Broker>, request: &Command) -> Handled {
     } else {
         let topic = broker.topics.entry(header.topic);
         topic
-            .filter(|topic| !broker.log.catch_up.has_left(topic))
+            .filter(|topic| !broker.log.catch_up.is_unassigned(topic))
             .map(|topic| topic.to_wire())
     };
     let Some(body) = body else {

@@ -101,7 +101,7 @@ impl Retention {
                 .values()
                 .find_map(|round| round.failure.clone())
         };
-        self.log.expiry_clock.trouble().or_else(failure)
+        self.log.expiry_clock.suspension_reason().or_else(failure)
     }
 
     /// The topics that have a `reserve.time`, each with its effective retention in hours.

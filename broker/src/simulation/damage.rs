@@ -117,7 +117,7 @@ impl Victim {
     /// Reads the record as a consumer would. Returns whether the consumer need not wait for it any longer.
     pub(super) fn is_settled_at(&self, broker: &Broker, expired_below: i64) -> bool {
         let store = &broker.store;
-        if broker.log.refuse_while_damaged().is_err()
+        if broker.log.refuse_while_corrupt().is_err()
             || store.hides_messages()
             || store.dispatcher().position().get() <= self.at
         {

@@ -95,7 +95,7 @@ impl Set {
             host.is_up()
                 && host.stall.is_none()
                 && host.endangered.is_empty()
-                && host.broker().log.refuse_while_damaged().is_ok()
+                && host.broker().log.refuse_while_corrupt().is_ok()
                 && host
                     .broker()
                     .store

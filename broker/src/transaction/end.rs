@@ -19,7 +19,7 @@ use crate::base::{Refusal, in_thread, may_block};
 use crate::config::BrokerConfig;
 use crate::log::is_topic_deleted;
 use crate::log::journal::{Origin, StoreLog, Writer, first_half};
-use crate::log::records::{append_refusal, copy_of, delay_place, with_properties};
+use crate::log::records::{append_refusal, copy_of, delay_target, with_properties};
 use crate::log::{Durability, PendingChange};
 use crate::statistics::{Ending, MessageType};
 
@@ -246,7 +246,7 @@ impl End {
         let level = half::number(properties, property::DELAY).unwrap_or(0);
         self.topic = topic.to_owned();
         self.queue_id = queue_id;
-        let Some(place) = delay_place(
+        let Some(place) = delay_target(
             &transactions.delay_levels,
             level.clamp(0, i32::MAX.into()) as i32,
         ) else {
@@ -284,7 +284,7 @@ impl End {
         };
         let queue_id = self.half.queue_id();
         let op = half::op(transactions, first, queue_id, &body, &properties);
-        let mut writer = transactions.log.copier()?;
+        let mut writer = transactions.log.writer_for_copies()?;
         if transactions.log.tables().ended.contains(first) {
             return Ok(Stored::Before);
         }

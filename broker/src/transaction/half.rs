@@ -10,10 +10,10 @@ use minimq_protocol::properties::{Properties, PropertiesBuf, name as property};
 use minimq_store::{AppendError, AppendMessage, AppendResult};
 
 use crate::base::{Refusal, may_block};
-use crate::log::CopyRoom;
+use crate::log::DiskAllowance;
 use crate::log::is_topic_deleted;
 use crate::log::journal::{Origin, first_half};
-use crate::log::records::own_message;
+use crate::log::records::internal_message;
 use crate::statistics::Ending;
 use crate::waiting::WaitQueue;
 
@@ -57,7 +57,7 @@ pub(super) fn op<'m>(
     );
     AppendMessage {
         prepared_transaction_offset: Origin::Ends(first).mark(),
-        ..own_message(topic, queue_id, born, body.as_bytes(), properties)
+        ..internal_message(topic, queue_id, born, body.as_bytes(), properties)
     }
 }
 
@@ -155,7 +155,7 @@ impl Transactions {
     /// Appends a copy of a half message, unless its topic was deleted.
     pub(super) fn append_half_copy(
         &self,
-        room: CopyRoom,
+        room: DiskAllowance,
         half: &MessageView,
         copy: AppendMessage<'_>,
     ) -> Result<AppendResult, Refusal> {
@@ -168,7 +168,7 @@ impl Transactions {
     }
 
     /// Rolls back a transaction whose topic was deleted.
-    pub(super) fn drop_half(&self, room: CopyRoom, half: &MessageView) -> Result<(), Refusal> {
+    pub(super) fn drop_half(&self, room: DiskAllowance, half: &MessageView) -> Result<(), Refusal> {
         let first = first_half(half);
         let body = half.queue_offset().to_string();
         let properties = rollback_properties(first);

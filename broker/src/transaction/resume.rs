@@ -8,7 +8,7 @@ use minimq_store::AppendMessage;
 use crate::base::Refusal;
 use crate::log::journal::{Origin, first_half};
 use crate::log::records::{copy_of, message_at, with_properties};
-use crate::log::{CopyRoom, PendingChange};
+use crate::log::{DiskAllowance, PendingChange};
 
 use super::{Transactions, half};
 
@@ -46,7 +46,7 @@ impl Transactions {
             },
             ..copy_of(&message, name::TRANS_HALF_TOPIC, half::QUEUE, text)
         };
-        let stored = self.append_half_copy(CopyRoom::AsForSends, &message, copy);
+        let stored = self.append_half_copy(DiskAllowance::AsForSends, &message, copy);
         let stored = stored.map_err(|refusal| Refusal {
             kind: refusal.kind,
             ..Refusal::error(format!(

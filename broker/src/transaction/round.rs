@@ -28,7 +28,7 @@ use crate::config::BrokerConfig;
 use crate::log::is_topic_deleted;
 use crate::log::journal::{Origin, first_half};
 use crate::log::records::{copy_of, with_properties};
-use crate::log::{CopyRoom, Durability};
+use crate::log::{DiskAllowance, Durability};
 use crate::statistics::Ending;
 use crate::waiting::{Work, copy_fits, max_transaction_ms};
 
@@ -374,7 +374,10 @@ impl Round {
                 .waiting
                 .room_for_copy(message.physical_offset()),
             // While commits are refused, a check would be used up for nothing.
-            None => transactions.log.copier().map(|_| CopyRoom::AboveLimit)?,
+            None => transactions
+                .log
+                .writer_for_copies()
+                .map(|_| DiskAllowance::AboveLimit)?,
         };
         let copy = AppendMessage {
             prepared_transaction_offset: Origin::Continues(first_half(message)).mark(),

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use minimq_store::internal;
 
 use crate::base::may_block;
-use crate::log::CopyRoom;
+use crate::log::DiskAllowance;
 
 use super::Waiting;
 use super::queue::{WaitKind, WaitQueue};
@@ -127,14 +127,14 @@ impl Waiting {
 
     /// Which disk space the copy of the waiting message at this log offset may use. Only messages in the oldest file
     /// may use the reserve, which is just enough to free one file.
-    pub(crate) fn room_for_copy(&self, log_offset: i64) -> CopyRoom {
+    pub(crate) fn room_for_copy(&self, log_offset: i64) -> DiskAllowance {
         let log = self.store.log();
         if self.log.wants_to_delete().is_some()
             && log_offset < log.next_file_start(log.min_offset()).get()
         {
-            CopyRoom::Reserve
+            DiskAllowance::Reserve
         } else {
-            CopyRoom::AboveLimit
+            DiskAllowance::AboveLimit
         }
     }
 }

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use crate::base::{Refusal, in_thread};
 use crate::consume::retries::Attempts;
-use crate::log::records::first_topic;
+use crate::log::records::original_topic;
 use crate::state::{Attached, note};
 
 use super::late_calls::CallOutcome;
@@ -65,7 +65,7 @@ fn deciding_topic<'m>(group: &str, message: &'m MessageView) -> Option<&'m str> 
         .and_then(|attempt| attempt.parse().ok());
     let is_undecided =
         failed_at == Some(message.reconsume_times()) || topic != name::retry_topic(group);
-    is_undecided.then(|| first_topic(properties, topic))
+    is_undecided.then(|| original_topic(properties, topic))
 }
 
 fn refusal_of(attachment: &FilterAttachment, why: &str) -> Refusal {

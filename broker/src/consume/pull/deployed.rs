@@ -145,7 +145,7 @@ impl PullPlan {
             may_block(|| pulls.log.journal.catch_up())?;
             pulls.journal_applied.store(length, Ordering::SeqCst);
         }
-        pulls.log.refuse_while_damaged()?;
+        pulls.log.refuse_while_corrupt()?;
         let verdicts = pulls
             .filters
             .apply(self.consumer_group(), &messages, self.max_count, deadline)

@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use crate::base::{Refusal, in_thread, spawn};
 use crate::config::BrokerConfig;
 use crate::consume::positions::GroupQueue;
-use crate::log::records::{append_one, own_message};
+use crate::log::records::{append_one, internal_message};
 use crate::selector::stored_bits::PullMatcher;
 
 use super::Pulls;
@@ -248,7 +248,7 @@ impl PullPlan {
             let host = pulls.identity.store_host;
             let body = event.to_wire();
             let topic = name::OFFSET_MOVED_TOPIC;
-            let message = own_message(topic, 0, (now_ms, host), &body, &properties);
+            let message = internal_message(topic, 0, (now_ms, host), &body, &properties);
             let stored = append_one(&pulls.store, Author::Producer, message);
             if let Err(error) = stored {
                 tracing::warn!(%error, "the event of a moved offset was not stored");

@@ -15,8 +15,8 @@ use minimq_store::internal::Seam;
 
 use crate::base::{Mutex, Refusal, rank};
 use crate::log::records::{
-    first_topic, is_below_floor, local_log_offset, message_at, place_of, read_bytes, scan,
-    sound_record,
+    append_result_of, is_below_low_watermark, local_log_offset, message_at, original_topic,
+    parse_intact_record, read_bytes, scan,
 };
 
 use super::Retries;
@@ -212,10 +212,10 @@ impl Retries {
             && header.reconsume_times == Some(letter.reconsume_times())
             && self.awaits_handling(group, &letter)?
         {
-            return Ok(Some(place_of(&letter)));
+            return Ok(Some(append_result_of(&letter)));
         }
         self.stats
-            .became_dead_letter(first_topic(properties, header.topic), group);
+            .became_dead_letter(original_topic(properties, header.topic), group);
         Ok(None)
     }
 
@@ -237,11 +237,11 @@ impl Retries {
     fn read_letter(&self, cached: &Entry, topic: &str) -> Result<Option<MessageView>, Refusal> {
         let bytes = read_bytes(&self.store, cached.log_range.clone())?;
         let record =
-            bytes.and_then(|bytes| sound_record(&self.store, cached.log_range.start, bytes));
+            bytes.and_then(|bytes| parse_intact_record(&self.store, cached.log_range.start, bytes));
         Ok(record.filter(|letter| {
             letter.topic() == topic
                 && entry(letter) == *cached
-                && !is_below_floor(&self.store, letter)
+                && !is_below_low_watermark(&self.store, letter)
         }))
     }
 

@@ -15,7 +15,7 @@ use minimq_store::{AppendMessage, Author};
 use crate::base::Refusal;
 use crate::log::PendingChange;
 use crate::log::records::{
-    append_one, append_refusal, copy_of, delay_place, first_topic, room_for_properties,
+    append_one, append_refusal, copy_of, delay_target, original_topic, room_for_properties,
     shrink_to_fit, with_properties,
 };
 use crate::metadata::retry_topic_flag;
@@ -313,7 +313,7 @@ impl Redelivery<'_> {
             {
                 topic
             }
-            _ if is_retry_or_dlq_topic(topic) => first_topic(self.message.properties(), topic),
+            _ if is_retry_or_dlq_topic(topic) => original_topic(self.message.properties(), topic),
             // Access rights on the copy follow this name, so a producer must not be able to choose it through a
             // property.
             _ => topic,
@@ -322,7 +322,7 @@ impl Redelivery<'_> {
 
     fn properties(&self, retries: &Retries) -> PropertiesBuf {
         let old: Properties<'_> = self.message.properties();
-        let level = delay_place(&retries.delay_levels, self.destination.level())
+        let level = delay_target(&retries.delay_levels, self.destination.level())
             .map_or(0, |delay_queue| delay_queue.level)
             .to_string();
         let offset_id = self.message.message_id().to_string();
@@ -364,7 +364,8 @@ impl Redelivery<'_> {
         target: &'m str,
         properties: &'m PropertiesBuf,
     ) -> AppendMessage<'m> {
-        let (topic, queue_id) = match delay_place(&retries.delay_levels, self.destination.level()) {
+        let (topic, queue_id) = match delay_target(&retries.delay_levels, self.destination.level())
+        {
             Some(delay_queue) => (delay_queue.topic, delay_queue.queue_id),
             None => (target, self.destination.queue_id()),
         };

@@ -1,23 +1,25 @@
-//! What a member remembers of its clock across a restart, and the text of that file.
+//! The content of `clock.txt`: what a broker remembers about its wall clock across restarts, so that a clock step (a
+//! jump) does not make retention delete messages early.
 
 use crate::state::{Correction, Corrections};
 
 #[derive(Debug, Default)]
-pub(super) struct History {
-    /// A recent time of the wall clock.
-    pub(super) seen_ms: i64,
-    pub(super) step: Option<Step>,
+pub(super) struct ClockHistory {
+    /// A recent reading of the wall clock, from which the next start computes the downtime.
+    pub(super) last_seen_ms: i64,
+    pub(super) step: Option<ClockStep>,
+    /// The parts of the log whose store timestamps are too early.
     pub(super) corrections: Corrections,
-    /// The random number under which the journal has them.
-    pub(super) member: Option<i64>,
+    /// The random id under which this broker's corrections are replicated in the metadata journal.
+    pub(super) member_id: Option<i64>,
     pub(super) boot: Option<Boot>,
-    /// `fileReservedTime`.
-    pub(super) log_hours: Option<i64>,
-    /// While the broker has queue locks: it has renewed none after this time.
+    /// The `fileReservedTime` with which the broker last ran.
+    pub(super) retention_hours: Option<i64>,
+    /// Set while consumers hold queue locks: no lock was renewed after this time.
     pub(super) locks_renewed_ms: Option<i64>,
 }
 
-/// One run of the machine. Within it, the monotonic clock also measures a stop of the broker.
+/// One boot of the machine. Within a boot, the monotonic clock also measures the broker's downtime.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Boot {
     pub(super) id: i64,
@@ -27,16 +29,16 @@ pub(super) struct Boot {
 
 /// The steps of the wall clock since it was last trusted.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Step {
-    /// The end of the log before the first one.
+pub(super) struct ClockStep {
+    /// The end of the log before the first step.
     pub(super) log_offset: i64,
-    /// Their sum.
+    /// The sum of the steps.
     pub(super) total_ms: i64,
     /// The lowest value that the sum has had.
     pub(super) lowest_ms: i64,
 }
 
-impl History {
+impl ClockHistory {
     pub(super) fn to_text(&self) -> String {
         let mut text = String::new();
         for Correction {
@@ -56,14 +58,15 @@ impl History {
                 step.log_offset, step.total_ms, step.lowest_ms
             );
         }
-        text.extend(self.member.map(|member| format!("member {member}\n")));
+        text.extend(self.member_id.map(|member| format!("member {member}\n")));
         text.extend(
             self.boot
                 .map(|boot| format!("boot {} {}\n", boot.id, boot.wall_ms)),
         );
-        text.extend(self.log_hours.map(|hours| format!("hours {hours}\n")));
-        // Required, so that a file that is cut short is noticed. Version 0.1.4 refuses unknown lines before it, and reads none after it.
-        text += &format!("seen {}\n", self.seen_ms);
+        text.extend(self.retention_hours.map(|hours| format!("hours {hours}\n")));
+        // The `seen` line is required, so that a truncated file is noticed. Version 0.1.4 refuses unknown lines before
+        // it, and reads none after it.
+        text += &format!("seen {}\n", self.last_seen_ms);
         text.extend(
             self.locks_renewed_ms
                 .map(|time_ms| format!("locks {time_ms}\n")),
@@ -87,17 +90,17 @@ impl History {
                     });
                 }
                 ("step", Ok(&[log_offset, total_ms, lowest_ms])) => {
-                    history.step = Some(Step {
+                    history.step = Some(ClockStep {
                         log_offset,
                         total_ms,
                         lowest_ms,
                     });
                 }
-                ("member", Ok(&[member])) => history.member = Some(member),
+                ("member", Ok(&[member])) => history.member_id = Some(member),
                 ("boot", Ok(&[id, wall_ms])) => history.boot = Some(Boot { id, wall_ms }),
-                ("hours", Ok(&[hours])) => history.log_hours = Some(hours),
+                ("hours", Ok(&[hours])) => history.retention_hours = Some(hours),
                 ("seen", Ok(&[seen_ms])) => {
-                    history.seen_ms = seen_ms;
+                    history.last_seen_ms = seen_ms;
                     is_complete = true;
                 }
                 ("locks", Ok(&[time_ms])) => history.locks_renewed_ms = Some(time_ms),

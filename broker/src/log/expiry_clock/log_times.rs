@@ -1,11 +1,14 @@
-//! Decides which part of the log outlives this member's `fileReservedTime`, because it was written under a longer one. It does no I/O.
+//! Decides which part of the commit log is kept beyond this broker's `fileReservedTime`, because it was written under a
+//! longer retention. Masters record their retention periods in the metadata journal, so that a failover or a restore
+//! does not shorten them. This file does no I/O.
 
 use std::ops::Range;
 
 use crate::state::LogTime;
 
-/// The journal leaves this time out. It is a part of the format, whatever becomes of the key's default.
-pub(super) const IMPLIED: LogTime = LogTime {
+/// The retention that applies when the journal records none. It is part of the format, even if the default of
+/// `fileReservedTime` changes.
+pub(super) const IMPLIED_RETENTION: LogTime = LogTime {
     below: LogTime::OPEN,
     hours: 72,
     is_requested: false,
@@ -13,63 +16,69 @@ pub(super) const IMPLIED: LogTime = LogTime {
 
 /// Who wrote the log before this master did.
 pub(super) enum Predecessor {
-    /// Its last run, with this `fileReservedTime`. Whoever has edited that means the new one.
+    /// This broker's previous run, with this `fileReservedTime`. A change of the setting since then is deliberate.
     LastRun { hours: i64 },
-    /// Perhaps itself, in a release that records no times.
+    /// Possibly this broker, in a release that records no retention periods.
     Unknown,
-    /// The master that it has replaced, or whose backup it is.
+    /// The master that this broker has replaced, or from whose backup it was restored.
     OtherBroker,
 }
 
-/// How this member has come by its `fileReservedTime`.
-pub(super) struct KeyOrigin {
+/// Where this broker's `fileReservedTime` comes from.
+pub(super) struct RetentionOrigin {
     pub(super) predecessor: Predecessor,
-    /// The journal's times when a request set the key. The request replaces them.
+    /// The recorded periods at the moment when an admin request set `fileReservedTime`. The request replaces them.
     pub(super) overridden: Option<Vec<LogTime>>,
 }
 
-impl KeyOrigin {
-    /// What a master with this key and this log makes of the `recorded` times.
-    pub(super) fn of_master(
+impl RetentionOrigin {
+    /// The periods that apply to a master, given the `recorded` periods, its `fileReservedTime` (`hours`) and the range
+    /// of its log.
+    pub(super) fn periods_for_master(
         &self,
         recorded: &[LogTime],
         hours: i64,
         log: Range<i64>,
     ) -> Vec<LogTime> {
-        let own = LogTime { hours, ..IMPLIED };
+        let configured = LogTime {
+            hours,
+            ..IMPLIED_RETENTION
+        };
         if self.overrides(recorded) {
             return vec![LogTime {
                 is_requested: true,
-                ..own
+                ..configured
             }];
         }
-        let mut times = recorded.to_vec();
-        let last = times.pop().unwrap_or(IMPLIED);
+        let mut periods = recorded.to_vec();
+        let last = periods.pop().unwrap_or(IMPLIED_RETENTION);
         if last.hours == hours {
             return recorded.to_vec();
         }
-        let was_own = match self.predecessor {
+        let was_set_by_this_broker = match self.predecessor {
             Predecessor::LastRun { hours } => hours == last.hours,
             Predecessor::Unknown => recorded.is_empty(),
             Predecessor::OtherBroker => false,
         };
-        if last.is_requested || !was_own {
-            times.push(LogTime {
+        if last.is_requested || !was_set_by_this_broker {
+            periods.push(LogTime {
                 below: log.end,
                 ..last
             });
         }
-        times.retain(|time| time.hours > hours && time.below > log.start);
-        times.push(own);
-        times
+        periods.retain(|period| period.hours > hours && period.below > log.start);
+        periods.push(configured);
+        periods
     }
 
-    /// A slave may be configured with a shorter time, for a smaller disk. But a request to its master may just have missed it.
-    pub(super) fn of_slave(&self, recorded: &[LogTime]) -> Vec<LogTime> {
-        let binds = |time: &LogTime| {
-            (time.is_requested || time.below != LogTime::OPEN) && !self.overrides(recorded)
+    /// The periods that apply to a slave with a configured role. Its own setting may be shorter than its master's, for
+    /// a smaller disk. But closed periods apply, and so does a period set by request, since the request may just have
+    /// missed the slave.
+    pub(super) fn periods_for_slave(&self, recorded: &[LogTime]) -> Vec<LogTime> {
+        let applies = |period: &LogTime| {
+            (period.is_requested || period.below != LogTime::OPEN) && !self.overrides(recorded)
         };
-        recorded.iter().copied().filter(binds).collect()
+        recorded.iter().copied().filter(applies).collect()
     }
 
     fn overrides(&self, recorded: &[LogTime]) -> bool {
@@ -77,11 +86,11 @@ impl KeyOrigin {
     }
 }
 
-/// A slave that name servers may elect keeps all that its master keeps, whatever its own key says. Otherwise a failover would cut that
-/// time short.
-pub(super) fn of_candidate(recorded: &[LogTime]) -> Vec<LogTime> {
+/// The periods that apply to a slave that the name servers may elect: all of its master's, whatever its own setting.
+/// Otherwise a failover would shorten the retention.
+pub(super) fn periods_for_candidate(recorded: &[LogTime]) -> Vec<LogTime> {
     match recorded {
-        [] => vec![IMPLIED],
+        [] => vec![IMPLIED_RETENTION],
         _ => recorded.to_vec(),
     }
 }

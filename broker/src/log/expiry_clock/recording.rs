@@ -1,4 +1,5 @@
-//! The master puts its corrections and its `fileReservedTime` into the journal.
+//! A master writes its `fileReservedTime` and its clock corrections (parts of the log that are younger than their
+//! timestamps say) to the replicated metadata journal, so that its successor expires no message early.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,37 +10,39 @@ use crate::base::{Refusal, in_thread};
 use crate::log::Log;
 use crate::state::{Change, ExpiryEdit, own_hours};
 
-const TICK: Duration = Duration::from_secs(1);
+const TICK_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Log {
-    /// Watches the clock, until the broker stops.
-    pub(crate) async fn keep_expiry_terms(self: Arc<Self>, stopping: CancellationToken) {
+    /// Monitors the wall clock and writes changes to the journal, until the broker stops.
+    pub(crate) async fn run_expiry_clock(self: Arc<Self>, stopping: CancellationToken) {
         let record = async {
             loop {
-                if !self.unrecorded_terms().is_empty() {
+                if !self.pending_expiry_edits().is_empty() {
                     let log = self.clone();
-                    // The next tick tries again, and a journal that fails tells health by itself.
-                    let _ = in_thread(move || log.record_expiry_terms()).await;
+                    // Ignore errors: the next tick retries, and a failing journal reports itself to the health check.
+                    let _ = in_thread(move || log.write_expiry_edits()).await;
                 }
-                tokio::time::sleep(TICK).await;
+                tokio::time::sleep(TICK_INTERVAL).await;
             }
         };
         tokio::join!(
-            self.expiry_clock.clone().keep_watching(stopping.clone()),
+            self.expiry_clock.clone().run_monitor(stopping.clone()),
             stopping.run_until_cancelled(record)
         );
     }
 
-    /// After a request has set `fileReservedTime`. It counts at once, even if the journal takes it only later.
-    pub(crate) fn note_requested_time(&self) {
+    /// Called after an admin request has set `fileReservedTime`. The value applies at once, even if it is written to
+    /// the journal only later.
+    pub(crate) fn on_retention_set_by_request(&self) {
         let recorded = self.tables().expiry.log_times();
-        self.expiry_clock.key_origin.lock().overridden = Some(recorded);
-        let _ = self.record_expiry_terms();
+        self.expiry_clock.retention_origin.lock().overridden = Some(recorded);
+        let _ = self.write_expiry_edits();
     }
 
-    /// The `fileReservedTime` of a topic's oldest messages, if that is above the key and the topic has no time of its own. Otherwise 0.
-    pub(crate) fn former_hours(&self, topic: &str) -> i64 {
-        let own = self
+    /// The earlier `fileReservedTime` that still applies to a topic's oldest messages. 0 unless it is above the current
+    /// setting and the topic has no retention of its own.
+    pub(crate) fn former_retention_hours(&self, topic: &str) -> i64 {
+        let topic_hours = self
             .tables()
             .topics
             .entry(topic)
@@ -47,35 +50,35 @@ impl Log {
             .and_then(own_hours);
         let former = self
             .expiry_clock
-            .longer_hours(self.store.log().min_offset().get());
-        former.filter(|_| own.is_none()).unwrap_or(0)
+            .extended_retention_hours(self.store.log().min_offset().get());
+        former.filter(|_| topic_hours.is_none()).unwrap_or(0)
     }
 
-    fn unrecorded_terms(&self) -> Vec<ExpiryEdit> {
+    fn pending_expiry_edits(&self) -> Vec<ExpiryEdit> {
         if self.config.get().is_slave() {
             return Vec::new();
         }
         let recorded = &self.tables().expiry;
-        let times = self.expiry_clock.log_times();
+        let times = self.expiry_clock.retention_periods();
         let times = (times != recorded.log_times()).then_some(ExpiryEdit::LogTimes(times));
         let corrections = recorded.corrections();
-        let corrections = self.expiry_clock.watch.lock().unrecorded(corrections);
+        let corrections = self.expiry_clock.monitor.lock().pending_edit(corrections);
         times.into_iter().chain(corrections).collect()
     }
 
-    /// Waits for the disk.
-    pub(crate) fn record_expiry_terms(&self) -> Result<(), Refusal> {
+    /// Writes the pending edits to the journal. Blocks on disk I/O.
+    pub(crate) fn write_expiry_edits(&self) -> Result<(), Refusal> {
         let mut writer = self.writer()?;
-        for edit in self.unrecorded_terms() {
+        for edit in self.pending_expiry_edits() {
             if !writer.is_from_log() {
-                // A broker that was never used writes nothing. Its first snapshot will have this.
+                // A broker that was never used keeps its log empty. Its first snapshot will include the edit.
                 self.tables().expiry.apply(edit);
                 continue;
             }
             writer.write([Change::Expiry(edit.clone())])?;
             match edit {
                 ExpiryEdit::Corrections { .. } => {
-                    self.expiry_clock.watch.lock().recorded_end = writer.end()
+                    self.expiry_clock.monitor.lock().recorded_end = writer.end()
                 }
                 ExpiryEdit::LogTimes(times) if times.len() > 1 => tracing::warn!(
                     hours = times[0].hours,

@@ -1,4 +1,8 @@
-//! Decides from samples whether the wall clock can be trusted. It does no I/O.
+//! Decides whether the wall clock can be trusted for expiring messages, by comparing it with the monotonic clock, the
+//! name servers and the timestamps in the log. This file does no I/O.
+//!
+//! A *step* is a jump of the wall clock, and suspends expiry. A *correction* marks a part of the log as younger than
+//! its timestamps say; corrections are replicated through the metadata journal.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -7,18 +11,18 @@ use minimq_common::clock::ClockReading;
 
 use crate::state::{Ages, Correction, Corrections, ExpiryEdit};
 
-use super::history::{Boot, History, Step};
+use super::history::{Boot, ClockHistory, ClockStep};
 
 const MINUTE_MS: i64 = 60_000;
 pub(super) const HOUR_MS: i64 = 60 * MINUTE_MS;
 const DAY_MS: i64 = 24 * HOUR_MS;
-/// Smaller steps and differences matter little to times of whole hours.
+/// Smaller steps and skews are ignored, since retention is measured in whole hours.
 const TOLERANCE_MS: i64 = 5 * MINUTE_MS;
 /// A clock that stays at its new time for this long is trusted again.
 const PROBATION_MS: i64 = HOUR_MS;
-/// After a longer stop, expiry waits for the time of a name server.
+/// After a longer downtime, expiry waits for the time of a name server.
 const SHORT_DOWNTIME_MS: i64 = 2 * HOUR_MS;
-/// A longer stop counts as a step, since the name servers may share the wrong clock.
+/// A longer downtime counts as a step, since the name servers may share the wrong clock.
 const MAX_DOWNTIME_MS: i64 = 60 * DAY_MS;
 /// A name server no longer counts when only others have answered for this long.
 const MAX_SILENCE_MS: i64 = 10 * MINUTE_MS;
@@ -32,7 +36,7 @@ pub(super) struct Sample {
     pub(super) stored_ms: i64,
 }
 
-/// Why nothing expires.
+/// Why expiry is suspended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Suspension {
     Stepped { by_ms: i64 },
@@ -68,8 +72,8 @@ impl fmt::Display for Suspension {
     }
 }
 
-pub(super) struct Watch {
-    pub(super) history: History,
+pub(super) struct ClockMonitor {
+    pub(super) history: ClockHistory,
     last: Sample,
     /// When the last step can be accepted, by the monotonic clock.
     probation_end_ms: i64,
@@ -80,27 +84,27 @@ pub(super) struct Watch {
     /// Whether the last record is dated before earlier ones.
     is_backdated: bool,
     boot_id: Option<i64>,
-    /// The correction for a stop that no monotonic clock has measured.
+    /// The correction for a downtime that neither the monotonic clock nor a name server has confirmed.
     unconfirmed: Option<Correction>,
     /// The end of the journal's last record with this member's corrections.
     pub(super) recorded_end: i64,
 }
 
-impl Watch {
+impl ClockMonitor {
     pub(super) fn new(
-        history: Option<History>,
+        history: Option<ClockHistory>,
         now: Sample,
         has_name_servers: bool,
         boot_id: Option<i64>,
     ) -> Self {
         let downtime_ms = history
             .as_ref()
-            .map(|history| now.clock.wall_ms.saturating_sub(history.seen_ms));
+            .map(|history| now.clock.wall_ms.saturating_sub(history.last_seen_ms));
         let unwatched_ms = downtime_ms.unwrap_or(now.clock.wall_ms - now.stored_ms);
-        let mut watch = Self {
-            history: history.unwrap_or_else(|| History {
-                seen_ms: now.clock.wall_ms,
-                ..History::default()
+        let mut monitor = Self {
+            history: history.unwrap_or_else(|| ClockHistory {
+                last_seen_ms: now.clock.wall_ms,
+                ..ClockHistory::default()
             }),
             last: now,
             probation_end_ms: 0,
@@ -115,24 +119,25 @@ impl Watch {
             recorded_end: 0,
         };
         if let Some(downtime_ms) = downtime_ms {
-            watch.note_downtime(downtime_ms, now);
+            monitor.record_downtime(downtime_ms, now);
         }
-        watch
+        monitor
     }
 
-    fn note_downtime(&mut self, downtime_ms: i64, now: Sample) {
+    fn record_downtime(&mut self, downtime_ms: i64, now: Sample) {
         // A clock that was in doubt may have been corrected during the stop.
         if self.history.step.is_some() || !(-TOLERANCE_MS..=MAX_DOWNTIME_MS).contains(&downtime_ms)
         {
-            self.note_step(downtime_ms, now.clock);
+            self.record_step(downtime_ms, now.clock);
         } else if let Some(boot) = self.same_boot() {
             let step_ms = (now.clock.wall_ms - now.clock.monotonic_ms).saturating_sub(boot.wall_ms);
             if step_ms > TOLERANCE_MS {
-                self.note_step(step_ms, now.clock);
+                self.record_step(step_ms, now.clock);
             }
         } else if downtime_ms > SHORT_DOWNTIME_MS {
-            // An earlier start that never came to trust its clock has left one for the same stop.
-            let seen_ms = self.history.seen_ms;
+            // Remove the correction that an earlier start, which never came to trust its clock, recorded for this
+            // downtime.
+            let seen_ms = self.history.last_seen_ms;
             let corrections = &mut self.history.corrections;
             corrections
                 .0
@@ -147,14 +152,16 @@ impl Watch {
         }
     }
 
-    /// A name server with a clock of its own has told its time. If the clocks agree, the stop was as long as it seemed.
+    /// Called when a name server on another machine has sent its time. If the clocks agree, the downtime was real, and
+    /// its correction is removed.
     pub(super) fn confirm_downtime(&mut self, now: ClockReading) {
         if self.skew_ms(now).is_none()
-            && let Some(stop) = self.unconfirmed.take()
+            && let Some(downtime) = self.unconfirmed.take()
         {
             let corrections = &mut self.history.corrections.0;
-            corrections
-                .retain(|other| other.offsets != stop.offsets || other.behind_ms != stop.behind_ms);
+            corrections.retain(|other| {
+                other.offsets != downtime.offsets || other.behind_ms != downtime.behind_ms
+            });
         }
     }
 
@@ -164,9 +171,9 @@ impl Watch {
             .filter(|boot| Some(boot.id) == self.boot_id)
     }
 
-    fn note_boot(&mut self, now: ClockReading) {
+    fn record_boot(&mut self, now: ClockReading) {
         let wall_ms = self.latest_ms(now).saturating_sub(now.monotonic_ms);
-        // Each change rewrites the file.
+        // Ignore a small drift, because each change rewrites the history file.
         if self
             .same_boot()
             .is_none_or(|boot| boot.wall_ms.abs_diff(wall_ms) > MINUTE_MS as u64)
@@ -175,31 +182,32 @@ impl Watch {
         }
     }
 
-    /// The time of the name servers if the wall clock is behind them, else its own.
+    /// The later of the local wall clock and the time of the name servers.
     fn latest_ms(&self, now: ClockReading) -> i64 {
         now.wall_ms
             .saturating_sub(self.skew_ms(now).unwrap_or(0).min(0))
     }
 
-    /// The edit that gives the journal this member's corrections, unless it has them.
-    pub(super) fn unrecorded(
+    /// The edit that writes this broker's corrections to the journal, or `None` if the journal is up to date.
+    pub(super) fn pending_edit(
         &mut self,
         mut recorded: BTreeMap<i64, Corrections>,
     ) -> Option<ExpiryEdit> {
-        let History {
+        let ClockHistory {
             corrections,
-            member,
+            member_id,
             ..
         } = &mut self.history;
-        let recorded = member
+        let recorded = member_id
             .and_then(|member| recorded.remove(&member))
             .unwrap_or_default();
-        // While the clock is behind, each record extends the last correction, and would so ask for the next record.
-        let is_echo = self.is_backdated
+        // Avoid a loop: while the clock is behind, the journal record itself extends the last correction, which would
+        // call for another record.
+        let is_caused_by_own_record = self.is_backdated
             && self.last.log_end == self.recorded_end
             && recorded.0.len() == corrections.0.len();
-        (recorded != *corrections && !is_echo).then(|| ExpiryEdit::Corrections {
-            member: *member.get_or_insert_with(|| fastrand::i64(0..)),
+        (recorded != *corrections && !is_caused_by_own_record).then(|| ExpiryEdit::Corrections {
+            member: *member_id.get_or_insert_with(|| fastrand::i64(0..)),
             corrections: corrections.clone(),
         })
     }
@@ -207,10 +215,10 @@ impl Watch {
     pub(super) fn observe(&mut self, now: Sample) -> Result<Ages, Suspension> {
         let step_ms = ahead_ms(now.clock, self.last.clock);
         if step_ms.abs() > TOLERANCE_MS {
-            self.note_step(step_ms, now.clock);
+            self.record_step(step_ms, now.clock);
         }
-        self.note_records(now);
-        self.settle_step(now);
+        self.check_store_timestamps(now);
+        self.resolve_step(now);
         self.last = now;
         let suspension = self.suspension();
         // A restart must not make a doubtful time the trusted one.
@@ -219,12 +227,12 @@ impl Watch {
             (None, Some(_)) => None,
             (None, None) => Some(HOUR_MS),
         };
-        let unsaved_ms = now.clock.wall_ms.saturating_sub(self.history.seen_ms);
+        let unsaved_ms = now.clock.wall_ms.saturating_sub(self.history.last_seen_ms);
         if save_period_ms.is_some_and(|period_ms| !(0..period_ms).contains(&unsaved_ms)) {
-            self.history.seen_ms = now.clock.wall_ms;
+            self.history.last_seen_ms = now.clock.wall_ms;
         }
         if suspension.is_none() {
-            self.note_boot(now.clock);
+            self.record_boot(now.clock);
         }
         match suspension {
             Some(suspension) => Err(suspension),
@@ -235,8 +243,8 @@ impl Watch {
         }
     }
 
-    /// The name servers of RocketMQ and of earlier releases answer without a time.
-    pub(super) fn note_name_server(
+    /// Records a name server's time. `wall_ms` is `None` for RocketMQ and earlier releases, which send none.
+    pub(super) fn record_name_server_time(
         &mut self,
         server: &str,
         wall_ms: Option<i64>,
@@ -268,12 +276,12 @@ impl Watch {
         }
     }
 
-    /// How far a reading is ahead of the median of the name servers, unless they agree with it.
+    /// How far a reading is ahead of the median of the name servers; `None` if within the tolerance.
     fn skew_ms(&self, clock: ClockReading) -> Option<i64> {
         let mut skews = Vec::from_iter(
             self.name_servers
                 .values()
-                .map(|theirs| ahead_ms(clock, *theirs)),
+                .map(|server_clock| ahead_ms(clock, *server_clock)),
         );
         skews.sort_unstable();
         skews
@@ -282,25 +290,26 @@ impl Watch {
             .filter(|skew_ms| skew_ms.saturating_abs() > TOLERANCE_MS)
     }
 
-    fn note_step(&mut self, by_ms: i64, clock: ClockReading) {
-        let step = self.history.step.get_or_insert(Step {
+    fn record_step(&mut self, by_ms: i64, clock: ClockReading) {
+        let step = self.history.step.get_or_insert(ClockStep {
             log_offset: self.last.log_end,
             total_ms: 0,
             lowest_ms: 0,
         });
         step.total_ms = step.total_ms.saturating_add(by_ms);
         step.lowest_ms = step.lowest_ms.min(step.total_ms);
-        self.history.seen_ms = clock.wall_ms;
+        self.history.last_seen_ms = clock.wall_ms;
         let is_repair = self.skew_ms(self.last.clock).is_some() && self.skew_ms(clock).is_none();
         self.probation_end_ms = clock.monotonic_ms + if is_repair { 0 } else { PROBATION_MS };
     }
 
-    /// Trusts the clock again, if it may. It can still be wrong, so the step adds nothing to the age of any message.
-    fn settle_step(&mut self, now: Sample) {
+    /// Trusts the clock again once the step is undone or its probation has passed. The clock can still be wrong, so
+    /// corrections keep the step from adding to the age of any message.
+    fn resolve_step(&mut self, now: Sample) {
         let has_stayed =
             now.clock.monotonic_ms >= self.probation_end_ms && self.skew_ms(now.clock).is_none();
         let is_over =
-            |step: &mut Step| has_stayed || step.total_ms.saturating_abs() <= TOLERANCE_MS;
+            |step: &mut ClockStep| has_stayed || step.total_ms.saturating_abs() <= TOLERANCE_MS;
         let Some(step) = self.history.step.take_if(is_over) else {
             return;
         };
@@ -326,10 +335,11 @@ impl Watch {
         }
     }
 
-    /// Store times that fall show a master whose clock is behind, also to its slaves.
-    fn note_records(&mut self, now: Sample) {
+    /// Adds a correction when store timestamps go backwards. That reveals a master whose clock is behind, also on its
+    /// slaves.
+    fn check_store_timestamps(&mut self, now: Sample) {
         let latest_ms = self.latest_ms(now.clock);
-        // Else every late record would seem backdated after one from the future.
+        // Cap at the current time, or one record from the future would make all later records seem backdated.
         self.highest_stored_ms = self.highest_stored_ms.max(now.stored_ms).min(latest_ms);
         if now.log_end <= self.last.log_end {
             return;
@@ -376,9 +386,9 @@ mod tests {
         }
     }
 
-    fn restart(watch: &Watch, now: Sample) -> Watch {
-        Watch::new(
-            Some(History::parse(watch.history.to_text().as_bytes()).unwrap()),
+    fn restart(watch: &ClockMonitor, now: Sample) -> ClockMonitor {
+        ClockMonitor::new(
+            Some(ClockHistory::parse(watch.history.to_text().as_bytes()).unwrap()),
             now,
             true,
             None,
@@ -388,19 +398,19 @@ mod tests {
     #[test]
     fn after_a_long_stop_most_name_servers_must_confirm_the_clock() {
         let now = on_day(30);
-        let mut watch = Watch::new(None, on_day(0), true, None);
+        let mut watch = ClockMonitor::new(None, on_day(0), true, None);
         for _ in 0..2 {
             watch = restart(&watch, now);
             assert_eq!(watch.observe(now).err(), Some(Suspension::AwaitsNameServer));
         }
-        watch.note_name_server("a", Some(0), 0);
-        watch.note_name_server("b", Some(30 * DAY_MS), 0);
+        watch.record_name_server_time("a", Some(0), 0);
+        watch.record_name_server_time("b", Some(30 * DAY_MS), 0);
         assert_eq!(
             watch.observe(now).err(),
             Some(Suspension::AheadOfNameServers { by_ms: 30 * DAY_MS })
         );
         watch.confirm_downtime(now.clock);
-        watch.note_name_server("c", Some(30 * DAY_MS), 0);
+        watch.record_name_server_time("c", Some(30 * DAY_MS), 0);
         assert_eq!(
             watch.observe(now).unwrap().age_ms(0..1, -7),
             7,
@@ -412,18 +422,18 @@ mod tests {
 
     #[test]
     fn a_reboot_with_a_later_clock_is_no_age_without_a_name_server() {
-        let mut watch = Watch::new(None, on_day(0), false, Some(1));
+        let mut watch = ClockMonitor::new(None, on_day(0), false, Some(1));
         for (day, boot_id) in [(0, 1), (30, 2), (30, 2), (40, 3)] {
-            let history = History::parse(watch.history.to_text().as_bytes()).ok();
-            watch = Watch::new(history, on_day(day), false, Some(boot_id));
+            let history = ClockHistory::parse(watch.history.to_text().as_bytes()).ok();
+            watch = ClockMonitor::new(history, on_day(day), false, Some(boot_id));
             assert_eq!(watch.observe(on_day(day)).unwrap().age_ms(0..1, -7), 7);
         }
     }
 
     #[test]
     fn a_step_to_the_time_of_the_name_servers_is_trusted_at_once_and_is_no_age() {
-        let mut watch = Watch::new(None, on_day(0), true, None);
-        watch.note_name_server("a", Some(900 * DAY_MS), 0);
+        let mut watch = ClockMonitor::new(None, on_day(0), true, None);
+        watch.record_name_server_time("a", Some(900 * DAY_MS), 0);
         assert_eq!(watch.observe(on_day(900)).unwrap().age_ms(0..1, -7), 7);
     }
 
@@ -433,7 +443,7 @@ mod tests {
             stored_ms: 900 * DAY_MS,
             ..on_day(0)
         };
-        let mut watch = Watch::new(None, now, false, None);
+        let mut watch = ClockMonitor::new(None, now, false, None);
         assert!(watch.observe(now).is_ok());
         now.clock = ClockReading {
             wall_ms: DAY_MS,
@@ -446,7 +456,7 @@ mod tests {
 
     #[test]
     fn many_steps_take_little_room_and_are_no_age() {
-        let mut watch = Watch::new(None, on_day(0), false, None);
+        let mut watch = ClockMonitor::new(None, on_day(0), false, None);
         for hour in 1..=400 {
             let mut now = on_day((hour + 1) / 2);
             now.clock.wall_ms += hour * HOUR_MS;

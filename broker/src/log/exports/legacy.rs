@@ -14,20 +14,20 @@ use minimq_protocol::crc::body_crc;
 
 use crate::state::{Entries, Item};
 
-/// One line.
+/// One change of a table.
 struct Line<'l> {
-    /// Version of the table before it.
+    /// Version of the table before the change.
     before: DataVersion,
     removes: bool,
     json: &'l [u8],
 }
 
 impl<'l> Line<'l> {
-    /// `None`: the line is damaged.
+    /// Returns `None` if the line is corrupt.
     fn parse(line: &'l [u8]) -> Option<Self> {
-        let (sum, text) = line.split_at_checked(9)?;
-        let sum = std::str::from_utf8(sum).ok()?.strip_suffix(' ')?;
-        if i32::from_str_radix(sum, 16) != Ok(body_crc(text)) {
+        let (checksum, text) = line.split_at_checked(9)?;
+        let checksum = std::str::from_utf8(checksum).ok()?.strip_suffix(' ')?;
+        if i32::from_str_radix(checksum, 16) != Ok(body_crc(text)) {
             return None;
         }
         let mut parts = text.splitn(4, |byte| *byte == b' ');
@@ -46,27 +46,27 @@ impl<'l> Line<'l> {
     }
 }
 
-/// Applies the changes beside a table's file. `version` is that of the file, if there is one: it holds the changes before
-/// that version. Returns the version after the last change.
+/// Applies the changes in the journal files of `table_file`. `version` is the version of that file, if it exists;
+/// earlier changes are skipped. Returns the version after the last change.
 pub(crate) fn replay<V: Item>(
-    beside: &Path,
+    table_file: &Path,
     mut version: Option<DataVersion>,
     items: &mut Entries<V>,
 ) -> Result<Option<DataVersion>, AtomicFileError> {
-    let mut follows = version.is_none();
-    for path in paths(beside)? {
-        let content = fs::read(&path).map_err(|error| failed("read", &path, error))?;
-        // What a crash cut off was never acknowledged.
-        let whole = content.iter().rposition(|byte| *byte == b'\n').unwrap_or(0);
-        let lines = content[..whole].split(|byte| *byte == b'\n');
+    let mut is_past_file = version.is_none();
+    for path in paths(table_file)? {
+        let content = fs::read(&path).map_err(|error| io_error("read", &path, error))?;
+        // A last line that a crash left incomplete was never acknowledged.
+        let complete_len = content.iter().rposition(|byte| *byte == b'\n').unwrap_or(0);
+        let lines = content[..complete_len].split(|byte| *byte == b'\n');
         for (index, line) in lines.enumerate().filter(|(_, line)| !line.is_empty()) {
             let read = Line::parse(line).and_then(|line| Some((V::read(line.json).ok()?, line)));
             let Some(((after, changed), line)) = read else {
                 tracing::error!(path = %path.display(), line = index + 1, "the line is damaged: its change is lost");
                 continue;
             };
-            follows |= Some(line.before) == version;
-            if !follows {
+            is_past_file |= Some(line.before) == version;
+            if !is_past_file {
                 continue;
             }
             version = Some(after);
@@ -80,29 +80,29 @@ pub(crate) fn replay<V: Item>(
     Ok(version)
 }
 
-pub(crate) fn exists(beside: &Path) -> Result<bool, AtomicFileError> {
-    Ok(!paths(beside)?.is_empty())
+pub(crate) fn exists(table_file: &Path) -> Result<bool, AtomicFileError> {
+    Ok(!paths(table_file)?.is_empty())
 }
 
-pub(crate) fn remove(beside: &Path) -> Result<(), AtomicFileError> {
+pub(crate) fn remove(table_file: &Path) -> Result<(), AtomicFileError> {
     let remove =
-        |path: PathBuf| fs::remove_file(&path).map_err(|error| failed("remove", &path, error));
-    paths(beside)?.into_iter().try_for_each(remove)
+        |path: PathBuf| fs::remove_file(&path).map_err(|error| io_error("remove", &path, error));
+    paths(table_file)?.into_iter().try_for_each(remove)
 }
 
-pub(crate) fn failed(step: &'static str, path: &Path, source: io::Error) -> AtomicFileError {
+pub(crate) fn io_error(step: &'static str, path: &Path, source: io::Error) -> AtomicFileError {
     let path = path.into();
     AtomicFileError::Io { step, path, source }
 }
 
-/// The files that are there, in order.
-fn paths(beside: &Path) -> Result<Vec<PathBuf>, AtomicFileError> {
-    let folder = beside.parent().unwrap_or(Path::new("."));
-    let name = beside.file_name().unwrap_or_default().to_string_lossy();
+/// The existing journal files of `table_file`, in order.
+fn paths(table_file: &Path) -> Result<Vec<PathBuf>, AtomicFileError> {
+    let folder = table_file.parent().unwrap_or(Path::new("."));
+    let name = table_file.file_name().unwrap_or_default().to_string_lossy();
     let prefix = format!("{name}.journal-");
     let entries = match fs::read_dir(folder) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-        entries => entries.map_err(|error| failed("list", folder, error))?,
+        entries => entries.map_err(|error| io_error("list", folder, error))?,
     };
     let numbered = |entry: fs::DirEntry| {
         let name = entry.file_name().into_string().ok()?;

@@ -1,4 +1,6 @@
-//! Tells the files that this broker exported from those that an operator, RocketMQ or an earlier release wrote.
+//! Distinguishes the JSON files in `config/` that this broker exported from *foreign* files, which an operator,
+//! RocketMQ or an earlier release wrote. At startup, a foreign file may replace its metadata table; an export is
+//! ignored, because the journal in the commit log has the same data.
 //!
 //! `config/exported.properties` lists the CRC-32 of each export. It is written before the file, and names both the old and the
 //! new content, so that a crash in between does not make the file look foreign.
@@ -22,35 +24,42 @@ pub(crate) const OFFSETS: &str = "consumerOffset.json";
 pub(crate) const DELAYS: &str = "delayOffset.json";
 const FILES: [&str; 4] = [TOPICS, GROUPS, OFFSETS, DELAYS];
 
-const LIST: &str = "exported.properties";
-const HEAD: &str = "# Checksums of the files that the broker exported. A file with another checksum replaces its table at the next start.\n";
+const CHECKSUM_FILE: &str = "exported.properties";
+const CHECKSUM_FILE_HEADER: &str = "# Checksums of the files that the broker exported. A file with another checksum replaces its table at the next start.\n";
 
 /// For each file, the checksums that it may have if it is an export.
-type Sums = BTreeMap<&'static str, Vec<u32>>;
+type Checksums = BTreeMap<&'static str, Vec<u32>>;
 
 /// The exported files of a store.
 #[derive(Debug)]
 pub(crate) struct Exports {
     folder: PathBuf,
-    /// `None`: there is no list, so this release has never had the store.
-    sums: Mutex<Option<Sums>, { rank::FILE }>,
-    /// Whether the journal has all that the files have. Otherwise the next start has to take them.
-    is_claimed: AtomicBool,
+    /// `None` if there is no checksum file, which means that this release has never run on the store.
+    checksums: Mutex<Option<Checksums>, { rank::FILE }>,
+    /// Whether the journal has all that the files have. Otherwise the next start has to import them.
+    is_covered_by_journal: AtomicBool,
 }
 
 impl Exports {
     pub(crate) fn open(root: &Path) -> Result<Self, AtomicFileError> {
         let folder = root.join("config");
-        let list = atomic_file::read_with_fallback(&folder.join(LIST), PropertiesFile::parse)?;
-        let sums_in = |list: &PropertiesFile, name| {
-            let sums = list.get(name).unwrap_or_default().split(',');
-            sums.filter_map(|sum| sum.parse().ok()).collect()
+        let list =
+            atomic_file::read_with_fallback(&folder.join(CHECKSUM_FILE), PropertiesFile::parse)?;
+        let checksums_in = |list: &PropertiesFile, name| {
+            let checksums = list.get(name).unwrap_or_default().split(',');
+            checksums
+                .filter_map(|checksum| checksum.parse().ok())
+                .collect()
         };
-        let sums = list.map(|list| FILES.map(|name| (name, sums_in(&list.value, name))).into());
+        let checksums = list.map(|list| {
+            FILES
+                .map(|name| (name, checksums_in(&list.value, name)))
+                .into()
+        });
         Ok(Self {
             folder,
-            sums: Mutex::new(sums),
-            is_claimed: AtomicBool::new(false),
+            checksums: Mutex::new(checksums),
+            is_covered_by_journal: AtomicBool::new(false),
         })
     }
 
@@ -58,29 +67,30 @@ impl Exports {
         self.folder.join(name)
     }
 
-    /// Whether this release has had the store before.
-    pub(crate) fn has_list(&self) -> bool {
-        self.sums.lock().is_some()
+    /// Whether this release has run on the store before.
+    pub(crate) fn has_checksum_file(&self) -> bool {
+        self.checksums.lock().is_some()
     }
 
-    /// Whether the list has checksums, so that the journal had all that the files had. See [`Exports::release`].
-    pub(crate) fn has_sums(&self) -> bool {
-        let sums = self.sums.lock();
-        sums.iter()
-            .flat_map(Sums::values)
+    /// Whether any checksum is listed, which means that the journal had all that the files had.
+    pub(crate) fn has_checksums(&self) -> bool {
+        let checksums = self.checksums.lock();
+        checksums
+            .iter()
+            .flat_map(Checksums::values)
             .any(|known| !known.is_empty())
     }
 
     /// Whether somebody else has written the file. A missing file is not foreign.
     pub(crate) fn is_foreign(&self, name: &str) -> Result<bool, AtomicFileError> {
-        let sums = self.sums.lock();
-        let known = sums.as_ref().and_then(|sums| sums.get(name));
-        let is_unknown = |sum| known.is_none_or(|known| !known.contains(&sum));
-        Ok(self.sum_of(name)?.is_some_and(is_unknown) || legacy::exists(&self.path(name))?)
+        let checksums = self.checksums.lock();
+        let known = checksums.as_ref().and_then(|checksums| checksums.get(name));
+        let is_unknown = |checksum| known.is_none_or(|known| !known.contains(&checksum));
+        Ok(self.checksum_of(name)?.is_some_and(is_unknown) || legacy::exists(&self.path(name))?)
     }
 
     /// Whether there are files, and this broker has exported all of them from its journal.
-    pub(crate) fn are_own(&self) -> Result<bool, AtomicFileError> {
+    pub(crate) fn are_all_exported(&self) -> Result<bool, AtomicFileError> {
         for name in FILES {
             if self.is_foreign(name)? {
                 return Ok(false);
@@ -89,48 +99,54 @@ impl Exports {
         Ok(self.path(TOPICS).exists())
     }
 
-    fn sum_of(&self, name: &str) -> Result<Option<u32>, AtomicFileError> {
+    fn checksum_of(&self, name: &str) -> Result<Option<u32>, AtomicFileError> {
         let path = self.path(name);
         match std::fs::read(&path) {
             Ok(bytes) => Ok(Some(crc32fast::hash(&bytes))),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(legacy::failed("read", &path, error)),
+            Err(error) => Err(legacy::io_error("read", &path, error)),
         }
     }
 
-    pub(crate) fn is_claimed(&self) -> bool {
-        self.is_claimed.load(Ordering::Acquire)
+    pub(crate) fn is_covered_by_journal(&self) -> bool {
+        self.is_covered_by_journal.load(Ordering::Acquire)
     }
 
-    /// The journal has all that the files have: no start takes them unless they change.
-    pub(crate) fn claim(&self) -> Result<(), AtomicFileError> {
-        let mut sums = self.sums.lock();
-        let mut now = Sums::new();
+    /// Records that the journal has all that the files have, so that no start imports them unless they change.
+    pub(crate) fn mark_covered_by_journal(&self) -> Result<(), AtomicFileError> {
+        let mut checksums = self.checksums.lock();
+        let mut current = Checksums::new();
         for name in FILES {
-            now.insert(name, self.sum_of(name)?.into_iter().collect::<Vec<_>>());
+            current.insert(
+                name,
+                self.checksum_of(name)?.into_iter().collect::<Vec<_>>(),
+            );
         }
-        let is_listed = |(name, sum): (&&str, &Vec<u32>)| {
-            let known = sums.as_ref().and_then(|sums| sums.get(name));
-            known.is_some_and(|known| sum.iter().all(|sum| known.contains(sum)))
+        let is_listed = |(name, checksum): (&&str, &Vec<u32>)| {
+            let known = checksums.as_ref().and_then(|checksums| checksums.get(name));
+            known.is_some_and(|known| checksum.iter().all(|checksum| known.contains(checksum)))
         };
-        if !now.iter().all(is_listed) {
-            self.write_list(&now)?;
+        if !current.iter().all(is_listed) {
+            self.write_checksum_file(&current)?;
         }
-        *sums = Some(now);
+        *checksums = Some(current);
         for name in [TOPICS, GROUPS] {
             legacy::remove(&self.path(name))?;
         }
-        self.is_claimed.store(true, Ordering::Release);
+        self.is_covered_by_journal.store(true, Ordering::Release);
         Ok(())
     }
 
-    /// The tables are about to differ from the journal: the next start takes the files.
-    pub(crate) fn release(&self) -> Result<(), AtomicFileError> {
-        let mut sums = self.sums.lock();
-        self.is_claimed.store(false, Ordering::Release);
-        if sums.as_ref().is_none_or(|sums| !sums.is_empty()) {
-            self.write_list(&Sums::new())?;
-            *sums = Some(Sums::new());
+    /// Makes the next start import the files. Called before the tables get content that the journal lacks.
+    pub(crate) fn mark_for_import(&self) -> Result<(), AtomicFileError> {
+        let mut checksums = self.checksums.lock();
+        self.is_covered_by_journal.store(false, Ordering::Release);
+        if checksums
+            .as_ref()
+            .is_none_or(|checksums| !checksums.is_empty())
+        {
+            self.write_checksum_file(&Checksums::new())?;
+            *checksums = Some(Checksums::new());
         }
         Ok(())
     }
@@ -142,42 +158,43 @@ impl Exports {
         name: &'static str,
         content: impl FnOnce() -> Vec<u8>,
     ) -> Result<(), AtomicFileError> {
-        let mut sums = self.sums.lock();
+        let mut checksums = self.checksums.lock();
         let content = content();
-        let old = self.sum_of(name)?;
+        let old = self.checksum_of(name)?;
         let new = crc32fast::hash(&content);
         if old == Some(new) {
             return Ok(());
         }
-        if let Some(sums) = sums.as_mut().filter(|_| self.is_claimed()) {
-            sums.insert(name, old.into_iter().chain([new]).collect());
-            self.write_list(sums)?;
+        if let Some(checksums) = checksums.as_mut().filter(|_| self.is_covered_by_journal()) {
+            checksums.insert(name, old.into_iter().chain([new]).collect());
+            self.write_checksum_file(checksums)?;
         }
         atomic_file::write_with_backup(&self.path(name), &content)
     }
 
-    /// Forgets the old content of the files, so that an operator can go back to it. Called after the last export of a stop.
+    /// Drops the checksums of the files' previous content, so that a previous file is imported if an operator puts it
+    /// back. Called after the last export at shutdown.
     pub(crate) fn finish(&self) -> Result<(), AtomicFileError> {
-        let mut sums = self.sums.lock();
-        let Some(sums) = sums.as_mut().filter(|_| self.is_claimed()) else {
+        let mut checksums = self.checksums.lock();
+        let Some(checksums) = checksums.as_mut().filter(|_| self.is_covered_by_journal()) else {
             return Ok(());
         };
-        if sums.values().all(|known| known.len() <= 1) {
+        if checksums.values().all(|known| known.len() <= 1) {
             return Ok(());
         }
-        for (name, known) in sums.iter_mut() {
-            let now = self.sum_of(name)?;
-            known.retain(|sum| Some(*sum) == now);
+        for (name, known) in checksums.iter_mut() {
+            let current = self.checksum_of(name)?;
+            known.retain(|checksum| Some(*checksum) == current);
         }
-        self.write_list(sums)
+        self.write_checksum_file(checksums)
     }
 
-    fn write_list(&self, sums: &Sums) -> Result<(), AtomicFileError> {
-        let mut text = HEAD.to_owned();
-        for (name, sums) in sums {
-            let sums: Vec<String> = sums.iter().map(u32::to_string).collect();
-            append_pair(&mut text, name, &sums.join(","));
+    fn write_checksum_file(&self, checksums: &Checksums) -> Result<(), AtomicFileError> {
+        let mut text = CHECKSUM_FILE_HEADER.to_owned();
+        for (name, checksums) in checksums {
+            let checksums: Vec<String> = checksums.iter().map(u32::to_string).collect();
+            append_pair(&mut text, name, &checksums.join(","));
         }
-        atomic_file::write_with_backup(&self.path(LIST), text.as_bytes())
+        atomic_file::write_with_backup(&self.path(CHECKSUM_FILE), text.as_bytes())
     }
 }

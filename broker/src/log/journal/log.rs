@@ -16,7 +16,8 @@ use minimq_store::{AppendMessage, Author, Blocking, PhysicalOffset, Store, Store
 use crate::base::{Mutex, Refusal, may_block};
 use crate::log::exports::Exports;
 use crate::log::records::{
-    append_and_dispatch, own_message, read_bytes, scan, scan_around_damage, sound_record,
+    append_and_dispatch, internal_message, parse_intact_record, read_bytes, scan,
+    scan_skipping_corruption,
 };
 use crate::state::Change;
 
@@ -103,7 +104,7 @@ pub(crate) trait JournalLog {
     /// The queue offset of the oldest half message.
     fn first_half(&self) -> i64;
 
-    /// The journal has all that the files in `config/` have: see [`Exports::claim`].
+    /// The journal has all that the files in `config/` have: see [`Exports::mark_covered_by_journal`].
     fn claim_files(&self) -> Result<(), Refusal>;
 }
 
@@ -263,7 +264,7 @@ impl JournalLog for StoreLog {
         let properties = PropertiesBuf::new();
         let message = AppendMessage {
             prepared_transaction_offset: Origin::Journal.mark(),
-            ..own_message(
+            ..internal_message(
                 JOURNAL_TOPIC,
                 0,
                 (self.clock.now_ms(), NO_HOST),
@@ -305,7 +306,7 @@ impl JournalLog for StoreLog {
         let Some(bytes) = read_bytes(&self.store, place.clone())? else {
             return Ok(Body::Foreign);
         };
-        let Some(record) = sound_record(&self.store, place.start, bytes) else {
+        let Some(record) = parse_intact_record(&self.store, place.start, bytes) else {
             return Ok(Body::Damaged);
         };
         // A producer's message has 0 there, or the offset of its half message.
@@ -318,7 +319,7 @@ impl JournalLog for StoreLog {
     }
 
     fn progress(&self, range: Range<i64>, visit: &mut dyn FnMut(Change)) -> Result<(), StoreError> {
-        scan_around_damage(&self.store, range, |record| {
+        scan_skipping_corruption(&self.store, range, |record| {
             let origin = Origin::of(record).or_else(|| self.committed(record));
             let progress =
                 origin.and_then(|origin| origin.progress(record.topic(), record.queue_offset()));
@@ -364,14 +365,14 @@ impl JournalLog for StoreLog {
     }
 
     fn claim_files(&self) -> Result<(), Refusal> {
-        if self.exports.is_claimed() {
+        if self.exports.is_covered_by_journal() {
             return Ok(());
         }
         may_block(|| {
             // A power cut must not remove the snapshot that replaces the files.
             self.store.log_store().flush()?;
             self.notes.lock().clear()?;
-            Ok(self.exports.claim()?)
+            Ok(self.exports.mark_covered_by_journal()?)
         })
     }
 }

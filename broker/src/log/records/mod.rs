@@ -1,4 +1,5 @@
-//! Makes, appends and reads single records of the commit log, and the refusals for those that cannot be stored.
+//! Helpers that build, append and read single records of the commit log, and that turn append errors into refusals for
+//! clients.
 
 mod room;
 
@@ -25,10 +26,10 @@ use crate::config::BrokerConfig;
 
 pub(crate) use room::{room_for_properties, room_in_file, shrink_to_fit};
 
-/// How long a read waits for room in the commit log before its sends are refused.
-pub(crate) const ROOM_WAIT: Duration = Duration::from_secs(5);
+/// How long a batch of sends waits for room in the commit log before it is refused.
+pub(crate) const ROOM_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A copy of a stored message, for another place and with other properties.
+/// A copy of a stored message, for another topic and queue, and with other properties.
 pub(crate) fn copy_of<'m, B: AsRef<[u8]>>(
     message: &'m MessageView<B>,
     topic: &'m str,
@@ -53,7 +54,7 @@ pub(crate) fn copy_of<'m, B: AsRef<[u8]>>(
 }
 
 /// A message that the broker itself makes.
-pub(crate) fn own_message<'m>(
+pub(crate) fn internal_message<'m>(
     topic: &'m str,
     queue_id: i32,
     (now_ms, host): (i64, SocketAddr),
@@ -77,7 +78,7 @@ pub(crate) fn own_message<'m>(
     }
 }
 
-/// Code 13, with the text of the Java broker.
+/// The refusal `MESSAGE_ILLEGAL`, with the text of the Java broker.
 pub(crate) fn illegal_message(config: &BrokerConfig) -> Refusal {
     let remark = format!(
         "the message is illegal, maybe msg body or properties length not matched. msg body length limit {}B, msg properties length limit 32KB.",
@@ -98,24 +99,25 @@ pub(crate) fn append_refusal(store: &Store, config: &BrokerConfig, error: &Appen
     }
 }
 
-/// Bytes of one file of the log, also if they are not confirmed yet. `None` if the log does not have them. May wait for the disk.
-pub(crate) fn read_bytes(store: &Store, place: Range<i64>) -> Result<Option<Bytes>, StoreError> {
-    let at = PhysicalOffset(place.start);
-    let len = (place.end - place.start) as usize;
+/// Reads a range within one log file, even if it is not confirmed yet. `None` if the log does not have it. May block on
+/// disk I/O.
+pub(crate) fn read_bytes(store: &Store, range: Range<i64>) -> Result<Option<Bytes>, StoreError> {
+    let at = PhysicalOffset(range.start);
+    let len = (range.end - range.start) as usize;
     Ok(match store.log().read(at, len, true)? {
         LogRead::Found(bytes) => Some(bytes),
         LogRead::WouldWait | LogRead::Absent => None,
     })
 }
 
-/// The record in bytes that [`read_bytes`] has found at this offset, unless it is damaged.
-pub(crate) fn sound_record(store: &Store, at: i64, bytes: Bytes) -> Option<MessageView> {
-    let is_sound = minimq_store::internal::sound_len(&bytes, at, store.log().file_size()) > 0;
-    MessageView::parse(bytes).ok().filter(|_| is_sound)
+/// Parses the bytes that [`read_bytes`] has found at offset `at`. `None` if the record is corrupt.
+pub(crate) fn parse_intact_record(store: &Store, at: i64, bytes: Bytes) -> Option<MessageView> {
+    let is_intact = minimq_store::internal::sound_len(&bytes, at, store.log().file_size()) > 0;
+    MessageView::parse(bytes).ok().filter(|_| is_intact)
 }
 
 /// Where a record was appended.
-pub(crate) fn place_of(record: &MessageView) -> AppendResult {
+pub(crate) fn append_result_of(record: &MessageView) -> AppendResult {
     AppendResult {
         physical_offset: PhysicalOffset(record.physical_offset()),
         queue_offset: QueueOffset(record.queue_offset()),
@@ -134,16 +136,17 @@ pub(crate) fn scan(
     LogScanner::over(log.clone(), range.start.max(log.min_offset().get())).each(range.end, visit)
 }
 
-/// As [`scan`], which would skip the rest of a file after a damaged head.
-pub(crate) fn scan_around_damage(
+/// Like [`scan`], but skips only the known corrupt ranges. `scan` would skip the rest of a file after a corrupt record
+/// header.
+pub(crate) fn scan_skipping_corruption(
     store: &Store,
     range: Range<i64>,
     mut visit: impl FnMut(&RecordRef<'_>) -> Result<(), StoreError>,
 ) -> Result<(), StoreError> {
     let mut from = range.start;
-    for damaged in store.log_store().damage().ranges() {
-        scan(store, from..damaged.from.get().min(range.end), &mut visit)?;
-        from = from.max(damaged.to.get());
+    for corrupt in store.log_store().damage().ranges() {
+        scan(store, from..corrupt.from.get().min(range.end), &mut visit)?;
+        from = from.max(corrupt.to.get());
     }
     scan(store, from..range.end, visit)
 }
@@ -191,14 +194,14 @@ pub(crate) fn append_and_dispatch(
 }
 
 /// The properties with some of them replaced or added.
-pub(crate) fn with_properties(old: Properties<'_>, set: &[(&str, &str)]) -> PropertiesBuf {
+pub(crate) fn with_properties(old: Properties<'_>, overrides: &[(&str, &str)]) -> PropertiesBuf {
     let mut properties = PropertiesBuf::new();
     for (name, value) in old.iter() {
-        if set.iter().all(|(new, _)| *new != name) {
+        if overrides.iter().all(|(new, _)| *new != name) {
             properties.push(name, value);
         }
     }
-    for (name, value) in set {
+    for (name, value) in overrides {
         properties.push(name, value);
     }
     properties
@@ -206,25 +209,25 @@ pub(crate) fn with_properties(old: Properties<'_>, set: &[(&str, &str)]) -> Prop
 
 /// The queue in which a message with a delay level waits.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct DelayPlace {
-    /// The level that counts: the highest one, if the message asked for more.
+pub(crate) struct DelayTarget {
+    /// The requested level, capped at the highest configured level.
     pub(crate) level: i32,
     pub(crate) topic: &'static str,
     pub(crate) queue_id: i32,
 }
 
-/// Where a message with this delay level waits. `None`: it does not.
-pub(crate) fn delay_place(levels: &DelayLevels, level: i32) -> Option<DelayPlace> {
+/// The queue in which a message with this delay level waits. `None` if it is not delayed.
+pub(crate) fn delay_target(levels: &DelayLevels, level: i32) -> Option<DelayTarget> {
     let level = level.min(levels.max_level());
-    (level > 0).then_some(DelayPlace {
+    (level > 0).then_some(DelayTarget {
         level,
         topic: name::SCHEDULE_TOPIC,
         queue_id: level - 1,
     })
 }
 
-/// The message that a client names by its offset in the log. Journal records and padding are none, nor are those below a floor.
-/// May wait for the disk.
+/// The message that a client names by its offset in the log. `None` for metadata journal records, padding, and expired
+/// or purged messages. May block on disk I/O.
 pub(crate) fn message_at(store: &Store, at: i64) -> Result<Option<MessageView>, ReadError> {
     let record = store
         .reader()
@@ -232,12 +235,12 @@ pub(crate) fn message_at(store: &Store, at: i64) -> Result<Option<MessageView>, 
     let message = record.and_then(|record| MessageView::parse(record).ok());
     Ok(message.filter(|message| {
         ![name::JOURNAL_TOPIC, PADDING_TOPIC].contains(&message.topic())
-            && !is_below_floor(store, message)
+            && !is_below_low_watermark(store, message)
     }))
 }
 
 /// Whether a message has expired or was purged, although its record is still there.
-pub(crate) fn is_below_floor(store: &Store, message: &MessageView) -> bool {
+pub(crate) fn is_below_low_watermark(store: &Store, message: &MessageView) -> bool {
     message.physical_offset() < minimq_store::internal::floor(store, message.topic())
 }
 
@@ -304,7 +307,7 @@ pub(crate) fn message_in_queue(
 }
 
 /// The topic to which a message was originally sent, before it came to a retry topic.
-pub(crate) fn first_topic<'m>(properties: Properties<'m>, topic: &'m str) -> &'m str {
+pub(crate) fn original_topic<'m>(properties: Properties<'m>, topic: &'m str) -> &'m str {
     properties.get(property::RETRY_TOPIC).unwrap_or(topic)
 }
 

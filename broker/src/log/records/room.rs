@@ -1,4 +1,5 @@
-//! The room that a record has for properties, and what a dead letter does without if it has too little.
+//! Computes how many bytes of properties fit into a commit log record, and drops system properties from a dead letter
+//! that would be too large.
 
 use minimq_protocol::internal::verdicts::FILTER_FAILED_AT;
 use minimq_protocol::message::{BLANK_LEN, MIN_RECORD_LEN};
@@ -8,13 +9,13 @@ use minimq_protocol::properties::{
 };
 use minimq_store::Store;
 
-/// What two IPv6 hosts take beyond two IPv4 ones.
+/// Extra bytes of a record whose born host and store host are IPv6 instead of IPv4.
 const IPV6_EXTRA: usize = 2 * 12;
-/// The most that a record needs of its log file beside its body and its properties.
+/// Maximum number of bytes that a record needs in its log file besides its body and its properties.
 const MAX_OVERHEAD: usize = MIN_RECORD_LEN + IPV6_EXTRA + MAX_TOPIC_LEN + BLANK_LEN;
 
-/// What brokers and consumers add on a message's way to a dead letter, the least needed first.
-const ADDED: [&str; 22] = [
+/// The properties that brokers and consumers add before a message becomes a dead letter, least important first.
+const DROPPABLE_PROPERTIES: [&str; 22] = [
     property::LAST_ERROR,
     property::CONSUME_START_TIME,
     property::MIN_OFFSET,
@@ -35,7 +36,7 @@ const ADDED: [&str; 22] = [
     FILTER_FAILED_AT,
     property::ORIGIN_MESSAGE_ID,
     property::CLUSTER,
-    // The rights on the letter depend on these.
+    // Access control for the dead letter depends on the last two.
     property::RECONSUME_TIME,
     property::RETRY_TOPIC,
 ];
@@ -50,18 +51,21 @@ pub(crate) fn room_for_properties(store: &Store, body: &[u8]) -> usize {
     room_in_file(store, body).min(MAX_PROPERTIES_LEN)
 }
 
-/// Leaves out added properties until the rest `fits`. A message that cannot become a dead letter would block its queue for ever.
+/// Drops system properties until the length of the rest `fits`. A message that cannot become a dead letter would block
+/// its queue for ever.
 pub(crate) fn shrink_to_fit(
     properties: Properties<'_>,
     fits: impl Fn(usize) -> bool,
 ) -> PropertiesBuf {
-    let mut rest = PropertiesBuf::new();
-    for count in 0..=ADDED.len() {
-        rest.clear();
-        rest.extend(properties, |name| !ADDED[..count].contains(&name));
-        if fits(rest.as_str().len()) {
+    let mut kept = PropertiesBuf::new();
+    for count in 0..=DROPPABLE_PROPERTIES.len() {
+        kept.clear();
+        kept.extend(properties, |name| {
+            !DROPPABLE_PROPERTIES[..count].contains(&name)
+        });
+        if fits(kept.as_str().len()) {
             break;
         }
     }
-    rest
+    kept
 }

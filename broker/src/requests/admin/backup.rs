@@ -27,7 +27,7 @@ pub(crate) fn begin(broker: &Arc<Broker>, request: &Command) -> Handled {
             "{behind}. Try again later, or back up the master"
         )));
     }
-    broker.log.refuse_while_damaged()?;
+    broker.log.refuse_while_corrupt()?;
     // A master writes its first snapshot only with its first change.
     if !broker.log.journal.has_snapshot() && !broker.config.get().is_slave() {
         broker.log.writer()?.begin()?;

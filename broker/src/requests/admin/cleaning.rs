@@ -62,7 +62,7 @@ fn delete_unused_topics(broker: &Broker) -> Result<Vec<Box<str>>, Refusal> {
 
 /// Code 329: deletes expired log files at any hour.
 pub(crate) fn expired_log(broker: &Arc<Broker>, request: &Command) -> Handled {
-    if let Some(suspension) = broker.log.expiry_clock.trouble() {
+    if let Some(suspension) = broker.log.expiry_clock.suspension_reason() {
         return Err(Refusal::error(suspension));
     }
     broker.store.cleaner().clean_now();

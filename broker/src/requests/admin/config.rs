@@ -151,7 +151,7 @@ fn update_locally(
         .entries()
         .any(|entry| entry.key.trim() == "fileReservedTime")
     {
-        broker.log.note_requested_time();
+        broker.log.on_retention_set_by_request();
     }
     if [
         "brokerIP1",

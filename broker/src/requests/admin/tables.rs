@@ -15,7 +15,8 @@ use super::super::outgoing::{FROM_SLAVE, GREETING, HIDDEN_OFFSETS, TOPIC_LIST};
 pub(crate) fn all_topics(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
     let mut body = broker.topics.to_body();
     body.topic_config_table.retain(|name, topic| {
-        rights.may_list([AccessLevel::List.on_topic(name)]) && !broker.log.catch_up.has_left(topic)
+        rights.may_list([AccessLevel::List.on_topic(name)])
+            && !broker.log.catch_up.is_unassigned(topic)
     });
     Ok(success(request).with_body(body.to_wire()))
 }

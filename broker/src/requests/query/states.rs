@@ -71,7 +71,7 @@ impl<'r> RecordState<'r> {
 
 fn stage(broker: &Broker, record: &MessageView) -> Option<Stage> {
     match record.topic() {
-        _ if broker.log.has_waited(record) == Some(true) => None,
+        _ if broker.log.is_wait_over(record) == Some(true) => None,
         name::TIMER_TOPIC | name::SCHEDULE_TOPIC => Some(Stage::Timer),
         // A check copies the half message to the end of its queue.
         name::TRANS_HALF_TOPIC => {

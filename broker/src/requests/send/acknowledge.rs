@@ -11,7 +11,7 @@ use minimq_remoting::DeferredAnswers;
 
 use crate::base::{Refusal, spawn};
 use crate::config::BrokerConfig;
-use crate::log::{Awaited, Waited};
+use crate::log::{DurabilityWait, WaitOutcome};
 use crate::produce::{Confirmation, MessageIds, Receipt, Wait};
 use crate::services::Broker;
 
@@ -69,11 +69,11 @@ pub(super) struct PendingAcks {
     sends: Vec<StoredSend>,
     /// The offset up to which the commit log must be durable.
     end_offset: i64,
-    durability: Awaited,
+    durability: DurabilityWait,
 }
 
 impl PendingAcks {
-    pub(super) fn new(deferred: DeferredAnswers, durability: Awaited) -> Self {
+    pub(super) fn new(deferred: DeferredAnswers, durability: DurabilityWait) -> Self {
         Self {
             deferred,
             sends: Vec::new(),
@@ -101,7 +101,7 @@ impl PendingAcks {
     /// the same connection do not wait for that.
     async fn answer_when_registered(mut self, broker: Arc<Broker>) {
         broker.registration.soon_told(&broker.stopping).await;
-        self.durability.disk = true;
+        self.durability.needs_fsync = true;
         self.answer_when_durable(&broker);
     }
 
@@ -113,7 +113,7 @@ impl PendingAcks {
             });
     }
 
-    fn answer(mut self, config: &BrokerConfig, result: Waited) {
+    fn answer(mut self, config: &BrokerConfig, result: WaitOutcome) {
         for stored in &self.sends {
             match &result {
                 Ok(code) => stored.acknowledge(config, *code, |id, code, header| {

@@ -54,7 +54,7 @@ pub(crate) async fn append_collected(
     let connection = responder.answers.connection();
     batch.store(connection, &mut session.timer, started).await;
 
-    responder.respond(&batch, broker.log.awaited(&config, started));
+    responder.respond(&batch, broker.log.required_wait(&config, started));
 
     batch.recycle();
     collected.requests = recycle_list(requests);

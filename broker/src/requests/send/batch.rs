@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use crate::base::Refusal;
 use crate::config::BrokerConfig;
 use crate::dedup::Skipped;
-use crate::log::Awaited;
+use crate::log::DurabilityWait;
 use crate::produce::{Confirmation, Plan, Planner, SendMessage};
 use crate::requests::context::{Planned, SendRequest, StoreBuffers};
 use crate::services::Broker;
@@ -122,7 +122,7 @@ impl<'b> Batch<'b> {
     #[inline]
     pub(super) fn results(
         &self,
-        durability: Awaited,
+        durability: DurabilityWait,
     ) -> impl Iterator<Item = (&Planned<'b>, Result<StoredSend, Refusal>)> {
         let sends = &self.broker.sends;
         let mut remaining = self.outcomes.as_slice();

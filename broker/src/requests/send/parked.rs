@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use crate::base::{Refusal, spawn};
 use crate::config::BrokerConfig;
-use crate::log::Awaited;
+use crate::log::DurabilityWait;
 use crate::produce::{Plan, SendMessage};
 use crate::requests::context::{Lanes, SendRequest, StoreBuffers, admit};
 use crate::services::Broker;
@@ -49,7 +49,7 @@ pub(super) fn park(
         }
         ticket.wait().await;
         let config = broker.config.to_arc();
-        let durability = broker.log.awaited(&config, Instant::now());
+        let durability = broker.log.required_wait(&config, Instant::now());
         match store(&broker, &config, &connection, &request, message, durability).await {
             Ok(stored) => {
                 let wait = stored.confirmation.wait;
@@ -73,7 +73,7 @@ async fn store(
     connection: &Connection,
     request: &SendRequest,
     message: Result<SendMessage<'_>, Refusal>,
-    durability: Awaited,
+    durability: DurabilityWait,
 ) -> Result<StoredSend, Refusal> {
     let (mut buffers, mut timer) = (StoreBuffers::default(), ReadTimer::default());
     let mut batch = Batch::new(broker, config, connection.peer(), &mut buffers);

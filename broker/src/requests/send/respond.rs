@@ -9,7 +9,7 @@ use minimq_remoting::Answers;
 
 use crate::base::Refusal;
 use crate::config::BrokerConfig;
-use crate::log::Awaited;
+use crate::log::DurabilityWait;
 use crate::produce::{Plan, Wait};
 use crate::requests::context::{Forwarded, Lanes, SendRequest};
 use crate::services::Broker;
@@ -30,7 +30,7 @@ pub(super) struct SendResponder<'r, 'a> {
 
 impl SendResponder<'_, '_> {
     /// Responds to each send of a stored batch. `durability` says whether answers wait for the flush and for slaves.
-    pub(super) fn respond(&mut self, batch: &Batch<'_>, durability: Awaited) {
+    pub(super) fn respond(&mut self, batch: &Batch<'_>, durability: DurabilityWait) {
         let mut awaiting_durability: Option<PendingAcks> = None;
         let mut awaiting_topic: Option<PendingAcks> = None;
         for ((request, plan), result) in batch.results(durability) {

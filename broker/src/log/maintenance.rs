@@ -1,5 +1,6 @@
-//! The work on the journal that no request asks for. A slave applies new records. A master writes what it has gathered, and
-//! snapshots. Both keep retention from deleting what is still needed.
+//! Periodic maintenance of the journal (the metadata changes in the commit log). On each tick, a slave applies new
+//! records, and a master writes buffered offset commits and, when due, a snapshot of the metadata tables. Both keep
+//! retention from deleting log files that are still needed.
 
 use std::sync::atomic::Ordering;
 
@@ -11,44 +12,45 @@ use crate::log::journal::{Activity, Gap, StoreLog, Writer};
 
 use super::Log;
 
-/// With room for fewer log files than this, the reserve is about to be reached.
-const FEW_FILES: i64 = 4;
+/// With free space for fewer log files than this, the disk's reserved space is about to be reached.
+const LOW_SPACE_FILES: i64 = 4;
 
 impl Log {
-    /// Has the next tick write a snapshot: for a slave whose log has none, or in place of damaged records.
-    pub(crate) fn want_snapshot(&self) {
-        self.snapshot_wanted.store(true, Ordering::Release);
+    /// Makes the next tick write a snapshot: for a slave whose log has none, or to supersede corrupt records.
+    pub(crate) fn request_snapshot(&self) {
+        self.snapshot_requested.store(true, Ordering::Release);
     }
 
-    /// Notes how a tick went. Of several failures in a row, only the first is logged.
-    pub(crate) fn note_tick(&self, outcome: Result<(), Refusal>) {
-        // A master that hands over or stops does not fail.
+    /// Records the outcome of a tick. Of several failures in a row, only the first is logged.
+    pub(crate) fn record_tick_outcome(&self, outcome: Result<(), Refusal>) {
+        // A refusal during a handover or a shutdown is not a failure.
         let failure = outcome.err().filter(|refusal| !refusal.is_transient());
-        let trouble = failure.map(|refusal| {
+        let problem = failure.map(|refusal| {
             format!(
                 "the journal of topics, groups and offsets is behind: {}",
                 refusal.remark
             )
         });
-        let before = std::mem::replace(&mut *self.trouble.lock(), trouble.clone());
-        if let Some(trouble) = trouble.filter(|_| before.is_none()) {
-            tracing::error!("{trouble}");
+        let before = std::mem::replace(&mut *self.tick_error.lock(), problem.clone());
+        if let Some(problem) = problem.filter(|_| before.is_none()) {
+            tracing::error!("{problem}");
         }
     }
 
-    /// Why the tables are not what the log says, or the reverse.
-    pub(crate) fn trouble(&self) -> Option<String> {
-        let of_tick = self.trouble.lock().clone();
-        of_tick.or_else(|| self.journal.gap().as_ref().map(Gap::trouble))
+    /// Why the tables and the log disagree, if they do: the last tick failed, or journal records are missing.
+    pub(crate) fn journal_problem(&self) -> Option<String> {
+        let tick_error = self.tick_error.lock().clone();
+        tick_error.or_else(|| self.journal.gap().as_ref().map(Gap::trouble))
     }
 
-    /// [`Log::advance_retention`] will keep the log from this offset on.
+    /// Makes [`Log::advance_retention`] keep the log from this offset on, for the archiver.
     pub(crate) fn hold_for_archive(&self, from: i64) {
         self.archive_from.store(from, Ordering::Release);
     }
 
-    /// Moves the limit of retention up to the journal's snapshot, or to what `others_keep_from` says. That gets the offset up to
-    /// which the log is on disk and confirmed. `reserve` gets the bytes that the next snapshot may take.
+    /// Lets retention delete the log up to the lowest offset that the snapshot, the archive or other users need.
+    /// `others_keep_from` is given the offset up to which the log is on disk and confirmed, and returns the first
+    /// offset that the other users need. `reserve` is given the maximum size of the next snapshot.
     pub(crate) fn advance_retention(
         &self,
         reserve: impl FnOnce(i64),
@@ -56,10 +58,10 @@ impl Log {
     ) {
         let log = self.store.log();
         self.journal.with_needs(|needs| {
-            let safe = log.flushed_offset().min(log.dispatch_limit()).get();
+            let durable_end = log.flushed_offset().min(log.dispatch_limit()).get();
             let snapshot_from = match needs.snapshot {
                 // A power cut or a failover may still remove a new snapshot, and then the one before it is needed.
-                Some(snapshot) if snapshot.end > safe => None,
+                Some(snapshot) if snapshot.end > durable_end => None,
                 Some(snapshot) => Some(snapshot.start),
                 // The first snapshot may arrive before the next tick.
                 None => Some(self.store.dispatcher().position().get()),
@@ -69,23 +71,23 @@ impl Log {
             }
             if let Some(from) = snapshot_from {
                 let from = from
-                    .min(others_keep_from(safe))
+                    .min(others_keep_from(durable_end))
                     .min(self.archive_from.load(Ordering::Acquire));
                 self.store.cleaner().keep_from(Some(PhysicalOffset(from)));
             }
         });
     }
 
-    /// Whether [`Log::tend`] may have something to do. Never waits, which spares an idle broker a thread.
+    /// Whether `Log::maintain` may have something to do. Never blocks, so that an idle broker needs no blocking thread.
     pub(crate) fn has_work(&self) -> bool {
-        if self.trouble.lock().is_some() {
+        if self.tick_error.lock().is_some() {
             return true;
         }
-        let is_unclaimed = !self.journal.log().exports.is_claimed();
+        let exports_need_marking = !self.journal.log().exports.is_covered_by_journal();
         match self.journal.activity() {
             Activity::Busy => true,
             Activity::Leading(writer) => {
-                writer.is_from_log() && is_unclaimed
+                writer.is_from_log() && exports_need_marking
                     || writer.has_gathered()
                     || self.is_snapshot_due(&writer)
             }
@@ -94,7 +96,7 @@ impl Log {
                 is_from_log,
             } => {
                 let queue = self.store.queues().get(JOURNAL_TOPIC, 0);
-                is_from_log && is_unclaimed
+                is_from_log && exports_need_marking
                     || !self.config.get().is_slave()
                     || queue.is_some_and(|queue| queue.physical_end() > read_to)
             }
@@ -111,25 +113,27 @@ impl Log {
             );
             return self.end() > 0 || counters != (0, 0) || !tables.offsets.is_empty();
         }
-        // The archive or a waiting message may hold the log instead. More snapshots would then only take the room that those need.
-        let holds_back = self
+        // Check that it is the snapshot that blocks retention. If the archive or a delayed message does, more snapshots
+        // would only use up disk space.
+        let blocks_retention = self
             .wants_to_delete()
             .max(self.slave_wants_to_delete())
             .is_some_and(|below| writer.has_snapshot_below(below))
-            || self.will_soon_hold_back(writer);
-        self.snapshot_wanted.load(Ordering::Acquire)
-            || writer.is_snapshot_due(self.store.log().file_size(), holds_back)
+            || self.will_soon_block_retention(writer);
+        self.snapshot_requested.load(Ordering::Acquire)
+            || writer.is_snapshot_due(self.store.log().file_size(), blocks_retention)
     }
 
-    /// Growing queues can take the room of a whole log file out of the reserve. So the snapshot leaves the oldest file before that.
-    fn will_soon_hold_back(&self, writer: &Writer<'_, StoreLog>) -> bool {
+    /// Whether the disk is nearly full and the snapshot is in the oldest log file. Growing consume queues can take a
+    /// whole log file's worth of the reserved space, so the snapshot has to move before that.
+    fn will_soon_block_retention(&self, writer: &Writer<'_, StoreLog>) -> bool {
         let log = self.store.log();
-        internal::room(&self.store) < FEW_FILES * log.file_size()
+        internal::room(&self.store) < LOW_SPACE_FILES * log.file_size()
             && writer.has_snapshot_below(log.next_file_start(log.min_offset()).get())
     }
 
-    /// One tick. A master also calls `write_more`. Waits for the disk.
-    pub(crate) fn tend(
+    /// Runs one tick. A master also calls `write_more`. Blocks on disk I/O.
+    pub(crate) fn maintain(
         &self,
         write_more: impl FnOnce(&mut Writer<'_, StoreLog>) -> Result<(), Refusal>,
     ) -> Result<(), Refusal> {
@@ -155,10 +159,10 @@ impl Log {
     }
 
     fn write_snapshot(&self) -> Result<(), Refusal> {
-        let was_wanted = self.snapshot_wanted.swap(false, Ordering::AcqRel);
+        let was_requested = self.snapshot_requested.swap(false, Ordering::AcqRel);
         let written = self.journal.snapshot();
-        if written.is_err() && was_wanted {
-            self.want_snapshot();
+        if written.is_err() && was_requested {
+            self.request_snapshot();
         }
         written
     }
