@@ -263,7 +263,7 @@ impl Running {
         let last = broker.clone();
         // If this fails, consumers get their last messages again.
         let _ =
-            tokio::task::spawn_blocking(move || last.log.journal.writer()?.write_gathered()).await;
+            tokio::task::spawn_blocking(move || last.log.journal.writer()?.write_buffered()).await;
         broker.slaves.finish(broker.log.end()).await;
         broker.tasks.close();
         broker.tasks.wait().await;

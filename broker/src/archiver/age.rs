@@ -78,7 +78,7 @@ impl Archiver {
             if archiver.last_expired(&topic) != Some(last) {
                 return Ok(());
             }
-            let changes = Change::raising(&low_watermark, &topic, writer.most_queues());
+            let changes = Change::raising(&low_watermark, &topic, writer.max_queues_per_change());
             let count = count_below(&archiver.store, &topic, &low_watermark);
             writer.write(changes)?;
             log_expiry(&archiver.log, &topic, count);

@@ -79,7 +79,9 @@ impl RetentionHold {
         let journal = &archiver.log.journal;
         // Until a new replica has the metadata tables, any topic may need archiving, so retain everything.
         let lacks_tables = archiver.storage.is_some()
-            && (is_stale || journal.gap().is_some() || expects_journal && !journal.is_source());
+            && (is_stale
+                || journal.gap().is_some()
+                || expects_journal && !journal.is_source_of_tables());
         if lacks_tables {
             self.move_towards(0);
         } else if self.long_retention_topics.is_empty() && archiver.archived.is_empty() {

@@ -253,6 +253,6 @@ fn write_edits(
     topic: &str,
     edits: impl IntoIterator<Item = ArchiveEdit>,
 ) -> Result<(), Refusal> {
-    let changes = ArchiveEdit::changes(topic, edits, writer.most_queues());
+    let changes = ArchiveEdit::changes(topic, edits, writer.max_queues_per_change());
     writer.write(changes)
 }

@@ -147,7 +147,7 @@ impl Archiver {
                 "topic {topic} has changed meanwhile: repeat the command"
             )));
         }
-        let parts = to.split(writer.most_queues()).into_iter();
+        let parts = to.split(writer.max_queues_per_change()).into_iter();
         writer.write(parts.map(|part| Change::FloorLowered(topic.to_owned(), part)))
     }
 

@@ -271,7 +271,7 @@ impl Archiver {
             )));
         }
         // A queue of which the store knows nothing any more must not begin again at 0.
-        let ends = queue_ends(&topic, &queues, writer.most_queues());
+        let ends = queue_ends(&topic, &queues, writer.max_queues_per_change());
         writer.write(ends)?;
         tracing::warn!(
             topic,

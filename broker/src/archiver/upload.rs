@@ -163,7 +163,7 @@ impl Archiver {
             return Ok(false);
         };
         if let Some(watermark) = self.watermark_after_pause(topic, &built) {
-            let changes = Change::raising(&watermark, topic, writer.most_queues());
+            let changes = Change::raising(&watermark, topic, writer.max_queues_per_change());
             writer.write(changes)?;
         }
         write_edits(&mut writer, topic, edits)?;

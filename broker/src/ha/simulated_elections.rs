@@ -148,7 +148,7 @@ impl World {
         let max_body_len = rng.usize(40..600);
         let broker = |id| {
             let disk = Disk::default();
-            disk.log.0.borrow_mut().longest_body = max_body_len;
+            disk.log.0.borrow_mut().max_body_len = max_body_len;
             Node::start(id, disk, time)
         };
         Self {
@@ -279,7 +279,7 @@ impl World {
                 let _ = broker
                     .journal
                     .writer()
-                    .and_then(|mut writer| writer.write_gathered());
+                    .and_then(|mut writer| writer.write_buffered());
                 broker.disk.log.0.borrow_mut().limit = 0;
             }
             // `Event::Drained` comes in a later step.
@@ -422,7 +422,7 @@ impl World {
         // Errors are ignored: a master whose log is closed cannot write.
         match (broker.journal.writer(), self.rng.u8(..8)) {
             (Ok(mut writer), 0) => _ = writer.snapshot(),
-            (Ok(mut writer), 1..5) => _ = writer.write_gathered(),
+            (Ok(mut writer), 1..5) => _ = writer.write_buffered(),
             (Ok(_), _) => {}
             (Err(_), _) => broker.journal.catch_up().unwrap(),
         }

@@ -131,7 +131,7 @@ impl Replication {
     pub(super) fn lower_offsets_beyond_ends(&self) {
         // Polled tables may be ahead of the log. The journal never is, so with a journal the queue's numbering has
         // restarted, and all its messages are new.
-        let numbering_restarted = self.log.journal.is_source();
+        let numbering_restarted = self.log.journal.is_source_of_tables();
         let log_store = self.store.log_store();
         let reader = self.store.reader();
         let lowered = self.offsets.correct(|topic, queue_id, offset| {

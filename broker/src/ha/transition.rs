@@ -351,7 +351,7 @@ impl Replication {
             .log
             .journal
             .writer()
-            .and_then(|mut writer| writer.write_gathered());
+            .and_then(|mut writer| writer.write_buffered());
         let successor = successor.map_or("another broker".to_owned(), |address| {
             format!("the broker at {address}")
         });
@@ -455,7 +455,10 @@ impl Replication {
             self.positions.rewinds.record_failover(log_store);
         }
         self.log.journal.catch_up()?;
-        if !self.log.journal.is_source() && self.log.end() > 0 && !self.master.writes_journal() {
+        if !self.log.journal.is_source_of_tables()
+            && self.log.end() > 0
+            && !self.master.writes_journal()
+        {
             self.metadata
                 .inherited_end
                 .store(self.log.end(), Ordering::Relaxed);
@@ -489,7 +492,7 @@ impl Replication {
     }
 
     fn lead_journal(&self) -> Result<(), StoreError> {
-        let has_copied_tables = !self.log.journal.is_source();
+        let has_copied_tables = !self.log.journal.is_source_of_tables();
         if has_copied_tables {
             self.delay.lower_to_ends(|queue_id| {
                 self.store

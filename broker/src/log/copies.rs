@@ -55,8 +55,8 @@ impl Log {
         let outcomes = append(&self.store, author, copies);
         for (copy, stored) in copies.iter().zip(&outcomes) {
             let Ok(stored) = stored else { continue };
-            let origin = Origin::of_mark(copy.prepared_transaction_offset);
-            writer.note(
+            let origin = Origin::decode(copy.prepared_transaction_offset);
+            writer.record_progress(
                 origin.and_then(|origin| origin.progress(copy.topic, stored.queue_offset.get())),
             );
         }

@@ -21,7 +21,7 @@ impl Log {
     /// Fails while the log is corrupt or the metadata journal lacks records. Guards what needs complete data: serving a
     /// consumer, a backup, or becoming master.
     pub(crate) fn refuse_while_corrupt(&self) -> Result<(), Refusal> {
-        let gap = self.journal.gap().map(|gap| gap.trouble());
+        let gap = self.journal.gap().map(|gap| gap.operator_message());
         match gap.or_else(|| self.unrepaired_corruption()) {
             Some(reason) => Err(Refusal::unavailable(RefusalKind::StoreFailed, reason)),
             None => Ok(()),

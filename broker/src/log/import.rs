@@ -41,7 +41,7 @@ pub(crate) fn import_files(
     {
         return Ok(());
     }
-    let has_journal = journal.is_source();
+    let has_journal = journal.is_source_of_tables();
     for name in [TOPICS, GROUPS, OFFSETS, DELAYS] {
         if has_journal && !exports.is_foreign(name)? {
             continue;

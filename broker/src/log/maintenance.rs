@@ -40,7 +40,7 @@ impl Log {
     /// Why the tables and the log disagree, if they do: the last tick failed, or journal records are missing.
     pub(crate) fn journal_problem(&self) -> Option<String> {
         let tick_error = self.tick_error.lock().clone();
-        tick_error.or_else(|| self.journal.gap().as_ref().map(Gap::trouble))
+        tick_error.or_else(|| self.journal.gap().as_ref().map(Gap::operator_message))
     }
 
     /// Makes [`Log::advance_retention`] keep the log from this offset on, for the archiver.
@@ -57,7 +57,7 @@ impl Log {
         others_keep_from: impl FnOnce(i64) -> i64,
     ) {
         let log = self.store.log();
-        self.journal.with_needs(|needs| {
+        self.journal.try_with_retention_needs(|needs| {
             let durable_end = log.flushed_offset().min(log.dispatch_limit()).get();
             let snapshot_from = match needs.snapshot {
                 // A power cut or a failover may still remove a new snapshot, and then the one before it is needed.
@@ -88,7 +88,7 @@ impl Log {
             Activity::Busy => true,
             Activity::Leading(writer) => {
                 writer.is_from_log() && exports_need_marking
-                    || writer.has_gathered()
+                    || writer.has_buffered()
                     || self.is_snapshot_due(&writer)
             }
             Activity::Following {
@@ -142,7 +142,7 @@ impl Log {
             .writer()
             .map(|writer| self.is_snapshot_due(&writer))
         else {
-            return self.journal.catch_up_and_claim();
+            return self.journal.catch_up_and_mark_exports();
         };
         // Offsets are written even if the snapshot has no room.
         let snapshot = if is_due {
@@ -152,10 +152,10 @@ impl Log {
         };
         let mut writer = self.journal.writer()?;
         if writer.is_from_log() {
-            writer.begin()?;
+            writer.ensure_initial_snapshot()?;
         }
         write_more(&mut writer)?;
-        writer.write_gathered().and(snapshot)
+        writer.write_buffered().and(snapshot)
     }
 
     fn write_snapshot(&self) -> Result<(), Refusal> {

@@ -9,7 +9,7 @@ use minimq_store::{PhysicalOffset, Store, internal};
 use crate::base::Refusal;
 use crate::state::ArchiveEdit;
 
-use super::journal::first_half;
+use super::journal::first_half_offset;
 use super::records::is_below_low_watermark;
 use super::{Log, PendingChange};
 
@@ -29,7 +29,7 @@ impl Log {
                 .archived
                 .look(topic, |entry| entry.purge(watermark, before_ms))?
         });
-        let changes = ArchiveEdit::changes(topic, edit, writer.most_queues());
+        let changes = ArchiveEdit::changes(topic, edit, writer.max_queues_per_change());
         writer.write(changes)?;
         Ok(durability.until(writer.end()))
     }
@@ -57,7 +57,7 @@ impl Log {
                 tables.delay.offset(message.queue_id().saturating_add(1)) > Some(offset)
             }
             name::TIMER_TOPIC => offset >= 0 && tables.timers.contains(offset),
-            name::TRANS_HALF_TOPIC => tables.ended.contains(first_half(message)),
+            name::TRANS_HALF_TOPIC => tables.ended.contains(first_half_offset(message)),
             _ => return None,
         })
     }

@@ -9,7 +9,7 @@ use tokio::runtime::Handle;
 
 use crate::base::StartError;
 use crate::ha::{MAX_REPAIR_LEN, RepairAction, RepairSources, local_intact_copy};
-use crate::log::journal::Cause;
+use crate::log::journal::GapCause;
 
 use super::{Opened, Opener};
 
@@ -112,8 +112,8 @@ impl Opener<'_> {
         };
         let mut patches = Vec::new();
         for gap in opened.journal.gaps() {
-            if gap.cause == Cause::Damaged
-                && let Some(part) = opened.journal.log().damaged_part(&gap)
+            if gap.cause == GapCause::Corrupt
+                && let Some(part) = opened.journal.log().corrupt_range(&gap)
                 && let Some(copy) =
                     copy_of(&part).or_else(|| local_intact_copy(&opened.store, &part))
             {

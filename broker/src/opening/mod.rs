@@ -23,7 +23,7 @@ use crate::config::BrokerConfig;
 use crate::ha::{RepairSources, RoleFiles};
 use crate::log::damage::awaiting_repair_message;
 use crate::log::exports::Exports;
-use crate::log::journal::{Cause, Gap, Journal, StoreLog};
+use crate::log::journal::{Gap, GapCause, Journal, StoreLog};
 use crate::log::{complete_from_exports, import_files};
 use crate::selector::registered::{RegisteredFilters, StoredBefore};
 use crate::state::Tables;
@@ -77,7 +77,7 @@ impl Opener<'_> {
             }
             unlisted::assume_archived(keys, &opened.store, journal.tables());
         } else if may_follow && of_later_release(&gaps).is_none() {
-            tracing::error!("{}", gaps[0].trouble());
+            tracing::error!("{}", gaps[0].operator_message());
         } else {
             let refusal = self.refusal(&opened);
             opened.close()?;
@@ -132,7 +132,7 @@ impl Opener<'_> {
         let filters = RegisteredFilters::load(root, keys, clock.now_ms(), stored_before)?;
         let log = StoreLog::new(store.clone(), clock.clone(), Exports::open(root)?, root)?;
         let journal = Journal::open(log, Tables::empty(filters.into()))?;
-        if !journal.is_source() && journal.log().exports.are_all_exported()? {
+        if !journal.is_source_of_tables() && journal.log().exports.are_all_exported()? {
             journal.expect_snapshot();
         }
         Ok(Opened { store, journal })
@@ -191,5 +191,5 @@ impl Opened {
 }
 
 fn of_later_release(gaps: &[Gap]) -> Option<&Gap> {
-    gaps.iter().find(|gap| gap.cause == Cause::LaterRelease)
+    gaps.iter().find(|gap| gap.cause == GapCause::LaterRelease)
 }

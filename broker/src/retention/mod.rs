@@ -82,7 +82,7 @@ impl Retention {
             return Ok((durability.until(writer.end()), 0));
         }
         let count = count_below(&self.store, topic, &low_watermark);
-        let changes = Change::raising(&low_watermark, topic, writer.most_queues());
+        let changes = Change::raising(&low_watermark, topic, writer.max_queues_per_change());
         writer.write(changes)?;
         Ok((durability.until(writer.end()), count))
     }

@@ -211,8 +211,9 @@ impl Audit {
             // A former master keeps the commits that it could no longer write, and such progress until it joins the next master.
             let has_gathered = journal.tables().offsets.has_unwritten()
                 || journal.is_ahead_of_log()
-                || journal.writer().is_ok_and(|writer| writer.has_gathered());
-            let is_from_log = journal.is_source() && journal.gap().is_none() && !has_gathered;
+                || journal.writer().is_ok_and(|writer| writer.has_buffered());
+            let is_from_log =
+                journal.is_source_of_tables() && journal.gap().is_none() && !has_gathered;
             let Some(at) = journal
                 .last_record()
                 .filter(|at| is_from_log && *at < self.position)

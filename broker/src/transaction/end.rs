@@ -18,7 +18,7 @@ use tokio::sync::Semaphore;
 use crate::base::{Refusal, in_thread, may_block};
 use crate::config::BrokerConfig;
 use crate::log::is_topic_deleted;
-use crate::log::journal::{Origin, StoreLog, Writer, first_half};
+use crate::log::journal::{Origin, StoreLog, Writer, first_half_offset};
 use crate::log::records::{append_refusal, copy_of, delay_target, with_properties};
 use crate::log::{Durability, PendingChange};
 use crate::statistics::{Ending, MessageType};
@@ -177,7 +177,7 @@ pub(super) fn rollback_properties(first: i64) -> PropertiesBuf {
 
 /// Whether the log has a rollback below `log_end` for the transaction of this half message.
 fn is_rolled_back(store: &Store, half: &MessageView, log_end: i64) -> Result<bool, Refusal> {
-    let first = first_half(half);
+    let first = first_half_offset(half);
     let unknown = |why: &str| {
         Refusal::error(format!(
             "The transaction has ended before, but it is not known how: {why}"
@@ -199,7 +199,7 @@ fn is_rolled_back(store: &Store, half: &MessageView, log_end: i64) -> Result<boo
     let mut records = found
         .into_iter()
         .filter_map(|record| MessageView::parse(record).ok());
-    if records.any(|op| Origin::of(&op) == Some(Origin::Ends(first))) {
+    if records.any(|op| Origin::of(&op) == Some(Origin::EndsTransaction(first))) {
         Ok(true)
     } else if half.physical_offset() < store.log().min_offset().get() {
         // The rollback would follow the half message, and may have been deleted with it while this request waited.
@@ -275,7 +275,7 @@ impl End {
 
     /// Ends the transaction unless it has ended.
     fn store(&self, transactions: &Transactions, config: &BrokerConfig) -> Result<Stored, Refusal> {
-        let first = first_half(&self.half);
+        let first = first_half_offset(&self.half);
         let body = self.half.queue_offset().to_string();
         let properties = if self.commit {
             half::op_properties()
@@ -333,7 +333,7 @@ impl End {
 
 /// Ends a transaction whose message another one has committed. Its own check could come after the window, and store a double.
 fn end_twin(transactions: &Transactions, writer: &mut Writer<'_, StoreLog>, twin: &MessageView) {
-    let first = first_half(twin);
+    let first = first_half_offset(twin);
     if transactions.log.tables().ended.contains(first) {
         return;
     }

@@ -12,7 +12,7 @@ use minimq_store::{AppendError, AppendMessage, AppendResult};
 use crate::base::{Refusal, may_block};
 use crate::log::DiskAllowance;
 use crate::log::is_topic_deleted;
-use crate::log::journal::{Origin, first_half};
+use crate::log::journal::{Origin, first_half_offset};
 use crate::log::records::internal_message;
 use crate::statistics::Ending;
 use crate::waiting::WaitQueue;
@@ -56,7 +56,7 @@ pub(super) fn op<'m>(
         transactions.identity.store_host,
     );
     AppendMessage {
-        prepared_transaction_offset: Origin::Ends(first).mark(),
+        prepared_transaction_offset: Origin::EndsTransaction(first).encode(),
         ..internal_message(topic, queue_id, born, body.as_bytes(), properties)
     }
 }
@@ -78,7 +78,7 @@ pub(super) fn marked_by(op: &MessageView) -> Option<i64> {
 
 /// When a transaction began. A broker whose clock is behind the producer's counts from when it stored the message.
 pub(super) fn begun_ms(half: &MessageView) -> i64 {
-    let is_copy = matches!(Origin::of(half), Some(Origin::Continues(_)));
+    let is_copy = matches!(Origin::of(half), Some(Origin::ContinuesTransaction(_)));
     let noted = number(half.properties(), BEGUN_MS).filter(|_| is_copy);
     let own = half.born_timestamp().min(half.store_timestamp());
     own.min(noted.unwrap_or(own))
@@ -143,7 +143,7 @@ fn find_copy(
         let batch = queue.range(from..offsets.end.min(from + BATCH as i64))?;
         let batch: Vec<_> = batch.collect::<Result<_, _>>()?;
         let mut halves = queue.messages(&batch)?.into_iter().flatten();
-        let continues = Some(Origin::Continues(first));
+        let continues = Some(Origin::ContinuesTransaction(first));
         if let Some(copy) = halves.find(|half| Origin::of(&half.record) == continues) {
             return Ok(Some(copy.record));
         }
@@ -169,7 +169,7 @@ impl Transactions {
 
     /// Rolls back a transaction whose topic was deleted.
     pub(super) fn drop_half(&self, room: DiskAllowance, half: &MessageView) -> Result<(), Refusal> {
-        let first = first_half(half);
+        let first = first_half_offset(half);
         let body = half.queue_offset().to_string();
         let properties = rollback_properties(first);
         let op = op(self, first, QUEUE, &body, &properties);

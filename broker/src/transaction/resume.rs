@@ -6,7 +6,7 @@ use minimq_protocol::properties::name as property;
 use minimq_store::AppendMessage;
 
 use crate::base::Refusal;
-use crate::log::journal::{Origin, first_half};
+use crate::log::journal::{Origin, first_half_offset};
 use crate::log::records::{copy_of, message_at, with_properties};
 use crate::log::{DiskAllowance, PendingChange};
 
@@ -40,7 +40,7 @@ impl Transactions {
         let is_known = message.topic() == name::TRANS_HALF_TOPIC || Origin::of(&message).is_some();
         let copy = AppendMessage {
             prepared_transaction_offset: if is_known {
-                Origin::Continues(first_half(&message)).mark()
+                Origin::ContinuesTransaction(first_half_offset(&message)).encode()
             } else {
                 0
             },

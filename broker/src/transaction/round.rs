@@ -26,7 +26,7 @@ use tokio::time::Instant;
 use crate::base::{Refusal, in_thread};
 use crate::config::BrokerConfig;
 use crate::log::is_topic_deleted;
-use crate::log::journal::{Origin, first_half};
+use crate::log::journal::{Origin, first_half_offset};
 use crate::log::records::{copy_of, with_properties};
 use crate::log::{DiskAllowance, Durability};
 use crate::statistics::Ending;
@@ -338,7 +338,7 @@ impl Round {
             .log
             .tables()
             .ended
-            .contains(first_half(message))
+            .contains(first_half_offset(message))
             || self.done.contains(&message.queue_offset())
             || original.is_some_and(|original| self.done.contains(&original))
     }
@@ -380,7 +380,8 @@ impl Round {
                 .map(|_| DiskAllowance::AboveLimit)?,
         };
         let copy = AppendMessage {
-            prepared_transaction_offset: Origin::Continues(first_half(message)).mark(),
+            prepared_transaction_offset: Origin::ContinuesTransaction(first_half_offset(message))
+                .encode(),
             ..copy_of(message, topic, QUEUE, properties.as_str().as_bytes())
         };
         let stored = transactions.append_half_copy(room, message, copy)?;

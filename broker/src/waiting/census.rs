@@ -7,7 +7,7 @@ use minimq_protocol::internal::remains::{Remainder, RemainsKind};
 use minimq_protocol::name;
 
 use crate::base::Refusal;
-use crate::log::journal::first_half;
+use crate::log::journal::first_half_offset;
 use crate::state::BLOCK;
 
 use super::Waiting;
@@ -110,7 +110,7 @@ impl Waiting {
     ) {
         let WaitingRecord { record, topic, .. } = waiting;
         if kind == RemainsKind::Transactions {
-            let first = first_half(&record);
+            let first = first_half_offset(&record);
             if !self.log.tables().ended.contains(first) && census.transactions.insert(first) {
                 let expires_ms = record
                     .born_timestamp()

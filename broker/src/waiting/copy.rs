@@ -104,7 +104,7 @@ impl Waiting {
         let copies: Vec<_> = pending
             .iter()
             .map(|copy| AppendMessage {
-                prepared_transaction_offset: origin(level, copy.timer).mark(),
+                prepared_transaction_offset: origin(level, copy.timer).encode(),
                 ..match &copy.moved_properties {
                     Some(moved) => self.copy_at_end(level, &copy.message.record, moved),
                     None => self.copy_in_topic(&copy.message, &dequeued),
@@ -138,10 +138,10 @@ impl Waiting {
                 Err(refusal) => failure = Some(refusal),
             }
         }
-        writer.note(
+        writer.record_progress(
             dropped
                 .iter()
-                .filter_map(|timer| origin(level, timer).done()),
+                .filter_map(|timer| origin(level, timer).completion()),
         );
         drop(writer);
         if target == CopyTarget::Topic && self.config.get().store.enable_schedule_message_stats {

@@ -244,7 +244,7 @@ impl Archiver {
             ..
         } = plan;
         let mut writer = self.log.writer()?;
-        let max_queues = writer.most_queues();
+        let max_queues = writer.max_queues_per_change();
         let mut entry = self.entry(topic);
         let mut outdated = entry.segments.to_vec();
         outdated.retain(|segment| segment.to <= manifest.gone_below || overlaps(segments, segment));
@@ -296,7 +296,11 @@ impl Archiver {
                 .chain(skipped.map(ArchiveEdit::Skipped)),
         )?;
         if manifest.low_watermark.below > 0 {
-            let changes = Change::raising(&manifest.low_watermark, topic, writer.most_queues());
+            let changes = Change::raising(
+                &manifest.low_watermark,
+                topic,
+                writer.max_queues_per_change(),
+            );
             writer.write(changes)?;
         }
         Ok(())
@@ -327,7 +331,7 @@ impl Archiver {
             topic: topic.clone(),
             below,
         }])?;
-        let ends = queue_ends(topic, &queues, writer.most_queues());
+        let ends = queue_ends(topic, &queues, writer.max_queues_per_change());
         writer.write(ends)
     }
 

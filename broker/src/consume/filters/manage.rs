@@ -167,7 +167,7 @@ impl Filters {
             writer.write(module_changes(
                 version.clone(),
                 module.clone(),
-                writer.longest_part(),
+                writer.max_module_part_len(),
             ))?;
             tracing::info!(
                 name = version.name,

@@ -79,7 +79,7 @@ impl Positions {
                     &header.dest_group.into(),
                     &topic,
                     &queues,
-                    writer.most_queues(),
+                    writer.max_queues_per_change(),
                 );
                 let delete_existing = Change::OffsetsDeleted {
                     group: header.dest_group.to_owned(),
@@ -123,7 +123,7 @@ impl Positions {
         self.check_commit(group, topic, queue_id)?;
         let previous = self.offsets.get(group, topic, queue_id);
         // The table may have this offset from a commit that is not written yet.
-        writer.write_gathered()?;
+        writer.write_buffered()?;
         if previous.is_none_or(|previous| offset < previous) {
             self.ignore_already_deleted(GroupQueue::new(group, topic, queue_id), offset);
         }
@@ -147,7 +147,7 @@ impl Positions {
     pub(crate) fn is_stored_beyond_end(&self, group: &str, topic: &str, queue_id: i32) -> bool {
         let stored = self.offsets.get(group, topic, queue_id);
         let end = self.store.log_store().next_queue_offset(topic, queue_id);
-        stored > Some(end.get()) && self.log.journal.is_source()
+        stored > Some(end.get()) && self.log.journal.is_source_of_tables()
     }
 
     /// Remembers how far a consumer has read on this slave while the master is unreachable. At other times a commit to

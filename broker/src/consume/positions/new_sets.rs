@@ -160,7 +160,7 @@ impl Positions {
     pub(crate) fn rewind_reader(&self, group: &str, topic: &str) -> Result<(), Refusal> {
         let mut writer = self.log.writer()?;
         self.mark_group_offsets_stale(group.to_owned(), topic);
-        writer.write_gathered()?;
+        writer.write_buffered()?;
         self.write_starts(&mut writer, group, topic, |queue_id| {
             self.first_offset(topic, queue_id)
         })?;
@@ -199,7 +199,7 @@ impl Positions {
             &group.into(),
             topic,
             &queues,
-            writer.most_queues(),
+            writer.max_queues_per_change(),
         ))?;
         Ok(())
     }

@@ -72,7 +72,7 @@ impl ReceiveService {
         writer.write(step_changes(
             (&group.into(), &topic.into()),
             steps.into_iter(),
-            writer.most_queues(),
+            writer.max_queues_per_change(),
         ))?;
         self.workers.arrived(topic, None);
         Ok(writer.end())

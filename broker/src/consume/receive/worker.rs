@@ -135,7 +135,7 @@ impl GroupWorker {
         if !is_still_valid() || steps_by_topic.iter().any(is_deleted) {
             return Ok(None);
         }
-        let max_queues = writer.most_queues();
+        let max_queues = writer.max_queues_per_change();
         writer.write(steps_by_topic.into_iter().flat_map(|(topic, steps)| {
             step_changes((&self.group, topic), steps.into_iter(), max_queues)
         }))?;

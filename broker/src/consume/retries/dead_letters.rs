@@ -133,7 +133,7 @@ impl<'b> DeadLetterQueue<'b> {
             group: HANDLED_GROUP.to_owned(),
             topic: Some(self.topic.clone()),
         });
-        let max_queues = writer.most_queues();
+        let max_queues = writer.max_queues_per_change();
         let offsets = offset_changes(&HANDLED_GROUP.into(), &self.topic, &changed, max_queues);
         writer.write(delete_existing.into_iter().chain(offsets))?;
         Ok(writer.end())

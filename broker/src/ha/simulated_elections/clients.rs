@@ -106,7 +106,7 @@ impl Clients {
             }
             kind @ 3..6 => {
                 tables.offsets.commit(name, TOPIC, 0, number.into());
-                (kind == 3).then(|| journal.writer().unwrap().write_gathered().unwrap())?;
+                (kind == 3).then(|| journal.writer().unwrap().write_buffered().unwrap())?;
                 Key::Offset(name)
             }
             6 | 7 => return self.lock(journal, name, rng.u8(..4) == 0, now_ms),
@@ -195,7 +195,7 @@ impl Clients {
         let tables = journal.tables();
         let Some(at) = journal
             .last_record()
-            .filter(|_| journal.is_source() && !tables.offsets.has_unwritten())
+            .filter(|_| journal.is_source_of_tables() && !tables.offsets.has_unwritten())
         else {
             return;
         };

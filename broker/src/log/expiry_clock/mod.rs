@@ -72,7 +72,7 @@ impl ExpiryClock {
         let expiry_state = journal.tables().expiry.clone();
         let hours = settings.store.file_reserved_time;
         // Set the retention now, because the first journal snapshot may come before the first tick.
-        if !journal.is_source()
+        if !journal.is_source_of_tables()
             && hours != IMPLIED_RETENTION.hours
             && expiry_state.log_times().is_empty()
         {

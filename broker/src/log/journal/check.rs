@@ -1,60 +1,65 @@
-//! Checks the contents of the journal in a store that no broker has open.
+//! An offline check of the journal (the metadata changes in the commit log), in a store that no broker has open. It
+//! finds gaps: records that are corrupt, deleted or from a later release, and so keep a broker from building its
+//! metadata tables.
 
 use std::path::Path;
 
 use minimq_protocol::message::{RecordRef, Verdict, VerifyBody, check};
 use minimq_store::StoreError;
 
-use super::gap::{Cause, Gap};
-use super::gap_notes::GapNotes;
+use super::gap::{Gap, GapCause};
+use super::gap_file::GapFile;
 use super::record::Record;
 use super::{Origin, is_journal_record};
 
-/// Is shown the records of a log in order, and finds what a start would find.
+/// Visits the records of a log in order, and finds the gaps that a starting broker would find.
 #[derive(Debug)]
 pub struct JournalCheck {
-    notes: GapNotes,
+    gap_file: GapFile,
     records: u64,
-    last: Option<i64>,
-    snapshot: Option<i64>,
+    last_record_offset: Option<i64>,
+    snapshot_offset: Option<i64>,
     gaps: Vec<Gap>,
 }
 
 impl JournalCheck {
-    /// For the store in this folder.
+    /// Creates a check for the store in `root`.
     ///
     /// # Errors
-    /// When what earlier starts have noted cannot be read.
+    /// When the gaps that earlier starts have recorded cannot be read.
     pub fn new(root: &Path) -> Result<Self, StoreError> {
         Ok(Self {
-            notes: GapNotes::open(root)?,
+            gap_file: GapFile::open(root)?,
             records: 0,
-            last: None,
-            snapshot: None,
+            last_record_offset: None,
+            snapshot_offset: None,
             gaps: Vec::new(),
         })
     }
 
-    /// Takes the next record of the log, which may be damaged.
+    /// Checks the next record of the log, which may be corrupt.
     pub fn see(&mut self, record: &RecordRef<'_>) {
         if Origin::of(record) != Some(Origin::Journal) {
             return;
         }
         let at = record.physical_offset();
-        let place = at..at + record.size() as i64;
-        let last = self.last.replace(at);
+        let range = at..at + record.size() as i64;
+        let last = self.last_record_offset.replace(at);
         self.records += 1;
-        let is_whole = matches!(check(record.raw(), VerifyBody::Crc), Verdict::Whole(_));
-        if !is_journal_record(record) || !is_whole {
-            return self.gaps.push(Gap::of_record(&place, Cause::Damaged));
+        let is_intact = matches!(check(record.raw(), VerifyBody::Crc), Verdict::Whole(_));
+        if !is_journal_record(record) || !is_intact {
+            return self.gaps.push(Gap::of_record(&range, GapCause::Corrupt));
         }
-        let Some(Record { head, .. }) = Record::of(record.body()) else {
-            return self.gaps.push(Gap::of_record(&place, Cause::LaterRelease));
+        let Some(Record { header, .. }) = Record::decode(record.body()) else {
+            return self
+                .gaps
+                .push(Gap::of_record(&range, GapCause::LaterRelease));
         };
-        self.gaps.extend(last.and_then(|last| head.gap_after(last)));
-        self.snapshot = Some(head.snapshot).filter(|start| *start >= 0);
+        self.gaps
+            .extend(last.and_then(|last| header.gap_after(last)));
+        self.snapshot_offset = Some(header.snapshot).filter(|start| *start >= 0);
         // A start reads nothing before the newest snapshot.
-        self.gaps.retain(|gap| gap.at >= head.snapshot);
+        self.gaps.retain(|gap| gap.at >= header.snapshot);
     }
 
     /// How many records the journal has.
@@ -67,20 +72,20 @@ impl JournalCheck {
     #[must_use]
     pub fn findings(&self, log_start: i64) -> Vec<String> {
         let deleted = self
-            .snapshot
+            .snapshot_offset
             .filter(|start| *start < log_start)
             .map(|_| Gap::of_deleted_snapshot(log_start));
         let dropped = self
-            .notes
-            .lost_end()
-            .filter(|place| self.last < Some(place.start))
-            .map(|place| Gap::of_record(&place, Cause::Damaged));
+            .gap_file
+            .lost_tail()
+            .filter(|range| self.last_record_offset < Some(range.start))
+            .map(|range| Gap::of_record(&range, GapCause::Corrupt));
         let finding = |gap: &Gap| match gap.cause {
-            Cause::LaterRelease => format!("{gap}: start the store with that release"),
-            _ if self.notes.are_accepted(&[*gap]) => {
+            GapCause::LaterRelease => format!("{gap}: start the store with that release"),
+            _ if self.gap_file.are_accepted(&[*gap]) => {
                 format!("{gap}: its loss was accepted, and the next start goes on without it")
             }
-            Cause::Damaged | Cause::Deleted => format!(
+            GapCause::Corrupt | GapCause::Deleted => format!(
                 "{gap}: a start copies it from another member, or asks for `mqbroker --repair-journal`"
             ),
         };

@@ -1,4 +1,5 @@
-//! A part of the journal that a broker cannot apply.
+//! Describes a gap: a part of the journal (the metadata changes in the commit log) that a broker cannot apply, so that
+//! its topics, groups and offsets may be wrong.
 
 use std::fmt;
 use std::fmt::Display;
@@ -6,9 +7,9 @@ use std::ops::Range;
 
 /// Why a part cannot be applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Cause {
-    Damaged,
-    /// The record is sound, but has something that this release does not know.
+pub(crate) enum GapCause {
+    Corrupt,
+    /// The record is intact, but has something that this release does not know.
     LaterRelease,
     /// The log file with the newest snapshot is gone.
     Deleted,
@@ -18,16 +19,16 @@ pub(crate) enum Cause {
 pub(crate) struct Gap {
     /// The log offset of the record; for a deleted snapshot, where the log begins.
     pub(crate) at: i64,
-    /// Not known if only the next record points to it.
+    /// The end offset of the record. `None` if the record is known only from the next record's back pointer.
     pub(crate) end: Option<i64>,
-    pub(crate) cause: Cause,
+    pub(crate) cause: GapCause,
 }
 
 impl Gap {
-    pub(super) fn of_record(place: &Range<i64>, cause: Cause) -> Self {
+    pub(super) fn of_record(range: &Range<i64>, cause: GapCause) -> Self {
         Self {
-            at: place.start,
-            end: Some(place.end),
+            at: range.start,
+            end: Some(range.end),
             cause,
         }
     }
@@ -36,15 +37,15 @@ impl Gap {
         Self {
             at: log_start,
             end: None,
-            cause: Cause::Deleted,
+            cause: GapCause::Deleted,
         }
     }
 
-    /// Why a running broker with this gap serves no consumer and does not become master, and what helps.
-    pub(crate) fn trouble(&self) -> String {
+    /// The operator message for a running broker with this gap: the consequences and the remedy.
+    pub(crate) fn operator_message(&self) -> String {
         let remedy = match self.cause {
-            Cause::LaterRelease => "Upgrade it to the release of its master",
-            Cause::Damaged | Cause::Deleted => {
+            GapCause::LaterRelease => "Upgrade it to the release of its master",
+            GapCause::Corrupt | GapCause::Deleted => {
                 "It gets the tables from its master. If no sound member is left, stop it and run `mqbroker --repair-journal` with its options"
             }
         };
@@ -56,12 +57,12 @@ impl Display for Gap {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let at = self.at;
         match self.cause {
-            Cause::Damaged => write!(f, "the journal record at offset {at} is damaged"),
-            Cause::LaterRelease => write!(
+            GapCause::Corrupt => write!(f, "the journal record at offset {at} is damaged"),
+            GapCause::LaterRelease => write!(
                 f,
                 "the journal record at offset {at} has a kind of change that only a later release knows"
             ),
-            Cause::Deleted => write!(
+            GapCause::Deleted => write!(
                 f,
                 "the journal's snapshot is missing, since the log files before offset {at} are gone"
             ),

@@ -1,4 +1,8 @@
-//! The journal's place in the commit log: ordinary records in queue 0 of an internal topic.
+//! The storage interface of the metadata journal, and its implementation on the commit log, where journal records are
+//! ordinary records in queue 0 of an internal topic.
+//!
+//! A *gap* is a journal record that cannot be applied. A *copy* is a record that delivers or moves a delayed or
+//! transactional message; it names its original, so delivery *progress* can be recovered from it.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::ops::Range;
@@ -21,34 +25,35 @@ use crate::log::records::{
 };
 use crate::state::Change;
 
-use super::gap_notes::GapNotes;
-use super::{Gap, Origin, first_half};
+use super::gap_file::GapFile;
+use super::{Gap, Origin, first_half_offset};
 
-/// The longest body of a record with more than one change.
-const LONGEST_BODY: usize = 256 << 10;
-/// More than a record takes beside its body, with the end mark of a file.
-pub(super) const OVERHEAD: usize = 128 + SEAL_LEN;
-/// Copies are looked for in this many bytes. A master names their progress within a tick; more can only follow if a broker without
-/// a journal went on with the log.
-const COPIES_WITHIN: i64 = 1 << 30;
-/// The part of the last log file that is kept for the journal when the disk is full.
-const KEPT_PART: i64 = 16;
-/// Addresses would make the records of a replica differ for no use.
+/// Maximum body length of a record with more than one change.
+const MAX_BODY_LEN: usize = 256 << 10;
+/// Upper bound for the bytes that a record takes besides its body, including the end-of-file marker.
+pub(super) const RECORD_OVERHEAD: usize = 128 + SEAL_LEN;
+/// Number of log bytes that a new master scans for copies. A master journals their progress within a tick, so more can
+/// only follow if a broker without a journal continued the log.
+const COPY_SCAN_LEN: i64 = 1 << 30;
+/// The size of a log file divided by this is reserved for the journal when the disk is full.
+const RESERVE_DIVISOR: i64 = 16;
+/// The host in journal records. Real addresses would needlessly make the records of replicas differ.
 const NO_HOST: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
 
 /// How much of the log is read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Reach {
+pub(crate) enum ReadLimit {
     /// What consumers may see.
     Confirmed,
     End,
 }
 
-/// What is at a place of the journal's queue.
-pub(crate) enum Body {
-    Sound(Bytes),
-    Damaged,
-    /// Deleted, or sent by a producer to a broker that had no journal. The next record shows whether one is missing.
+/// The content of a record in the journal's queue.
+pub(crate) enum RecordBody {
+    Intact(Bytes),
+    Corrupt,
+    /// Deleted, or sent by a producer to a broker that had no journal. The next record's back pointer shows whether a
+    /// journal record is missing.
     Foreign,
 }
 
@@ -58,30 +63,35 @@ pub(crate) trait JournalLog {
 
     fn end(&self) -> i64;
 
-    fn longest_body(&self) -> usize;
+    fn max_body_len(&self) -> usize;
 
     /// For how many more bytes the disk has room.
-    fn room(&self) -> i64;
+    fn free_bytes(&self) -> i64;
 
     /// How far after [`Change::CopiesFollow`] a new master looks for copies.
-    fn copies_within(&self) -> i64;
+    fn copy_scan_len(&self) -> i64;
 
-    /// Appends a record and returns its place. The queue offsets of the topic that it `deletes` start at 0 right after it.
+    /// Appends a record and returns its range in the log. If the record `deletes` a topic, that topic's queue offsets
+    /// restart at 0 right after it.
     fn append(&self, body: &[u8], deletes: Option<&str>) -> Result<Range<i64>, Refusal>;
 
-    /// The places of the records from `from` on.
-    fn places(&self, from: i64, reach: Reach) -> Result<Vec<Range<i64>>, StoreError>;
+    /// The log ranges of the journal records from offset `from` on.
+    fn record_ranges(&self, from: i64, limit: ReadLimit) -> Result<Vec<Range<i64>>, StoreError>;
 
-    /// The place of the last confirmed record that begins below an offset.
+    /// The range of the last confirmed record that begins below an offset.
     fn last_below(&self, below: i64) -> Result<Option<Range<i64>>, StoreError>;
 
-    /// The place of a record that was the last one until a start dropped it as damaged.
-    fn lost_end(&self) -> Option<Range<i64>>;
+    /// The range of a record that was the journal's last until recovery truncated it as corrupt.
+    fn lost_tail(&self) -> Option<Range<i64>>;
 
-    fn body(&self, place: &Range<i64>) -> Result<Body, StoreError>;
+    fn body(&self, range: &Range<i64>) -> Result<RecordBody, StoreError>;
 
-    /// Calls `visit` with the progress that the copies in a range stand for.
-    fn progress(&self, range: Range<i64>, visit: &mut dyn FnMut(Change)) -> Result<(), StoreError>;
+    /// Calls `visit` with the delivery progress that each copy in `range` implies.
+    fn scan_progress(
+        &self,
+        range: Range<i64>,
+        visit: &mut dyn FnMut(Change),
+    ) -> Result<(), StoreError>;
 
     /// The topics that have had a message.
     fn numbered_topics(&self) -> Vec<String>;
@@ -89,23 +99,23 @@ pub(crate) trait JournalLog {
     /// The next offsets of a topic's queues, by queue id.
     fn queue_ends(&self, topic: &str) -> Vec<(i32, i64)>;
 
-    /// Lets queues go on with at least the offsets that the record at `at` has for them.
+    /// Raises the next offsets of a topic's queues to at least `ends`, which the record at `at` lists.
     fn continue_queues(&self, topic: &str, ends: &[(i32, i64)], at: i64);
 
     /// Deletes the messages that a topic has below an offset.
     fn delete_messages(&self, topic: &str, below: i64) -> Result<(), StoreError>;
 
     /// Hides the messages that a topic has below an offset.
-    fn set_floor(&self, topic: &str, below: i64) -> Result<(), StoreError>;
+    fn set_low_watermark(&self, topic: &str, below: i64) -> Result<(), StoreError>;
 
-    /// The deletions that still concern messages of the log.
+    /// The deleted topics that still have messages in the log, each with the offset below which they are deleted.
     fn deleted_messages(&self) -> Vec<(String, i64)>;
 
     /// The queue offset of the oldest half message.
-    fn first_half(&self) -> i64;
+    fn min_half_offset(&self) -> i64;
 
-    /// The journal has all that the files in `config/` have: see [`Exports::mark_covered_by_journal`].
-    fn claim_files(&self) -> Result<(), Refusal>;
+    /// Records that the journal has all that the JSON files in `config/` have, so that no start imports them.
+    fn mark_exports_covered(&self) -> Result<(), Refusal>;
 }
 
 /// The log of a store.
@@ -114,7 +124,7 @@ pub(crate) struct StoreLog {
     store: Arc<Store>,
     clock: Clock,
     pub(crate) exports: Exports,
-    notes: Mutex<GapNotes>,
+    gap_file: Mutex<GapFile>,
 }
 
 impl StoreLog {
@@ -126,47 +136,49 @@ impl StoreLog {
     ) -> Result<Self, StoreError> {
         store
             .log_store()
-            .keep_room((store.log().file_size() / KEPT_PART) as usize);
-        // Nothing is deleted before the keeper has said where the snapshot is.
+            .keep_room((store.log().file_size() / RESERVE_DIVISOR) as usize);
+        // Retention must delete nothing until journal maintenance has reported where the snapshot is.
         store.cleaner().keep_from(Some(PhysicalOffset(0)));
-        let mut notes = GapNotes::open(root)?;
-        if let Some(place) = internal::lost_journal_end(&store) {
-            notes.note_lost_end(place)?;
+        let mut gap_file = GapFile::open(root)?;
+        if let Some(range) = internal::lost_journal_end(&store) {
+            gap_file.record_lost_tail(range)?;
         }
         Ok(Self {
             store,
             clock,
             exports,
-            notes: Mutex::new(notes),
+            gap_file: Mutex::new(gap_file),
         })
     }
 
     /// Whether an operator has accepted the loss of all these records.
     pub(crate) fn are_accepted(&self, gaps: &[Gap]) -> bool {
-        self.notes.lock().are_accepted(gaps)
+        self.gap_file.lock().are_accepted(gaps)
     }
 
     pub(crate) fn accept(&self, gaps: &[Gap]) -> Result<(), StoreError> {
-        self.notes.lock().accept(gaps)
+        self.gap_file.lock().accept(gaps)
     }
 
-    /// The part of the log that has to be replaced to close a gap. It may have other damaged records too.
-    pub(crate) fn damaged_part(&self, gap: &Gap) -> Option<Range<i64>> {
-        let damaged = self.store.log_store().damage().ranges();
-        let mut known = damaged.iter().map(|range| range.from.get()..range.to.get());
+    /// The range of the log that has to be replaced to close a gap. It may have other corrupt records too.
+    pub(crate) fn corrupt_range(&self, gap: &Gap) -> Option<Range<i64>> {
+        let corrupt = self.store.log_store().damage().ranges();
+        let mut known = corrupt.iter().map(|range| range.from.get()..range.to.get());
         let stated_end = || {
             let size = read_bytes(&self.store, gap.at..gap.at + 4).ok()??;
             Some(gap.at + i64::from(u32::from_be_bytes(*size.first_chunk()?)))
         };
-        // Recovery may have cut off more than this record.
+        // Recovery may have truncated more than this record.
         known
             .find(|part| part.contains(&gap.at))
             .or_else(|| Some(gap.at.min(self.end())..gap.end.or_else(stated_end)?))
     }
 
-    /// The body of a damaged record, if its lengths still add up.
+    /// The body of a corrupt record, if its length fields are still consistent.
     pub(super) fn unchecked_body(&self, gap: &Gap) -> Option<Bytes> {
-        let part = self.damaged_part(gap).filter(|part| part.start == gap.at)?;
+        let part = self
+            .corrupt_range(gap)
+            .filter(|part| part.start == gap.at)?;
         Some(
             MessageView::parse(read_bytes(&self.store, part).ok()??)
                 .ok()?
@@ -174,56 +186,59 @@ impl StoreLog {
         )
     }
 
-    /// Whether the log was written in a set, and RocketMQ has not used the store since.
+    /// Whether the log was written with replication, and RocketMQ has not used the store since.
     pub(crate) fn has_epochs(&self) -> bool {
-        let part = self.store.log_store().epochs();
-        part.is_some_and(|part| !part.epochs.is_empty())
+        let epoch_state = self.store.log_store().epochs();
+        epoch_state.is_some_and(|state| !state.epochs.is_empty())
     }
 
     /// Whether the master that wrote the end of the log also wrote what is at this offset.
     pub(crate) fn is_in_last_epoch(&self, at: i64) -> bool {
-        let part = self.store.log_store().epochs();
-        let last = part.as_ref().and_then(|part| {
-            part.epochs
+        let epoch_state = self.store.log_store().epochs();
+        let last = epoch_state.as_ref().and_then(|state| {
+            state
+                .epochs
                 .iter()
                 .rfind(|epoch| epoch.start.get() < self.end())
         });
         last.is_some_and(|epoch| epoch.start.get() <= at)
     }
 
-    /// The places in the journal's queue that begin in a range, the newest first, and at most `most`.
-    fn queued(
+    /// The ranges of at most `max_count` records in the journal's consume queue that begin in `from..below`, the newest
+    /// first.
+    fn ranges_from_queue(
         &self,
         Range {
             start: from,
             end: below,
         }: Range<i64>,
-        most: usize,
+        max_count: usize,
     ) -> Result<Vec<Range<i64>>, StoreError> {
-        let mut places = Vec::new();
+        let mut ranges = Vec::new();
         let Some(queue) = self
             .store
             .queues()
             .get(JOURNAL_TOPIC, 0)
             .filter(|queue| queue.physical_end() > from)
         else {
-            return Ok(places);
+            return Ok(ranges);
         };
         for number in (queue.min_offset()..queue.max_offset()).rev() {
             let entry = self.store.reader().checked_entry(&queue, number)?;
             let (start, Some(end)) = (entry.physical_offset, entry.physical_end()) else {
                 continue;
             };
-            if start < from || places.len() == most {
+            if start < from || ranges.len() == max_count {
                 break;
             }
-            places.extend((start < below).then_some(start..end));
+            ranges.extend((start < below).then_some(start..end));
         }
-        Ok(places)
+        Ok(ranges)
     }
 
-    /// The origin of a commit's message. Its op message says the same, but may not have reached this log.
-    fn committed(&self, record: &RecordRef<'_>) -> Option<Origin> {
+    /// The origin of the message that commits a transaction. The transaction's op message says the same, but may not
+    /// have reached this log.
+    fn commit_origin(&self, record: &RecordRef<'_>) -> Option<Origin> {
         let at = record.prepared_transaction_offset();
         if at <= 0 || transaction(record.sys_flag()) != TRANSACTION_COMMIT {
             return None;
@@ -234,7 +249,8 @@ impl StoreLog {
             .record(PhysicalOffset(at), Blocking::Allowed)
             .ok()??;
         let half = MessageView::parse(half).ok()?;
-        (half.topic() == TRANS_HALF_TOPIC).then(|| Origin::Ends(first_half(&half)))
+        (half.topic() == TRANS_HALF_TOPIC)
+            .then(|| Origin::EndsTransaction(first_half_offset(&half)))
     }
 }
 
@@ -247,23 +263,23 @@ impl JournalLog for StoreLog {
         self.store.log().max_offset().get()
     }
 
-    fn longest_body(&self) -> usize {
+    fn max_body_len(&self) -> usize {
         // Small records leave little unused at the end of a file.
-        LONGEST_BODY.min((self.store.log().file_size() as usize / 4).max(512) - OVERHEAD)
+        MAX_BODY_LEN.min((self.store.log().file_size() as usize / 4).max(512) - RECORD_OVERHEAD)
     }
 
-    fn room(&self) -> i64 {
+    fn free_bytes(&self) -> i64 {
         internal::room(&self.store)
     }
 
-    fn copies_within(&self) -> i64 {
-        COPIES_WITHIN
+    fn copy_scan_len(&self) -> i64 {
+        COPY_SCAN_LEN
     }
 
     fn append(&self, body: &[u8], deletes: Option<&str>) -> Result<Range<i64>, Refusal> {
         let properties = PropertiesBuf::new();
         let message = AppendMessage {
-            prepared_transaction_offset: Origin::Journal.mark(),
+            prepared_transaction_offset: Origin::Journal.encode(),
             ..internal_message(
                 JOURNAL_TOPIC,
                 0,
@@ -277,50 +293,54 @@ impl JournalLog for StoreLog {
         Ok(stored.physical_offset.get()..stored.end().get())
     }
 
-    fn places(&self, from: i64, reach: Reach) -> Result<Vec<Range<i64>>, StoreError> {
+    fn record_ranges(&self, from: i64, limit: ReadLimit) -> Result<Vec<Range<i64>>, StoreError> {
         let dispatched = self.store.dispatcher().position().get();
-        let mut places = self.queued(from..i64::MAX, usize::MAX)?;
-        places.reverse();
-        if reach == Reach::End {
-            let from = places.last().map_or(from, |last| last.end).max(dispatched);
+        let mut ranges = self.ranges_from_queue(from..i64::MAX, usize::MAX)?;
+        ranges.reverse();
+        if limit == ReadLimit::End {
+            let from = ranges.last().map_or(from, |last| last.end).max(dispatched);
             scan(&self.store, from..self.end(), |record| {
                 let at = record.physical_offset();
-                places.extend(
+                ranges.extend(
                     (record.topic() == JOURNAL_TOPIC).then(|| at..at + record.size() as i64),
                 );
                 Ok(())
             })?;
         }
-        Ok(places)
+        Ok(ranges)
     }
 
     fn last_below(&self, below: i64) -> Result<Option<Range<i64>>, StoreError> {
-        Ok(self.queued(0..below, 1)?.pop())
+        Ok(self.ranges_from_queue(0..below, 1)?.pop())
     }
 
-    fn lost_end(&self) -> Option<Range<i64>> {
-        self.notes.lock().lost_end()
+    fn lost_tail(&self) -> Option<Range<i64>> {
+        self.gap_file.lock().lost_tail()
     }
 
-    fn body(&self, place: &Range<i64>) -> Result<Body, StoreError> {
-        let Some(bytes) = read_bytes(&self.store, place.clone())? else {
-            return Ok(Body::Foreign);
+    fn body(&self, range: &Range<i64>) -> Result<RecordBody, StoreError> {
+        let Some(bytes) = read_bytes(&self.store, range.clone())? else {
+            return Ok(RecordBody::Foreign);
         };
-        let Some(record) = parse_intact_record(&self.store, place.start, bytes) else {
-            return Ok(Body::Damaged);
+        let Some(record) = parse_intact_record(&self.store, range.start, bytes) else {
+            return Ok(RecordBody::Corrupt);
         };
-        // A producer's message has 0 there, or the offset of its half message.
-        let is_foreign = (0..=place.start).contains(&record.prepared_transaction_offset());
+        // In a producer's message, this field is 0 or the offset of its half message.
+        let is_foreign = (0..=range.start).contains(&record.prepared_transaction_offset());
         Ok(match Origin::of(&record) {
-            Some(Origin::Journal) => Body::Sound(record.body_bytes()),
-            _ if is_foreign => Body::Foreign,
-            _ => Body::Damaged,
+            Some(Origin::Journal) => RecordBody::Intact(record.body_bytes()),
+            _ if is_foreign => RecordBody::Foreign,
+            _ => RecordBody::Corrupt,
         })
     }
 
-    fn progress(&self, range: Range<i64>, visit: &mut dyn FnMut(Change)) -> Result<(), StoreError> {
+    fn scan_progress(
+        &self,
+        range: Range<i64>,
+        visit: &mut dyn FnMut(Change),
+    ) -> Result<(), StoreError> {
         scan_skipping_corruption(&self.store, range, |record| {
-            let origin = Origin::of(record).or_else(|| self.committed(record));
+            let origin = Origin::of(record).or_else(|| self.commit_origin(record));
             let progress =
                 origin.and_then(|origin| origin.progress(record.topic(), record.queue_offset()));
             progress.into_iter().for_each(&mut *visit);
@@ -330,7 +350,7 @@ impl JournalLog for StoreLog {
 
     fn numbered_topics(&self) -> Vec<String> {
         let mut topics = internal::numbered_topics(&self.store);
-        // So that equal stores have equal snapshots.
+        // Sort, so that equal stores have equal snapshots.
         topics.sort_unstable();
         topics
     }
@@ -349,7 +369,7 @@ impl JournalLog for StoreLog {
         self.store.delete_topic_below(topic, PhysicalOffset(below))
     }
 
-    fn set_floor(&self, topic: &str, below: i64) -> Result<(), StoreError> {
+    fn set_low_watermark(&self, topic: &str, below: i64) -> Result<(), StoreError> {
         internal::set_floor(&self.store, topic, below)
     }
 
@@ -360,18 +380,18 @@ impl JournalLog for StoreLog {
             .collect()
     }
 
-    fn first_half(&self) -> i64 {
+    fn min_half_offset(&self) -> i64 {
         self.store.reader().min_offset(TRANS_HALF_TOPIC, 0).get()
     }
 
-    fn claim_files(&self) -> Result<(), Refusal> {
+    fn mark_exports_covered(&self) -> Result<(), Refusal> {
         if self.exports.is_covered_by_journal() {
             return Ok(());
         }
         may_block(|| {
             // A power cut must not remove the snapshot that replaces the files.
             self.store.log_store().flush()?;
-            self.notes.lock().clear()?;
+            self.gap_file.lock().clear()?;
             Ok(self.exports.mark_covered_by_journal()?)
         })
     }

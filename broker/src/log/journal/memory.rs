@@ -1,4 +1,5 @@
-//! A log in memory, for the journal's tests and for the simulation. Each entry takes one offset.
+//! An in-memory stand-in for the commit log, for the tests of the metadata journal and for the election simulation.
+//! Each entry takes one offset.
 
 use std::cell::RefCell;
 use std::ops::Range;
@@ -12,38 +13,39 @@ use crate::base::Refusal;
 use crate::selector::registered::RegisteredFilters;
 use crate::state::{Change, Tables};
 
-use super::log::Body;
-use super::{Journal, JournalLog, Origin, Reach};
+use super::log::RecordBody;
+use super::{Journal, JournalLog, Origin, ReadLimit};
 
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Content {
     Journal(Bytes),
     /// A record of the journal that cannot be read.
-    Damaged,
-    /// A message in a topic, with its number. A copy has an origin.
+    Corrupt,
+    /// A message: its topic, its number and, for the copy of a delayed or transactional message, its origin.
     Message(&'static str, u32, Option<Origin>),
 }
 
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Entry {
-    /// The epoch of the master that wrote it. Two logs are equal up to the last offset at which their epochs are.
+    /// The epoch of the master that wrote the entry. Two logs are equal up to the last offset at which their epochs are
+    /// equal.
     pub(crate) epoch: i64,
     pub(crate) content: Content,
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Memory {
+pub(crate) struct MemoryLogState {
     pub(crate) entries: Vec<Entry>,
     /// `None`: all entries are confirmed.
     pub(crate) confirmed: Option<usize>,
     /// Appends fail when the log has this length.
     pub(crate) limit: usize,
     pub(crate) epoch: i64,
-    pub(crate) longest_body: usize,
+    pub(crate) max_body_len: usize,
     pub(crate) deleted: Vec<(String, i64)>,
 }
 
-impl Memory {
+impl MemoryLogState {
     pub(crate) fn push(&mut self, content: Content) -> Result<Range<i64>, Refusal> {
         let at = self.entries.len();
         let epoch = self.epoch;
@@ -57,7 +59,7 @@ impl Memory {
 
 /// All clones are the same log.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct MemoryLog(pub(crate) Rc<RefCell<Memory>>);
+pub(crate) struct MemoryLog(pub(crate) Rc<RefCell<MemoryLogState>>);
 
 impl MemoryLog {
     /// The journal of a broker that starts with this log.
@@ -80,15 +82,15 @@ impl JournalLog for MemoryLog {
         self.0.borrow().entries.len() as i64
     }
 
-    fn longest_body(&self) -> usize {
-        self.0.borrow().longest_body
+    fn max_body_len(&self) -> usize {
+        self.0.borrow().max_body_len
     }
 
-    fn room(&self) -> i64 {
+    fn free_bytes(&self) -> i64 {
         i64::MAX
     }
 
-    fn copies_within(&self) -> i64 {
+    fn copy_scan_len(&self) -> i64 {
         64
     }
 
@@ -98,11 +100,11 @@ impl JournalLog for MemoryLog {
             .push(Content::Journal(Bytes::copy_from_slice(body)))
     }
 
-    fn places(&self, from: i64, reach: Reach) -> Result<Vec<Range<i64>>, StoreError> {
+    fn record_ranges(&self, from: i64, limit: ReadLimit) -> Result<Vec<Range<i64>>, StoreError> {
         let memory = self.0.borrow();
         let end = memory
             .confirmed
-            .filter(|_| reach == Reach::Confirmed)
+            .filter(|_| limit == ReadLimit::Confirmed)
             .unwrap_or(usize::MAX);
         let entries = memory
             .entries
@@ -116,21 +118,21 @@ impl JournalLog for MemoryLog {
 
     fn last_below(&self, below: i64) -> Result<Option<Range<i64>>, StoreError> {
         Ok(self
-            .places(0, Reach::Confirmed)?
+            .record_ranges(0, ReadLimit::Confirmed)?
             .into_iter()
-            .rfind(|place| place.start < below))
+            .rfind(|range| range.start < below))
     }
 
-    fn lost_end(&self) -> Option<Range<i64>> {
+    fn lost_tail(&self) -> Option<Range<i64>> {
         None
     }
 
-    fn body(&self, place: &Range<i64>) -> Result<Body, StoreError> {
+    fn body(&self, range: &Range<i64>) -> Result<RecordBody, StoreError> {
         Ok(
-            match &self.0.borrow().entries[place.start as usize].content {
-                Content::Journal(body) => Body::Sound(body.clone()),
-                Content::Damaged => Body::Damaged,
-                Content::Message(..) => Body::Foreign,
+            match &self.0.borrow().entries[range.start as usize].content {
+                Content::Journal(body) => RecordBody::Intact(body.clone()),
+                Content::Corrupt => RecordBody::Corrupt,
+                Content::Message(..) => RecordBody::Foreign,
             },
         )
     }
@@ -145,7 +147,11 @@ impl JournalLog for MemoryLog {
 
     fn continue_queues(&self, _topic: &str, _ends: &[(i32, i64)], _at: i64) {}
 
-    fn progress(&self, range: Range<i64>, visit: &mut dyn FnMut(Change)) -> Result<(), StoreError> {
+    fn scan_progress(
+        &self,
+        range: Range<i64>,
+        visit: &mut dyn FnMut(Change),
+    ) -> Result<(), StoreError> {
         for entry in &self.0.borrow().entries[range.start as usize..range.end as usize] {
             if let Content::Message(topic, _, Some(origin)) = entry.content {
                 origin.progress(topic, 0).into_iter().for_each(&mut *visit);
@@ -161,7 +167,7 @@ impl JournalLog for MemoryLog {
         Ok(())
     }
 
-    fn set_floor(&self, _topic: &str, _below: i64) -> Result<(), StoreError> {
+    fn set_low_watermark(&self, _topic: &str, _below: i64) -> Result<(), StoreError> {
         Ok(())
     }
 
@@ -169,11 +175,11 @@ impl JournalLog for MemoryLog {
         self.0.borrow().deleted.clone()
     }
 
-    fn first_half(&self) -> i64 {
+    fn min_half_offset(&self) -> i64 {
         0
     }
 
-    fn claim_files(&self) -> Result<(), Refusal> {
+    fn mark_exports_covered(&self) -> Result<(), Refusal> {
         Ok(())
     }
 }

@@ -1,22 +1,23 @@
-//! The journal: topics, groups, offsets, locks, filters, messages in flight and the progress of delayed messages and transactions are records
-//! of the commit log. The tables are a function of the log, so they are as safe as messages are, and equal on all replicas.
+//! The metadata journal. Changes of topics, groups, offsets, locks, filters, messages in flight, and the progress of
+//! delayed messages and transactions are records of the commit log. The in-memory tables are derived from those
+//! records, so they are as durable as messages, and equal on all replicas.
 //!
 //! A master appends a change and then applies it (`writer`). A start, a slave and a promotion all build the tables in one way:
 //! they load the newest snapshot and apply what follows (`reader`).
 //!
 //! | module | what |
 //! |---|---|
-//! | `record` | the bytes around the changes of `state` |
+//! | `record` | the format of a record |
 //! | `snapshot` | writes all tables |
-//! | `gap`, `gap_notes` | records that cannot be applied |
-//! | `salvage`, `check` | what is left despite them, and their search in a closed store |
-//! | `origin` | how copies of waiting messages record their own progress |
+//! | `gap`, `gap_file` | gaps: records that cannot be applied |
+//! | `salvage`, `check` | recovery from gaps, and an offline check for them |
+//! | `origin` | how copies of delayed and transactional messages name their originals |
 //! | `log` | what the journal needs of the store; the simulation has its own |
-//! | `upkeep` | what is due |
+//! | `upkeep` | queries for the periodic maintenance |
 
 mod check;
 mod gap;
-mod gap_notes;
+mod gap_file;
 mod log;
 #[cfg(test)]
 pub(crate) mod memory;
@@ -40,18 +41,18 @@ use tokio::time::Instant;
 use crate::base::{Mutex, MutexGuard, Refusal, may_block, rank};
 use crate::state::{Change, Tables};
 
-use record::{Head, Kind};
-use writer::Gathered;
+use record::{RecordHeader, RecordKind};
+use writer::BufferedProgress;
 
 pub use check::JournalCheck;
-pub(crate) use gap::{Cause, Gap};
-pub(crate) use log::{JournalLog, Reach, StoreLog};
-pub(crate) use origin::{Origin, first_half, is_journal_record};
+pub(crate) use gap::{Gap, GapCause};
+pub(crate) use log::{JournalLog, ReadLimit, StoreLog};
+pub(crate) use origin::{Origin, first_half_offset, is_journal_record};
 pub(crate) use upkeep::Activity;
 pub(crate) use writer::Writer;
 
-/// More bytes than a queue id and its offset take, so that the rest of a record has room for the names.
-const OFFSET_LEN: usize = 64;
+/// Bytes budgeted for a queue id and its offset. Generous, so that the rest of a record has room for the names.
+const BYTES_PER_OFFSET: usize = 64;
 
 /// The journal of one broker.
 #[derive(Debug)]
@@ -59,36 +60,37 @@ pub(crate) struct Journal<L> {
     log: L,
     tables: Tables,
     state: Mutex<State, { rank::JOURNAL }>,
-    /// The first gap while the source is `Damaged`, for those who must not wait for the state.
+    /// The first gap while the source is `Incomplete`. Readable without locking `state`.
     gap: watch::Sender<Option<Gap>>,
 }
 
 /// Where the content of the tables comes from.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Source {
+enum TableSource {
     /// From files, or from a master without a journal. Records are ignored until a snapshot is loaded or written.
     #[default]
-    Elsewhere,
+    External,
     /// From all records up to `read_to`.
     Log,
     /// From a log with gaps. Records are ignored until a snapshot is loaded.
-    Damaged,
+    Incomplete,
 }
 
 #[derive(Debug, Default)]
 struct State {
     is_leading: bool,
-    source: Source,
+    source: TableSource,
     /// The last record that was read or written.
     last: Option<Range<i64>>,
     /// The newest complete snapshot.
     snapshot: Option<Range<i64>>,
-    /// Bytes of the records after it.
-    since_snapshot: i64,
-    /// From here on the log may have copies whose progress no record names.
+    /// Bytes of the journal records after the snapshot.
+    bytes_since_snapshot: i64,
+    /// From this offset on, the log may have copies of delayed or transactional messages whose progress is in no
+    /// journal record yet.
     copies_from: Option<i64>,
-    /// That progress, on a master.
-    gathered: Gathered,
+    /// On a master: the progress of those copies, until it is written.
+    buffered: BufferedProgress,
     /// End of the last record that changed a lock.
     locks_end: i64,
     /// The records since the snapshot's start that could not be applied.
@@ -97,8 +99,8 @@ struct State {
     queue_ends_at: Option<i64>,
     /// The tables have progress that this broker could not write before it stopped being master.
     is_ahead_of_log: bool,
-    /// Where the log ended when the snapshot began that is being written.
-    snapshot_begun_at: Option<i64>,
+    /// While a snapshot is being written: where the log ended when it began.
+    snapshot_started_at: Option<i64>,
     /// When and why the last snapshot failed.
     snapshot_failure: Option<(Instant, Refusal)>,
 }
@@ -108,19 +110,22 @@ impl State {
         self.last.as_ref().map_or(0, |last| last.end)
     }
 
-    /// Notes a record that was read or written.
-    fn passes(&mut self, place: &Range<i64>, head: &Head) {
-        self.last = Some(place.clone());
-        self.since_snapshot += place.end - place.start;
-        if matches!(head.kind, Kind::End | Kind::ReplacingEnd) {
-            self.snapshot = Some(head.snapshot..place.end);
-            self.since_snapshot = 0;
+    /// Updates the positions after a record was read or written.
+    fn advance_past(&mut self, range: &Range<i64>, head: &RecordHeader) {
+        self.last = Some(range.clone());
+        self.bytes_since_snapshot += range.end - range.start;
+        if matches!(
+            head.kind,
+            RecordKind::SnapshotEnd | RecordKind::ReplacingSnapshotEnd
+        ) {
+            self.snapshot = Some(head.snapshot..range.end);
+            self.bytes_since_snapshot = 0;
         }
     }
 }
 
 impl<L: JournalLog> Journal<L> {
-    /// Builds the tables from the log. They stay empty if it has no snapshot: see [`Journal::is_source`].
+    /// Builds the tables from the log. They stay empty if the log has no snapshot.
     pub(crate) fn open(log: L, tables: Tables) -> Result<Self, StoreError> {
         let journal = Self {
             log,
@@ -140,17 +145,18 @@ impl<L: JournalLog> Journal<L> {
         &self.tables
     }
 
-    /// The holder may be waiting for the disk, and the runtime's threads must not.
+    /// Locks the state. The holder may be blocked on disk I/O, so a longer wait must not occupy a worker of the
+    /// runtime.
     fn lock(&self) -> MutexGuard<'_, State, { rank::JOURNAL }> {
-        let soon = self
+        let guard = self
             .state
             .try_lock_for(std::time::Duration::from_micros(200));
-        soon.unwrap_or_else(|| may_block(|| self.state.lock()))
+        guard.unwrap_or_else(|| may_block(|| self.state.lock()))
     }
 
     /// Whether the tables come from the log.
-    pub(crate) fn is_source(&self) -> bool {
-        self.lock().source != Source::Elsewhere
+    pub(crate) fn is_source_of_tables(&self) -> bool {
+        self.lock().source != TableSource::External
     }
 
     /// Whether the tables can be built from the log, also if they have been replaced since.
@@ -168,49 +174,53 @@ impl<L: JournalLog> Journal<L> {
         self.lock().last.as_ref().map(|last| last.start)
     }
 
-    /// Runs `replace`, which fills tables from elsewhere. A master then begins with a snapshot of them.
+    /// Runs `replace`, which fills the tables from files or from a master without a journal. A master then begins with
+    /// a snapshot of them.
     pub(crate) fn replace_tables<R>(&self, replace: impl FnOnce() -> R) -> R {
         let mut state = self.lock();
         debug_assert!(!state.is_leading);
-        self.set_source(&mut state, Source::Elsewhere);
+        self.set_source(&mut state, TableSource::External);
         replace()
     }
 
-    fn set_source(&self, state: &mut State, source: Source) {
+    fn set_source(&self, state: &mut State, source: TableSource) {
         state.source = source;
-        let gap = state.gaps.first().filter(|_| source == Source::Damaged);
-        debug_assert_eq!(gap.is_some(), source == Source::Damaged);
-        self.show_gap(gap.copied());
+        let gap = state
+            .gaps
+            .first()
+            .filter(|_| source == TableSource::Incomplete);
+        debug_assert_eq!(gap.is_some(), source == TableSource::Incomplete);
+        self.publish_gap(gap.copied());
     }
 
-    fn show_gap(&self, gap: Option<Gap>) {
+    fn publish_gap(&self, gap: Option<Gap>) {
         self.gap
-            .send_if_modified(|shown| std::mem::replace(shown, gap) != gap);
+            .send_if_modified(|published| std::mem::replace(published, gap) != gap);
     }
 
-    /// The first record that keeps the tables from being what the log says.
+    /// The first record that could not be applied, if the tables are incomplete because of it.
     pub(crate) fn gap(&self) -> Option<Gap> {
         *self.gap.borrow()
     }
 
-    /// All such records that are known.
+    /// All known records that could not be applied.
     pub(crate) fn gaps(&self) -> Vec<Gap> {
         self.lock().gaps.clone()
     }
 
-    /// Tells of changes of [`Journal::gap`].
+    /// Subscribes to changes of [`Journal::gap`].
     pub(crate) fn watch_gap(&self) -> watch::Receiver<Option<Gap>> {
         self.gap.subscribe()
     }
 
     /// How many offsets fit into a change.
-    fn most_queues(&self) -> usize {
-        (self.log.longest_body() / OFFSET_LEN).max(1)
+    fn max_queues_per_change(&self) -> usize {
+        (self.log.max_body_len() / BYTES_PER_OFFSET).max(1)
     }
 
-    /// How many bytes of a module fit into a change.
-    fn longest_part(&self) -> usize {
-        (self.log.longest_body() / 2).max(1)
+    /// How many bytes of a filter module fit into a change.
+    fn max_module_part_len(&self) -> usize {
+        (self.log.max_body_len() / 2).max(1)
     }
 
     fn apply(
@@ -218,64 +228,66 @@ impl<L: JournalLog> Journal<L> {
         tables: &Tables,
         state: &mut State,
         change: Change,
-        place: &Range<i64>,
+        range: &Range<i64>,
     ) -> Result<(), StoreError> {
         let deleted = match &change {
-            Change::TopicDeleted(_, topic) => Some((topic.clone(), place.end)),
+            Change::TopicDeleted(_, topic) => Some((topic.clone(), range.end)),
             Change::MessagesDeleted { topic, below } => Some((topic.clone(), *below)),
             _ => None,
         };
-        // A replay fills other tables, and the store gets only its last floors.
+        // A replay fills temporary tables, and passes only the final low watermarks to the store.
         let is_replay = !std::ptr::eq(tables, &self.tables);
-        let mut raised = None;
+        let mut watermark_topic = None;
         match &change {
             Change::Floor(topic, _) | Change::FloorLowered(topic, _) if !is_replay => {
-                raised = Some(topic.clone())
+                watermark_topic = Some(topic.clone())
             }
             Change::QueueEnds { topic, ends } => {
-                self.log.continue_queues(topic, ends, place.start);
-                state.queue_ends_at = Some(place.start);
+                self.log.continue_queues(topic, ends, range.start);
+                state.queue_ends_at = Some(range.start);
             }
-            Change::CopiesFollow => state.copies_from = Some(place.end),
+            Change::CopiesFollow => state.copies_from = Some(range.end),
             Change::CopiesNoted => state.copies_from = None,
-            Change::Lock { .. } => state.locks_end = place.end,
+            Change::Lock { .. } => state.locks_end = range.end,
             _ => {}
         }
         tables.apply(change);
-        if let Some(topic) = raised {
-            self.log.set_floor(&topic, tables.floors.below(&topic))?;
+        if let Some(topic) = watermark_topic {
+            self.log
+                .set_low_watermark(&topic, tables.floors.below(&topic))?;
         }
         deleted.map_or(Ok(()), |(topic, below)| {
             self.log.delete_messages(&topic, below)
         })
     }
 
-    /// Gives the store the floors of tables that were loaded.
-    fn hide_below_floors(&self, tables: &Tables) -> Result<(), StoreError> {
+    /// Passes the topics' low watermarks in freshly loaded tables to the store, which hides the messages below them.
+    fn apply_low_watermarks(&self, tables: &Tables) -> Result<(), StoreError> {
         for topic in tables.floors.topics() {
-            self.log.set_floor(&topic, tables.floors.below(&topic))?;
+            self.log
+                .set_low_watermark(&topic, tables.floors.below(&topic))?;
         }
         Ok(())
     }
 
-    /// This broker becomes master: applies the whole log, and accepts changes from now on.
+    /// Called when this broker becomes master: applies the whole log, and accepts changes from now on.
     pub(crate) fn lead(&self, locks_renewed_ms: i64) -> Result<(), StoreError> {
         let state = &mut *self.lock();
         if state.is_leading {
             return Ok(());
         }
-        self.read(state, Reach::End)?;
+        self.apply_new_records(state, ReadLimit::End)?;
         if let Some(gap) = self.gap() {
             return Err(StoreError::io(
                 "the journal",
                 "continue",
-                std::io::Error::other(gap.trouble()),
+                std::io::Error::other(gap.operator_message()),
             ));
         }
         if let Some(from) = state.copies_from {
-            let end = self.log.end().min(from + self.log.copies_within());
-            self.log.progress(from..end, &mut |change| {
-                state.gathered.note(&self.tables, change)
+            let end = self.log.end().min(from + self.log.copy_scan_len());
+            self.log.scan_progress(from..end, &mut |change| {
+                state.buffered.apply_and_buffer(&self.tables, change)
             })?;
         }
         self.tables.locks.renew_all(locks_renewed_ms);
@@ -284,13 +296,13 @@ impl<L: JournalLog> Journal<L> {
         Ok(())
     }
 
-    /// This broker is no longer master.
+    /// Called when this broker is no longer master: stops accepting changes.
     pub(crate) fn follow(&self) {
         let mut state = self.lock();
         state.is_leading = false;
-        state.is_ahead_of_log |= !state.gathered.is_empty();
-        state.gathered = Gathered::default();
-        state.snapshot_begun_at = None;
+        state.is_ahead_of_log |= !state.buffered.is_empty();
+        state.buffered = BufferedProgress::default();
+        state.snapshot_started_at = None;
         state.snapshot_failure = None;
     }
 
@@ -299,7 +311,8 @@ impl<L: JournalLog> Journal<L> {
         self.lock().is_ahead_of_log
     }
 
-    /// The right to change the tables. Nobody else changes them until it is dropped, except for commits of offsets.
+    /// Locks the journal for writing; fails on a slave. Until the writer is dropped, only offset commits can change the
+    /// tables without it.
     pub(crate) fn writer(&self) -> Result<Writer<'_, L>, Refusal> {
         let state = self.lock();
         if !state.is_leading {

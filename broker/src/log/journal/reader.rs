@@ -1,5 +1,6 @@
-//! Builds the tables from the log: loads the newest snapshot, and applies what follows. A record that cannot be applied is never
-//! skipped. It becomes a gap, and the tables do not count until a later snapshot is loaded.
+//! Builds the metadata tables from the journal records in the commit log: loads the newest snapshot, and applies the
+//! changes after it. A record that cannot be applied is never skipped. It becomes a *gap*, and the tables are not
+//! trusted until a later snapshot is loaded.
 
 use std::ops::Range;
 
@@ -7,33 +8,33 @@ use minimq_store::StoreError;
 
 use crate::state::{Change, Tables};
 
-use super::gap::{Cause, Gap};
-use super::log::Body;
-use super::record::{Head, Kind, Record};
-use super::{Journal, JournalLog, Reach, Source, State};
+use super::gap::{Gap, GapCause};
+use super::log::RecordBody;
+use super::record::{Record, RecordHeader, RecordKind};
+use super::{Journal, JournalLog, ReadLimit, State, TableSource};
 
 impl<L: JournalLog> Journal<L> {
-    /// Builds the tables from the log again, unless they are just what it says. They stay as they are if it has
-    /// neither a snapshot nor a gap.
+    /// Rebuilds the tables from the log, unless they already match it. They stay unchanged if the log has neither a
+    /// snapshot nor a gap.
     pub(crate) fn reload(&self) -> Result<(), StoreError> {
         let state = &mut *self.lock();
-        if state.source == Source::Log && (state.is_leading || !state.is_ahead_of_log) {
+        if state.source == TableSource::Log && (state.is_leading || !state.is_ahead_of_log) {
             return Ok(());
         }
         let end = self.log.last_below(i64::MAX)?.map_or(0, |last| last.end);
-        let newest = self.head_below(end)?;
+        let newest = self.last_header_below(end)?;
         let snapshot = newest
             .map(|(_, head)| head.snapshot)
             .filter(|start| *start >= self.log.start().max(0));
         let from = snapshot.or(newest.map(|(at, _)| at)).unwrap_or(0);
         let (tables, mut loaded) = self.replay(from..end)?;
-        let lost_end = self
+        let lost_tail = self
             .log
-            .lost_end()
+            .lost_tail()
             .filter(|lost| lost.start >= loaded.read_to());
         loaded
             .gaps
-            .extend(lost_end.map(|lost| Gap::of_record(&lost, Cause::Damaged)));
+            .extend(lost_tail.map(|lost| Gap::of_record(&lost, GapCause::Corrupt)));
         if snapshot.is_none() && loaded.gaps.is_empty() {
             state.last = loaded.last;
             return Ok(());
@@ -43,80 +44,88 @@ impl<L: JournalLog> Journal<L> {
         self.install(state, &tables, loaded)
     }
 
-    /// Offset and head of the last readable record that begins below an offset.
-    pub(super) fn head_below(&self, mut below: i64) -> Result<Option<(i64, Head)>, StoreError> {
-        while let Some(place) = self.log.last_below(below)? {
-            if let Body::Sound(body) = self.log.body(&place)?
-                && let Some((head, _)) = Head::of(&body)
+    /// Offset and header of the last readable record that begins below an offset.
+    pub(super) fn last_header_below(
+        &self,
+        mut below: i64,
+    ) -> Result<Option<(i64, RecordHeader)>, StoreError> {
+        while let Some(record_range) = self.log.last_below(below)? {
+            if let RecordBody::Intact(body) = self.log.body(&record_range)?
+                && let Some((head, _)) = RecordHeader::decode(&body)
             {
-                return Ok(Some((place.start, head)));
+                return Ok(Some((record_range.start, head)));
             }
-            below = place.start;
+            below = record_range.start;
         }
         Ok(None)
     }
 
-    /// What the snapshot at the start of `range` and the readable changes in the rest add up to. The state lists the gaps.
+    /// Builds new tables from the snapshot at the start of `range` and the readable changes after it. The returned
+    /// state lists the gaps.
     pub(super) fn replay(&self, range: Range<i64>) -> Result<(Tables, State), StoreError> {
         let tables = Tables::empty(self.tables.filters.clone());
-        // As if a record ended right before the range, so that a missing first record is noticed like any other.
+        // Pretend that a record ended right before the range, so that a missing first record is noticed like any other.
         let before = range.start - 1..range.start;
         let mut state = State {
             last: Some(before.clone()),
             ..State::default()
         };
         let mut gaps = Vec::new();
-        let places = self.log.places(range.start, Reach::End)?;
-        for place in places.iter().take_while(|place| place.end <= range.end) {
-            let Some(Record { head, changes }) = self.next_record(&mut state, place, &mut gaps)?
+        let ranges = self.log.record_ranges(range.start, ReadLimit::End)?;
+        for record_range in ranges
+            .iter()
+            .take_while(|record_range| record_range.end <= range.end)
+        {
+            let Some(Record { header, changes }) =
+                self.next_record(&mut state, record_range, &mut gaps)?
             else {
                 continue;
             };
-            let is_of_first_snapshot = state.snapshot.is_none() && head.snapshot < range.start;
-            if head.kind == Kind::Changes || is_of_first_snapshot {
+            let is_of_first_snapshot = state.snapshot.is_none() && header.snapshot < range.start;
+            if header.kind == RecordKind::Changes || is_of_first_snapshot {
                 for change in changes {
-                    self.apply(&tables, &mut state, change, place)?;
+                    self.apply(&tables, &mut state, change, record_range)?;
                 }
             }
-            state.passes(place, &head);
+            state.advance_past(record_range, &header);
         }
         state.last.take_if(|last| *last == before);
         Ok((tables, State { gaps, ..state }))
     }
 
     fn install(&self, state: &mut State, tables: &Tables, loaded: State) -> Result<(), StoreError> {
-        self.hide_below_floors(tables)?;
-        // Before the tables, so that no consumer is served by those with a gap.
+        self.apply_low_watermarks(tables)?;
+        // Publish the gap first, so that no consumer is served from incomplete tables.
         if let Some(gap) = loaded.gaps.first() {
-            self.show_gap(Some(*gap));
+            self.publish_gap(Some(*gap));
         }
         self.tables.replace(tables);
         *state = loaded;
         let source = if state.gaps.is_empty() {
-            Source::Log
+            TableSource::Log
         } else {
-            Source::Damaged
+            TableSource::Incomplete
         };
         self.set_source(state, source);
         Ok(())
     }
 
-    /// Reads the record after the last one. Adds to `gaps` what cannot be applied: the record, or one before it.
+    /// Reads the next record. Adds a gap if that record cannot be applied, or if its predecessor was missed.
     fn next_record(
         &self,
         state: &mut State,
-        place: &Range<i64>,
+        record_range: &Range<i64>,
         gaps: &mut Vec<Gap>,
     ) -> Result<Option<Record>, StoreError> {
-        let record = match self.log.body(place)? {
-            Body::Foreign => return Ok(None),
-            Body::Damaged => Err(Cause::Damaged),
-            Body::Sound(body) => Record::of(&body).ok_or(Cause::LaterRelease),
+        let record = match self.log.body(record_range)? {
+            RecordBody::Foreign => return Ok(None),
+            RecordBody::Corrupt => Err(GapCause::Corrupt),
+            RecordBody::Intact(body) => Record::decode(&body).ok_or(GapCause::LaterRelease),
         };
-        let last = state.last.replace(place.clone());
+        let last = state.last.replace(record_range.clone());
         gaps.extend(match &record {
-            Ok(record) => last.and_then(|last| record.head.gap_after(last.start)),
-            Err(cause) => Some(Gap::of_record(place, *cause)),
+            Ok(record) => last.and_then(|last| record.header.gap_after(last.start)),
+            Err(cause) => Some(Gap::of_record(record_range, *cause)),
         });
         Ok(record.ok())
     }
@@ -127,62 +136,69 @@ impl<L: JournalLog> Journal<L> {
         if state.is_leading {
             return Ok(());
         }
-        self.read(state, Reach::Confirmed)
+        self.apply_new_records(state, ReadLimit::Confirmed)
     }
 
-    pub(super) fn read(&self, state: &mut State, reach: Reach) -> Result<(), StoreError> {
-        for place in self.log.places(state.read_to(), reach)? {
+    pub(super) fn apply_new_records(
+        &self,
+        state: &mut State,
+        limit: ReadLimit,
+    ) -> Result<(), StoreError> {
+        for record_range in self.log.record_ranges(state.read_to(), limit)? {
             let mut gaps = Vec::new();
-            let record = self.next_record(state, &place, &mut gaps)?;
-            self.stop_at(state, gaps);
-            let Some(Record { head, changes }) = record else {
+            let record = self.next_record(state, &record_range, &mut gaps)?;
+            self.stop_at_gaps(state, gaps);
+            let Some(Record { header, changes }) = record else {
                 continue;
             };
-            match (head.kind, state.source) {
-                (Kind::Changes, Source::Log) => {
+            match (header.kind, state.source) {
+                (RecordKind::Changes, TableSource::Log) => {
                     for change in changes {
-                        self.apply(&self.tables, state, change, &place)?;
+                        self.apply(&self.tables, state, change, &record_range)?;
                     }
                 }
-                (Kind::Part, Source::Log) => {
+                (RecordKind::SnapshotPart, TableSource::Log) => {
                     // The tables have the rest of a snapshot already.
                     let is_new = |change: &Change| matches!(change, Change::QueueEnds { .. });
                     for change in changes.into_iter().filter(is_new) {
-                        self.apply(&self.tables, state, change, &place)?;
+                        self.apply(&self.tables, state, change, &record_range)?;
                     }
                 }
-                (Kind::Changes | Kind::Part, _) => {}
-                (Kind::End, Source::Log) => self.tables.ended.forget_below(self.log.first_half()),
+                (RecordKind::Changes | RecordKind::SnapshotPart, _) => {}
+                (RecordKind::SnapshotEnd, TableSource::Log) => {
+                    self.tables.ended.forget_below(self.log.min_half_offset())
+                }
                 // A new slave may have begun to copy in the middle of an old snapshot.
-                (_, Source::Elsewhere) if head.snapshot < self.log.start() => continue,
-                (Kind::End | Kind::ReplacingEnd, _) => {
-                    let (tables, loaded) = self.replay(head.snapshot..place.end)?;
+                (_, TableSource::External) if header.snapshot < self.log.start() => continue,
+                (RecordKind::SnapshotEnd | RecordKind::ReplacingSnapshotEnd, _) => {
+                    let (tables, loaded) = self.replay(header.snapshot..record_range.end)?;
                     if loaded.gaps.is_empty() {
                         self.install(state, &tables, loaded)?;
                     } else {
-                        self.stop_at(state, loaded.gaps);
+                        self.stop_at_gaps(state, loaded.gaps);
                     }
                     continue;
                 }
             }
-            state.passes(&place, &head);
+            state.advance_past(&record_range, &header);
         }
         Ok(())
     }
 
     /// Applies no more changes if there is a gap.
-    fn stop_at(&self, state: &mut State, gaps: Vec<Gap>) {
-        if !gaps.is_empty() && state.source != Source::Damaged {
+    fn stop_at_gaps(&self, state: &mut State, gaps: Vec<Gap>) {
+        if !gaps.is_empty() && state.source != TableSource::Incomplete {
             state.gaps = gaps;
-            self.set_source(state, Source::Damaged);
+            self.set_source(state, TableSource::Incomplete);
         }
     }
 
-    /// The log should have a snapshot, because this broker has exported tables from it. Makes a gap of it if there is none.
+    /// Records a gap if the log's first files are deleted and it has no snapshot. Called when exported files show that
+    /// it once had one.
     pub(crate) fn expect_snapshot(&self) {
         let state = &mut *self.lock();
         if state.snapshot.is_none() && self.log.start() > 0 {
-            self.stop_at(state, vec![Gap::of_deleted_snapshot(self.log.start())]);
+            self.stop_at_gaps(state, vec![Gap::of_deleted_snapshot(self.log.start())]);
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Makes the best of a journal with gaps that no other broker can fill, and says what is lost.
+//! Last-resort recovery of the metadata tables from a journal with gaps (corrupt or deleted records) that no other
+//! broker can fill. Keeps what is readable, and describes to the operator what may be lost.
 
 use std::collections::BTreeSet;
 
@@ -6,53 +7,56 @@ use minimq_store::StoreError;
 
 use crate::state::Change;
 
-use super::gap::{Cause, Gap};
-use super::record::{Kind, Record};
-use super::{Journal, JournalLog, Source, State, StoreLog};
+use super::gap::{Gap, GapCause};
+use super::record::{Record, RecordKind};
+use super::{Journal, JournalLog, State, StoreLog, TableSource};
 
-/// How many of the things that a damaged record has held are named.
-const NAMED: usize = 20;
-/// What any record may have held.
-const ANYTHING: &str = "It may have changed topics, groups, offsets, filters or messages in flight, or have recalled a timer";
+/// Maximum number of items listed for one corrupt record.
+const MAX_LISTED_ITEMS: usize = 20;
+/// The description of a record whose content cannot be guessed.
+const UNKNOWN_CONTENT: &str = "It may have changed topics, groups, offsets, filters or messages in flight, or have recalled a timer";
 
 impl Journal<StoreLog> {
-    /// Takes the tables that the readable records add up to for good, as if they came from elsewhere. Returns a line for each gap.
+    /// Accepts the tables that result from the readable records, and treats them like imported tables. Returns a line
+    /// for each gap.
     pub(crate) fn salvage(&self) -> Result<Vec<String>, StoreError> {
         let state = &mut *self.lock();
         let gaps = state.gaps.clone();
-        debug_assert!(gaps.iter().all(|gap| gap.cause != Cause::LaterRelease));
+        debug_assert!(gaps.iter().all(|gap| gap.cause != GapCause::LaterRelease));
         let snapshot = state.snapshot.clone();
         let is_in_snapshot = |gap: &Gap| {
             snapshot
                 .as_ref()
                 .is_none_or(|snapshot| snapshot.is_empty() || gap.at < snapshot.end)
         };
-        let lacks_parts = gaps.iter().any(is_in_snapshot) && !self.load_older_snapshot(state)?;
+        let is_snapshot_incomplete =
+            gaps.iter().any(is_in_snapshot) && !self.load_older_snapshot(state)?;
         if state.snapshot.is_none() {
             self.tables
                 .replace(&self.replay(self.log.start().max(0)..self.log.end())?.0);
         }
-        self.hide_below_floors(&self.tables)?;
-        // Copies name their origins, so no delivered message is delivered again.
+        self.apply_low_watermarks(&self.tables)?;
+        // Recover delivery progress from the delivered copies of delayed and transactional messages, so that none is
+        // delivered again.
         let snapshot_start = state
             .snapshot
             .as_ref()
-            .filter(|_| !lacks_parts)
+            .filter(|_| !is_snapshot_incomplete)
             .map(|snapshot| snapshot.start);
         self.log
-            .progress(snapshot_start.unwrap_or(0)..self.log.end(), &mut |change| {
+            .scan_progress(snapshot_start.unwrap_or(0)..self.log.end(), &mut |change| {
                 self.tables.apply(change)
             })?;
         let mut lines = Vec::new();
-        let mut lacks_receipts = false;
+        let mut may_lack_in_flight_state = false;
         for gap in &gaps {
-            let guess = self.guess(gap);
-            // The kind alone proves nothing, since its byte may be the damaged one.
-            if !lacks_parts
+            let guess = self.decode_unchecked(gap);
+            // The record's kind alone proves nothing, since that byte may be the corrupt one.
+            if !is_snapshot_incomplete
                 && is_in_snapshot(gap)
                 && guess
                     .as_ref()
-                    .is_some_and(|record| record.head.kind == Kind::Part)
+                    .is_some_and(|record| record.header.kind == RecordKind::SnapshotPart)
             {
                 lines.push(format!(
                     "{gap}. It was a part of a snapshot, and the records before it say the same"
@@ -61,61 +65,66 @@ impl Journal<StoreLog> {
             }
             let is_receipt = |change: &Change| matches!(change, Change::Received { .. });
             lines.push(description(gap, guess.as_ref()));
-            lacks_receipts |= guess.is_none_or(|record| record.changes.iter().any(is_receipt));
+            may_lack_in_flight_state |=
+                guess.is_none_or(|record| record.changes.iter().any(is_receipt));
         }
-        if lacks_receipts {
+        if may_lack_in_flight_state {
             // Otherwise a group's cursor could be past messages that are no longer known to be in flight.
             self.tables.received.forget(None, None);
             lines.push("groups that receive go on at their oldest unacknowledged message, so they may get later ones again".to_owned());
         }
-        self.set_source(state, Source::Elsewhere);
+        self.set_source(state, TableSource::External);
         Ok(lines)
     }
 
-    /// Builds the tables from the snapshot before the newest, if that and the records between them are sound.
+    /// Builds the tables from the snapshot before the newest, if that and the records between them are intact. Returns
+    /// whether it did.
     fn load_older_snapshot(&self, state: &State) -> Result<bool, StoreError> {
         let Some(newest) = &state.snapshot else {
             return Ok(false);
         };
-        let adds_up = self
-            .head_below(newest.end)?
-            .is_some_and(|(_, end)| end.kind == Kind::End);
+        let follows_from_older = self
+            .last_header_below(newest.end)?
+            .is_some_and(|(_, end)| end.kind == RecordKind::SnapshotEnd);
         let older = self
-            .head_below(newest.start)?
+            .last_header_below(newest.start)?
             .map(|(_, head)| head.snapshot);
-        let Some(older) = older.filter(|older| adds_up && *older >= self.log.start().max(0)) else {
+        let Some(older) =
+            older.filter(|older| follows_from_older && *older >= self.log.start().max(0))
+        else {
             return Ok(false);
         };
         let (tables, loaded) = self.replay(older..state.read_to())?;
-        let is_sound = loaded.gaps.iter().all(|gap| gap.at >= newest.start);
-        if is_sound {
+        let is_intact = loaded.gaps.iter().all(|gap| gap.at >= newest.start);
+        if is_intact {
             self.tables.replace(&tables);
         }
-        Ok(is_sound)
+        Ok(is_intact)
     }
 
-    /// The gap, and what is unknown because of it.
+    /// Describes the gap, and what is unknown because of it.
     pub(crate) fn describe(&self, gap: &Gap) -> String {
-        description(gap, self.guess(gap).as_ref())
+        description(gap, self.decode_unchecked(gap).as_ref())
     }
 
-    /// What the damaged bytes say. Good enough to tell an operator, not to apply.
-    fn guess(&self, gap: &Gap) -> Option<Record> {
+    /// Decodes a corrupt record without verifying it. The result is good enough for an operator message, but must not
+    /// be applied.
+    fn decode_unchecked(&self, gap: &Gap) -> Option<Record> {
         let body = self
             .log
             .unchecked_body(gap)
-            .filter(|_| gap.cause == Cause::Damaged)?;
-        Record::of(&body)
+            .filter(|_| gap.cause == GapCause::Corrupt)?;
+        Record::decode(&body)
     }
 }
 
 fn description(gap: &Gap, guess: Option<&Record>) -> String {
     let Some(record) = guess else {
-        return format!("{gap}. {ANYTHING}");
+        return format!("{gap}. {UNKNOWN_CONTENT}");
     };
     let subjects: BTreeSet<String> = record.changes.iter().map(subject).collect();
-    let more = subjects.len().saturating_sub(NAMED);
-    let mut named: Vec<String> = subjects.into_iter().take(NAMED).collect();
+    let more = subjects.len().saturating_sub(MAX_LISTED_ITEMS);
+    let mut named: Vec<String> = subjects.into_iter().take(MAX_LISTED_ITEMS).collect();
     named.extend((more > 0).then(|| format!("{more} more")));
     if named.is_empty() {
         return format!("{gap}. It seems to have ended a snapshot");
@@ -126,7 +135,7 @@ fn description(gap: &Gap, guess: Option<&Record>) -> String {
     )
 }
 
-/// What a change is about. Names are quoted and escaped, since they come from damaged bytes.
+/// What a change is about. Names are quoted and escaped, since they come from corrupt bytes.
 fn subject(change: &Change) -> String {
     match change {
         Change::Topic(_, topic) => format!("the settings of topic {:?}", topic.topic_name),

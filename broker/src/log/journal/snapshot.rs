@@ -1,7 +1,9 @@
-//! Writes snapshots. Requests get the journal between two batches of a snapshot, so their changes lie among its parts.
+//! Writes a snapshot of all metadata tables to the journal in the commit log, so that older journal records are no
+//! longer needed. The journal's lock is released between batches, so the changes of concurrent requests are interleaved
+//! with the snapshot's parts.
 //!
-//! A reader applies parts and changes in log order. That gives the right tables, because each batch says how its items are at its
-//! place in the log, and replaces whatever the changes before it have made of them.
+//! A reader applies parts and changes in log order. That gives the right tables, because each batch holds the state of
+//! its items as of its position in the log, and overwrites the effect of earlier changes.
 
 use std::time::Duration;
 
@@ -11,29 +13,30 @@ use tokio::time::Instant;
 use crate::base::{MutexGuard, Refusal};
 use crate::state::{Change, QUEUE_ENDS};
 
-use super::log::OVERHEAD;
-use super::record::{HEAD_LEN, Kind};
-use super::{Journal, JournalLog, Source, Writer, not_master};
+use super::log::RECORD_OVERHEAD;
+use super::record::{HEADER_LEN, RecordKind};
+use super::{Journal, JournalLog, TableSource, Writer, not_master};
 
-/// A snapshot is not due before so many bytes of changes follow the last one.
-const LEAST_CHANGES: i64 = 1 << 20;
-/// Snapshots that only let slaves delete old files take at most this fraction of the log.
+/// Minimum bytes of changes after a snapshot before their size makes a new snapshot due.
+const MIN_CHANGE_BYTES: i64 = 1 << 20;
+/// A snapshot that only lets slaves delete old files is due when the log has grown by this multiple of the snapshot's
+/// size.
 const LOG_PER_SNAPSHOT: i64 = 64;
-/// A batch has about the bytes of one record: so many times the offsets that one change may have.
+/// Size of a batch, in changes with the maximum number of offsets. That fills about one record.
 const CHANGES_PER_BATCH: usize = 4;
-/// What a change without a list of queues costs, counted in offsets.
+/// The size estimate for a change without a list of queues, in units of one queue offset.
 const ITEM_COST: usize = 16;
 /// With more room on the disk than this, a snapshot is not measured before it is written.
 const PLENTY_OF_ROOM: i64 = 1 << 30;
 /// Pause after a snapshot has failed.
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 
 impl<L: JournalLog> Journal<L> {
     /// Writes all tables to the log. Repeats the last refusal for a while instead of trying again.
     pub(crate) fn snapshot(&self) -> Result<(), Refusal> {
         let failure = self.lock().snapshot_failure.clone();
         if let Some((at, refusal)) = failure
-            && at.elapsed() < RETRY
+            && at.elapsed() < RETRY_BACKOFF
         {
             return Err(refusal);
         }
@@ -48,22 +51,23 @@ impl<L: JournalLog> Journal<L> {
         written
     }
 
-    /// A snapshot without its end is useless, and takes the last room from acknowledgements and deletions.
+    /// Fails if a whole snapshot would not fit on the disk. An incomplete snapshot is useless, and would take the last
+    /// space from acknowledgements and deletions.
     pub(super) fn refuse_snapshot_without_room(&self) -> Result<(), Refusal> {
-        let room = self.log.room();
+        let room = self.log.free_bytes();
         if room >= PLENTY_OF_ROOM {
             return Ok(());
         }
         let mut len = 0;
         let mut bytes = Vec::new();
-        for change in self.table_items().chain(self.log_items()).flatten() {
+        for change in self.table_items().chain(self.queue_end_items()).flatten() {
             change.encode(&mut bytes);
             len += bytes.len();
             bytes.clear();
         }
         // The tables, the ends of queues and the end of the snapshot each begin a record.
-        let records = 2 * len / self.log.longest_body() + 3;
-        let needed = (len + records * (OVERHEAD + HEAD_LEN)) as i64;
+        let records = 2 * len / self.log.max_body_len() + 3;
+        let needed = (len + records * (RECORD_OVERHEAD + HEADER_LEN)) as i64;
         if needed <= room {
             return Ok(());
         }
@@ -81,13 +85,13 @@ impl<L: JournalLog> Journal<L> {
             .into_iter()
             .chain(
                 self.tables
-                    .snapshot(self.most_queues(), self.longest_part()),
+                    .snapshot(self.max_queues_per_change(), self.max_module_part_len()),
             )
             .chain(deleted)
     }
 
-    /// The ends of all queues, as [`super::Tables::snapshot`] gives the items of tables.
-    fn log_items(&self) -> impl Iterator<Item = Vec<Change>> {
+    /// The snapshot items that hold the next offsets of all consume queues.
+    fn queue_end_items(&self) -> impl Iterator<Item = Vec<Change>> {
         let ends = self.log.numbered_topics().into_iter().map(|topic| {
             let change = |ends: &[(i32, i64)]| Change::QueueEnds {
                 topic: topic.clone(),
@@ -95,7 +99,7 @@ impl<L: JournalLog> Journal<L> {
             };
             self.log
                 .queue_ends(&topic)
-                .chunks(self.most_queues())
+                .chunks(self.max_queues_per_change())
                 .map(change)
                 .collect()
         });
@@ -107,17 +111,17 @@ impl<L: JournalLog> Journal<L> {
 }
 
 impl<L: JournalLog> Writer<'_, L> {
-    /// Whether the journal has outgrown its snapshot, the snapshot keeps old log files from being deleted, or a new slave would not
-    /// learn from it where queues go on.
-    pub(crate) fn is_snapshot_due(&self, file_size: i64, holds_back: bool) -> bool {
+    /// Whether the changes have outgrown the snapshot, the snapshot keeps old log files from being deleted, or it lacks
+    /// the queue ends that a new slave needs.
+    pub(crate) fn is_snapshot_due(&self, file_size: i64, blocks_retention: bool) -> bool {
         let Some(snapshot) = &self.state.snapshot else {
             return false;
         };
         let len = snapshot.end - snapshot.start;
         let end = self.journal.log.end();
         let is_in_old_file = snapshot.end / file_size < end / file_size;
-        self.state.since_snapshot > len.max(LEAST_CHANGES)
-            || is_in_old_file && (holds_back || end - snapshot.end > len * LOG_PER_SNAPSHOT)
+        self.state.bytes_since_snapshot > len.max(MIN_CHANGE_BYTES)
+            || is_in_old_file && (blocks_retention || end - snapshot.end > len * LOG_PER_SNAPSHOT)
             || self.journal.log.start() > 0 && self.state.queue_ends_at < Some(snapshot.start)
     }
 
@@ -127,7 +131,7 @@ impl<L: JournalLog> Writer<'_, L> {
         snapshot.is_some_and(|snapshot| snapshot.start < offset)
     }
 
-    /// Writes all tables to the log, unless another thread is doing that. Others get the journal in between.
+    /// Writes all tables to the log, unless another thread is doing that. Releases the journal's lock between batches.
     pub(crate) fn snapshot(&mut self) -> Result<(), Refusal> {
         self.snapshot_with(|writer| MutexGuard::bump(&mut writer.state))
     }
@@ -137,40 +141,45 @@ impl<L: JournalLog> Writer<'_, L> {
         &mut self,
         mut pause: impl FnMut(&mut Self),
     ) -> Result<(), Refusal> {
-        if self.state.source != Source::Log {
-            return self.begin();
+        if self.state.source != TableSource::Log {
+            return self.ensure_initial_snapshot();
         }
-        if self.state.snapshot_begun_at.is_some() {
+        if self.state.snapshot_started_at.is_some() {
             return Ok(());
         }
-        self.write_gathered()?;
+        self.write_buffered()?;
         // A broker that loads the snapshot does not see the records before it.
         if self.state.copies_from.is_some() {
             self.write([Change::CopiesNoted])?;
         }
-        let begun_at = self.journal.log.end();
-        self.state.snapshot_begun_at = Some(begun_at);
-        let written = self.append_snapshot(Kind::End, |writer| {
+        let started_at = self.journal.log.end();
+        self.state.snapshot_started_at = Some(started_at);
+        let written = self.append_snapshot(RecordKind::SnapshotEnd, |writer| {
             pause(writer);
-            if writer.state.snapshot_begun_at != Some(begun_at) {
+            if writer.state.snapshot_started_at != Some(started_at) {
                 return Err(not_master());
             }
-            writer.write_gathered()
+            writer.write_buffered()
         });
-        self.state.snapshot_begun_at.take_if(|at| *at == begun_at);
+        self.state
+            .snapshot_started_at
+            .take_if(|at| *at == started_at);
         written
     }
 
     pub(super) fn append_snapshot(
         &mut self,
-        end: Kind,
-        mut between: impl FnMut(&mut Self) -> Result<(), Refusal>,
+        end: RecordKind,
+        mut between_batches: impl FnMut(&mut Self) -> Result<(), Refusal>,
     ) -> Result<(), Refusal> {
         let journal = self.journal;
-        journal.tables.ended.forget_below(journal.log.first_half());
-        let first = self.append_parts(journal.table_items(), &mut between)?;
+        journal
+            .tables
+            .ended
+            .forget_below(journal.log.min_half_offset());
+        let first = self.append_parts(journal.table_items(), &mut between_batches)?;
         // Read after the first part is appended, so that a log with that part also has every message beyond these ends.
-        let queue_ends_at = self.append_parts(journal.log_items(), &mut between)?;
+        let queue_ends_at = self.append_parts(journal.queue_end_items(), &mut between_batches)?;
         self.append(end, first, &[], None)?;
         self.state.queue_ends_at = queue_ends_at;
         Ok(())
@@ -180,7 +189,7 @@ impl<L: JournalLog> Writer<'_, L> {
     fn append_parts(
         &mut self,
         items: impl Iterator<Item = Vec<Change>>,
-        between: &mut impl FnMut(&mut Self) -> Result<(), Refusal>,
+        between_batches: &mut impl FnMut(&mut Self) -> Result<(), Refusal>,
     ) -> Result<Option<i64>, Refusal> {
         let mut batch = Vec::new();
         let mut cost = 0;
@@ -188,13 +197,13 @@ impl<L: JournalLog> Writer<'_, L> {
         for item in items {
             cost += item.iter().map(cost_of).sum::<usize>();
             batch.extend(item);
-            if cost >= self.most_queues() * CHANGES_PER_BATCH {
-                first = first.or(self.pack(Kind::Part, batch.drain(..), false)?);
+            if cost >= self.max_queues_per_change() * CHANGES_PER_BATCH {
+                first = first.or(self.pack(RecordKind::SnapshotPart, batch.drain(..), false)?);
                 cost = 0;
-                between(self)?;
+                between_batches(self)?;
             }
         }
-        Ok(first.or(self.pack(Kind::Part, batch.into_iter(), false)?))
+        Ok(first.or(self.pack(RecordKind::SnapshotPart, batch.into_iter(), false)?))
     }
 }
 

@@ -7,7 +7,7 @@ use proptest::prelude::*;
 
 use crate::state::{Change, QUEUE_ENDS, Run, Step, module_changes};
 
-use super::memory::{Content, Memory, MemoryLog};
+use super::memory::{Content, MemoryLog, MemoryLogState};
 use super::*;
 
 const VERSION: DataVersion = DataVersion {
@@ -66,10 +66,10 @@ fn one_of_each() -> Vec<Change> {
 /// A master whose records hold few changes each.
 fn master() -> (MemoryLog, Journal<MemoryLog>) {
     let log = MemoryLog::default();
-    *log.0.borrow_mut() = Memory {
+    *log.0.borrow_mut() = MemoryLogState {
         limit: usize::MAX,
-        longest_body: 200,
-        ..Memory::default()
+        max_body_len: 200,
+        ..MemoryLogState::default()
     };
     let journal = log.journal();
     journal.lead(0).unwrap();
@@ -94,13 +94,13 @@ fn every_change_is_read_as_it_was_written_and_its_bytes_stay_the_same() {
     one_of_each()
         .iter()
         .for_each(|change| change.encode(&mut bytes));
-    assert_eq!(record::changes(&bytes), Some(one_of_each()));
+    assert_eq!(record::decode_changes(&bytes), Some(one_of_each()));
     assert_eq!(
         crc32fast::hash(&bytes),
         1_792_032_285,
         "stores of released versions have these bytes"
     );
-    assert_eq!(record::changes(&bytes[..bytes.len() - 1]), None);
+    assert_eq!(record::decode_changes(&bytes[..bytes.len() - 1]), None);
 }
 
 #[test]
@@ -150,15 +150,15 @@ proptest! {
     #[test]
     fn any_bytes_are_read_without_a_panic(kind in 0_u8..24, rest: Vec<u8>) {
         let bytes = [&[kind], &rest[..]].concat();
-        let _ = (record::changes(&bytes), Head::of(&bytes));
+        let _ = (record::decode_changes(&bytes), RecordHeader::decode(&bytes));
     }
 
     #[test]
     fn an_origin_is_read_as_it_was_written(level in 1..1 << 16, offset in 0_i64..1 << 44) {
-        for origin in [Origin::Journal, Origin::Delayed { level, offset }, Origin::Ends(offset), Origin::Continues(offset)] {
-            prop_assert_eq!(Origin::of_mark(origin.mark()), Some(origin));
+        for origin in [Origin::Journal, Origin::Delayed { level, offset }, Origin::EndsTransaction(offset), Origin::ContinuesTransaction(offset)] {
+            prop_assert_eq!(Origin::decode(origin.encode()), Some(origin));
         }
-        prop_assert_eq!(Origin::of_mark(offset), None);
+        prop_assert_eq!(Origin::decode(offset), None);
     }
 }
 
@@ -168,7 +168,7 @@ fn a_start_and_a_slave_have_the_masters_tables_with_and_without_a_new_snapshot()
     let slave = log.journal();
     master.writer().unwrap().write(one_of_each()).unwrap();
     master.tables.offsets.commit("G", "T", 3, 40);
-    master.writer().unwrap().write_gathered().unwrap();
+    master.writer().unwrap().write_buffered().unwrap();
     slave.catch_up().unwrap();
     assert_eq!(content(&master).len(), 10);
     assert_eq!(
@@ -182,7 +182,7 @@ fn a_start_and_a_slave_have_the_masters_tables_with_and_without_a_new_snapshot()
     let deleted = std::mem::take(&mut log.0.borrow_mut().deleted);
     log.0.borrow_mut().entries[..before]
         .iter_mut()
-        .for_each(|entry| entry.content = Content::Damaged);
+        .for_each(|entry| entry.content = Content::Corrupt);
     assert_eq!(content(&log.journal()), content(&master));
     assert_eq!(
         log.deleted_messages(),
@@ -211,20 +211,20 @@ fn a_snapshot_without_its_end_does_not_count() {
 #[test]
 fn commits_that_could_not_be_written_are_written_later_and_an_idle_master_writes_nothing() {
     let (log, master) = master();
-    master.writer().unwrap().begin().unwrap();
+    master.writer().unwrap().ensure_initial_snapshot().unwrap();
     log.0.borrow_mut().limit = 0;
     (0..2).for_each(|queue_id| master.tables.offsets.commit("G", "T", queue_id, 1));
-    assert!(master.writer().unwrap().write_gathered().is_err());
+    assert!(master.writer().unwrap().write_buffered().is_err());
     master.tables.offsets.commit("G", "T", 1, 2);
     log.0.borrow_mut().limit = usize::MAX;
-    master.writer().unwrap().write_gathered().unwrap();
+    master.writer().unwrap().write_buffered().unwrap();
     assert_eq!(
         log.journal().tables.offsets.queues("G", "T"),
         [(0, 1), (1, 2)].into()
     );
     let end = log.end();
     master.tables.offsets.commit("G", "T", 1, 2);
-    master.writer().unwrap().write_gathered().unwrap();
+    master.writer().unwrap().write_buffered().unwrap();
     assert_eq!(log.end(), end);
 }
 
@@ -234,15 +234,15 @@ fn nothing_is_applied_after_a_gap_and_nobody_leads_with_it_until_the_next_snapsh
         Content::Journal(body) => Content::Journal([&body[..], &[200]].concat().into()),
         other => unreachable!("{other:?}"),
     };
-    for cause in [Cause::Damaged, Cause::LaterRelease] {
+    for cause in [GapCause::Corrupt, GapCause::LaterRelease] {
         let (log, master) = master();
         master.writer().unwrap().write([topic("A")]).unwrap();
         let slave = log.journal();
         master.writer().unwrap().write([topic("B")]).unwrap();
         let at = log.end() - 1;
         let record = log.0.borrow().entries[at as usize].content.clone();
-        log.0.borrow_mut().entries[at as usize].content = if cause == Cause::Damaged {
-            Content::Damaged
+        log.0.borrow_mut().entries[at as usize].content = if cause == GapCause::Corrupt {
+            Content::Corrupt
         } else {
             unknown_kind(&record)
         };
@@ -339,7 +339,7 @@ fn a_master_that_loses_its_role_during_a_snapshot_does_not_end_it() {
 fn a_copy_long_after_an_append_of_copies_has_failed_is_found_by_the_next_master() {
     let (log, master) = master();
     master.writer().unwrap().before_copies().unwrap();
-    for number in 0..log.copies_within() as u32 {
+    for number in 0..log.copy_scan_len() as u32 {
         log.0
             .borrow_mut()
             .push(Content::Message("T", number, None))
@@ -369,7 +369,10 @@ fn the_ends_of_queues_are_offsets_to_a_release_that_does_not_know_them() {
     let change = Change::QueueEnds { topic, ends };
     change.encode(&mut bytes);
     as_offsets.encode(&mut same);
-    assert_eq!((record::changes(&bytes), bytes), (Some(vec![change]), same));
+    assert_eq!(
+        (record::decode_changes(&bytes), bytes),
+        (Some(vec![change]), same)
+    );
 }
 
 #[test]
@@ -397,7 +400,7 @@ fn tables_from_elsewhere_replace_those_of_every_replica() {
 fn an_optional_change_of_a_later_release_does_not_hide_the_next_one() {
     let mut bytes = vec![42, 7, 3, b'n', b'e', b'w'];
     Change::timer_done(5).encode(&mut bytes);
-    let changes = record::changes(&bytes).unwrap();
+    let changes = record::decode_changes(&bytes).unwrap();
     assert!(matches!(changes[0], Change::Optional { kind: 7, .. }));
     assert_eq!(changes[1..], [Change::timer_done(5)]);
 }

@@ -1,4 +1,5 @@
-//! What the journal's keeper has to know of its state, and the work of a follower.
+//! What the periodic maintenance task needs from the journal (the metadata changes in the commit log): non-blocking
+//! views of its state, and the catch-up step of a slave.
 
 use std::ops::Range;
 
@@ -6,19 +7,19 @@ use crate::base::Refusal;
 
 use super::log::JournalLog;
 use super::writer::Writer;
-use super::{Journal, Source};
+use super::{Journal, TableSource};
 
 /// How much of the log the journal needs.
-pub(crate) struct Needs {
+pub(crate) struct RetentionNeeds {
     /// The newest snapshot, if the tables come from it.
     pub(crate) snapshot: Option<Range<i64>>,
-    /// The next snapshot takes at most so many bytes.
+    /// Upper bound for the size of the next snapshot, in bytes.
     pub(crate) next_snapshot_len: Option<i64>,
 }
 
 /// What the journal is doing.
 pub(crate) enum Activity<'j, L> {
-    /// Somebody else has it at the moment.
+    /// Another thread holds the journal's lock.
     Busy,
     Leading(Writer<'j, L>),
     Following {
@@ -28,22 +29,22 @@ pub(crate) enum Activity<'j, L> {
 }
 
 impl<L: JournalLog> Journal<L> {
-    /// Calls `look` while nothing changes the tables. Does nothing if that would have to wait.
-    pub(crate) fn with_needs(&self, look: impl FnOnce(Needs)) {
+    /// Calls `inspect` under the journal's lock. Does nothing if the lock is taken.
+    pub(crate) fn try_with_retention_needs(&self, inspect: impl FnOnce(RetentionNeeds)) {
         let Some(state) = self.state.try_lock() else {
             return;
         };
         let snapshot = state.snapshot.as_ref();
-        look(Needs {
+        inspect(RetentionNeeds {
             snapshot: snapshot
-                .filter(|_| state.source != Source::Elsewhere)
+                .filter(|_| state.source != TableSource::External)
                 .cloned(),
             next_snapshot_len: snapshot
-                .map(|snapshot| snapshot.end - snapshot.start + state.since_snapshot),
+                .map(|snapshot| snapshot.end - snapshot.start + state.bytes_since_snapshot),
         });
     }
 
-    /// Never waits.
+    /// Returns what the journal is doing, without blocking.
     pub(crate) fn activity(&self) -> Activity<'_, L> {
         match self.state.try_lock() {
             None => Activity::Busy,
@@ -53,19 +54,20 @@ impl<L: JournalLog> Journal<L> {
             }),
             Some(state) => Activity::Following {
                 read_to: state.read_to(),
-                is_from_log: state.source == Source::Log,
+                is_from_log: state.source == TableSource::Log,
             },
         }
     }
 
-    /// On a slave: applies new records, and notes that the files in `config/` are only exports.
-    pub(crate) fn catch_up_and_claim(&self) -> Result<(), Refusal> {
+    /// On a slave: applies new records, and records that the JSON files in `config/` are only exports, which no start
+    /// has to import.
+    pub(crate) fn catch_up_and_mark_exports(&self) -> Result<(), Refusal> {
         self.catch_up()?;
-        // Under the lock, so that no tables from elsewhere arrive in between.
+        // Hold the lock, so that the tables are not replaced from an external source in between.
         let state = self.lock();
         match state.source {
-            Source::Elsewhere | Source::Damaged => Ok(()),
-            Source::Log => self.log.claim_files(),
+            TableSource::External | TableSource::Incomplete => Ok(()),
+            TableSource::Log => self.log.mark_exports_covered(),
         }
     }
 }
@@ -73,11 +75,11 @@ impl<L: JournalLog> Journal<L> {
 impl<L: JournalLog> Writer<'_, L> {
     /// Whether the tables come from the log.
     pub(crate) fn is_from_log(&self) -> bool {
-        self.state.source == Source::Log
+        self.state.source == TableSource::Log
     }
 
-    /// Whether commits or progress wait for [`Writer::write_gathered`].
-    pub(crate) fn has_gathered(&self) -> bool {
-        !self.state.gathered.is_empty() || self.journal.tables.offsets.has_unwritten()
+    /// Whether offset commits or delivery progress are waiting to be written.
+    pub(crate) fn has_buffered(&self) -> bool {
+        !self.state.buffered.is_empty() || self.journal.tables.offsets.has_unwritten()
     }
 }

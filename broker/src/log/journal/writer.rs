@@ -1,4 +1,6 @@
-//! Appends to the journal: changes, and what was gathered.
+//! Appends changes of the metadata tables to the journal in the commit log. Most changes are written first and then
+//! applied. Offset commits and the delivery progress of delayed messages, timers and transactions are applied at once,
+//! buffered, and written later in a batch.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -6,19 +8,19 @@ use std::ops::Range;
 use crate::base::{MutexGuard, Refusal, rank};
 use crate::state::{Change, Ended, FinishedTimers, Tables, offset_changes};
 
-use super::record::{HEAD_LEN, Head, Kind};
-use super::{Journal, JournalLog, Source, State};
+use super::record::{HEADER_LEN, RecordHeader, RecordKind};
+use super::{Journal, JournalLog, State, TableSource};
 
 /// Progress of delayed messages, timers and transactions that is in the tables, but in no record yet.
 #[derive(Debug, Default)]
-pub(super) struct Gathered {
+pub(super) struct BufferedProgress {
     levels: BTreeMap<i32, i64>,
     ended: Ended,
     timers: FinishedTimers,
 }
 
-impl Gathered {
-    pub(super) fn note(&mut self, tables: &Tables, progress: Change) {
+impl BufferedProgress {
+    pub(super) fn apply_and_buffer(&mut self, tables: &Tables, progress: Change) {
         match &progress {
             Change::Delivered { level, next } => _ = self.levels.insert(*level, *next),
             Change::Ended(range) => self.ended.insert(range.clone()),
@@ -44,7 +46,7 @@ impl Gathered {
     }
 }
 
-/// See [`Journal::writer`].
+/// Exclusive write access to a master's journal. Holds the journal's lock.
 pub(crate) struct Writer<'j, L> {
     pub(super) journal: &'j Journal<L>,
     pub(super) state: MutexGuard<'j, State, { rank::JOURNAL }>,
@@ -56,111 +58,117 @@ impl<L: JournalLog> Writer<'_, L> {
         self.state.read_to()
     }
 
-    /// As [`Writer::end`], for locks only.
+    /// End of the last record that changed a queue lock.
     pub(crate) fn locks_end(&self) -> i64 {
         self.state.locks_end
     }
 
-    /// Appends changes and applies them. After an error, those of the records that were appended are applied.
+    /// Appends changes and applies them. After an error, the changes in the records that were already appended stay
+    /// applied.
     pub(crate) fn write(
         &mut self,
         changes: impl IntoIterator<Item = Change>,
     ) -> Result<(), Refusal> {
         let mut changes = changes.into_iter().peekable();
         if changes.peek().is_some() {
-            self.begin()?;
+            self.ensure_initial_snapshot()?;
         }
         let before = self.end();
-        match self.pack(Kind::Changes, changes, true) {
+        match self.pack(RecordKind::Changes, changes, true) {
             Err(refusal) if self.end() > before => Err(refusal.after_a_part()),
             written => written.map(drop),
         }
     }
 
-    /// Makes the journal the source of the tables, before it gets its first change.
-    pub(crate) fn begin(&mut self) -> Result<(), Refusal> {
-        if self.state.source != Source::Log {
+    /// Makes the journal the source of the tables before its first change, by writing a snapshot if they came from
+    /// somewhere else.
+    pub(crate) fn ensure_initial_snapshot(&mut self) -> Result<(), Refusal> {
+        if self.state.source != TableSource::Log {
             self.journal.refuse_snapshot_without_room()?;
-            // No change may come between its parts: it would begin a snapshot of its own.
-            self.append_snapshot(Kind::ReplacingEnd, |_| Ok(()))?;
+            // Keep the lock throughout: a change between the snapshot's parts would begin a snapshot of its own.
+            self.append_snapshot(RecordKind::ReplacingSnapshotEnd, |_| Ok(()))?;
             self.state.gaps.clear();
-            self.state.source = Source::Log;
+            self.state.source = TableSource::Log;
             self.state.copies_from = None;
-            self.state.gathered = Gathered::default();
+            self.state.buffered = BufferedProgress::default();
         }
-        self.journal.log.claim_files()
+        self.journal.log.mark_exports_covered()
     }
 
-    /// To be called before copies of waiting messages are appended. [`Writer::note`] follows them.
+    /// Writes the `CopiesFollow` marker if needed. Call this before appending copies of delayed or transactional
+    /// messages, and `record_progress` afterwards.
     pub(crate) fn before_copies(&mut self) -> Result<(), Refusal> {
-        self.begin()?;
-        // A new master looks for copies only near the mark, and an append that failed leaves a mark without any.
+        self.ensure_initial_snapshot()?;
+        // Reuse only a recent marker: a new master scans for copies only near it, and a failed append leaves a marker
+        // without copies.
         let log = &self.journal.log;
         if self
             .state
             .copies_from
-            .is_some_and(|from| log.end() - from < log.copies_within() / 2)
+            .is_some_and(|from| log.end() - from < log.copy_scan_len() / 2)
         {
             return Ok(());
         }
-        if !self.state.gathered.is_empty() {
-            self.write_gathered()?;
+        if !self.state.buffered.is_empty() {
+            self.write_buffered()?;
         }
         self.write([Change::CopiesFollow])
     }
 
-    /// Applies progress of delayed messages or transactions. A later record names it.
-    pub(crate) fn note(&mut self, progress: impl IntoIterator<Item = Change>) {
+    /// Applies progress of delayed messages or transactions, and buffers it for a later record.
+    pub(crate) fn record_progress(&mut self, progress: impl IntoIterator<Item = Change>) {
         for change in progress {
-            self.state.gathered.note(&self.journal.tables, change);
+            self.state
+                .buffered
+                .apply_and_buffer(&self.journal.tables, change);
         }
     }
 
-    /// Writes the offsets that were committed and the progress that was noted since the last time.
-    pub(crate) fn write_gathered(&mut self) -> Result<(), Refusal> {
+    /// Writes the buffered offset commits and progress.
+    pub(crate) fn write_buffered(&mut self) -> Result<(), Refusal> {
         let offsets = &self.journal.tables.offsets;
-        let most = self.most_queues();
-        if self.state.gathered.is_empty() && !offsets.has_unwritten() {
+        let max_queues = self.max_queues_per_change();
+        if self.state.buffered.is_empty() && !offsets.has_unwritten() {
             return Ok(());
         }
-        self.begin()?;
-        let mut progress = self.state.gathered.changes();
+        self.ensure_initial_snapshot()?;
+        let mut progress = self.state.buffered.changes();
         let has_progress = !progress.is_empty();
         progress.extend(has_progress.then_some(Change::CopiesNoted));
         let commits = offsets.take_unwritten();
         let changes = commits
             .iter()
-            .flat_map(|(group, topic, queues)| offset_changes(group, topic, queues, most));
-        // The table has these offsets already, or newer ones.
-        if let Err(refusal) = self.pack(Kind::Changes, changes.chain(progress), false) {
+            .flat_map(|(group, topic, queues)| offset_changes(group, topic, queues, max_queues));
+        // Do not apply the changes: the table has these offsets already, or newer ones.
+        if let Err(refusal) = self.pack(RecordKind::Changes, changes.chain(progress), false) {
             offsets.put_back(commits);
             return Err(refusal);
         }
         if has_progress {
             self.state.copies_from = None;
-            self.state.gathered = Gathered::default();
+            self.state.buffered = BufferedProgress::default();
         }
         Ok(())
     }
 
     /// How many offsets fit into a change.
-    pub(crate) fn most_queues(&self) -> usize {
-        self.journal.most_queues()
+    pub(crate) fn max_queues_per_change(&self) -> usize {
+        self.journal.max_queues_per_change()
     }
 
-    /// How many bytes of a module fit into a change.
-    pub(crate) fn longest_part(&self) -> usize {
-        self.journal.longest_part()
+    /// How many bytes of a filter module fit into a change.
+    pub(crate) fn max_module_part_len(&self) -> usize {
+        self.journal.max_module_part_len()
     }
 
     /// Appends changes in as few records as possible. Returns the offset of the first record.
     pub(super) fn pack(
         &mut self,
-        kind: Kind,
+        kind: RecordKind,
         changes: impl Iterator<Item = Change>,
-        applies: bool,
+        should_apply: bool,
     ) -> Result<Option<i64>, Refusal> {
-        let most = self.journal.log.longest_body().saturating_sub(HEAD_LEN);
+        let max_len = self.journal.log.max_body_len().saturating_sub(HEADER_LEN);
         let mut bytes = Vec::new();
         let mut packed = Vec::new();
         let mut first = None;
@@ -168,14 +176,14 @@ impl<L: JournalLog> Writer<'_, L> {
         while let Some(change) = changes.next() {
             let before = bytes.len();
             change.encode(&mut bytes);
-            // A deletion counts from the end of its record, so it has one of its own.
+            // A topic deletion takes effect at the end of its record, so it gets a record of its own.
             let deletes = matches!(change, Change::TopicDeleted(..));
-            if before > 0 && (deletes || bytes.len() > most) {
+            if before > 0 && (deletes || bytes.len() > max_len) {
                 let start = self.append_packed(kind, &bytes[..before], &mut packed)?;
                 first.get_or_insert(start);
                 bytes.drain(..before);
             }
-            packed.extend(applies.then_some(change));
+            packed.extend(should_apply.then_some(change));
             if deletes || changes.peek().is_none() {
                 let start = self.append_packed(kind, &bytes, &mut packed)?;
                 first.get_or_insert(start);
@@ -187,7 +195,7 @@ impl<L: JournalLog> Writer<'_, L> {
 
     fn append_packed(
         &mut self,
-        kind: Kind,
+        kind: RecordKind,
         bytes: &[u8],
         changes: &mut Vec<Change>,
     ) -> Result<i64, Refusal> {
@@ -195,34 +203,38 @@ impl<L: JournalLog> Writer<'_, L> {
             Some(Change::TopicDeleted(_, topic)) => Some(topic.as_str()),
             _ => None,
         };
-        let place = self.append(kind, None, bytes, deletes)?;
+        let record_range = self.append(kind, None, bytes, deletes)?;
         for change in changes.drain(..) {
-            let applied = self
-                .journal
-                .apply(&self.journal.tables, &mut self.state, change, &place);
+            let applied =
+                self.journal
+                    .apply(&self.journal.tables, &mut self.state, change, &record_range);
             applied.map_err(|error| {
                 Refusal::error(format!("the change is recorded, but the topic's queues still have their messages: {error}"))
             })?;
         }
-        Ok(place.start)
+        Ok(record_range.start)
     }
 
-    /// `ends`: the offset of the snapshot that this record ends.
+    /// Appends one record. `ended_snapshot` is the offset of the snapshot that it ends, and `deletes` the topic that it
+    /// deletes, if any.
     pub(super) fn append(
         &mut self,
-        kind: Kind,
-        ends: Option<i64>,
+        kind: RecordKind,
+        ended_snapshot: Option<i64>,
         changes: &[u8],
         deletes: Option<&str>,
     ) -> Result<Range<i64>, Refusal> {
         let start = |range: &Option<Range<i64>>| range.as_ref().map_or(-1, |range| range.start);
-        let head = Head {
+        let header = RecordHeader {
             kind,
-            snapshot: ends.unwrap_or(start(&self.state.snapshot)),
+            snapshot: ended_snapshot.unwrap_or(start(&self.state.snapshot)),
             previous: start(&self.state.last),
         };
-        let place = self.journal.log.append(&head.with(changes), deletes)?;
-        self.state.passes(&place, &head);
-        Ok(place)
+        let record_range = self
+            .journal
+            .log
+            .append(&header.encode_with(changes), deletes)?;
+        self.state.advance_past(&record_range, &header);
+        Ok(record_range)
     }
 }

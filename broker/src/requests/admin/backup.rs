@@ -30,7 +30,7 @@ pub(crate) fn begin(broker: &Arc<Broker>, request: &Command) -> Handled {
     broker.log.refuse_while_corrupt()?;
     // A master writes its first snapshot only with its first change.
     if !broker.log.journal.has_snapshot() && !broker.config.get().is_slave() {
-        broker.log.writer()?.begin()?;
+        broker.log.writer()?.ensure_initial_snapshot()?;
     }
     let log = broker.store.log();
     // In this order, the range has the newest snapshot even if retention or the journal goes on meanwhile.

@@ -29,7 +29,7 @@ pub(crate) fn expired_queues(broker: &Arc<Broker>, request: &Command) -> Handled
 pub(crate) fn unused_topics(broker: &Arc<Broker>, request: &Command) -> Handled {
     let deleted = if !broker.config.get().is_slave() {
         delete_unused_topics(broker)?
-    } else if broker.log.journal.is_source() {
+    } else if broker.log.journal.is_source_of_tables() {
         if !may_leave_to_master(broker) {
             broker.log.refuse_on_slave()?;
         }

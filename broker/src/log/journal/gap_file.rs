@@ -1,7 +1,9 @@
-//! The file `config/journal-gaps`: what a start knows of gaps beside the log. It is removed when the journal has a sound snapshot again.
+//! The file `config/journal-gaps`, with facts about lost records (gaps) of the metadata journal that the commit log
+//! itself cannot show. The file is removed when the journal has an intact snapshot again. Its lines are:
 //!
-//! * `lost FROM TO`: the journal's last record was there. Recovery has dropped it, so no later start would notice.
-//! * `accepted OFFSET`: an operator has accepted the loss of the record there.
+//! * `lost FROM TO`: the log range of the journal's last record, which recovery has truncated. Without this line, no
+//!   later start would notice the loss.
+//! * `accepted OFFSET`: an operator has accepted the loss of the record at this offset.
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
@@ -14,47 +16,47 @@ use minimq_store::StoreError;
 use super::gap::Gap;
 
 #[derive(Debug)]
-pub(super) struct GapNotes {
+pub(super) struct GapFile {
     path: PathBuf,
-    lost_end: Option<Range<i64>>,
+    lost_tail: Option<Range<i64>>,
     accepted: BTreeSet<i64>,
 }
 
-impl GapNotes {
+impl GapFile {
     pub(super) fn open(root: &Path) -> Result<Self, StoreError> {
-        let mut notes = Self {
+        let mut file = Self {
             path: root.join("config").join("journal-gaps"),
-            lost_end: None,
+            lost_tail: None,
             accepted: BTreeSet::new(),
         };
-        let text = match std::fs::read_to_string(&notes.path) {
-            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(notes),
-            read => read.map_err(|error| StoreError::io(&notes.path, "read", error))?,
+        let text = match std::fs::read_to_string(&file.path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(file),
+            read => read.map_err(|error| StoreError::io(&file.path, "read", error))?,
         };
         for (word, numbers) in text.lines().filter_map(|line| line.split_once(' ')) {
             let numbers: Vec<i64> = numbers.split(' ').flat_map(str::parse).collect();
             match (word, numbers.as_slice()) {
-                ("lost", &[from, to]) => notes.lost_end = Some(from..to),
-                ("accepted", &[at]) => _ = notes.accepted.insert(at),
+                ("lost", &[from, to]) => file.lost_tail = Some(from..to),
+                ("accepted", &[at]) => _ = file.accepted.insert(at),
                 _ => {}
             }
         }
-        Ok(notes)
+        Ok(file)
     }
 
-    pub(super) fn lost_end(&self) -> Option<Range<i64>> {
-        self.lost_end.clone()
+    pub(super) fn lost_tail(&self) -> Option<Range<i64>> {
+        self.lost_tail.clone()
     }
 
-    pub(super) fn note_lost_end(&mut self, place: Range<i64>) -> Result<(), StoreError> {
+    pub(super) fn record_lost_tail(&mut self, range: Range<i64>) -> Result<(), StoreError> {
         if self
-            .lost_end
+            .lost_tail
             .as_ref()
-            .is_some_and(|known| known.start >= place.start)
+            .is_some_and(|known| known.start >= range.start)
         {
             return Ok(());
         }
-        self.lost_end = Some(place);
+        self.lost_tail = Some(range);
         self.save()
     }
 
@@ -68,12 +70,12 @@ impl GapNotes {
     }
 
     pub(super) fn clear(&mut self) -> Result<(), StoreError> {
-        if self.lost_end.is_some() || !self.accepted.is_empty() {
+        if self.lost_tail.is_some() || !self.accepted.is_empty() {
             std::fs::remove_file(&self.path)
                 .map_err(|error| StoreError::io(&self.path, "remove", error))?;
-            // Only a second write makes this file.
+            // The backup exists only if the file was written more than once.
             let _ = std::fs::remove_file(atomic_file::backup_path(&self.path));
-            self.lost_end = None;
+            self.lost_tail = None;
             self.accepted = BTreeSet::new();
         }
         Ok(())
@@ -81,9 +83,9 @@ impl GapNotes {
 
     fn save(&self) -> Result<(), StoreError> {
         let lost = self
-            .lost_end
+            .lost_tail
             .iter()
-            .map(|place| format!("lost {} {}\n", place.start, place.end));
+            .map(|range| format!("lost {} {}\n", range.start, range.end));
         let accepted = self.accepted.iter().map(|at| format!("accepted {at}\n"));
         let text: String = lost.chain(accepted).collect();
         atomic_file::write_with_backup(&self.path, text.as_bytes())
