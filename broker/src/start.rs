@@ -48,7 +48,7 @@ struct StopOnDrop(Arc<Broker>);
 impl Drop for StopOnDrop {
     fn drop(&mut self) {
         self.0.stopping.cancel();
-        self.0.slaves.end_all();
+        self.0.slaves.close_all();
         self.0.waiting.stop_delivery();
     }
 }
@@ -252,7 +252,7 @@ impl Running {
         broker.pulls.release_pulls();
         let cut_off = tokio::select! {
             cut_off = self.server.shutdown(DRAIN) => cut_off,
-            never = broker.slaves.hurry(SLAVE_PATIENCE) => match never {},
+            never = broker.slaves.fail_sends_during_shutdown(SLAVE_PATIENCE) => match never {},
         };
         if cut_off > 0 {
             tracing::warn!(

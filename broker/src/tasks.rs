@@ -201,10 +201,10 @@ async fn watch_slaves(broker: Arc<Broker>) {
         let period = Duration::from_millis((max_lag / 8).min(500));
         tokio::select! {
             biased;
-            () = broker.slaves.ended.cancelled() => return,
+            () = broker.slaves.closed.cancelled() => return,
             () = tokio::time::sleep(period.min(broker.slaves.lease_left())) => {}
         }
-        broker.slaves.pass(&broker.config.get());
+        broker.slaves.refresh(&broker.config.get());
         broker.replication.report_in_sync_change();
         broker.note_health();
         if std::mem::replace(&mut hides, broker.store.hides_messages()) && !hides {

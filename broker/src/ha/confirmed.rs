@@ -124,7 +124,7 @@ impl Replication {
             "this master lacks the confirmed messages that the slave at {peer} has from offset {at} on, as after a restore of its disk"
         );
         if self.has_confirmed_beyond(at) {
-            if self.slaves.tells(peer) {
+            if self.slaves.should_log_refusal(peer) {
                 tracing::error!(
                     "{problem}. It has confirmed other messages since, so it goes on without that slave: see the slave's health"
                 );
@@ -134,7 +134,7 @@ impl Replication {
         tracing::error!("{problem}. It restarts, and gets them from a member that has them");
         // An error means that a preallocated file could not be removed, which does no harm.
         let _ = self.store.log_store().stop_appends();
-        self.slaves.end_all();
+        self.slaves.close_all();
         // Another slave may have acknowledged more before its connection ended.
         if !self.has_confirmed_beyond(at)
             && let Err(error) = self.mark_log_as_lost_from(at)
@@ -145,7 +145,10 @@ impl Replication {
     }
 
     fn has_confirmed_beyond(&self, offset: i64) -> bool {
-        let visible_end = self.slaves.limit().unwrap_or_else(|| self.log.end());
+        let visible_end = self
+            .slaves
+            .confirmed_limit()
+            .unwrap_or_else(|| self.log.end());
         visible_end.max(internal::confirmed(&self.store)) > offset
     }
 

@@ -309,7 +309,9 @@ impl<'b> CopySession<'b> {
                 self.is_compared = true;
             }
             if self.is_compared && is_slave {
-                self.ha.slaves.master_confirms(self.protocol.confirmed());
+                self.ha
+                    .slaves
+                    .set_confirmed_by_master(self.protocol.confirmed());
             }
             self.append().await?;
             if let Protocol::Frames { confirmed, .. } = self.protocol

@@ -23,7 +23,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::base::SHORT_LEASE;
 use crate::base::{LogStream, boot_time};
-use crate::log::slaves::Crowded;
+use crate::log::slaves::AddSlaveError;
 
 use super::exchange::{ConnectionError, FrameReader, WriteHalf, send, write_all};
 use super::frame::{Data, Frame};
@@ -61,7 +61,7 @@ pub(crate) enum FeedError {
     #[error("its account or address may no longer copy the log")]
     AccessRevoked,
     #[error(transparent)]
-    TooManySlaves(#[from] Crowded),
+    TooManySlaves(#[from] AddSlaveError),
     #[error(transparent)]
     Join(#[from] JoinError),
     #[error("this broker's log cannot be read: {0}")]
@@ -104,7 +104,7 @@ impl Replication {
         };
         tokio::select! {
             biased;
-            () = self.slaves.ended.cancelled() => {}
+            () = self.slaves.closed.cancelled() => {}
             () = serve => {}
             () = self.slaves.expire() => {}
         }
@@ -144,18 +144,18 @@ impl Replication {
         let ended = tokio::select! {
             biased;
             () = evicted.cancelled() => return,
-            () = self.slaves.ended.cancelled() => return,
+            () = self.slaves.closed.cancelled() => return,
             ended = self.serve_slave(stream, peer, eviction) => ended,
         };
         if self.role.quick_failover {
             // Sends still wait for this slave until the name servers have removed it.
-            self.slaves.leaves(peer);
+            self.slaves.mark_leaving(peer);
             self.report_in_sync_change();
         }
-        let was_connected = self.slaves.end(peer);
+        let was_connected = self.slaves.remove(peer);
         match ended {
             Err(FeedError::Tls(error)) if error.kind() == io::ErrorKind::InvalidData => {
-                if self.slaves.tells(peer) {
+                if self.slaves.should_log_refusal(peer) {
                     tracing::warn!(
                         "a connection from {peer} to the port for slaves is refused (tls.server.mode): {error}"
                     );
@@ -163,7 +163,7 @@ impl Replication {
             }
             // A broker that was elected takes a moment to become master. Its slaves try again.
             Err(error) if error.needs_operator() && !self.role.uses_elections() => {
-                if self.slaves.tells(peer) {
+                if self.slaves.should_log_refusal(peer) {
                     tracing::error!("the slave at {peer} is refused: {error}");
                 }
             }
@@ -186,7 +186,7 @@ impl Replication {
         eviction: EvictionToken,
     ) -> Result<Infallible, FeedError> {
         // Take the token before the role is checked, so that it fires for every connection that a master has admitted.
-        let step_down_token = self.slaves.steps_down();
+        let step_down_token = self.slaves.step_down_token();
         let mut stream = stream.await?;
         let (mut reader, mut writer) = tokio::io::split(&mut stream);
         let mut offsets = OffsetDecoder::default();
@@ -217,7 +217,7 @@ impl Replication {
                     return Err(FeedError::NotAllowed);
                 }
                 let at = plain::start_offset(requested, self.log_state(peer))?;
-                self.slaves.begin(peer, None, requested, at)?;
+                self.slaves.add(peer, None, requested, at)?;
                 (at, None)
             }
         };
@@ -241,7 +241,7 @@ impl Replication {
                             (end, time)
                         }
                         Frame::Leave => {
-                            self.slaves.leaves(peer);
+                            self.slaves.mark_leaving(peer);
                             self.role.heartbeat_now.notify_one();
                             leave_requested.cancel();
                             continue;
@@ -250,7 +250,7 @@ impl Replication {
                     },
                     None => (self.next_offset(&mut reader, &mut offsets).await?, 0),
                 };
-                if !self.slaves.acknowledged(peer, end, time) {
+                if !self.slaves.record_ack(peer, end, time) {
                     return Err(FeedError::AckBeyondSent(end));
                 }
             }
@@ -342,7 +342,7 @@ impl Replication {
                 users.send_if_changed(&mut writer).await?;
                 let end = at + bytes.len() as i64;
                 // Record the offset before the write, since the acknowledgement may arrive before the write returns.
-                self.slaves.sends(peer, end);
+                self.slaves.record_sent(peer, end);
                 confirmed = self.write(&mut writer, at, bytes, framed).await?;
                 at = end;
                 last_write = Instant::now();
@@ -405,7 +405,7 @@ impl Replication {
             .await?;
             return Ok(i64::MAX);
         }
-        let confirmed = self.slaves.limit().unwrap_or(i64::MAX);
+        let confirmed = self.slaves.confirmed_limit().unwrap_or(i64::MAX);
         let data = Data {
             at,
             confirmed,

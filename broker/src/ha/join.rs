@@ -220,7 +220,7 @@ impl Replication {
             self.log.request_snapshot();
         }
         self.slaves
-            .begin(peer, Some(join.member), at, at)
+            .add(peer, Some(join.member), at, at)
             .map_err(|error| JoinError::Refused(error.to_string()))?;
         Ok((at, account))
     }

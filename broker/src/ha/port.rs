@@ -112,6 +112,6 @@ impl Replication {
             "{reason}. Its messages are on one disk only{answers}. To have slaves, free that port and start the broker again, or \
              choose another listenPort"
         );
-        self.slaves.set_trouble(reason);
+        self.slaves.set_listen_error(reason);
     }
 }

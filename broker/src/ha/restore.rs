@@ -150,7 +150,7 @@ impl Replication {
         let store = self.store.clone();
         blocking(move || store.log_store().begin_epoch(Beginning::Start)).await?;
         let new_end = self.store.log().max_offset().get();
-        self.slaves.begin_at(new_end);
+        self.slaves.set_end_at_start(new_end);
         let CopyError::SteppedDown = ended else {
             return Err(ended);
         };

@@ -23,7 +23,7 @@ use fastrand::Rng;
 use minimq_protocol::acl_signature::Proof;
 use minimq_store::{Beginning, EpochsContent, Member, PhysicalOffset};
 
-use crate::log::slaves::in_sync::{InSync, Now};
+use crate::log::slaves::in_sync::{InSync, SyncInputs};
 
 use super::frame::{Data, Frame, Join, MasterLog};
 use super::range::{CopyStart, LogBounds, LogMismatch};
@@ -141,12 +141,12 @@ impl World {
         world
     }
 
-    fn now(&self) -> Now {
-        Now {
+    fn now(&self) -> SyncInputs {
+        SyncInputs {
             end: self.brokers[self.master].end(),
             time: self.time,
-            patience: MAX_LAG,
-            least: self.min_in_sync,
+            max_lag: MAX_LAG,
+            min_in_sync: self.min_in_sync,
         }
     }
 
@@ -169,7 +169,7 @@ impl World {
         let now = self.now();
         let master = &mut self.brokers[self.master];
         if master.is_up {
-            master.in_sync.pass(&now);
+            master.in_sync.update(&now);
         }
         self.answer();
         self.check();
@@ -189,7 +189,7 @@ impl World {
 
     fn send(&mut self) {
         let master = &self.brokers[self.master];
-        if !master.is_up || master.in_sync.brokers() < self.min_in_sync {
+        if !master.is_up || master.in_sync.broker_count() < self.min_in_sync {
             return;
         }
         let is_waited_for = !master.in_sync.is_alone();
@@ -205,7 +205,7 @@ impl World {
         if !master.is_up {
             return;
         }
-        let copied = master.in_sync.copied(self.min_in_sync);
+        let copied = master.in_sync.replicated_offset(self.min_in_sync);
         let answered = self.waiting.extract_if(.., |end| *end <= copied);
         if let Some(end) = answered.max()
             && end as usize > self.acknowledged.len()
@@ -214,7 +214,7 @@ impl World {
         }
         master.high_watermark = master
             .in_sync
-            .limit(self.min_in_sync)
+            .confirmed_limit(self.min_in_sync)
             .unwrap_or(master.end());
         if master.high_watermark >= master.end_at_start {
             master.epochs.shown = None;
@@ -263,7 +263,10 @@ impl World {
         let len = self.rng.usize(..=rest.len().min(8 * RECORD_LEN));
         let data = Data {
             at,
-            confirmed: master.in_sync.limit(self.min_in_sync).unwrap_or(i64::MAX),
+            confirmed: master
+                .in_sync
+                .confirmed_limit(self.min_in_sync)
+                .unwrap_or(i64::MAX),
             time: 0,
             bytes: Bytes::copy_from_slice(&rest[..len]),
         };
@@ -306,7 +309,7 @@ impl World {
                     broker_id: slave as i64,
                     store_id: slave as u128,
                 };
-                master.in_sync.hears(member, end, &now);
+                master.in_sync.record_ack(member, end, &now);
                 self.brokers[slave].lacks_records &= !self.has_all(slave);
             }
             frame => panic!("seed {}: {frame:?}", self.seed),

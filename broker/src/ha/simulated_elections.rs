@@ -28,7 +28,7 @@ use minimq_store::{Beginning, Member};
 use crate::base::LEASE;
 use crate::log::journal::memory::{Entry, MemoryLog};
 use crate::log::journal::{Journal, JournalLog};
-use crate::log::slaves::in_sync::{InSync, Now, relied_on};
+use crate::log::slaves::in_sync::{InSync, SyncInputs, usable_lease};
 
 use super::master::Places;
 use super::role::{Action, CommittedSetState, Event, Phase, RoleMachine};
@@ -239,12 +239,12 @@ impl World {
         !self.partitions.contains(&(from.min(to), from.max(to)))
     }
 
-    fn now(&self, id: usize) -> Now {
-        Now {
+    fn now(&self, id: usize) -> SyncInputs {
+        SyncInputs {
             end: self.brokers[id].end() as i64,
             time: self.time,
-            patience: MAX_LAG,
-            least: self.min_in_sync,
+            max_lag: MAX_LAG,
+            min_in_sync: self.min_in_sync,
         }
     }
 
@@ -304,7 +304,9 @@ impl World {
                     self.brokers[id].machine.release_lease();
                 }
             }
-            Action::SetInSyncSlaves { version, slaves } => broker.in_sync.agree(version, slaves),
+            Action::SetInSyncSlaves { version, slaves } => {
+                broker.in_sync.apply_committed(version, slaves)
+            }
             Action::BeginEpoch(Beginning::Elected(epoch)) => {
                 broker.disk.log.0.borrow_mut().epoch = epoch;
                 assert_eq!(
@@ -376,7 +378,7 @@ impl World {
         let master = &mut self.brokers[id];
         if master.is_up
             && master.takes_requests(self.time)
-            && master.in_sync.brokers() >= self.min_in_sync
+            && master.in_sync.broker_count() >= self.min_in_sync
         {
             let request = self.clients.request(&master.journal, &mut self.rng, now_ms);
             if let Some(request @ Request::Lock { .. }) =
@@ -398,8 +400,8 @@ impl World {
         if !master.is_up || !master.is_master {
             return;
         }
-        master.in_sync.pass(&now);
-        let copied = master.in_sync.copied(self.min_in_sync) as usize;
+        master.in_sync.update(&now);
+        let copied = master.in_sync.replicated_offset(self.min_in_sync) as usize;
         for (end, request) in master.waiting.extract_if(.., |(end, _)| *end <= copied) {
             let log = &master.disk.log.0.borrow().entries[..end];
             let both = common_prefix_len(log, &self.acknowledged);
@@ -448,7 +450,7 @@ impl World {
         let source = master.disk.log.clone();
         let slave_log = slave.disk.log.clone();
         let source = &source.0.borrow().entries;
-        let confirmed = master.in_sync.limit(self.min_in_sync);
+        let confirmed = master.in_sync.confirmed_limit(self.min_in_sync);
         let equal = common_prefix_len(source, &slave_log.0.borrow().entries);
         if equal < slave.end() {
             slave_log.0.borrow_mut().entries.truncate(equal);
@@ -488,8 +490,8 @@ impl World {
             };
             master
                 .leases
-                .insert(member.broker_id, sent + relied_on(LEASE));
-            master.in_sync.hears(member, end as i64, &now);
+                .insert(member.broker_id, sent + usable_lease(LEASE));
+            master.in_sync.record_ack(member, end as i64, &now);
         }
     }
 

@@ -320,7 +320,7 @@ impl Replication {
                 // Wait for the fsync too: pending sends need it first, and can be confirmed only while this broker is
                 // master.
                 tokio::join!(
-                    self.slaves.get_all(end.get()),
+                    self.slaves.wait_for_catch_up(end.get()),
                     self.wait_for_durable_end(PREDECESSOR_TIMEOUT)
                 );
             }
@@ -330,7 +330,9 @@ impl Replication {
             Action::Follow { master, id } => self.follow(&master, id),
             Action::StopFollowing => self.stop_following().await?,
             Action::NotifyPredecessor { epoch } => self.notify_predecessor(epoch).await,
-            Action::SetInSyncSlaves { version, slaves } => self.slaves.agreed(version, slaves),
+            Action::SetInSyncSlaves { version, slaves } => {
+                self.slaves.apply_committed(version, slaves)
+            }
             Action::BeginEpoch(beginning) => {
                 if let Some(reason) = self.log.unrepaired_corruption() {
                     return Err(Refusal::error(reason));
@@ -372,7 +374,7 @@ impl Replication {
         apply_role(&self.config, BrokerRole::Slave, self.identity.id);
         self.log.journal.follow();
         self.log.catch_up.follow();
-        self.slaves.dismiss().await;
+        self.slaves.step_down().await;
         self.store.reconfigure(&self.config.get().store_config());
         self.master.forget();
         self.start_following();
@@ -423,7 +425,7 @@ impl Replication {
         self.log
             .catch_up
             .lead(is_clean && !self.role.uses_elections());
-        self.slaves.pass(&self.config.get());
+        self.slaves.refresh(&self.config.get());
         self.store.reconfigure(&self.config.get().store_config());
         self.store.log_store().gate().set_slave(None);
         let ha = self.clone();

@@ -40,7 +40,7 @@ impl Log {
         let store_config = &config.store;
         let needs_replication = store_config.broker_role == BrokerRole::SyncMaster;
         let has_slave = needs_replication
-            && self.slaves.are_near(
+            && self.slaves.can_replicate(
                 self.store.log().max_offset().get(),
                 store_config.ha_slave_fallbehind_max,
             );

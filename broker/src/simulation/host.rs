@@ -431,7 +431,7 @@ impl Host {
         {
             drop(runtime);
             // Changes that wait for slaves hold the log, which holds them.
-            broker.slaves.end_all();
+            broker.slaves.close_all();
         }
     }
 

@@ -90,7 +90,7 @@ impl Replication {
         edit: impl FnOnce(&mut Users) -> Result<(), Refusal>,
     ) -> Result<PendingChange, Refusal> {
         let durability = self.log.begin_change();
-        let stepped_down = self.slaves.steps_down();
+        let stepped_down = self.slaves.step_down_token();
         self.change_local_users(request, |users| {
             // Do not refuse for lack of in-sync slaves: a revocation must apply at once, and the slaves may be waiting
             // for their account.

@@ -1,4 +1,4 @@
-//! The rate at which a log is copied.
+//! Measures the throughput of a replication connection, for status reports.
 
 use std::time::Duration;
 
@@ -9,44 +9,44 @@ const SECOND: Duration = Duration::from_secs(1);
 /// Measures a transfer rate, second by second.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Flow {
-    /// Begin of the current second.
-    since: Instant,
-    /// Bytes since then.
+    /// Start of the current one-second window.
+    window_start: Instant,
+    /// Bytes in the current window.
     bytes: u64,
-    /// Bytes in the second before.
-    rate: u64,
+    /// Bytes per second in the previous window.
+    previous_rate: u64,
 }
 
 impl Default for Flow {
     fn default() -> Self {
-        let since = Instant::now();
+        let window_start = Instant::now();
         Self {
-            since,
+            window_start,
             bytes: 0,
-            rate: 0,
+            previous_rate: 0,
         }
     }
 }
 
 impl Flow {
     pub(crate) fn add(&mut self, bytes: u64, now: Instant) {
-        if now.duration_since(self.since) >= SECOND {
+        if now.duration_since(self.window_start) >= SECOND {
             let rate = self.rate(now);
-            self.since = now;
+            self.window_start = now;
             self.bytes = 0;
-            self.rate = rate;
+            self.previous_rate = rate;
         }
         self.bytes += bytes;
     }
 
     fn rate(&self, now: Instant) -> u64 {
-        let counted = now.duration_since(self.since);
-        if counted < SECOND {
-            self.rate
-        } else if counted < 2 * SECOND {
-            (self.bytes as f64 / counted.as_secs_f64()) as u64
+        let elapsed = now.duration_since(self.window_start);
+        if elapsed < SECOND {
+            self.previous_rate
+        } else if elapsed < 2 * SECOND {
+            (self.bytes as f64 / elapsed.as_secs_f64()) as u64
         } else {
-            // Any byte after the first second would have begun a new one.
+            // The last second was idle: any byte in it would have started a new window.
             0
         }
     }
@@ -64,7 +64,7 @@ mod tests {
     #[test]
     fn the_rate_is_that_of_the_last_second_and_falls_to_zero() {
         let mut flow = Flow::default();
-        let at = |ms| flow.since + Duration::from_millis(ms);
+        let at = |ms| flow.window_start + Duration::from_millis(ms);
         let early = at(400);
         let next = at(1000);
         let late = at(5000);

@@ -8,35 +8,36 @@
 //!
 //! With fewer than `minInSyncReplicas`, master included, nothing more is confirmed.
 //!
-//! If the set elects its master, one of the in-sync set on which the name servers agree may take over at any time. So all of
-//! these count too, and a slave that is late counts until the name servers have removed it ([`InSync::agree`]).
-//! A slave whose disk they find slow counts only while the others do not suffice ([`InSync::set_slow`]).
+//! If the name servers elect the master, any slave in the in-sync set that they have committed may take over at any
+//! time. So all of these count too, and a lagging slave counts until the name servers have committed its removal. A
+//! slave whose disk they find slow counts only while the others do not suffice.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use minimq_store::Member;
 
-/// A slave starts to count when its lag is within this fraction of the maximum lag. Confirmations stall until it has
+/// A slave starts to count when its lag is at most the maximum lag divided by this. Confirmations stall until it has
 /// caught up.
-const NEAR: u32 = 8;
-/// In an elected set, a slave that still answers may lag this long, so that one sync of 2 s changes nothing. Sends time out after 3 s.
+const JOIN_LAG_DIVISOR: u32 = 8;
+/// With elections, a slave that still answers may lag this long, so that one fsync of 2 s changes nothing. Sends time
+/// out after 3 s.
 const MAX_LAG_OF_ONE_SYNC: Duration = Duration::from_millis(2_500);
 
 /// The inputs of a decision, apart from the slaves' acknowledgements.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Now {
+pub(crate) struct SyncInputs {
     /// End of the master's log.
     pub(crate) end: i64,
     /// Monotonic time, from an arbitrary origin.
     pub(crate) time: Duration,
     /// `haMaxTimeSlaveNotCatchup`.
-    pub(crate) patience: Duration,
+    pub(crate) max_lag: Duration,
     /// `minInSyncReplicas`.
-    pub(crate) least: usize,
+    pub(crate) min_in_sync: usize,
 }
 
-impl Now {
+impl SyncInputs {
     fn is_within(&self, then: Duration, limit: Duration) -> bool {
         self.time.saturating_sub(then) <= limit
     }
@@ -45,24 +46,24 @@ impl Now {
 /// The slaves of a master that may be in sync.
 #[derive(Debug, Default)]
 pub(crate) struct InSync {
-    slaves: Vec<Known>,
+    slaves: Vec<SlaveProgress>,
     confirmed: i64,
     /// When this master started with unconfirmed messages; `None` once a slave counts or the wait has expired.
-    resumed: Option<Duration>,
-    agreed: Option<Agreed>,
+    awaiting_slaves_since: Option<Duration>,
+    committed: Option<CommittedSet>,
     /// When this master began.
-    begun: Duration,
-    /// Whether slaves had the time to connect since then.
-    had_time: bool,
+    master_since: Duration,
+    /// Whether slaves have had enough time to connect to this master.
+    is_connect_grace_over: bool,
     /// The members whose disks are slow, by `brokerId`.
     slow: Vec<i64>,
-    /// When so many slaves last lagged far that the others did not suffice.
+    /// The last time at which too many slaves were lagging for the rest to satisfy `minInSyncReplicas`.
     common_stall: Option<Duration>,
 }
 
-/// The in-sync set on which the name servers agree.
+/// The in-sync set that the name servers have committed.
 #[derive(Debug, Default)]
-struct Agreed {
+struct CommittedSet {
     version: i64,
     /// The slaves in it, by `brokerId`.
     slaves: BTreeSet<i64>,
@@ -70,7 +71,7 @@ struct Agreed {
     proposed: Option<BTreeSet<i64>>,
 }
 
-impl Agreed {
+impl CommittedSet {
     fn has(&self, id: i64) -> bool {
         self.slaves.contains(&id)
             || self
@@ -81,78 +82,79 @@ impl Agreed {
 }
 
 #[derive(Debug)]
-struct Known {
+struct SlaveProgress {
     member: Member,
     /// The offset that the slave acknowledged last.
     end: i64,
     /// The time of that acknowledgement.
-    heard: Duration,
+    last_ack_time: Duration,
     /// When the slave was last caught up.
-    had_all: Option<Duration>,
+    last_caught_up: Option<Duration>,
     /// The master's log end at an earlier time. A slave that reaches it was caught up as of that time.
-    mark: (i64, Duration),
+    catch_up_target: (i64, Duration),
     /// Whether the slave was caught up recently.
     keeps_up: bool,
-    /// Whether it belongs in the in-sync set: it keeps up and is quick or needed, or it stalls together with the others.
-    is_wanted: bool,
-    /// It has said that it stops.
-    leaves: bool,
+    /// Whether the slave belongs in the in-sync set: it keeps up and is fast or needed, or it stalls together with the
+    /// others.
+    is_eligible: bool,
+    /// The slave has announced its shutdown.
+    is_leaving: bool,
 }
 
-impl Known {
-    fn may_take_over(&self, agreed: Option<&Agreed>) -> bool {
-        agreed.is_some_and(|agreed| agreed.has(self.member.broker_id))
+impl SlaveProgress {
+    fn may_take_over(&self, committed: Option<&CommittedSet>) -> bool {
+        committed.is_some_and(|committed| committed.has(self.member.broker_id))
     }
 }
 
 impl InSync {
     /// Records that a slave has acknowledged the log up to `end`.
-    pub(crate) fn hears(&mut self, member: Member, end: i64, now: &Now) {
-        let place = self.slaves.iter().position(|slave| slave.member == member);
-        let place = place.unwrap_or_else(|| {
-            self.slaves.push(Known {
+    pub(crate) fn record_ack(&mut self, member: Member, end: i64, now: &SyncInputs) {
+        let index = self.slaves.iter().position(|slave| slave.member == member);
+        let index = index.unwrap_or_else(|| {
+            self.slaves.push(SlaveProgress {
                 member,
                 end,
-                heard: now.time,
-                had_all: None,
-                mark: (now.end, now.time),
+                last_ack_time: now.time,
+                last_caught_up: None,
+                catch_up_target: (now.end, now.time),
                 keeps_up: false,
-                is_wanted: false,
-                leaves: false,
+                is_eligible: false,
+                is_leaving: false,
             });
             self.slaves.len() - 1
         });
-        if let Some(slave) = self.slaves.get_mut(place) {
+        if let Some(slave) = self.slaves.get_mut(index) {
             slave.end = end;
-            slave.heard = now.time;
-            if end >= slave.mark.0 {
-                slave.had_all = slave.had_all.max(Some(slave.mark.1));
-                slave.mark = (now.end, now.time);
+            slave.last_ack_time = now.time;
+            if end >= slave.catch_up_target.0 {
+                slave.last_caught_up = slave.last_caught_up.max(Some(slave.catch_up_target.1));
+                slave.catch_up_target = (now.end, now.time);
             }
             if end >= now.end {
-                slave.had_all = Some(now.time);
+                slave.last_caught_up = Some(now.time);
             }
         }
-        self.pass(now);
+        self.update(now);
     }
 
-    /// A slave is about to stop: it need not lag before it is removed.
-    pub(crate) fn leaves(&mut self, member: Member) {
+    /// Marks a slave that is about to stop, so that it is removed without waiting for it to lag.
+    pub(crate) fn mark_leaving(&mut self, member: Member) {
         self.slaves
             .iter_mut()
             .filter(|slave| slave.member == member)
-            .for_each(|slave| slave.leaves = true);
+            .for_each(|slave| slave.is_leaving = true);
     }
 
-    /// A slave has connected.
-    pub(crate) fn returns(&mut self, member: Member) {
+    /// Clears the leaving state of a slave that has connected again.
+    pub(crate) fn mark_reconnected(&mut self, member: Member) {
         for slave in self
             .slaves
             .iter_mut()
-            .filter(|slave| slave.member == member && slave.leaves)
+            .filter(|slave| slave.member == member && slave.is_leaving)
         {
-            slave.leaves = false;
-            slave.had_all = None;
+            slave.is_leaving = false;
+            slave.last_caught_up = None;
         }
     }
 
@@ -161,27 +163,28 @@ impl InSync {
         self.counting().any(|slave| slave.member == member)
     }
 
-    /// This broker becomes master.
-    pub(crate) fn begin(&mut self, now: &Now) {
-        self.begun = now.time;
-        self.had_time = false;
+    /// Called when this broker becomes master.
+    pub(crate) fn begin(&mut self, now: &SyncInputs) {
+        self.master_since = now.time;
+        self.is_connect_grace_over = false;
     }
 
-    /// A master begins whose consumers have seen the log up to `shown`.
-    pub(crate) fn resume(&mut self, shown: i64, now: &Now) {
-        self.confirmed = shown;
+    /// Sets the confirmed offset of a new master, whose consumers have seen the log up to `high_watermark`.
+    pub(crate) fn resume(&mut self, high_watermark: i64, now: &SyncInputs) {
+        self.confirmed = high_watermark;
         // In an elected set, the name servers know which slaves were in sync.
-        self.resumed = (shown < now.end && self.agreed.is_none()).then_some(now.time);
+        self.awaiting_slaves_since =
+            (high_watermark < now.end && self.committed.is_none()).then_some(now.time);
     }
 
-    /// The name servers agree on these slaves, by `brokerId`.
-    pub(crate) fn agree(&mut self, version: i64, slaves: BTreeSet<i64>) {
+    /// Applies the in-sync slaves (by `brokerId`) that the name servers have committed, unless `version` is outdated.
+    pub(crate) fn apply_committed(&mut self, version: i64, slaves: BTreeSet<i64>) {
         if self
-            .agreed
+            .committed
             .as_ref()
-            .is_none_or(|agreed| agreed.version < version)
+            .is_none_or(|committed| committed.version < version)
         {
-            self.agreed = Some(Agreed {
+            self.committed = Some(CommittedSet {
                 version,
                 slaves,
                 proposed: None,
@@ -189,166 +192,175 @@ impl InSync {
         }
     }
 
-    /// The name servers find the disks of these members slow, by `brokerId`.
+    /// Sets the brokers whose disks the name servers find slow, by `brokerId`.
     pub(crate) fn set_slow(&mut self, slow: Vec<i64>) {
         self.slow = slow;
     }
 
     /// The slaves that this master wants in the in-sync set, and the version that they are to replace.
-    pub(crate) fn propose(&mut self, least: usize) -> Option<(i64, BTreeSet<i64>)> {
+    pub(crate) fn propose(&mut self, min_in_sync: usize) -> Option<(i64, BTreeSet<i64>)> {
         // A slave that lacks confirmed messages must not be elected.
-        let has_all = |slave: &&Known| {
-            let is_in = |agreed: &Agreed| agreed.slaves.contains(&slave.member.broker_id);
-            slave.end >= self.confirmed || self.agreed.as_ref().is_some_and(is_in)
+        let has_all = |slave: &&SlaveProgress| {
+            let is_in =
+                |committed: &CommittedSet| committed.slaves.contains(&slave.member.broker_id);
+            slave.end >= self.confirmed || self.committed.as_ref().is_some_and(is_in)
         };
-        let wanted = self.slaves.iter().filter(|slave| slave.is_wanted);
-        let wanted = wanted.filter(has_all);
-        let mut wanted: BTreeSet<i64> = wanted.map(|slave| slave.member.broker_id).collect();
-        let agreed = self.agreed.as_mut()?;
-        if !self.had_time {
+        let desired = self.slaves.iter().filter(|slave| slave.is_eligible);
+        let desired = desired.filter(has_all);
+        let mut desired: BTreeSet<i64> = desired.map(|slave| slave.member.broker_id).collect();
+        let committed = self.committed.as_mut()?;
+        if !self.is_connect_grace_over {
             let leaves = |id: &&i64| {
                 self.slaves
                     .iter()
-                    .any(|slave| slave.leaves && slave.member.broker_id == **id)
+                    .any(|slave| slave.is_leaving && slave.member.broker_id == **id)
             };
-            wanted.extend(agreed.slaves.iter().filter(|id| !leaves(id)));
+            desired.extend(committed.slaves.iter().filter(|id| !leaves(id)));
         }
-        // With too few in sync nothing is acknowledged, so the absent slaves keep all that was. Removing them would gain nothing,
-        // and leave nobody to elect if this master is lost.
-        if wanted.len() + 1 < least {
-            wanted.extend(&agreed.slaves);
+        // With too few in sync nothing is acknowledged, so the absent slaves still have every acknowledged message.
+        // Removing them would gain nothing, and leave nobody to elect if this master is lost.
+        if desired.len() + 1 < min_in_sync {
+            desired.extend(&committed.slaves);
         }
-        if wanted != agreed.slaves {
-            agreed.proposed.get_or_insert(wanted);
+        if desired != committed.slaves {
+            committed.proposed.get_or_insert(desired);
         }
-        let wanted = agreed.proposed.as_ref().unwrap_or(&agreed.slaves);
-        Some((agreed.version, wanted.clone()))
+        let desired = committed.proposed.as_ref().unwrap_or(&committed.slaves);
+        Some((committed.version, desired.clone()))
     }
 
-    /// Whether the name servers still have to agree on what this master proposes.
+    /// Whether this master has a proposal that the name servers have not committed yet.
     pub(crate) fn proposes_change(&self) -> bool {
-        let agreed = self.agreed.as_ref();
-        agreed.is_some_and(|agreed| agreed.proposed.is_some())
+        let committed = self.committed.as_ref();
+        committed.is_some_and(|committed| committed.proposed.is_some())
     }
 
     /// The slaves that may become master, by `brokerId`.
     pub(crate) fn may_take_over(&self) -> impl Iterator<Item = i64> {
-        let agreed = self.agreed.iter();
-        agreed.flat_map(|agreed| {
-            agreed
+        let committed = self.committed.iter();
+        committed.flat_map(|committed| {
+            committed
                 .slaves
                 .iter()
-                .chain(agreed.proposed.iter().flatten())
+                .chain(committed.proposed.iter().flatten())
                 .copied()
         })
     }
 
-    /// Whether the name servers count on a slave that has not connected yet.
-    fn lacks_one(&self) -> bool {
+    /// Whether a slave that may become master has not acknowledged anything yet.
+    fn has_missing_slave(&self) -> bool {
         let is_known = |id| self.slaves.iter().any(|slave| slave.member.broker_id == id);
         self.may_take_over().any(|id| !is_known(id))
     }
 
     /// Updates the set and the confirmed offset for the current time.
-    pub(crate) fn pass(&mut self, now: &Now) {
-        if self.limit(now.least).is_none() {
+    pub(crate) fn update(&mut self, now: &SyncInputs) {
+        if self.confirmed_limit(now.min_in_sync).is_none() {
             self.confirm(now.end);
         }
-        self.had_time = !now.is_within(self.begun, now.patience);
+        self.is_connect_grace_over = !now.is_within(self.master_since, now.max_lag);
         self.choose_slaves(now);
-        let is_awaited = |since| self.is_alone() && now.is_within(since, now.patience);
-        self.resumed = self.resumed.filter(|since| is_awaited(*since));
-        let has_enough = self.counting().count() + 1 >= now.least;
-        if has_enough && self.resumed.is_none() && !self.lacks_one() {
-            let least = self.counting().map(|slave| slave.end).min();
-            self.confirm(least.unwrap_or(now.end));
+        let is_awaited = |since| self.is_alone() && now.is_within(since, now.max_lag);
+        self.awaiting_slaves_since = self
+            .awaiting_slaves_since
+            .filter(|since| is_awaited(*since));
+        let has_enough = self.counting().count() + 1 >= now.min_in_sync;
+        if has_enough && self.awaiting_slaves_since.is_none() && !self.has_missing_slave() {
+            let min_acked = self.counting().map(|slave| slave.end).min();
+            self.confirm(min_acked.unwrap_or(now.end));
         }
     }
 
     /// Decides which slaves keep up, and which belong in the in-sync set.
-    fn choose_slaves(&mut self, now: &Now) {
-        let lags_at_most =
-            |slave: &Known, limit| slave.had_all.is_some_and(|then| now.is_within(then, limit));
-        let answers = |slave: &Known| !slave.leaves && now.is_within(slave.heard, now.patience);
-        let agreed = self.agreed.as_ref();
-        let max_lag = match agreed {
-            Some(_) => now.patience.max(MAX_LAG_OF_ONE_SYNC),
-            None => now.patience,
+    fn choose_slaves(&mut self, now: &SyncInputs) {
+        let lags_at_most = |slave: &SlaveProgress, limit| {
+            slave
+                .last_caught_up
+                .is_some_and(|then| now.is_within(then, limit))
+        };
+        let answers = |slave: &SlaveProgress| {
+            !slave.is_leaving && now.is_within(slave.last_ack_time, now.max_lag)
+        };
+        let committed = self.committed.as_ref();
+        let max_lag = match committed {
+            Some(_) => now.max_lag.max(MAX_LAG_OF_ONE_SYNC),
+            None => now.max_lag,
         };
         self.slaves.retain(|slave| {
-            now.is_within(slave.heard, now.patience) || slave.may_take_over(agreed)
+            now.is_within(slave.last_ack_time, now.max_lag) || slave.may_take_over(committed)
         });
         for slave in &mut self.slaves {
             let limit = if slave.keeps_up {
                 max_lag
             } else {
-                now.patience / NEAR
+                now.max_lag / JOIN_LAG_DIVISOR
             };
             slave.keeps_up = answers(slave) && lags_at_most(slave, limit);
         }
 
-        // If all disks stall, slaves reach the limit and recover a moment apart. Neither moment must cost one of them its place.
-        let are_far_from_limit = |slave: &&Known| lags_at_most(slave, max_lag * 4 / 5);
-        if self.slaves.iter().filter(are_far_from_limit).count() + 1 < now.least {
+        // If all disks stall, the slaves reach the lag limit, and recover, at slightly different times. Neither must
+        // remove one of them from the set.
+        let are_far_from_limit = |slave: &&SlaveProgress| lags_at_most(slave, max_lag * 4 / 5);
+        if self.slaves.iter().filter(are_far_from_limit).count() + 1 < now.min_in_sync {
             self.common_stall = Some(now.time);
         }
         let all_stall = self
             .common_stall
-            .is_some_and(|then| now.is_within(then, now.patience));
+            .is_some_and(|then| now.is_within(then, now.max_lag));
 
-        let is_quick =
-            |slave: &Known| slave.keeps_up && !self.slow.contains(&slave.member.broker_id);
-        let quick = self.slaves.iter().filter(|slave| is_quick(slave)).count();
+        let is_fast =
+            |slave: &SlaveProgress| slave.keeps_up && !self.slow.contains(&slave.member.broker_id);
+        let fast_count = self.slaves.iter().filter(|slave| is_fast(slave)).count();
         // A slow second copy is better than none, also where `minInSyncReplicas` does not ask for it.
-        let needs_slow = quick + 1 < now.least.max(2);
+        let needs_slow = fast_count + 1 < now.min_in_sync.max(2);
         for slave in &mut self.slaves {
-            slave.is_wanted = is_quick(slave)
+            slave.is_eligible = is_fast(slave)
                 || needs_slow && slave.keeps_up
-                || all_stall && answers(slave) && slave.may_take_over(agreed);
+                || all_stall && answers(slave) && slave.may_take_over(committed);
         }
     }
 
-    /// Consumers may have seen the log up to `end`.
+    /// Raises the confirmed offset to `end`.
     pub(crate) fn confirm(&mut self, end: i64) {
         self.confirmed = self.confirmed.max(end);
     }
 
-    fn counting(&self) -> impl Iterator<Item = &Known> {
+    fn counting(&self) -> impl Iterator<Item = &SlaveProgress> {
         self.slaves
             .iter()
-            .filter(|slave| slave.is_wanted || slave.may_take_over(self.agreed.as_ref()))
+            .filter(|slave| slave.is_eligible || slave.may_take_over(self.committed.as_ref()))
     }
 
-    /// The slaves in sync. In an elected set the name servers must have agreed, since a slave cannot take over before
-    /// that.
+    /// The slaves in sync. With elections, only those in the committed set, since no other slave can take over.
     pub(crate) fn members(&self) -> impl Iterator<Item = Member> {
-        let agreed = self.agreed.as_ref();
-        let is_agreed = move |slave: &&Known| {
-            agreed.is_none_or(|agreed| agreed.slaves.contains(&slave.member.broker_id))
+        let committed = self.committed.as_ref();
+        let is_committed = move |slave: &&SlaveProgress| {
+            committed.is_none_or(|committed| committed.slaves.contains(&slave.member.broker_id))
         };
-        let in_sync = self.counting().filter(is_agreed);
+        let in_sync = self.counting().filter(is_committed);
         let in_sync = in_sync.filter(|slave| slave.end >= self.confirmed);
         in_sync.map(|slave| slave.member)
     }
 
     /// How many brokers are in sync, the master among them.
-    pub(crate) fn brokers(&self) -> usize {
+    pub(crate) fn broker_count(&self) -> usize {
         self.members().count() + 1
     }
 
     /// The offset up to which consumers may read; `None`: no limit.
-    pub(crate) fn limit(&self, least: usize) -> Option<i64> {
-        (!self.is_alone() || least > 1 || self.resumed.is_some()).then_some(self.confirmed)
+    pub(crate) fn confirmed_limit(&self, min_in_sync: usize) -> Option<i64> {
+        (!self.is_alone() || min_in_sync > 1 || self.awaiting_slaves_since.is_some())
+            .then_some(self.confirmed)
     }
 
     /// Whether no slave counts.
     pub(crate) fn is_alone(&self) -> bool {
-        self.counting().next().is_none() && !self.lacks_one()
+        self.counting().next().is_none() && !self.has_missing_slave()
     }
 
     /// The offset up to which sends are complete, because enough in-sync slaves have their messages.
-    pub(crate) fn copied(&self, least: usize) -> i64 {
-        if self.brokers() >= least.max(2) {
+    pub(crate) fn replicated_offset(&self, min_in_sync: usize) -> i64 {
+        if self.broker_count() >= min_in_sync.max(2) {
             self.confirmed
         } else {
             0
@@ -357,7 +369,7 @@ impl InSync {
 }
 
 /// A master relies on a lease for nine tenths of its time, since clocks differ in speed.
-pub(crate) fn relied_on(lease: Duration) -> Duration {
+pub(crate) fn usable_lease(lease: Duration) -> Duration {
     lease * 9 / 10
 }
 
@@ -375,12 +387,12 @@ mod tests {
     const B: Member = member(2);
 
     /// After so many ms, with the master's log that long. Slaves may lag 800 ms, and begin to count at 100 ms.
-    fn at(ms: u64, end: i64) -> Now {
-        Now {
+    fn at(ms: u64, end: i64) -> SyncInputs {
+        SyncInputs {
             end,
             time: Duration::from_millis(ms),
-            patience: Duration::from_millis(800),
-            least: 1,
+            max_lag: Duration::from_millis(800),
+            min_in_sync: 1,
         }
     }
 
@@ -391,53 +403,63 @@ mod tests {
     #[test]
     fn a_message_is_confirmed_when_all_in_sync_slaves_have_it() {
         let mut set = InSync::default();
-        set.pass(&at(0, 50));
-        assert_eq!((set.limit(1), set.copied(1)), (None, 0), "alone");
-        set.hears(A, 50, &at(10, 50));
-        set.hears(B, 50, &at(20, 70));
-        assert_eq!((set.limit(1), members(&set)), (Some(50), vec![1]));
-        set.hears(B, 70, &at(30, 70));
-        assert_eq!((set.copied(1), members(&set)), (50, vec![1, 2]));
-        set.hears(A, 65, &at(40, 70));
-        assert_eq!(set.copied(1), 65, "the slower one decides");
-        set.hears(A, 60, &at(50, 70));
-        assert_eq!(set.copied(1), 65, "it never goes back");
+        set.update(&at(0, 50));
+        assert_eq!(
+            (set.confirmed_limit(1), set.replicated_offset(1)),
+            (None, 0),
+            "alone"
+        );
+        set.record_ack(A, 50, &at(10, 50));
+        set.record_ack(B, 50, &at(20, 70));
+        assert_eq!((set.confirmed_limit(1), members(&set)), (Some(50), vec![1]));
+        set.record_ack(B, 70, &at(30, 70));
+        assert_eq!((set.replicated_offset(1), members(&set)), (50, vec![1, 2]));
+        set.record_ack(A, 65, &at(40, 70));
+        assert_eq!(set.replicated_offset(1), 65, "the slower one decides");
+        set.record_ack(A, 60, &at(50, 70));
+        assert_eq!(set.replicated_offset(1), 65, "it never goes back");
         assert_eq!(members(&set), [2], "it lost its end");
     }
 
     #[test]
     fn a_lagging_slave_does_not_count() {
         let mut set = InSync::default();
-        set.hears(A, 10, &at(0, 1000));
-        assert_eq!(set.limit(1), None);
+        set.record_ack(A, 10, &at(0, 1000));
+        assert_eq!(set.confirmed_limit(1), None);
         // It has what was there 200 ms ago, and then 100 ms ago.
-        set.hears(A, 1000, &at(200, 2000));
-        assert_eq!(set.limit(1), None);
-        set.hears(A, 2000, &at(300, 3000));
-        assert_eq!((set.limit(1), set.copied(1)), (Some(3000), 0));
-        set.hears(A, 3000, &at(310, 3010));
-        assert_eq!(set.copied(1), 3000);
+        set.record_ack(A, 1000, &at(200, 2000));
+        assert_eq!(set.confirmed_limit(1), None);
+        set.record_ack(A, 2000, &at(300, 3000));
+        assert_eq!(
+            (set.confirmed_limit(1), set.replicated_offset(1)),
+            (Some(3000), 0)
+        );
+        set.record_ack(A, 3000, &at(310, 3010));
+        assert_eq!(set.replicated_offset(1), 3000);
         // If the slave is silent, sends wait until it exceeds the maximum lag.
-        set.pass(&at(1100, 4000));
-        assert_eq!(set.limit(1), Some(3000));
-        set.pass(&at(1111, 4000));
-        assert_eq!((set.limit(1), set.copied(1)), (None, 0));
+        set.update(&at(1100, 4000));
+        assert_eq!(set.confirmed_limit(1), Some(3000));
+        set.update(&at(1111, 4000));
+        assert_eq!(
+            (set.confirmed_limit(1), set.replicated_offset(1)),
+            (None, 0)
+        );
     }
 
     #[test]
     fn after_a_start_slaves_have_time_to_come_back() {
         let mut set = InSync::default();
         set.resume(40, &at(0, 50));
-        set.pass(&at(800, 50));
-        assert_eq!((set.limit(1), set.is_alone()), (Some(40), true));
+        set.update(&at(800, 50));
+        assert_eq!((set.confirmed_limit(1), set.is_alone()), (Some(40), true));
         let mut late = InSync::default();
         late.resume(40, &at(0, 50));
-        late.pass(&at(801, 50));
-        assert_eq!(late.limit(1), None, "none came");
-        set.hears(A, 45, &at(800, 50));
-        assert_eq!(set.limit(1), Some(40), "it lacks some");
-        set.hears(A, 50, &at(800, 50));
-        assert_eq!(set.limit(1), Some(50));
+        late.update(&at(801, 50));
+        assert_eq!(late.confirmed_limit(1), None, "none came");
+        set.record_ack(A, 45, &at(800, 50));
+        assert_eq!(set.confirmed_limit(1), Some(40), "it lacks some");
+        set.record_ack(A, 50, &at(800, 50));
+        assert_eq!(set.confirmed_limit(1), Some(50));
     }
 
     #[test]
@@ -445,80 +467,83 @@ mod tests {
         let ids = |all: &[i64]| all.iter().copied().collect::<BTreeSet<_>>();
         let mut set = InSync::default();
         set.begin(&at(0, 50));
-        set.agree(4, ids(&[1]));
+        set.apply_committed(4, ids(&[1]));
         set.resume(50, &at(0, 50));
-        set.pass(&at(10, 60));
+        set.update(&at(10, 60));
         assert_eq!(
-            (set.limit(1), set.copied(1)),
+            (set.confirmed_limit(1), set.replicated_offset(1)),
             (Some(50), 0),
             "1 has not come yet"
         );
         assert_eq!(set.propose(1), Some((4, ids(&[1]))), "it has time to come");
-        set.hears(A, 60, &at(20, 60));
-        set.hears(B, 60, &at(30, 60));
-        assert_eq!((set.limit(1), members(&set)), (Some(60), vec![1]));
+        set.record_ack(A, 60, &at(20, 60));
+        set.record_ack(B, 60, &at(30, 60));
+        assert_eq!((set.confirmed_limit(1), members(&set)), (Some(60), vec![1]));
         // One keeps up, and lacks confirmed messages.
-        set.hears(member(3), 0, &at(31, 50));
-        set.hears(member(3), 50, &at(32, 60));
+        set.record_ack(member(3), 0, &at(31, 50));
+        set.record_ack(member(3), 50, &at(32, 60));
         assert_eq!(set.propose(1), Some((4, ids(&[1, 2]))));
         // Both are late. They count, and the same proposal is repeated.
-        set.pass(&at(2_000, 70));
-        assert_eq!((set.limit(1), set.copied(1)), (Some(60), 60));
+        set.update(&at(2_000, 70));
+        assert_eq!(
+            (set.confirmed_limit(1), set.replicated_offset(1)),
+            (Some(60), 60)
+        );
         assert_eq!(set.propose(1), Some((4, ids(&[1, 2]))));
-        set.agree(5, ids(&[1, 2]));
+        set.apply_committed(5, ids(&[1, 2]));
         assert_eq!(set.propose(1), Some((5, ids(&[]))));
-        set.pass(&at(2_010, 70));
-        assert_eq!(set.limit(1), Some(60));
-        set.agree(6, ids(&[]));
-        set.pass(&at(2_020, 70));
-        assert_eq!((set.limit(1), set.is_alone()), (None, true));
-        set.agree(5, ids(&[1]));
+        set.update(&at(2_010, 70));
+        assert_eq!(set.confirmed_limit(1), Some(60));
+        set.apply_committed(6, ids(&[]));
+        set.update(&at(2_020, 70));
+        assert_eq!((set.confirmed_limit(1), set.is_alone()), (None, true));
+        set.apply_committed(5, ids(&[1]));
         assert_eq!(set.propose(1), Some((6, ids(&[]))), "an old answer");
     }
 
     #[test]
     fn the_in_sync_set_does_not_shrink_below_what_sends_need() {
         let mut set = InSync::default();
-        set.agree(1, [1, 2].into());
-        set.hears(A, 50, &at(0, 50));
-        set.hears(B, 50, &at(0, 50));
-        set.pass(&at(2_000, 60));
+        set.apply_committed(1, [1, 2].into());
+        set.record_ack(A, 50, &at(0, 50));
+        set.record_ack(B, 50, &at(0, 50));
+        set.update(&at(2_000, 60));
         assert_eq!(
             set.propose(2),
             Some((1, [1, 2].into())),
             "both can still be elected"
         );
-        set.hears(B, 60, &at(2_010, 60));
+        set.record_ack(B, 60, &at(2_010, 60));
         assert_eq!(set.propose(2), Some((1, [2].into())));
     }
 
     #[test]
     fn a_slow_slave_is_removed_and_is_back_as_soon_as_it_is_needed() {
         let mut set = InSync::default();
-        set.agree(1, [1, 2].into());
+        set.apply_committed(1, [1, 2].into());
         set.set_slow(vec![1]);
-        set.hears(A, 50, &at(1_000, 50));
-        set.hears(B, 60, &at(1_010, 60));
+        set.record_ack(A, 50, &at(1_000, 50));
+        set.record_ack(B, 60, &at(1_010, 60));
         assert_eq!(set.propose(2), Some((1, [2].into())));
-        assert_eq!(set.copied(2), 50, "it may still be elected");
-        set.agree(2, [2].into());
-        set.pass(&at(1_020, 60));
-        assert_eq!(set.copied(2), 60);
-        set.leaves(B);
-        set.hears(A, 60, &at(1_030, 60));
+        assert_eq!(set.replicated_offset(2), 50, "it may still be elected");
+        set.apply_committed(2, [2].into());
+        set.update(&at(1_020, 60));
+        assert_eq!(set.replicated_offset(2), 60);
+        set.mark_leaving(B);
+        set.record_ack(A, 60, &at(1_030, 60));
         assert_eq!(set.propose(2), Some((2, [1].into())));
     }
 
     #[test]
     fn a_slave_that_answers_during_one_long_sync_stays_in_sync() {
         let mut set = InSync::default();
-        set.agree(1, [1, 2].into());
-        set.hears(A, 50, &at(0, 50));
-        set.hears(B, 50, &at(0, 50));
+        set.apply_committed(1, [1, 2].into());
+        set.record_ack(A, 50, &at(0, 50));
+        set.record_ack(B, 50, &at(0, 50));
         for ms in (200..=2_600).step_by(200) {
             assert_eq!(set.propose(2), Some((1, [1, 2].into())), "before {ms} ms");
-            set.hears(A, 50, &at(ms, 60));
-            set.hears(B, 60, &at(ms, 60));
+            set.record_ack(A, 50, &at(ms, 60));
+            set.record_ack(B, 60, &at(ms, 60));
         }
         assert_eq!(set.propose(2), Some((1, [2].into())));
     }
@@ -526,33 +551,42 @@ mod tests {
     #[test]
     fn a_slave_that_stops_is_removed_at_once() {
         let mut set = InSync::default();
-        set.hears(A, 50, &at(0, 50));
-        set.hears(B, 50, &at(0, 50));
-        set.leaves(A);
-        set.hears(A, 50, &at(1, 50));
-        set.hears(B, 60, &at(2, 60));
-        assert_eq!((set.counts(A), set.copied(1)), (false, 60));
-        set.returns(A);
-        set.hears(A, 60, &at(3, 60));
+        set.record_ack(A, 50, &at(0, 50));
+        set.record_ack(B, 50, &at(0, 50));
+        set.mark_leaving(A);
+        set.record_ack(A, 50, &at(1, 50));
+        set.record_ack(B, 60, &at(2, 60));
+        assert_eq!((set.counts(A), set.replicated_offset(1)), (false, 60));
+        set.mark_reconnected(A);
+        set.record_ack(A, 60, &at(3, 60));
         assert_eq!(members(&set), [1, 2]);
     }
 
     #[test]
     fn nothing_is_confirmed_while_too_few_are_in_sync() {
-        let two = |ms, end| Now {
-            least: 2,
+        let two = |ms, end| SyncInputs {
+            min_in_sync: 2,
             ..at(ms, end)
         };
         let mut set = InSync::default();
         set.confirm(100);
-        set.pass(&two(0, 100));
-        assert_eq!(set.limit(2), Some(100));
-        set.pass(&two(10, 200));
-        assert_eq!((set.limit(2), set.copied(2)), (Some(100), 0));
-        set.hears(A, 200, &two(20, 200));
-        assert_eq!((set.limit(2), set.copied(2)), (Some(200), 200));
-        assert_eq!(set.copied(3), 0);
-        set.pass(&two(900, 300));
-        assert_eq!((set.limit(2), set.copied(2)), (Some(200), 0));
+        set.update(&two(0, 100));
+        assert_eq!(set.confirmed_limit(2), Some(100));
+        set.update(&two(10, 200));
+        assert_eq!(
+            (set.confirmed_limit(2), set.replicated_offset(2)),
+            (Some(100), 0)
+        );
+        set.record_ack(A, 200, &two(20, 200));
+        assert_eq!(
+            (set.confirmed_limit(2), set.replicated_offset(2)),
+            (Some(200), 200)
+        );
+        assert_eq!(set.replicated_offset(3), 0);
+        set.update(&two(900, 300));
+        assert_eq!(
+            (set.confirmed_limit(2), set.replicated_offset(2)),
+            (Some(200), 0)
+        );
     }
 }

@@ -1,6 +1,7 @@
-//! Tracks the connected slaves, their progress, and the sends that wait for them.
+//! A master's view of its connected slaves: their progress, and the sends that wait for replication.
 //!
 //! A send waits for all mini-MQ slaves that are in sync (`in_sync`). Without any, one RocketMQ 4.9.8 slave is enough.
+//! With elections, each acknowledgement also renews a *lease*: a time in which that slave will not become master.
 
 mod flow;
 pub(crate) mod in_sync;
@@ -22,47 +23,47 @@ use tokio_util::sync::CancellationToken;
 use crate::base::{Mutex, rank};
 use crate::config::{BrokerConfig, BrokerRole, WhenAlone};
 
-use set::Set;
-use waiting::{Over, WaitingSends};
+use set::ReplicationGate;
+use waiting::{FinishedSends, WaitingSends};
 
 pub(crate) use flow::Flow;
 pub(super) use set::must_restore;
 pub(crate) use waiting::Waiter;
 
 /// Maximum number of connected slaves.
-const MOST_SLAVES: usize = 64;
+const MAX_SLAVES: usize = 64;
 /// Maximum number of remembered addresses. Other slaves can resume only below the log's end at the start.
-const KNOWN_ADDRESSES: usize = 1024;
-/// The log names a refused address once in this time.
-const TELL_EVERY: Duration = Duration::from_secs(60);
+const MAX_KNOWN_ADDRESSES: usize = 1024;
+/// Minimum interval between log messages about the same refused address.
+const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// How long a broker that stops waits for slaves to have its last messages.
-const FAREWELL: Duration = Duration::from_secs(1);
-/// How long a master that has stepped down waits until its slaves have heard that.
-const DISMISSAL: Duration = Duration::from_millis(200);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a master that has stepped down waits for its slaves to notice and disconnect.
+const STEP_DOWN_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// The slaves of this broker.
 #[derive(Debug, Default)]
 pub struct Slaves {
     /// Where the log ended when this broker started, or became master.
     end_at_start: AtomicI64,
-    /// This master accepts no more messages, and slaves that have all of them may take its place.
-    steps_down: Mutex<CancellationToken>,
-    /// No more is sent to slaves.
-    pub(crate) ended: CancellationToken,
+    /// Fires when this master accepts no more messages, so that a slave that has all of them may take over.
+    step_down_token: Mutex<CancellationToken>,
+    /// Fires when all slave connections are to be closed.
+    pub(crate) closed: CancellationToken,
     state: Mutex<State, { rank::SLAVES }>,
-    /// The first deadline has changed.
-    deadlines: Notify,
-    trouble: Mutex<Option<String>>,
+    /// Signals that the earliest deadline of the waiting sends has changed.
+    deadline_changed: Notify,
+    listen_error: Mutex<Option<String>>,
 }
 
 #[derive(Default)]
 struct State {
     connected: HashMap<SocketAddr, Slave>,
-    addresses: HashMap<IpAddr, Address>,
+    addresses: HashMap<IpAddr, AddressHistory>,
     /// Some slave of RocketMQ 4.9.8 has all of the log below this.
     acknowledged: i64,
     /// The mini-MQ slaves that are in sync.
-    set: Set,
+    gate: ReplicationGate,
     waiting: WaitingSends,
 }
 
@@ -72,7 +73,7 @@ impl std::fmt::Debug for State {
             .debug_struct("State")
             .field("connected", &self.connected)
             .field("acknowledged", &self.acknowledged)
-            .field("set", &self.set)
+            .field("set", &self.gate)
             .field("waiting", &self.waiting.len())
             .finish_non_exhaustive()
     }
@@ -81,40 +82,40 @@ impl std::fmt::Debug for State {
 /// A connected slave.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Slave {
-    /// It was sent the log up to here.
+    /// The offset up to which the log was sent to the slave.
     pub sent: i64,
-    /// It has the log up to here.
+    /// The offset up to which the slave has acknowledged the log.
     pub acknowledged: i64,
-    /// How fast it is sent.
+    /// The transfer rate to the slave.
     pub flow: Flow,
-    /// Which broker and store it is; `None`: one of RocketMQ 4.9.8, which does not say.
+    /// The slave's broker and store ids. `None` for a RocketMQ 4.9.8 slave, which sends none.
     pub member: Option<Member>,
-    /// Whether sends wait for it, and it has all that is confirmed.
+    /// Whether sends wait for the slave, and it has all that is confirmed.
     pub in_sync: bool,
 }
 
 /// Why another slave cannot connect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Crowded {
-    #[error("{MOST_SLAVES} slaves are connected already")]
+pub(crate) enum AddSlaveError {
+    #[error("{MAX_SLAVES} slaves are connected already")]
     TooMany,
     #[error("another slave with brokerId={0} is connected: give each a number of its own")]
     SameId(i64),
 }
 
 #[derive(Debug, Default)]
-struct Address {
-    /// End of what it was sent since this broker started.
+struct AddressHistory {
+    /// The offset up to which the log was sent to this address since this broker started.
     sent: i64,
-    /// When the log named it last.
-    told: Option<Instant>,
+    /// When a refusal of this address was last logged.
+    refusal_logged_at: Option<Instant>,
 }
 
 impl Slaves {
     /// Starts without slaves.
     pub(crate) fn new(
         store: &Arc<Store>,
-        keys: &BrokerConfig,
+        config: &BrokerConfig,
         when_alone: WhenAlone,
         lease: Duration,
     ) -> Self {
@@ -122,30 +123,31 @@ impl Slaves {
             end_at_start: store.log().max_offset().get().into(),
             ..Self::default()
         };
-        slaves.state.lock().set = Set::new(store.clone(), keys, when_alone, lease);
-        slaves.pass(keys);
+        slaves.state.lock().gate = ReplicationGate::new(store.clone(), config, when_alone, lease);
+        slaves.refresh(config);
         slaves
     }
 
     /// Fires when this master steps down.
-    pub(crate) fn steps_down(&self) -> CancellationToken {
-        self.steps_down.lock().clone()
+    pub(crate) fn step_down_token(&self) -> CancellationToken {
+        self.step_down_token.lock().clone()
     }
 
-    /// This broker becomes master, and its log goes on at `end`.
+    /// Called when this broker becomes master, with its log ending at `end`.
     pub(crate) fn lead(&self, role: BrokerRole, end: i64) {
-        self.begin_at(end);
-        self.state.lock().set.lead(role);
+        self.set_end_at_start(end);
+        self.state.lock().gate.lead(role);
     }
 
-    /// This broker is no longer master: it fails the waiting sends, releases its slaves from their leases, and forgets them.
-    pub(crate) async fn dismiss(&self) {
-        // Before the leases end, so that no late acknowledgement confirms anything.
-        self.state.lock().set.follow();
+    /// Called when this broker is no longer master: fails the waiting sends, releases the slaves from their leases, and
+    /// forgets them.
+    pub(crate) async fn step_down(&self) {
+        // Do this before the leases end, so that no late acknowledgement confirms anything.
+        self.state.lock().gate.follow();
         self.fail_waiting();
-        std::mem::take(&mut *self.steps_down.lock()).cancel();
-        let begun = Instant::now();
-        while begun.elapsed() < DISMISSAL
+        std::mem::take(&mut *self.step_down_token.lock()).cancel();
+        let started = Instant::now();
+        while started.elapsed() < STEP_DOWN_TIMEOUT
             && self
                 .connected()
                 .iter()
@@ -158,16 +160,16 @@ impl Slaves {
         state.acknowledged = 0;
     }
 
-    /// On a slave: consumers may read up to here; `None`: all of the log.
-    pub(crate) fn master_confirms(&self, confirmed: Option<PhysicalOffset>) {
-        self.state.lock().set.master_confirms(confirmed);
+    /// On a slave: sets the offset up to which consumers may read; `None`: all of the log.
+    pub(crate) fn set_confirmed_by_master(&self, confirmed: Option<PhysicalOffset>) {
+        self.state.lock().gate.set_confirmed_by_master(confirmed);
     }
 
-    /// The slave at `peer` is about to stop.
-    pub(crate) fn leaves(&self, peer: SocketAddr) {
+    /// Records that the slave at `peer` is about to stop.
+    pub(crate) fn mark_leaving(&self, peer: SocketAddr) {
         self.change_set(|state| {
             if let Some(member) = state.connected.get(&peer).and_then(|slave| slave.member) {
-                state.set.in_sync().leaves(member);
+                state.gate.in_sync().mark_leaving(member);
             }
         });
     }
@@ -176,26 +178,25 @@ impl Slaves {
     pub(crate) fn is_waited_for(&self, peer: SocketAddr) -> bool {
         let mut state = self.state.lock();
         let member = state.connected.get(&peer).and_then(|slave| slave.member);
-        member.is_some_and(|member| state.set.in_sync().counts(member))
+        member.is_some_and(|member| state.gate.in_sync().counts(member))
     }
 
     /// Updates the in-sync set after `change`, and answers the sends that need not wait any longer.
     fn change_set(&self, change: impl FnOnce(&mut State)) {
         let mut state = self.state.lock();
-        let was_waited_for = state.set.is_waited_for();
+        let was_waited_for = state.gate.is_waited_for();
         change(&mut state);
-        state.set.update(None);
-        let done = state.copied();
-        let is_alone = was_waited_for && !state.set.is_waited_for() && !state.has_stock();
+        state.gate.update(None);
+        let done = state.take_replicated();
+        let is_alone = was_waited_for && !state.gate.is_waited_for() && !state.has_rocketmq_slave();
         drop(state);
-        done.tell(true);
+        done.notify(true);
         if is_alone {
             self.fail_waiting();
         }
     }
 
-    /// The log of this master goes on at `end`.
-    pub(crate) fn begin_at(&self, end: i64) {
+    pub(crate) fn set_end_at_start(&self, end: i64) {
         self.end_at_start.store(end, Ordering::Relaxed);
     }
 
@@ -206,17 +207,17 @@ impl Slaves {
 
     /// The slaves that are in sync.
     pub(crate) fn in_sync_members(&self) -> Vec<Member> {
-        self.state.lock().set.in_sync().members().collect()
+        self.state.lock().gate.in_sync().members().collect()
     }
 
-    /// Adds a slave that copies from `at` on. A RocketMQ 4.9.8 slave already has the log up to `has`.
-    pub(crate) fn begin(
+    /// Adds a slave that copies from `at` on. A RocketMQ 4.9.8 slave already has the log up to `slave_end`.
+    pub(crate) fn add(
         &self,
         peer: SocketAddr,
         member: Option<Member>,
-        has: i64,
+        slave_end: i64,
         at: i64,
-    ) -> Result<(), Crowded> {
+    ) -> Result<(), AddSlaveError> {
         let slave = Slave {
             sent: at,
             acknowledged: 0,
@@ -230,43 +231,43 @@ impl Slaves {
             state
                 .connected
                 .retain(|_, other| other.member != Some(member));
-            state.set.in_sync().returns(member);
+            state.gate.in_sync().mark_reconnected(member);
             let mut others = state.connected.values().filter_map(|other| other.member);
             if others.any(|other| other.broker_id == member.broker_id) {
-                return Err(Crowded::SameId(member.broker_id));
+                return Err(AddSlaveError::SameId(member.broker_id));
             }
         }
-        if state.connected.len() >= MOST_SLAVES {
-            return Err(Crowded::TooMany);
+        if state.connected.len() >= MAX_SLAVES {
+            return Err(AddSlaveError::TooMany);
         }
         state.connected.insert(peer, slave);
         drop(state);
         if member.is_none() {
-            self.acknowledged(peer, has, 0);
+            self.record_ack(peer, slave_end, 0);
         }
         Ok(())
     }
 
     /// Removes a slave. Returns whether it was connected.
-    pub(crate) fn end(&self, peer: SocketAddr) -> bool {
+    pub(crate) fn remove(&self, peer: SocketAddr) -> bool {
         self.state.lock().connected.remove(&peer).is_some()
     }
 
     /// Waits briefly until slaves have the log up to `end`.
-    pub(crate) async fn get_all(&self, end: i64) {
+    pub(crate) async fn wait_for_catch_up(&self, end: i64) {
         let lacks = |(_, slave): &(_, Slave)| slave.acknowledged < end;
-        let begun = Instant::now();
-        while begun.elapsed() < FAREWELL && self.connected().iter().any(lacks) {
+        let started = Instant::now();
+        while started.elapsed() < DRAIN_TIMEOUT && self.connected().iter().any(lacks) {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     }
 
-    /// For a broker that stops: fails waiting sends while no slave is connected, and all of them after `patience`. Their
-    /// connections are still open then, so the producers learn that the messages are stored here.
-    pub(crate) async fn hurry(&self, patience: Duration) -> Infallible {
-        let begun = Instant::now();
+    /// Runs during shutdown: fails waiting sends while no slave is connected, and all of them after `timeout`. The
+    /// producers' connections are still open then, so they learn that the messages are stored here.
+    pub(crate) async fn fail_sends_during_shutdown(&self, timeout: Duration) -> Infallible {
+        let started = Instant::now();
         loop {
-            if begun.elapsed() >= patience || self.connected().is_empty() {
+            if started.elapsed() >= timeout || self.connected().is_empty() {
                 self.fail_waiting();
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
@@ -275,19 +276,19 @@ impl Slaves {
 
     /// Waits briefly until slaves have the log up to `end`, and ends all connections.
     pub(crate) async fn finish(&self, end: i64) {
-        self.get_all(end).await;
-        self.end_all();
+        self.wait_for_catch_up(end).await;
+        self.close_all();
     }
 
     /// Ends all connections, accepts no new ones, and fails all waiting sends.
-    pub(crate) fn end_all(&self) {
-        self.ended.cancel();
+    pub(crate) fn close_all(&self) {
+        self.closed.cancel();
         self.fail_waiting();
     }
 
     fn fail_waiting(&self) {
-        let left = self.state.lock().waiting.all();
-        left.tell(false);
+        let left = self.state.lock().waiting.take_all();
+        left.notify(false);
     }
 
     /// Whether any slave was sent something since this broker started.
@@ -298,15 +299,15 @@ impl Slaves {
 
     /// Why no slave can connect, if so.
     pub fn trouble(&self) -> Option<String> {
-        self.trouble.lock().clone()
+        self.listen_error.lock().clone()
     }
 
-    pub(crate) fn set_trouble(&self, trouble: String) {
-        *self.trouble.lock() = Some(trouble);
+    pub(crate) fn set_listen_error(&self, error: String) {
+        *self.listen_error.lock() = Some(error);
     }
 
-    /// A slave is about to be sent the log up to `end`.
-    pub(crate) fn sends(&self, peer: SocketAddr, end: i64) {
+    /// Records that the log up to `end` is about to be sent to a slave.
+    pub(crate) fn record_sent(&self, peer: SocketAddr, end: i64) {
         let mut state = self.state.lock();
         if let Some(slave) = state.connected.get_mut(&peer) {
             let bytes = u64::try_from(end - slave.sent).unwrap_or(0);
@@ -318,9 +319,9 @@ impl Slaves {
         }
     }
 
-    /// A slave says that it has all below `end`, after it got what was sent at `time`. `false`: it was not sent so much, and the
-    /// claim counts for nothing.
-    pub(crate) fn acknowledged(&self, peer: SocketAddr, end: i64, time: i64) -> bool {
+    /// Records a slave's acknowledgement of the log up to `end`, in answer to the frame sent at `time`. Returns false,
+    /// and ignores it, if that much was never sent to the slave.
+    pub(crate) fn record_ack(&self, peer: SocketAddr, end: i64, time: i64) -> bool {
         let mut state = self.state.lock();
         let slave = state.connected.get_mut(&peer);
         let Some(slave) = slave.filter(|slave| end <= slave.sent) else {
@@ -329,60 +330,61 @@ impl Slaves {
         slave.acknowledged = end;
         match slave.member {
             Some(member) => {
-                state.set.renew_lease(member, time);
-                state.set.update(Some((member, end)));
+                state.gate.renew_lease(member, time);
+                state.gate.update(Some((member, end)));
             }
             None => state.acknowledged = state.acknowledged.max(end),
         }
-        let done = state.copied();
+        let done = state.take_replicated();
         drop(state);
-        done.tell(true);
+        done.notify(true);
         true
     }
 
     /// Since when this master lacks a lease, or enough members in sync.
-    pub(crate) fn shut_since(&self) -> Option<Instant> {
-        self.state.lock().set.shut_since
+    pub(crate) fn refusing_sends_since(&self) -> Option<Instant> {
+        self.state.lock().gate.refusing_sends_since
     }
 
-    /// [`Slaves::pass`] has to be called within this time, so that no message is taken without a lease.
+    /// The time until the first lease expires. `Slaves::refresh` has to be called by then, so that no message is
+    /// accepted without a lease.
     pub(crate) fn lease_left(&self) -> Duration {
-        self.state.lock().set.lease_left().unwrap_or(Duration::MAX)
+        self.state.lock().gate.lease_left().unwrap_or(Duration::MAX)
     }
 
     /// Applies the current settings and removes lagging slaves from the in-sync set.
-    pub(crate) fn pass(&self, keys: &BrokerConfig) {
-        self.change_set(|state| state.set.configure(keys));
+    pub(crate) fn refresh(&self, config: &BrokerConfig) {
+        self.change_set(|state| state.gate.configure(config));
     }
 
-    /// The name servers agree on these slaves, by `brokerId`.
-    pub(crate) fn agreed(&self, version: i64, slaves: BTreeSet<i64>) {
-        self.change_set(|state| state.set.in_sync().agree(version, slaves));
+    /// Applies the in-sync slaves that the name servers have committed, by `brokerId`.
+    pub(crate) fn apply_committed(&self, version: i64, slaves: BTreeSet<i64>) {
+        self.change_set(|state| state.gate.in_sync().apply_committed(version, slaves));
     }
 
-    /// The name servers find the disks of these members slow, by `brokerId`.
+    /// Sets the brokers whose disks the name servers find slow, by `brokerId`.
     pub(crate) fn set_slow(&self, slow: Vec<i64>) {
-        self.state.lock().set.in_sync().set_slow(slow);
+        self.state.lock().gate.in_sync().set_slow(slow);
     }
 
     /// Whether this is a master that needs a slave, and has a lease from none.
     pub(crate) fn is_isolated(&self) -> bool {
-        self.state.lock().set.is_isolated()
+        self.state.lock().gate.is_isolated()
     }
 
     /// The slaves that this master wants in the in-sync set, and the version that they are to replace.
     pub(crate) fn proposal(&self) -> Option<(i64, BTreeSet<i64>)> {
-        self.state.lock().set.propose()
+        self.state.lock().gate.propose()
     }
 
-    /// Whether the name servers still have to agree on what this master proposes.
+    /// Whether this master has a proposal that the name servers have not committed yet.
     pub(crate) fn proposes_change(&self) -> bool {
-        self.state.lock().set.in_sync().proposes_change()
+        self.state.lock().gate.in_sync().proposes_change()
     }
 
-    /// Consumers see the log up to here; `None`: all of it.
-    pub(crate) fn limit(&self) -> Option<i64> {
-        self.state.lock().set.limit()
+    /// The offset up to which consumers may read; `None`: no limit.
+    pub(crate) fn confirmed_limit(&self) -> Option<i64> {
+        self.state.lock().gate.confirmed_limit()
     }
 
     /// End of what an address was sent since this broker started.
@@ -394,17 +396,19 @@ impl Slaves {
             .map_or(0, |known| known.sent)
     }
 
-    /// Whether to log the refusal of this address. Limits such lines to one per [`TELL_EVERY`].
-    pub(crate) fn tells(&self, peer: SocketAddr) -> bool {
+    /// Whether to log the refusal of this address. Limits such lines to one per `REFUSAL_LOG_INTERVAL`.
+    pub(crate) fn should_log_refusal(&self, peer: SocketAddr) -> bool {
         let mut state = self.state.lock();
         let Some(address) = state.address(peer) else {
             return false;
         };
-        let tells = address.told.is_none_or(|told| told.elapsed() >= TELL_EVERY);
-        if tells {
-            address.told = Some(Instant::now());
+        let should_log = address
+            .refusal_logged_at
+            .is_none_or(|logged_at| logged_at.elapsed() >= REFUSAL_LOG_INTERVAL);
+        if should_log {
+            address.refusal_logged_at = Some(Instant::now());
         }
-        tells
+        should_log
     }
 
     /// The connected slaves.
@@ -412,31 +416,34 @@ impl Slaves {
         let state = self.state.lock();
         let mut all: Vec<_> = state.connected.iter().map(|(a, s)| (*a, *s)).collect();
         for (_, slave) in &mut all {
-            slave.in_sync = slave.member.is_some_and(|member| state.set.has(member));
+            slave.in_sync = slave
+                .member
+                .is_some_and(|member| state.gate.is_in_sync(member));
         }
         all.sort_by_key(|(peer, _)| *peer);
         all
     }
 
-    /// Whether a send is to wait for slaves: mini-MQ slaves count, or one of RocketMQ 4.9.8 lacks less than `most` bytes
-    /// below `end`.
-    pub(crate) fn are_near(&self, end: i64, most: i64) -> bool {
+    /// Whether a send is to wait for slaves: the in-sync set decides when it is complete, or a RocketMQ 4.9.8 slave is
+    /// less than `max_lag_bytes` behind `end`.
+    pub(crate) fn can_replicate(&self, end: i64, max_lag_bytes: i64) -> bool {
         let state = self.state.lock();
-        state.set.is_waited_for() || state.has_stock() && end - state.acknowledged < most
+        state.gate.is_waited_for()
+            || state.has_rocketmq_slave() && end - state.acknowledged < max_lag_bytes
     }
 
     /// Calls `waiter` when slaves have the log up to `end`, or at the deadline.
     pub(crate) fn wait(&self, end: i64, deadline: Instant, waiter: Waiter) {
         let mut state = self.state.lock();
-        let is_copied = state.copied_up_to() >= end;
-        if is_copied || self.ended.is_cancelled() {
+        let is_replicated = state.replicated_offset() >= end;
+        if is_replicated || self.closed.is_cancelled() {
             drop(state);
-            return waiter(is_copied);
+            return waiter(is_replicated);
         }
         let is_first = state.waiting.add(end, deadline, waiter);
         drop(state);
         if is_first {
-            self.deadlines.notify_one();
+            self.deadline_changed.notify_one();
         }
     }
 
@@ -445,46 +452,46 @@ impl Slaves {
         loop {
             let first = self.state.lock().waiting.first_deadline();
             let Some(first) = first else {
-                self.deadlines.notified().await;
+                self.deadline_changed.notified().await;
                 continue;
             };
             tokio::select! {
                 biased;
                 () = tokio::time::sleep_until(first) => {}
-                () = self.deadlines.notified() => continue,
+                () = self.deadline_changed.notified() => continue,
             }
-            let late = self.state.lock().waiting.late(Instant::now());
-            late.tell(false);
+            let late = self.state.lock().waiting.take_expired(Instant::now());
+            late.notify(false);
         }
     }
 }
 
 impl State {
     /// Whether a slave of RocketMQ 4.9.8 is connected.
-    fn has_stock(&self) -> bool {
+    fn has_rocketmq_slave(&self) -> bool {
         self.connected.values().any(|slave| slave.member.is_none())
     }
 
-    fn address(&mut self, peer: SocketAddr) -> Option<&mut Address> {
-        if self.addresses.len() >= KNOWN_ADDRESSES && !self.addresses.contains_key(&peer.ip()) {
+    fn address(&mut self, peer: SocketAddr) -> Option<&mut AddressHistory> {
+        if self.addresses.len() >= MAX_KNOWN_ADDRESSES && !self.addresses.contains_key(&peer.ip()) {
             return None;
         }
         Some(self.addresses.entry(peer.ip()).or_default())
     }
 
     /// The offset up to which sends count as replicated.
-    fn copied_up_to(&self) -> i64 {
-        if self.set.is_waited_for() {
-            self.set.copied()
+    fn replicated_offset(&self) -> i64 {
+        if self.gate.is_waited_for() {
+            self.gate.replicated_offset()
         } else {
             self.acknowledged
         }
     }
 
-    /// Sends whose messages are copied now.
-    fn copied(&mut self) -> Over {
-        let end = self.copied_up_to();
-        self.waiting.copied(end)
+    /// Removes the waiting sends whose messages are replicated now.
+    fn take_replicated(&mut self) -> FinishedSends {
+        let end = self.replicated_offset();
+        self.waiting.take_replicated(end)
     }
 }
 
@@ -513,20 +520,17 @@ mod tests {
     #[test]
     fn a_send_waits_for_the_fastest_slave_and_only_for_what_that_was_sent() {
         let slaves = Slaves::default();
-        assert!(!slaves.are_near(10, 1000), "there is none");
-        assert_eq!(slaves.begin(peer(1), None, 100, 100), Ok(()));
-        assert_eq!(slaves.begin(peer(2), None, 50, 50), Ok(()));
-        assert!(slaves.are_near(1099, 1000));
-        assert!(!slaves.are_near(1100, 1000));
+        assert!(!slaves.can_replicate(10, 1000), "there is none");
+        assert_eq!(slaves.add(peer(1), None, 100, 100), Ok(()));
+        assert_eq!(slaves.add(peer(2), None, 50, 50), Ok(()));
+        assert!(slaves.can_replicate(1099, 1000));
+        assert!(!slaves.can_replicate(1100, 1000));
         let heard = note(&slaves, 150, FAR);
         let later = note(&slaves, 151, FAR);
-        assert!(
-            !slaves.acknowledged(peer(1), 150, 0),
-            "it was not sent that"
-        );
+        assert!(!slaves.record_ack(peer(1), 150, 0), "it was not sent that");
         assert_eq!(heard.load(Ordering::SeqCst), 0);
-        slaves.sends(peer(2), 150);
-        assert!(slaves.acknowledged(peer(2), 150, 0));
+        slaves.record_sent(peer(2), 150);
+        assert!(slaves.record_ack(peer(2), 150, 0));
         assert_eq!(
             (heard.load(Ordering::SeqCst), later.load(Ordering::SeqCst)),
             (1, 0)
@@ -542,24 +546,24 @@ mod tests {
                 broker_id,
                 store_id,
             };
-            slaves.begin(peer(last), Some(member), 0, 0)
+            slaves.add(peer(last), Some(member), 0, 0)
         };
         assert_eq!(begin(1, 1, 7), Ok(()));
-        assert_eq!(begin(2, 1, 8), Err(Crowded::SameId(1)));
+        assert_eq!(begin(2, 1, 8), Err(AddSlaveError::SameId(1)));
         assert_eq!(begin(3, 1, 7), Ok(()));
-        assert!(!slaves.end(peer(1)), "its first connection");
-        for last in 4..=u8::try_from(MOST_SLAVES).unwrap() + 2 {
+        assert!(!slaves.remove(peer(1)), "its first connection");
+        for last in 4..=u8::try_from(MAX_SLAVES).unwrap() + 2 {
             assert_eq!(begin(last, last.into(), 7), Ok(()));
         }
-        assert_eq!(begin(100, 100, 7), Err(Crowded::TooMany));
+        assert_eq!(begin(100, 100, 7), Err(AddSlaveError::TooMany));
     }
 
     #[test]
     fn an_address_is_known_by_what_it_was_sent_after_it_has_gone() {
         let slaves = Slaves::default();
-        assert_eq!(slaves.begin(peer(1), None, 0, 0), Ok(()));
-        slaves.sends(peer(1), 70);
-        assert!(slaves.end(peer(1)) && !slaves.end(peer(1)));
+        assert_eq!(slaves.add(peer(1), None, 0, 0), Ok(()));
+        slaves.record_sent(peer(1), 70);
+        assert!(slaves.remove(peer(1)) && !slaves.remove(peer(1)));
         assert!(slaves.connected().is_empty());
         assert_eq!(slaves.sent_before(SocketAddr::new(peer(1).ip(), 9)), 70);
         assert_eq!(slaves.sent_before(peer(2)), 0);

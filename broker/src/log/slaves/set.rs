@@ -1,5 +1,6 @@
-//! Applies the in-sync set to the store: hides unconfirmed messages, and refuses sends while too few brokers are in sync.
-//! Nothing else limits what consumers see, on a master or on a slave.
+//! Applies the in-sync set to the store: hides messages that the in-sync slaves have not confirmed, and refuses sends
+//! while too few brokers are in sync or a lease has expired. (A lease is the time after a slave's acknowledgement in
+//! which that slave will not become master.) Nothing else limits what consumers see, on a master or on a slave.
 
 use std::collections::{BTreeSet, HashMap};
 use std::path::PathBuf;
@@ -12,86 +13,92 @@ use tokio::time::Instant;
 use crate::base::boot_time;
 use crate::config::{BrokerConfig, BrokerRole, WhenAlone};
 
-use super::in_sync::{InSync, Now, relied_on};
+use super::in_sync::{InSync, SyncInputs, usable_lease};
 
 /// Longer gaps between updates count as this long: this process was stalled, not its slaves.
-const LONGEST_STEP: Duration = Duration::from_secs(1);
+const MAX_TIME_STEP: Duration = Duration::from_secs(1);
 
-/// Whether this master has to ask its slaves for the end of its log before it admits them.
-pub(crate) fn must_restore(keys: &BrokerConfig, store: &Store) -> bool {
-    keys.restores_from_slaves() && store.log_store().epochs().is_some_and(|own| !own.intact)
+/// Whether this master may have lost the end of its log in a power cut, and has to copy it back from its slaves before
+/// it admits them.
+pub(crate) fn must_restore(config: &BrokerConfig, store: &Store) -> bool {
+    config.restores_from_slaves()
+        && store
+            .log_store()
+            .epochs()
+            .is_some_and(|epoch_state| !epoch_state.intact)
 }
 
-/// The in-sync set of this broker's store; without a store, in tests, there is none.
+/// Controls reads and writes of the store according to the in-sync set. `store` is `None` only in tests.
 #[derive(Debug, Default)]
-pub(crate) struct Set {
+pub(crate) struct ReplicationGate {
     store: Option<Arc<Store>>,
     in_sync: InSync,
     /// `None`: this broker is a slave.
     role: Option<BrokerRole>,
     /// Whether name servers elect the master.
-    is_elected: bool,
+    uses_elections: bool,
     when_alone: WhenAlone,
     must_restore: bool,
     /// `storePathRootDir`.
     root: PathBuf,
-    patience: Duration,
+    max_lag: Duration,
     /// `minInSyncReplicas`.
-    least_if_master: usize,
+    min_in_sync_replicas: usize,
     /// How long each acknowledgement keeps its slave from becoming master.
     lease: Duration,
-    /// Until when slaves that may be elected do not become master, as [`boot_time`], by `brokerId`.
+    /// When the lease from each slave expires, on the [`boot_time`] clock, by `brokerId`.
     leases: HashMap<i64, Duration>,
-    /// What consumers see is limited to this.
-    limit: Option<i64>,
+    /// The offset up to which consumers may read; `None`: no limit.
+    confirmed_limit: Option<i64>,
     /// Since when producers are refused.
-    pub(super) shut_since: Option<Instant>,
-    passed: Duration,
-    looked: Option<Instant>,
+    pub(super) refusing_sends_since: Option<Instant>,
+    /// The clock for measuring lag: elapsed time without the stalls of this process.
+    running_time: Duration,
+    last_update: Option<Instant>,
 }
 
-impl Set {
-    /// For a broker that starts.
+impl ReplicationGate {
+    /// Creates the gate at broker startup.
     pub(crate) fn new(
         store: Arc<Store>,
-        keys: &BrokerConfig,
+        config: &BrokerConfig,
         when_alone: WhenAlone,
         lease: Duration,
     ) -> Self {
-        let mut set = Self {
+        let mut gate = Self {
             store: Some(store.clone()),
-            is_elected: keys.store.enable_controller_mode,
+            uses_elections: config.store.enable_controller_mode,
             when_alone,
             lease,
             ..Self::default()
         };
-        set.configure(keys);
-        // What its consumers have not seen is not confirmed yet.
+        gate.configure(config);
+        // Messages that consumers could not see before the restart are not confirmed yet.
         store
             .log()
             .set_dispatch_cap(store.log_store().epochs().and_then(|epochs| epochs.shown));
-        if !keys.is_slave() {
-            set.lead(keys.store.broker_role);
+        if !config.is_slave() {
+            gate.lead(config.store.broker_role);
         }
-        set
+        gate
     }
 
     /// Applies the configuration.
-    pub(crate) fn configure(&mut self, keys: &BrokerConfig) {
+    pub(crate) fn configure(&mut self, config: &BrokerConfig) {
         self.must_restore = self
             .store
             .as_ref()
-            .is_some_and(|store| must_restore(keys, store));
-        let keys = &keys.store;
-        self.root.clone_from(&keys.store_path_root_dir);
-        self.patience = Duration::from_millis(keys.ha_max_time_slave_not_catchup);
-        self.least_if_master = keys.min_in_sync_replicas;
+            .is_some_and(|store| must_restore(config, store));
+        let config = &config.store;
+        self.root.clone_from(&config.store_path_root_dir);
+        self.max_lag = Duration::from_millis(config.ha_max_time_slave_not_catchup);
+        self.min_in_sync_replicas = config.min_in_sync_replicas;
     }
 
     /// How many brokers must be in sync.
-    fn least(&self) -> usize {
+    fn min_in_sync(&self) -> usize {
         if self.role.is_some() {
-            self.least_if_master
+            self.min_in_sync_replicas
         } else {
             1
         }
@@ -99,93 +106,100 @@ impl Set {
 
     /// Whether consumers see only what is confirmed. In an elected set they do under `ASYNC_MASTER` too: a failover gives the
     /// offsets of lost messages to new ones, and a consumer that had read the lost ones would skip these.
-    fn hides(&self) -> bool {
+    fn hides_unconfirmed(&self) -> bool {
         self.role
-            .is_some_and(|role| role == BrokerRole::SyncMaster || self.is_elected)
+            .is_some_and(|role| role == BrokerRole::SyncMaster || self.uses_elections)
     }
 
-    /// This broker is master from now on.
+    /// Called when this broker becomes master.
     pub(crate) fn lead(&mut self, role: BrokerRole) {
         self.role = Some(role);
         let Some(store) = self.store.clone() else {
             return;
         };
-        let shown = store.log().dispatch_limit().get();
-        let now = self.now(&store);
+        let high_watermark = store.log().dispatch_limit().get();
+        let now = self.inputs(&store);
         self.in_sync.begin(&now);
-        if self.hides() {
-            self.in_sync.resume(shown, &now);
+        if self.hides_unconfirmed() {
+            self.in_sync.resume(high_watermark, &now);
         }
-        self.limit = Some(shown).filter(|shown| self.hides() && *shown < now.end);
-        if self.limit.is_none() {
+        self.confirmed_limit = Some(high_watermark)
+            .filter(|high_watermark| self.hides_unconfirmed() && *high_watermark < now.end);
+        if self.confirmed_limit.is_none() {
             // The cap from the time as a slave would hide all new messages.
             store.log().set_dispatch_cap(None);
         }
     }
 
-    /// This broker is a slave from now on. What was hidden stays so until its master confirms it.
+    /// Called when this broker becomes a slave. Hidden messages stay hidden until its master confirms them.
     pub(crate) fn follow(&mut self) {
         self.role = None;
-        self.limit = None;
+        self.confirmed_limit = None;
         self.in_sync = InSync::default();
         self.leases.clear();
         self.update(None);
     }
 
-    /// On a slave: consumers may read up to here; `None`: all of the log.
-    pub(crate) fn master_confirms(&self, confirmed: Option<PhysicalOffset>) {
+    /// On a slave: sets the offset up to which consumers may read; `None`: all of the log.
+    pub(crate) fn set_confirmed_by_master(&self, confirmed: Option<PhysicalOffset>) {
         debug_assert!(self.role.is_none());
         if let Some(store) = &self.store {
             store.log().set_dispatch_cap(confirmed);
         }
     }
 
-    /// See [`InSync::propose`].
+    /// The version of the committed in-sync set, and the slaves that this master wants in it.
     pub(crate) fn propose(&mut self) -> Option<(i64, BTreeSet<i64>)> {
         // A broker that is elected but waits for the end of its lease has no slaves yet, and would propose to remove them all.
         self.role?;
-        self.in_sync.propose(self.least())
+        self.in_sync.propose(self.min_in_sync())
     }
 
-    fn now(&self, store: &Store) -> Now {
-        Now {
+    fn inputs(&self, store: &Store) -> SyncInputs {
+        SyncInputs {
             end: store.log().max_offset().get(),
-            time: self.passed,
-            patience: self.patience,
-            least: self.least(),
+            time: self.running_time,
+            max_lag: self.max_lag,
+            min_in_sync: self.min_in_sync(),
         }
     }
 
-    /// Updates the set for the current time. `heard` is a slave's acknowledgement, if one arrived.
-    pub(crate) fn update(&mut self, heard: Option<(Member, i64)>) {
+    /// Updates the in-sync set and the store for the current time. `ack` is a slave's acknowledgement, if one arrived.
+    pub(crate) fn update(&mut self, ack: Option<(Member, i64)>) {
         let Some(store) = self.store.clone() else {
             return;
         };
         let log = store.log();
-        let looked = self.looked.replace(Instant::now());
-        self.passed += looked.map_or(Duration::ZERO, |then| then.elapsed().min(LONGEST_STEP));
-        let now = self.now(&store);
-        match heard {
-            Some((member, end)) if self.role.is_some() => self.in_sync.hears(member, end, &now),
-            _ => self.in_sync.pass(&now),
+        let last_update = self.last_update.replace(Instant::now());
+        self.running_time +=
+            last_update.map_or(Duration::ZERO, |then| then.elapsed().min(MAX_TIME_STEP));
+        let now = self.inputs(&store);
+        match ack {
+            Some((member, end)) if self.role.is_some() => {
+                self.in_sync.record_ack(member, end, &now)
+            }
+            _ => self.in_sync.update(&now),
         }
-        let mut limit = self.in_sync.limit(self.least()).filter(|_| self.hides());
-        if let (None, Some(confirmed)) = (self.limit, limit) {
+        let mut limit = self
+            .in_sync
+            .confirmed_limit(self.min_in_sync())
+            .filter(|_| self.hides_unconfirmed());
+        if let (None, Some(confirmed)) = (self.confirmed_limit, limit) {
             log.set_dispatch_cap(Some(PhysicalOffset(confirmed)));
-            // More may have been shown before.
+            // There was no limit until now, so consumers may have read up to the end of the log.
             self.in_sync.confirm(log.max_offset().get());
-            limit = self.in_sync.limit(self.least());
+            limit = self.in_sync.confirmed_limit(self.min_in_sync());
         }
-        if limit != self.limit {
+        if limit != self.confirmed_limit {
             log.set_dispatch_cap(limit.map(PhysicalOffset));
-            self.limit = limit;
+            self.confirmed_limit = limit;
         }
         if self.role.is_some() {
             minimq_store::internal::raise_confirmed(&store, limit.unwrap_or(now.end));
         }
-        let reason = self.why_shut();
-        if self.shut_since.is_some() != reason.is_some() {
-            self.shut_since = reason.is_some().then(Instant::now);
+        let reason = self.refusal_reason();
+        if self.refusing_sends_since.is_some() != reason.is_some() {
+            self.refusing_sends_since = reason.is_some().then(Instant::now);
             let refusal = reason.map(|reason| Refusal {
                 path: self.root.clone(),
                 reason,
@@ -196,7 +210,7 @@ impl Set {
     }
 
     /// Why no messages are accepted.
-    fn why_shut(&self) -> Option<String> {
+    fn refusal_reason(&self) -> Option<String> {
         let now = boot_time();
         let is_silent = |id: &i64| self.leases.get(id).is_none_or(|until| *until <= now);
         if self.role.is_some()
@@ -207,23 +221,23 @@ impl Set {
                  goes on when that broker answers, or when the name servers have removed it from the in-sync set"
             ));
         }
-        let there = self.in_sync.brokers();
-        let least = self.least();
-        if self.must_restore && there >= least {
+        let in_sync_count = self.in_sync.broker_count();
+        let min_in_sync = self.min_in_sync();
+        if self.must_restore && in_sync_count >= min_in_sync {
             return Some("after a power cut, this master first asks its slaves for its last messages: try again in a few seconds".into());
         }
-        (there < least).then(|| {
+        (in_sync_count < min_in_sync).then(|| {
             format!(
-                "{there} of {least} brokers are in sync (minInSyncReplicas): more slaves must be connected, and have all messages"
+                "{in_sync_count} of {min_in_sync} brokers are in sync (minInSyncReplicas): more slaves must be connected, and have all messages"
             )
         })
     }
 
-    /// A slave answers what was sent at `time`, ms since the start of this machine. So it does not become master for a while.
+    /// Renews the lease from a slave that has acknowledged the frame sent at `time` (ms since this machine booted).
     pub(crate) fn renew_lease(&mut self, member: Member, time: i64) {
         let sent = Duration::from_millis(u64::try_from(time).unwrap_or(0));
         self.leases
-            .insert(member.broker_id, sent + relied_on(self.lease));
+            .insert(member.broker_id, sent + usable_lease(self.lease));
     }
 
     /// The time until the first of the running leases ends.
@@ -237,41 +251,45 @@ impl Set {
     }
 
     pub(super) fn is_isolated(&self) -> bool {
-        self.least() > 1 && self.lease_left().is_none()
+        self.min_in_sync() > 1 && self.lease_left().is_none()
     }
 
     pub(crate) fn in_sync(&mut self) -> &mut InSync {
         &mut self.in_sync
     }
 
-    /// Whether this set decides when a send is complete. Otherwise only a slave of RocketMQ can.
+    /// Whether the in-sync set decides when a send is complete. Otherwise only a RocketMQ slave can complete it.
     pub(crate) fn is_waited_for(&self) -> bool {
         !self.in_sync.is_alone() || self.needs_no_slave()
     }
 
-    /// A master that has stepped down has no slaves either, but must not confirm anything.
+    /// Whether sends succeed without a slave. False after a step-down, when this broker has no slaves either, but must
+    /// not confirm anything.
     fn needs_no_slave(&self) -> bool {
-        self.when_alone == WhenAlone::Succeeds && self.role.is_some() && self.least() == 1
+        self.when_alone == WhenAlone::Succeeds && self.role.is_some() && self.min_in_sync() == 1
     }
 
     /// The offset up to which enough members have the log.
-    pub(crate) fn copied(&self) -> i64 {
+    pub(crate) fn replicated_offset(&self) -> i64 {
         if self.needs_no_slave() {
-            return self.in_sync.limit(self.least()).unwrap_or(i64::MAX);
+            return self
+                .in_sync
+                .confirmed_limit(self.min_in_sync())
+                .unwrap_or(i64::MAX);
         }
-        self.in_sync.copied(self.least())
+        self.in_sync.replicated_offset(self.min_in_sync())
     }
 
-    /// Consumers see the log up to here; `None`: all of it.
-    pub(crate) fn limit(&self) -> Option<i64> {
+    /// The offset up to which consumers may read; `None`: no limit.
+    pub(crate) fn confirmed_limit(&self) -> Option<i64> {
         match (self.role, &self.store) {
             // A master that has stepped down may still write to a slave, and must not confirm the rest of its log.
             (None, Some(store)) => Some(store.log().dispatch_limit().get()),
-            _ => self.limit,
+            _ => self.confirmed_limit,
         }
     }
 
-    pub(crate) fn has(&self, member: Member) -> bool {
+    pub(crate) fn is_in_sync(&self, member: Member) -> bool {
         self.in_sync.members().any(|other| other == member)
     }
 }
@@ -282,13 +300,13 @@ mod tests {
 
     #[test]
     fn an_elected_broker_proposes_nothing_before_it_leads() {
-        let mut set = Set::default();
-        set.in_sync().agree(1, [1, 2].into());
-        set.in_sync().pass(&Now {
+        let mut set = ReplicationGate::default();
+        set.in_sync().apply_committed(1, [1, 2].into());
+        set.in_sync().update(&SyncInputs {
             end: 0,
             time: Duration::from_secs(6),
-            patience: Duration::from_secs(3),
-            least: 1,
+            max_lag: Duration::from_secs(3),
+            min_in_sync: 1,
         });
         assert_eq!(set.propose(), None);
         assert!(!set.in_sync().proposes_change());

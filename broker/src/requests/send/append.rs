@@ -75,11 +75,11 @@ async fn wait_until_ready(broker: &Broker, pending_queues: &mut Lanes) {
 /// With quick failover, any stall ends the master's short lease, and a new master has no slaves for a moment. The store refuses
 /// appends meanwhile. Sends wait for such a gap to end, but not through a long outage.
 async fn wait_for_slaves(broker: &Broker) {
-    let Some(since) = broker.slaves.shut_since() else {
+    let Some(since) = broker.slaves.refusing_sends_since() else {
         return;
     };
     while since.elapsed() < broker.timings.hold
-        && broker.slaves.shut_since().is_some()
+        && broker.slaves.refusing_sends_since().is_some()
         && !broker.stopping.is_cancelled()
     {
         tokio::time::sleep(Duration::from_millis(10)).await;
