@@ -200,7 +200,7 @@ impl Broker {
         if !broker.config.get().is_slave() {
             broker.catalog.wait_until_caught_up(CATALOG_PATIENCE).await;
         }
-        broker.registrar.registered_at_start().await;
+        broker.registrar.wait_for_first_registration().await;
         // Until the other sets have answered, a new group would start at the first message.
         let told = broker.registration.told.get();
         broker.positions.new_sets.wait_for_discovery(told).await;

@@ -1,4 +1,6 @@
-//! What routes show of a set that is draining or retired.
+//! Adjusts the topics that a broker registers at the name servers while its broker set (a master and its slaves) is
+//! being taken out of service. A draining set is read-only in the routes, except for its groups' retry and dead-letter
+//! topics. A retired set is neither readable nor writable.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,15 +10,15 @@ use minimq_protocol::body::FullTopic;
 use minimq_protocol::internal::catalog::entries::SetState;
 use minimq_protocol::{name, perm};
 
-/// Changes the topics of a registration, and leaves the stored ones as they are.
-pub(super) fn mask(topics: &mut BTreeMap<String, FullTopic>, state: SetState) {
+/// Restricts the topics of a registration according to `state`. The broker's stored topics are not changed.
+pub(super) fn restrict_topics(topics: &mut BTreeMap<String, FullTopic>, state: SetState) {
     if state == SetState::Active {
         return;
     }
     let is_retired = state == SetState::Retired;
     // A registration of one topic must not become an empty one, which would count as the whole table.
     if topics.len() > 1 {
-        // Proxies create topics at all sets that have the template.
+        // Hide the auto-create template, because proxies create topics at all sets that have it.
         topics.remove(name::AUTO_CREATE_TOPIC);
         topics.retain(|topic, _| !is_retired || name::is_system_topic(topic));
     }
@@ -26,7 +28,7 @@ pub(super) fn mask(topics: &mut BTreeMap<String, FullTopic>, state: SetState) {
     {
         let topic = Arc::make_mut(&mut topic.base);
         topic.perm &= if is_retired { 0 } else { !perm::WRITE };
-        // Producers with strict order go by the count alone, and `addWritePerm` restores the permission.
+        // Clear the queue count too: strictly ordered producers ignore the permission, and `addWritePerm` restores it.
         topic.write_queue_nums = 0;
     }
 }

@@ -2,8 +2,8 @@
 //! name server is back.
 
 mod draining;
+mod duplicate_master;
 mod name_servers;
-mod rival;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -38,16 +38,16 @@ use crate::log::Log;
 use crate::metadata::Registration;
 use crate::state::{Change, TopicTable};
 
-use name_servers::{End, FIRST_PATIENCE, NameServers};
+use name_servers::{CallOutcome, FIRST_ANSWER_TIMEOUT, NameServers};
 
-/// How long the unregistration of a name server may take.
+/// Timeout for unregistering from the name servers.
 const UNREGISTER_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long a stop waits for the answers to registrations that are under way.
+/// How long a shutdown waits for the answers to registrations in flight.
 const LAST_ANSWERS_TIMEOUT: Duration = Duration::from_secs(1);
 /// Pause between attempts to reach a name server whose connection has ended.
-const RECONNECT_PAUSE: Duration = Duration::from_millis(250);
+const RECONNECT_BACKOFF: Duration = Duration::from_millis(250);
 /// A longer registration is compressed. Name servers take frames of 16 MiB, which about 100,000 topics fill.
-const LONGEST_PLAIN: usize = 8 << 20;
+const MAX_UNCOMPRESSED_LEN: usize = 8 << 20;
 
 /// The topics and filter servers of a registration, encoded.
 #[derive(Clone)]
@@ -75,14 +75,14 @@ pub(crate) struct Registrar {
     pub(crate) settings_changed: Arc<Notify>,
     pub(crate) stopping: CancellationToken,
     pub(crate) tasks: TaskTracker,
-    /// Locked as long as registrations may be under way.
+    /// Locked as long as registrations may be in flight.
     pub(crate) registering: Mutex<()>,
 }
 
 impl Registrar {
     /// Waits until the broker is registered for the first time, but only briefly for a name server that hangs.
     /// Afterwards clients find this broker.
-    pub(crate) async fn registered_at_start(self: &Arc<Self>) {
+    pub(crate) async fn wait_for_first_registration(self: &Arc<Self>) {
         if name_servers_of(&self.config.get()).is_empty() {
             tracing::warn!(
                 "no name server is configured (namesrvAddr): clients cannot find this broker"
@@ -99,12 +99,13 @@ impl Registrar {
         // With elections, the broker registers when the name servers have decided on its role.
         if !self.role.uses_elections() {
             self.registration
-                .told_within(FIRST_PATIENCE, &self.stopping)
+                .told_within(FIRST_ANSWER_TIMEOUT, &self.stopping)
                 .await;
         }
     }
 
-    /// Only warns, because the address may work from outside alone.
+    /// Tries to connect to this broker's advertised address. A failure is only a warning, because the address may be
+    /// reachable only from outside.
     async fn check_advertised_address(&self) {
         let address = &self.identity.address;
         let dialled = tokio::time::timeout(
@@ -137,14 +138,14 @@ impl Registrar {
 
     /// Starts calls until the broker stops. Each name server gets its next registration when it has answered the previous
     /// one. The start counts as the first change.
-    async fn register_changes(self: &Arc<Self>, calls: &mut JoinSet<(String, End)>) {
+    async fn register_changes(self: &Arc<Self>, calls: &mut JoinSet<(String, CallOutcome)>) {
         let mut servers = NameServers::default();
         let mut watched = BTreeSet::new();
-        let mut returns = JoinSet::new();
+        let mut reconnects = JoinSet::new();
         let mut last_period = Instant::now();
         servers.set(name_servers_of(&self.config.get()));
         loop {
-            // Its number in the route depends on its role.
+            // Wait for the role, on which the registered `brokerId` depends.
             if self
                 .stopping
                 .run_until_cancelled(self.role.wait_until_known())
@@ -153,46 +154,47 @@ impl Registrar {
             {
                 return;
             }
-            let news = self.registration.news.lock().clone();
+            let recent = self.registration.news.lock().clone();
             let now = Instant::now();
-            let whole = Arc::new(OnceCell::new());
-            for (server, lacked) in servers.call(news.changes, now) {
-                let topics = lacked.and_then(|count| news.last(count));
-                calls.spawn(self.clone().tell_each(
+            let full_body = Arc::new(OnceCell::new());
+            for (server, missing_changes) in servers.start_due_calls(recent.changes, now) {
+                let topics = missing_changes.and_then(|count| recent.last(count));
+                calls.spawn(self.clone().send_registrations(
                     server,
                     topics.unwrap_or_default(),
-                    whole.clone(),
+                    full_body.clone(),
                 ));
             }
-            let told = servers.told(news.changes, now);
+            let sent_up_to = servers.sent_to_all(recent.changes, now);
             self.registration
                 .told
-                .set(told.max(self.registration.told.get()));
+                .set(sent_up_to.max(self.registration.told.get()));
             let next_period = last_period + self.registration_period();
             let deadline = servers.next_deadline().unwrap_or(next_period);
             tokio::select! {
                 biased;
                 // Changes during the stop are not sent, because the broker unregisters itself.
                 () = self.stopping.cancelled() => return,
-                Some(Ok((server, end))) = calls.join_next() => {
-                    servers.ended(&server, end, Instant::now());
-                    if end != End::Silence && watched.insert(server.clone()) {
-                        returns.spawn(self.clone().until_back(server));
+                Some(Ok((server, outcome))) = calls.join_next() => {
+                    servers.finish_call(&server, outcome, Instant::now());
+                    if outcome != CallOutcome::NoAnswer && watched.insert(server.clone()) {
+                        reconnects.spawn(self.clone().wait_for_reconnect(server));
                     }
                 }
-                Some(Ok(server)) = returns.join_next() => {
+                Some(Ok(server)) = reconnects.join_next() => {
                     watched.remove(&server);
-                    servers.forgot(&server);
+                    servers.mark_unregistered(&server);
                 }
                 () = self.registration.changed.notified() => {}
                 () = self.settings_changed.notified() => servers.set(name_servers_of(&self.config.get())),
                 () = tokio::time::sleep_until(next_period) => {
                     last_period = Instant::now();
-                    // Only the answer to a registration has the time of a name server.
+                    // Suspended expiry needs the time of a name server, which only the answer to a registration
+                    // carries.
                     if self.config.get().broker.force_register || self.log.expiry_clock.suspension_reason().is_some() {
                         self.registration.changed();
                     } else {
-                        self.tasks.spawn(self.clone().tell_if_versions_differ());
+                        self.tasks.spawn(self.clone().register_if_versions_differ());
                     }
                 }
                 () = tokio::time::sleep_until(deadline) => {}
@@ -202,12 +204,12 @@ impl Registrar {
 
     /// Returns when the connection to a name server has ended, and there is a new one. The name server has then
     /// forgotten this broker, whether it was restarted or not.
-    async fn until_back(self: Arc<Self>, server: String) -> String {
+    async fn wait_for_reconnect(self: Arc<Self>, server: String) -> String {
         if let Some(connection) = self.client.connection(&server) {
             connection.closed().await;
         }
         loop {
-            tokio::time::sleep(RECONNECT_PAUSE).await;
+            tokio::time::sleep(RECONNECT_BACKOFF).await;
             if !name_servers_of(&self.config.get()).contains(&server)
                 || self.client.connect(&server).await.is_ok()
             {
@@ -222,7 +224,7 @@ impl Registrar {
             .max(self.timings.shortest_registration)
     }
 
-    async fn tell_if_versions_differ(self: Arc<Self>) {
+    async fn register_if_versions_differ(self: Arc<Self>) {
         let differs = tokio::select! {
             () = self.stopping.cancelled() => false,
             differs = self.version_differs() => differs,
@@ -232,7 +234,7 @@ impl Registrar {
         }
     }
 
-    /// A name server, which may take `registerBrokerTimeoutMills` for an answer.
+    /// The call target for a name server, with `registerBrokerTimeoutMills` as its timeout.
     fn target<'a>(&self, server: &'a str) -> Target<'a> {
         let timeout = self.config.get().broker.register_broker_timeout_mills;
         Target::new(server, Duration::from_millis(timeout.max(100) as u64))
@@ -243,32 +245,39 @@ impl Registrar {
         let servers = name_servers_of(&self.config.get());
         let calls = servers
             .iter()
-            .map(|server| log_silence(server, call(self.target(server))));
+            .map(|server| warn_if_unanswered(server, call(self.target(server))));
         futures_util::future::join_all(calls).await
     }
 
     /// Sends a name server these topics one by one; without any, the whole table.
-    async fn tell_each(
+    async fn send_registrations(
         self: Arc<Self>,
         server: String,
         mut topics: Vec<Arc<TopicConfig>>,
-        whole: Arc<OnceCell<Body>>,
-    ) -> (String, End) {
+        full_body: Arc<OnceCell<Body>>,
+    ) -> (String, CallOutcome) {
         loop {
-            let end = self.tell(&server, topics.pop(), &whole).await;
-            if topics.is_empty() || end != (End::Answered { takes_parts: true }) {
-                return (server, end);
+            let outcome = self
+                .send_registration(&server, topics.pop(), &full_body)
+                .await;
+            if topics.is_empty()
+                || outcome
+                    != (CallOutcome::Answered {
+                        accepts_single_topic: true,
+                    })
+            {
+                return (server, outcome);
             }
         }
     }
 
-    /// Sends a name server one topic, or all of them. `whole` is computed once for all name servers.
-    async fn tell(
+    /// Sends a name server one topic, or all of them. `full_body` is computed once for all name servers.
+    async fn send_registration(
         self: &Arc<Self>,
         server: &str,
         topic: Option<Arc<TopicConfig>>,
-        whole: &OnceCell<Body>,
-    ) -> End {
+        full_body: &OnceCell<Body>,
+    ) -> CallOutcome {
         // Uses the present state of the topic, so that a deleted topic does not come back.
         let topic = topic.and_then(|topic| self.topics.get(&topic.topic_name));
         let body = match &topic {
@@ -280,22 +289,22 @@ impl Registrar {
                     let make = move || registrar.encode(registrar.log.routed_topics());
                     in_thread(make).await
                 };
-                match whole.get_or_try_init(make).await {
+                match full_body.get_or_try_init(make).await {
                     Ok(body) => body.clone(),
-                    Err(_) => return End::Silence,
+                    Err(_) => return CallOutcome::NoAnswer,
                 }
             }
         };
         if self.stopping.is_cancelled() {
-            return End::Silence;
+            return CallOutcome::NoAnswer;
         }
-        let Ok(answer) = log_silence(server, self.register(server, body)).await else {
+        let Ok(answer) = warn_if_unanswered(server, self.register(server, body)).await else {
             self.registration
                 .note(server, Some("it does not answer".to_owned()));
-            return End::Silence;
+            return CallOutcome::NoAnswer;
         };
         if answer.refusal.is_some() && topic.is_some() {
-            return End::PartRefused;
+            return CallOutcome::SingleTopicRefused;
         }
         let refusal = answer.refusal.as_ref().map(|(_, remark)| remark.clone());
         if refusal.is_none() {
@@ -313,34 +322,37 @@ impl Registrar {
             self.tasks.spawn(async move {
                 registrar
                     .stopping
-                    .run_until_cancelled(registrar.look_for_rival(replaced))
+                    .run_until_cancelled(registrar.check_for_duplicate_master(replaced))
                     .await
             });
         }
         if let Some((code, remark)) = &answer.refusal {
             tracing::warn!(server, code, remark, "registration refused");
         } else if self.config.get().is_slave() {
-            // Its topics are a copy of its master's, ordered or not.
+            // A slave ignores the list of ordered topics: its topics are a copy of its master's.
             if !self.role.uses_elections() {
                 self.master
                     .update_from_registration(&answer, &self.identity.address);
             }
         } else if let Some(ordered) = &answer.ordered {
-            self.take_over_order(topic.as_deref(), ordered);
+            self.apply_ordered_topics(topic.as_deref(), ordered);
         }
-        let takes_parts = answer.takes_parts;
-        End::Answered { takes_parts }
+        let accepts_single_topic = answer.takes_parts;
+        CallOutcome::Answered {
+            accepts_single_topic,
+        }
     }
 
-    /// Which topics are ordered is kept by the name servers.
-    fn take_over_order(
+    /// Updates the `order` flag of the `registered` topic, or of all topics, from the name server's list, which is
+    /// authoritative.
+    fn apply_ordered_topics(
         self: &Arc<Self>,
-        told: Option<&TopicConfig>,
+        registered: Option<&TopicConfig>,
         ordered: &BTreeMap<String, String>,
     ) {
         let differs =
             |topic: &Arc<TopicConfig>| topic.order != ordered.contains_key(&topic.topic_name);
-        let mut topics = match told {
+        let mut topics = match registered {
             Some(topic) => self
                 .topics
                 .get(&topic.topic_name)
@@ -354,11 +366,11 @@ impl Registrar {
         }
         let written = self.log.writer().and_then(|mut writer| {
             let version = self.topics.version().next(self.clock.now_ms());
-            let now = topics
+            let current = topics
                 .iter()
                 .filter_map(|topic| self.topics.get(&topic.topic_name))
                 .filter(differs);
-            let changed = now.map(|topic| TopicConfig {
+            let changed = current.map(|topic| TopicConfig {
                 order: !topic.order,
                 ..(*topic).clone()
             });
@@ -374,17 +386,18 @@ impl Registrar {
     fn encode(&self, mut topics: FullTopicTable) -> Body {
         let config = self.config.to_arc();
         // A single topic is not compressed.
-        let is_asked = config.broker.compressed_register && topics.topic_config_table.len() > 1;
+        let wants_compression =
+            config.broker.compressed_register && topics.topic_config_table.len() > 1;
         mask_permissions(&mut topics.topic_config_table, &config);
         if let Some(set) = self.log.tables().catalog.set(&self.identity.name) {
-            draining::mask(&mut topics.topic_config_table, set.state);
+            draining::restrict_topics(&mut topics.topic_config_table, set.state);
         }
         let body = FullRegistration {
             filter_server_list: self.filter_servers.addresses(),
             topics,
         };
-        let plain = (!is_asked).then(|| body.to_wire());
-        let plain = plain.filter(|bytes| bytes.len() <= LONGEST_PLAIN);
+        let plain = (!wants_compression).then(|| body.to_wire());
+        let plain = plain.filter(|bytes| bytes.len() <= MAX_UNCOMPRESSED_LEN);
         let is_compressed = plain.is_none();
         let bytes = plain.unwrap_or_else(|| body.to_compressed());
         Body {
@@ -408,13 +421,13 @@ impl Registrar {
         };
         let master_epoch =
             (self.role.uses_elections() && header.broker_id == 0).then(|| self.role.epoch());
-        let keys = self.config.get();
+        let config = self.config.get();
         let extras = RegistrationExtras {
             fingerprint: &identity.fingerprint,
             master_epoch,
-            master_address: keys.store.master_address.as_deref(),
-            admits_anybody: keys.admits_anybody(),
-            access_address: keys
+            master_address: config.store.master_address.as_deref(),
+            admits_anybody: config.admits_anybody(),
+            access_address: config
                 .server
                 .access_address
                 .as_ref()
@@ -426,7 +439,7 @@ impl Registrar {
 
     /// Whether a name server has other versions of this broker's topics.
     async fn version_differs(self: &Arc<Self>) -> bool {
-        let own = self.topics.version();
+        let local_version = self.topics.version();
         let identity = &self.identity;
         let address = self.identity.address_in_routes(&self.config.get());
         let header = QueryDataVersionRequest {
@@ -436,7 +449,7 @@ impl Registrar {
             broker_id: self.config.get().broker.broker_id,
         };
         let outcomes = self
-            .call_all(|server| self.peers.version_differs(server, &header, own))
+            .call_all(|server| self.peers.version_differs(server, &header, local_version))
             .await;
         // A server that did not answer may have been restarted.
         outcomes
@@ -481,8 +494,8 @@ fn mask_permissions(topics: &mut BTreeMap<String, FullTopic>, config: &BrokerCon
     }
 }
 
-/// Waits for a call to a name server.
-async fn log_silence<T>(server: &str, call: Call<T>) -> Result<T, PeerError> {
+/// Awaits a call to a name server, and logs a warning if there is no answer.
+async fn warn_if_unanswered<T>(server: &str, call: Call<T>) -> Result<T, PeerError> {
     let outcome = call.await;
     if let Err(PeerError::Call(error)) = &outcome {
         tracing::warn!(server, %error, "the name server does not answer");

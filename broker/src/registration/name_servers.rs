@@ -1,5 +1,6 @@
-//! Records which changes each name server knows, and for which name servers a change waits. Makes no calls and reads no
-//! clock.
+//! Schedules a broker's registrations. Changes of its topics are numbered; this file tracks the last change that each
+//! name server was sent, when to retry, and which name servers are responsive enough for a change to wait for them. It
+//! makes no calls and reads no clock.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,11 +9,11 @@ use tokio::time::Instant;
 
 use crate::metadata::PATIENCE;
 
-/// The same for a name server that has not answered yet: a start waits longer.
-pub(super) const FIRST_PATIENCE: Duration = Duration::from_secs(3);
+/// How long a change waits for a name server that has never answered, as at startup. Longer than the usual wait.
+pub(super) const FIRST_ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Seconds until a name server that did not answer is called again. After these, the periodic registration does it.
-const RETRY_AFTER: [u64; 4] = [1, 2, 4, 8];
+const RETRY_BACKOFF_SECS: [u64; 4] = [1, 2, 4, 8];
 
 /// The configured name servers.
 #[derive(Debug, Default)]
@@ -20,52 +21,50 @@ pub(super) struct NameServers(BTreeMap<String, NameServer>);
 
 #[derive(Debug, Default)]
 struct NameServer {
-    /// Number of the last change that it was sent, whether it answered or not.
-    told: u64,
-    call: Option<Call>,
-    /// It did not answer, or not in time: changes do not wait for it until it answers again.
+    /// Number of the last change that was sent to the server, whether it answered or not.
+    last_sent_change: u64,
+    in_flight: Option<Call>,
+    /// The server did not answer in time: changes do not wait for it until it answers again.
     is_silent: bool,
-    /// It has registered this broker before.
+    /// The server has answered a registration before.
     has_answered: bool,
-    /// It accepts a registration with a single topic.
-    takes_parts: bool,
-    /// Number of calls in a row that it did not answer.
+    accepts_single_topic: bool,
+    /// Number of unanswered calls in a row.
     missed: usize,
-    /// When it is called again even without a change.
+    /// When the server is called again even without a change.
     retry_at: Option<Instant>,
 }
 
 #[derive(Debug)]
 struct Call {
-    begun: Instant,
+    started: Instant,
     /// Number of the last change that the call contains.
     changes: u64,
 }
 
 impl NameServer {
     /// When changes stop waiting for the answer.
-    fn given_up_at(&self) -> Option<Instant> {
-        let patience = if self.has_answered {
+    fn wait_deadline(&self) -> Option<Instant> {
+        let timeout = if self.has_answered {
             PATIENCE
         } else {
-            FIRST_PATIENCE
+            FIRST_ANSWER_TIMEOUT
         };
-        let call = self.call.as_ref().filter(|_| !self.is_silent)?;
-        Some(call.begun + patience)
+        let call = self.in_flight.as_ref().filter(|_| !self.is_silent)?;
+        Some(call.started + timeout)
     }
 }
 
 /// How a call ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum End {
-    /// No answer.
-    Silence,
-    /// It refuses a registration with a single topic, at least for now.
-    PartRefused,
-    /// It has registered the change, or refuses it.
+pub(super) enum CallOutcome {
+    NoAnswer,
+    /// The server refuses a registration with a single topic, at least for now.
+    SingleTopicRefused,
+    /// The server has registered the change, or refused it.
     Answered {
-        /// It accepts a registration with a single topic.
-        takes_parts: bool,
+        /// The server accepts a registration with a single topic.
+        accepts_single_topic: bool,
     },
 }
 
@@ -80,66 +79,76 @@ impl NameServers {
 
     /// The name servers to call now: those without a running call that lack changes or are due for a retry. For each,
     /// how many changes it lacks; `None` if it needs the whole table anyway.
-    pub(super) fn call(&mut self, changes: u64, now: Instant) -> Vec<(String, Option<u64>)> {
+    pub(super) fn start_due_calls(
+        &mut self,
+        changes: u64,
+        now: Instant,
+    ) -> Vec<(String, Option<u64>)> {
         let mut called = Vec::new();
         for (name, server) in &mut self.0 {
             let is_due = server.retry_at.is_some_and(|at| at <= now);
-            if server.call.is_none() && (server.told < changes || is_due) {
+            if server.in_flight.is_none() && (server.last_sent_change < changes || is_due) {
                 server.retry_at = None;
-                server.call = Some(Call {
-                    begun: now,
+                server.in_flight = Some(Call {
+                    started: now,
                     changes,
                 });
-                let lacked = changes - server.told;
-                called.push((name.clone(), server.takes_parts.then_some(lacked)));
+                let missing = changes - server.last_sent_change;
+                called.push((name.clone(), server.accepts_single_topic.then_some(missing)));
             }
         }
         called
     }
 
-    /// A call has ended.
-    pub(super) fn ended(&mut self, name: &str, end: End, now: Instant) {
+    /// Records the outcome of a call, and schedules a retry if it was not answered.
+    pub(super) fn finish_call(&mut self, name: &str, outcome: CallOutcome, now: Instant) {
         let Some(server) = self.0.get_mut(name) else {
             return;
         };
-        let Some(call) = server.call.take() else {
+        let Some(call) = server.in_flight.take() else {
             return;
         };
-        server.is_silent = end == End::Silence;
-        server.takes_parts = end == End::Answered { takes_parts: true };
+        server.is_silent = outcome == CallOutcome::NoAnswer;
+        server.accepts_single_topic = outcome
+            == CallOutcome::Answered {
+                accepts_single_topic: true,
+            };
         server.has_answered |= !server.is_silent;
         if server.is_silent {
-            let pause = RETRY_AFTER.get(server.missed);
-            server.retry_at = pause.map(|seconds| now + Duration::from_secs(*seconds));
+            let backoff = RETRY_BACKOFF_SECS.get(server.missed);
+            server.retry_at = backoff.map(|seconds| now + Duration::from_secs(*seconds));
             server.missed += 1;
         } else {
             server.missed = 0;
         }
-        if end != End::PartRefused {
-            server.told = call.changes;
+        if outcome != CallOutcome::SingleTopicRefused {
+            server.last_sent_change = call.changes;
         }
     }
 
-    /// A name server has lost the registration, and needs a whole one.
-    pub(super) fn forgot(&mut self, name: &str) {
+    /// Records that a name server has lost the registration, and needs all topics again.
+    pub(super) fn mark_unregistered(&mut self, name: &str) {
         if let Some(server) = self.0.get_mut(name) {
-            server.told = 0;
-            server.takes_parts = false;
+            server.last_sent_change = 0;
+            server.accepts_single_topic = false;
         }
     }
 
-    /// Number of the last change that is known to all name servers that changes wait for; `changes` if there are none.
-    pub(super) fn told(&mut self, changes: u64, now: Instant) -> u64 {
+    /// Number of the last change that all responsive name servers were sent; `changes` if none is responsive.
+    pub(super) fn sent_to_all(&mut self, changes: u64, now: Instant) -> u64 {
         for server in self.0.values_mut() {
-            server.is_silent |= server.given_up_at().is_some_and(|at| at <= now);
+            server.is_silent |= server.wait_deadline().is_some_and(|at| at <= now);
         }
-        let up = self.0.values().filter(|server| !server.is_silent);
-        up.map(|server| server.told).min().unwrap_or(changes)
+        let responsive = self.0.values().filter(|server| !server.is_silent);
+        responsive
+            .map(|server| server.last_sent_change)
+            .min()
+            .unwrap_or(changes)
     }
 
-    /// When a retry is due, or [`NameServers::told`] may change without an answer.
+    /// When the next retry is due, or the wait for an answer times out.
     pub(super) fn next_deadline(&self) -> Option<Instant> {
-        let deadline = |server: &NameServer| server.retry_at.or(server.given_up_at());
+        let deadline = |server: &NameServer| server.retry_at.or(server.wait_deadline());
         self.0.values().filter_map(deadline).min()
     }
 }
@@ -148,8 +157,12 @@ impl NameServers {
 mod tests {
     use super::*;
 
-    const KNOWS: End = End::Answered { takes_parts: false };
-    const TAKES_PARTS: End = End::Answered { takes_parts: true };
+    const KNOWS: CallOutcome = CallOutcome::Answered {
+        accepts_single_topic: false,
+    };
+    const TAKES_PARTS: CallOutcome = CallOutcome::Answered {
+        accepts_single_topic: true,
+    };
 
     fn servers(names: &[&str]) -> NameServers {
         let mut servers = NameServers::default();
@@ -166,43 +179,51 @@ mod tests {
     fn a_change_waits_for_name_servers_that_answer_and_only_briefly_for_others() {
         let mut servers = servers(&["a", "b"]);
         let start = Instant::now();
-        assert_eq!(names(servers.call(1, start)), "a b");
-        servers.ended("a", KNOWS, start);
-        servers.ended("b", KNOWS, start);
-        assert_eq!(servers.told(1, start), 1);
+        assert_eq!(names(servers.start_due_calls(1, start)), "a b");
+        servers.finish_call("a", KNOWS, start);
+        servers.finish_call("b", KNOWS, start);
+        assert_eq!(servers.sent_to_all(1, start), 1);
 
         // b hangs.
-        assert_eq!(names(servers.call(2, start)), "a b");
-        assert_eq!(servers.told(2, start), 1);
-        servers.ended("a", KNOWS, start);
-        assert_eq!(servers.told(2, start), 1);
+        assert_eq!(names(servers.start_due_calls(2, start)), "a b");
+        assert_eq!(servers.sent_to_all(2, start), 1);
+        servers.finish_call("a", KNOWS, start);
+        assert_eq!(servers.sent_to_all(2, start), 1);
         assert_eq!(servers.next_deadline(), Some(start + PATIENCE));
-        assert_eq!(servers.told(2, start + PATIENCE), 2);
+        assert_eq!(servers.sent_to_all(2, start + PATIENCE), 2);
         // The next change does not wait for it at all, nor does it for the end of that call.
         let later = start + PATIENCE;
-        assert_eq!(names(servers.call(3, later)), "a");
-        servers.ended("a", KNOWS, start);
-        assert_eq!(servers.told(3, later), 3);
+        assert_eq!(names(servers.start_due_calls(3, later)), "a");
+        servers.finish_call("a", KNOWS, start);
+        assert_eq!(servers.sent_to_all(3, later), 3);
         // When it is back, it gets the changes that it has missed, and changes wait for it again.
-        servers.ended("b", KNOWS, start);
-        assert_eq!(servers.told(3, later), 2);
-        assert_eq!(names(servers.call(3, later)), "b");
-        servers.ended("b", KNOWS, start);
-        assert_eq!(servers.told(3, later), 3);
+        servers.finish_call("b", KNOWS, start);
+        assert_eq!(servers.sent_to_all(3, later), 2);
+        assert_eq!(names(servers.start_due_calls(3, later)), "b");
+        servers.finish_call("b", KNOWS, start);
+        assert_eq!(servers.sent_to_all(3, later), 3);
     }
 
     #[test]
     fn a_name_server_that_is_down_is_called_again_at_the_next_change() {
         let mut servers = servers(&["a"]);
         let now = Instant::now();
-        assert_eq!(names(servers.call(1, now)), "a");
-        assert_eq!(servers.told(1, now + PATIENCE), 0, "a start waits longer");
-        assert_eq!(servers.told(1, now + FIRST_PATIENCE), 1);
-        servers.ended("a", End::Silence, now);
-        assert_eq!(servers.told(1, now), 1);
-        assert_eq!(names(servers.call(1, now)), "");
-        assert_eq!(names(servers.call(2, now)), "a");
-        assert_eq!(NameServers::default().told(7, now), 7, "nobody to tell");
+        assert_eq!(names(servers.start_due_calls(1, now)), "a");
+        assert_eq!(
+            servers.sent_to_all(1, now + PATIENCE),
+            0,
+            "a start waits longer"
+        );
+        assert_eq!(servers.sent_to_all(1, now + FIRST_ANSWER_TIMEOUT), 1);
+        servers.finish_call("a", CallOutcome::NoAnswer, now);
+        assert_eq!(servers.sent_to_all(1, now), 1);
+        assert_eq!(names(servers.start_due_calls(1, now)), "");
+        assert_eq!(names(servers.start_due_calls(2, now)), "a");
+        assert_eq!(
+            NameServers::default().sent_to_all(7, now),
+            7,
+            "nobody to tell"
+        );
     }
 
     #[test]
@@ -211,19 +232,26 @@ mod tests {
         let mut now = Instant::now();
         // The second outage starts with the shortest pause again.
         for changes in [1, 3] {
-            assert_eq!(names(servers.call(changes, now)), "a");
+            assert_eq!(names(servers.start_due_calls(changes, now)), "a");
             for seconds in [1, 2, 4, 8] {
-                servers.ended("a", End::Silence, now);
-                assert_eq!(names(servers.call(changes, now)), "");
+                servers.finish_call("a", CallOutcome::NoAnswer, now);
+                assert_eq!(names(servers.start_due_calls(changes, now)), "");
                 now += Duration::from_secs(seconds);
                 assert_eq!(servers.next_deadline(), Some(now));
-                assert_eq!(servers.call(changes, now), [("a".to_owned(), None)]);
-                assert_eq!(servers.told(changes, now), changes, "nobody waits for it");
+                assert_eq!(
+                    servers.start_due_calls(changes, now),
+                    [("a".to_owned(), None)]
+                );
+                assert_eq!(
+                    servers.sent_to_all(changes, now),
+                    changes,
+                    "nobody waits for it"
+                );
             }
-            servers.ended("a", End::Silence, now);
+            servers.finish_call("a", CallOutcome::NoAnswer, now);
             assert_eq!(servers.next_deadline(), None);
-            assert_eq!(names(servers.call(changes + 1, now)), "a");
-            servers.ended("a", TAKES_PARTS, now);
+            assert_eq!(names(servers.start_due_calls(changes + 1, now)), "a");
+            servers.finish_call("a", TAKES_PARTS, now);
             assert_eq!(servers.next_deadline(), None);
         }
     }
@@ -235,15 +263,15 @@ mod tests {
         let alone = |called: Vec<(String, Option<u64>)>| -> Vec<Option<u64>> {
             called.into_iter().map(|(_, alone)| alone).collect()
         };
-        assert_eq!(alone(servers.call(1, now)), [None, None]);
-        servers.ended("old", KNOWS, now);
-        servers.ended("ours", TAKES_PARTS, now);
-        assert_eq!(alone(servers.call(2, now)), [None, Some(1)]);
-        servers.ended("old", KNOWS, now);
+        assert_eq!(alone(servers.start_due_calls(1, now)), [None, None]);
+        servers.finish_call("old", KNOWS, now);
+        servers.finish_call("ours", TAKES_PARTS, now);
+        assert_eq!(alone(servers.start_due_calls(2, now)), [None, Some(1)]);
+        servers.finish_call("old", KNOWS, now);
         // The name server was restarted in the meantime.
-        servers.ended("ours", End::PartRefused, now);
-        assert_eq!(servers.call(2, now), [("ours".to_owned(), None)]);
-        servers.ended("ours", TAKES_PARTS, now);
-        assert_eq!(alone(servers.call(4, now)), [None, Some(2)]);
+        servers.finish_call("ours", CallOutcome::SingleTopicRefused, now);
+        assert_eq!(servers.start_due_calls(2, now), [("ours".to_owned(), None)]);
+        servers.finish_call("ours", TAKES_PARTS, now);
+        assert_eq!(alone(servers.start_due_calls(4, now)), [None, Some(2)]);
     }
 }
