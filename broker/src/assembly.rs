@@ -135,7 +135,7 @@ pub(crate) fn assemble(parts: Parts, others: Others) -> Arc<Broker> {
         offsets,
         delay,
         locks,
-        floors,
+        low_watermarks,
         deployed,
         archived,
         ..

@@ -36,7 +36,9 @@ use crate::quota::Quotas;
 use crate::registration::Registrar;
 use crate::retention::Retention;
 use crate::selector::registered::RegisteredFilters;
-use crate::state::{DelayQueue, Deployed, GroupTable, OffsetTable, QueueLocks, TopicTable};
+use crate::state::{
+    DelayQueue, DeployedFilterTable, GroupTable, OffsetTable, QueueLocks, TopicTable,
+};
 use crate::statistics::Stats;
 use crate::transaction::{Asker, Transactions};
 use crate::waiting::Waiting;
@@ -100,7 +102,7 @@ pub struct Broker {
     /// SQL filters registered by heartbeats.
     #[doc(hidden)]
     pub registered_filters: Arc<RegisteredFilters>,
-    pub(crate) deployed: Arc<Deployed>,
+    pub(crate) deployed: Arc<DeployedFilterTable>,
     /// Chooses the producer that is asked about a transaction.
     #[doc(hidden)]
     pub asker: Arc<Asker>,

@@ -28,7 +28,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::base::Mutex;
 use crate::config::BrokerConfig;
-use crate::state::{Archived, Floors, Tables};
+use crate::state::{ArchiveTable, LowWatermarks, Tables};
 
 pub(crate) use holes::Hole;
 use waits::BlockingReads;
@@ -44,8 +44,8 @@ const FREE_BYTES_PER_SPILLED_BYTE: u64 = 16;
 pub(crate) struct ArchiveReads {
     /// `None` without `archiveLocation`.
     reader: Option<Reader>,
-    archived: Arc<Archived>,
-    low_watermarks: Arc<Floors>,
+    archived: Arc<ArchiveTable>,
+    low_watermarks: Arc<LowWatermarks>,
     stopping: CancellationToken,
     waits: BlockingReads,
     stats_wait_budget: Mutex<times::WaitBudget>,
@@ -74,7 +74,7 @@ impl ArchiveReads {
         Self {
             reader: storage.map(|storage| Reader::with_spill(storage, cache_bytes, Some(space))),
             archived: tables.archived.clone(),
-            low_watermarks: tables.floors.clone(),
+            low_watermarks: tables.low_watermarks.clone(),
             stopping,
             waits: BlockingReads::default(),
             stats_wait_budget: Mutex::default(),
@@ -147,7 +147,7 @@ impl ArchiveReads {
     /// The segments above a topic's low watermark. Expired segments are left out, so that a corrupt one cannot stop
     /// readers.
     pub(crate) fn unexpired<'a>(&self, name: &'a str, segments: &'a [Segment]) -> Topic<'a> {
-        let low_watermark = self.low_watermarks.below(name);
+        let low_watermark = self.low_watermarks.log_offset(name);
         Topic {
             name,
             segments: &segments[segments.partition_point(|segment| segment.to <= low_watermark)..],
@@ -208,7 +208,8 @@ impl Archive for ArchiveReads {
             Some(offsets) => {
                 offsets
                     .start
-                    .max(self.low_watermarks.first(topic, queue_id))..offsets.end
+                    .max(self.low_watermarks.first_queue_offset(topic, queue_id))
+                    ..offsets.end
             }
             None => 0..0,
         }

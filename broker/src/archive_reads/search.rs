@@ -83,7 +83,7 @@ impl ArchiveReads {
         let segments = self.archived.segments(topic);
         let next = segments.get(segments.partition_point(|segment| segment.to <= log_offset));
         next.is_some_and(|segment| segment.from <= log_offset)
-            && log_offset >= self.low_watermarks.below(topic)
+            && log_offset >= self.low_watermarks.log_offset(topic)
     }
 
     async fn record_at(&self, name: &str, log_offset: i64) -> io::Result<Option<Bytes>> {
@@ -101,7 +101,7 @@ impl ArchiveReads {
         let segments = self.archived.segments(topic);
         segments
             .first()
-            .is_some_and(|first| first.from.max(self.low_watermarks.below(topic)) < log_offset)
+            .is_some_and(|first| first.from.max(self.low_watermarks.log_offset(topic)) < log_offset)
     }
 
     /// The newest archived records with a key, the oldest first. May wait for the archive.
@@ -122,7 +122,7 @@ impl ArchiveReads {
         if query.max == 0 || !self.has_below(name, query.log.end) {
             return Ok(Vec::new());
         }
-        query.log.start = query.log.start.max(self.low_watermarks.below(name));
+        query.log.start = query.log.start.max(self.low_watermarks.log_offset(name));
         let segments = &self.archived.segments(name);
         self.wait(timeout, async {
             self.reader()?

@@ -12,7 +12,7 @@ use minimq_protocol::body::ArchiveAdoption;
 use minimq_store::PhysicalOffset;
 
 use crate::base::Refusal;
-use crate::state::{Tenure, asked_hours};
+use crate::state::{Ownership, requested_retention_hours};
 
 use super::manifest::ManifestCache;
 use super::marker::{MARKER, encode_marker, new_owner_id};
@@ -78,7 +78,7 @@ impl Archiver {
             missing.insert(topic, segments);
         }
         // Record the ownership only now, so that no upload or deletion works from a half-repaired segment list.
-        self.write_owner(id, Tenure::Marked).await?;
+        self.write_owner(id, Ownership::Marked).await?;
         self.check_owner().await?;
         for (topic, segments) in missing {
             if self.is_in_use(&topic) {
@@ -161,7 +161,7 @@ impl Archiver {
         let tables = self.log.tables();
         let is_only_copy = |segment: &Segment| {
             segment.from < self.store.log().min_offset().get()
-                && segment.to > tables.floors.below(topic)
+                && segment.to > tables.low_watermarks.log_offset(topic)
         };
         if !has_marker && repair.missing.iter().any(is_only_copy) {
             return Err(Refusal::error(format!(
@@ -173,7 +173,7 @@ impl Archiver {
         let configured_hours = tables
             .topics
             .entry(topic)
-            .and_then(|entry| asked_hours(&self.config.get(), &entry));
+            .and_then(|entry| requested_retention_hours(&self.config.get(), &entry));
         if !repair.found.is_empty()
             && configured_hours
                 .or_else(|| self.recorded_hours(topic))

@@ -31,7 +31,7 @@ impl Archiver {
                 ages.age_ms(segment.from..segment.to, segment.last_ms) > retention_ms
             })
             .last()?;
-        (last.to > self.log.tables().floors.below(topic)).then_some(*last)
+        (last.to > self.log.tables().low_watermarks.log_offset(topic)).then_some(*last)
     }
 
     /// The next offset of each queue after a segment. If the segment is missing or corrupt, the offsets come from the
@@ -78,7 +78,8 @@ impl Archiver {
             if archiver.last_expired(&topic) != Some(last) {
                 return Ok(());
             }
-            let changes = Change::raising(&low_watermark, &topic, writer.max_queues_per_change());
+            let changes =
+                Change::raise_low_watermark(&low_watermark, &topic, writer.max_queues_per_change());
             let count = count_below(&archiver.store, &topic, &low_watermark);
             writer.write(changes)?;
             log_expiry(&archiver.log, &topic, count);

@@ -11,7 +11,7 @@ use minimq_archive::Segment;
 use tokio::time::Instant;
 
 use crate::base::Refusal;
-use crate::state::Tenure;
+use crate::state::Ownership;
 
 use super::Archiver;
 use super::rounds::{Backoff, Job};
@@ -90,7 +90,7 @@ impl Archiver {
         let is_owner = self
             .archived
             .owner()
-            .is_some_and(|owner| owner.tenure == Tenure::Marked);
+            .is_some_and(|owner| owner.ownership == Ownership::Marked);
         if audit.has_listed || !audit.backoff.has_elapsed() || !is_owner || !self.is_leading() {
             return;
         }

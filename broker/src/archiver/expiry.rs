@@ -83,7 +83,10 @@ impl Archiver {
     fn advance_grace_periods(&self, topic: &str, cached: &mut CachedManifest) -> i64 {
         let grace = Duration::from_millis(self.config.get().archive.grace_ms as u64);
         let segments = self.archived.segments(topic);
-        let expired = segments_ending_by(&segments, self.log.tables().floors.below(topic));
+        let expired = segments_ending_by(
+            &segments,
+            self.log.tables().low_watermarks.log_offset(topic),
+        );
         let expired_for = &mut cached.manifest.expired;
         expired_for.retain(|end, _| {
             expired
@@ -126,7 +129,12 @@ impl Archiver {
     pub(super) fn init_purge_watermarks(&self) -> Result<(), Refusal> {
         let mut writer = self.log.writer()?;
         for topic in self.topics_without_purge_watermark() {
-            let mut low_watermark = self.log.tables().floors.get(&topic).unwrap_or_default();
+            let mut low_watermark = self
+                .log
+                .tables()
+                .low_watermarks
+                .get(&topic)
+                .unwrap_or_default();
             low_watermark.below = low_watermark.below.max(LowWatermark::LOWEST);
             write_edits(&mut writer, &topic, [ArchiveEdit::Purged(low_watermark)])?;
         }

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use crate::base::Refusal;
 use crate::config::WhenDiskFull;
-use crate::state::{ArchiveEdit, long_hours, own_hours};
+use crate::state::{ArchiveEdit, archive_retention_hours, topic_retention_hours};
 
 use super::losses::{count_offsets, loss_edits};
 use super::{Archiver, write_edits};
@@ -125,8 +125,9 @@ impl RetentionHold {
         ));
         if self.settings != settings {
             self.settings = settings;
-            self.long_retention_topics =
-                Arc::new(topics.names_where(|topic| long_hours(&config, topic).is_some()));
+            self.long_retention_topics = Arc::new(
+                topics.names_where(|topic| archive_retention_hours(&config, topic).is_some()),
+            );
             self.next_scan = Instant::now();
         }
     }
@@ -206,10 +207,10 @@ impl Archiver {
     /// means not archived.
     fn hours_to_record(&self, topic: &str) -> Option<i64> {
         let tables = self.log.tables();
-        let recorded = tables.listed_hours(topic);
+        let recorded = tables.recorded_retention_hours(topic);
         // Reset the recorded time only if the topic's `reserve.time` attribute covers it. Otherwise the next master,
         // whose log retention may be shorter, would not know the time.
-        let has_attribute = own_hours(&tables.topics.entry(topic)?) >= Some(recorded);
+        let has_attribute = topic_retention_hours(&tables.topics.entry(topic)?) >= Some(recorded);
         self.long_retention_hours(topic)
             .or(has_attribute.then_some(0))
             .filter(|hours| *hours != recorded)
@@ -225,7 +226,7 @@ impl Archiver {
         write_edits(
             &mut writer,
             topic,
-            self.hours_to_record(topic).map(ArchiveEdit::Hours),
+            self.hours_to_record(topic).map(ArchiveEdit::RetentionHours),
         )
     }
 
@@ -236,7 +237,7 @@ impl Archiver {
             .log()
             .min_offset()
             .get()
-            .max(self.log.tables().floors.below(topic));
+            .max(self.log.tables().low_watermarks.log_offset(topic));
         let segments = self.archived.segments(topic);
         let first = segments.get(segments.partition_point(|segment| segment.to <= start))?;
         Some(first.from.max(start))

@@ -40,7 +40,7 @@ impl Revisions {
     fn of(tables: &Tables) -> Self {
         Self {
             topics: tables.topics.version(),
-            low_watermarks: tables.floors.revision(),
+            low_watermarks: tables.low_watermarks.revision(),
             archived: tables.archived.revision(),
         }
     }
@@ -154,7 +154,7 @@ impl Archiver {
 
     pub(super) fn update_manifest(&self, topic: &str, manifest: &mut TopicManifest) {
         let tables = self.log.tables();
-        manifest.low_watermark = tables.floors.get(topic).unwrap_or_default();
+        manifest.low_watermark = tables.low_watermarks.get(topic).unwrap_or_default();
         manifest.settings = tables.topics.entry(topic);
         let entry = self.entry(topic);
         manifest.purged = entry
@@ -214,13 +214,13 @@ mod tests {
         assert!(outdates(Change::TopicsVersion(
             tables.topics.version().next(1)
         )));
-        assert!(outdates(Change::FloorLowered(
+        assert!(outdates(Change::LowWatermarkLowered(
             topic(),
             LowWatermark::default()
         )));
         assert!(outdates(Change::Archive {
             topic: topic(),
-            edit: ArchiveEdit::Hours(1)
+            edit: ArchiveEdit::RetentionHours(1)
         }));
     }
 }

@@ -12,7 +12,7 @@ use minimq_store::backup::RESTORED;
 use tokio::time::{Instant, timeout};
 
 use crate::base::Refusal;
-use crate::state::{Change, Owner, Tenure};
+use crate::state::{ArchiveOwner, Change, Ownership};
 
 use super::{Archiver, SHORT_TIMEOUT};
 
@@ -51,14 +51,14 @@ impl Archiver {
         let marker = self.state.lock().marker;
         self.archived
             .owner()
-            .is_some_and(|owner| owner.tenure == Tenure::Marked && marker == Some(owner.id))
+            .is_some_and(|owner| owner.ownership == Ownership::Marked && marker == Some(owner.id))
     }
 
     /// Whether this broker may only read until an operator adopts the archive.
     pub(super) fn awaits_adoption(&self) -> bool {
         let marker = self.state.lock().marker;
         let owner = self.archived.owner();
-        let is_restored = owner.is_some_and(|owner| owner.tenure == Tenure::Restored);
+        let is_restored = owner.is_some_and(|owner| owner.ownership == Ownership::Restored);
         is_restored || marker.is_some() && marker != owner.map(|owner| owner.id)
     }
 
@@ -67,7 +67,7 @@ impl Archiver {
         let is_marked = self
             .archived
             .owner()
-            .is_some_and(|owner| owner.tenure == Tenure::Marked);
+            .is_some_and(|owner| owner.ownership == Ownership::Marked);
         // A new store has not read the marker yet, unless it has something to archive.
         if self.storage.is_some() && !is_marked {
             let Ok(Ok(_)) = timeout(timeout_duration, self.read_marker()).await else {
@@ -85,11 +85,13 @@ impl Archiver {
         let has_restored_file = !self.config.get().is_slave() && self.restored_file().exists();
         let owner = self.archived.owner();
         let why = match (owner, marker) {
-            (Some(owner), _) if has_restored_file || owner.tenure == Tenure::Restored => format!(
-                "this broker was restored from a backup, and only reads {storage}. If the original broker is gone for good, stop this one \
+            (Some(owner), _) if has_restored_file || owner.ownership == Ownership::Restored => {
+                format!(
+                    "this broker was restored from a backup, and only reads {storage}. If the original broker is gone for good, stop this one \
                  and run `mqbroker --restore-archive`. To do without the messages that were archived after the backup, run `mqadmin \
                  archive adopt`"
-            ),
+                )
+            }
             (Some(owner), Some(id)) if owner.id == id => return Ok(()),
             (_, Some(_)) => format!(
                 "{storage} belongs to another store, so this broker writes nothing there. If that store is gone for good, stop this broker \
@@ -109,16 +111,16 @@ impl Archiver {
     pub(super) async fn claim(self: &Arc<Self>) -> Result<(), Refusal> {
         let _write_guard = self.write_lock.lock().await;
         let id = match self.archived.owner() {
-            Some(Owner {
+            Some(ArchiveOwner {
                 id,
-                tenure: Tenure::Claimed,
+                ownership: Ownership::Claimed,
             }) => id,
             Some(_) => return Ok(()),
             None => new_owner_id(),
         };
         if self.read_marker().await?.is_none() {
             if self.archived.owner().is_none() {
-                self.write_owner(id, Tenure::Claimed).await?;
+                self.write_owner(id, Ownership::Claimed).await?;
             }
             self.wait_until_durable().await?;
             self.with_timeout(SHORT_TIMEOUT, self.storage()?.create())
@@ -130,19 +132,19 @@ impl Archiver {
             .await?;
         }
         self.check_owner().await?;
-        self.write_owner(id, Tenure::Marked).await
+        self.write_owner(id, Ownership::Marked).await
     }
 
     pub(super) async fn write_owner(
         self: &Arc<Self>,
         id: u64,
-        ownership: Tenure,
+        ownership: Ownership,
     ) -> Result<(), Refusal> {
         self.blocking(move |archiver| {
-            archiver.log.writer()?.write([Change::ArchiveOwner(Owner {
-                id,
-                tenure: ownership,
-            })])
+            archiver
+                .log
+                .writer()?
+                .write([Change::ArchiveOwner(ArchiveOwner { id, ownership })])
         })
         .await
     }
@@ -172,9 +174,9 @@ impl Archiver {
                 if self.log.journal.last_record() < Some(restored_end) {
                     return Ok(false);
                 }
-            } else if owner.tenure != Tenure::Restored {
-                let restored = Owner {
-                    tenure: Tenure::Restored,
+            } else if owner.ownership != Ownership::Restored {
+                let restored = ArchiveOwner {
+                    ownership: Ownership::Restored,
                     ..owner
                 };
                 self.log

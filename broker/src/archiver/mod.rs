@@ -57,7 +57,7 @@ use crate::base::{Environment, Mutex, Refusal, StartError, in_thread};
 use crate::config::BrokerConfig;
 use crate::log::Log;
 use crate::log::journal::{StoreLog, Writer};
-use crate::state::{ArchiveEdit, Archived, ArchivedTopic, Owner};
+use crate::state::{ArchiveEdit, ArchiveOwner, ArchiveTable, ArchivedTopic};
 
 use backlog::Backlog;
 
@@ -81,7 +81,7 @@ pub(crate) struct Archiver {
     pub(crate) clock: Clock,
     pub(crate) store: Arc<Store>,
     pub(crate) log: Arc<Log>,
-    pub(crate) archived: Arc<Archived>,
+    pub(crate) archived: Arc<ArchiveTable>,
     pub(crate) storage: Option<Storage>,
     pub(crate) stopping: CancellationToken,
     /// Held while objects and the segment list are changed, so that an upload in flight is not mistaken for an orphan.
@@ -101,7 +101,7 @@ pub(crate) struct ArchiverState {
     /// The owner id in the archive's marker object when it was last read.
     marker: Option<u64>,
     /// When the marker was last read, and the owner in the journal at that time.
-    marker_read: Option<(Instant, Option<Owner>)>,
+    marker_read: Option<(Instant, Option<ArchiveOwner>)>,
     /// Why the last round has failed.
     failure: Option<String>,
     failures: u64,
@@ -231,7 +231,7 @@ impl Archiver {
     fn unarchived_from(&self, topic: &str) -> i64 {
         let archived = self.archived.look(topic, ArchivedTopic::end).unwrap_or(0);
         archived
-            .max(self.log.tables().floors.below(topic))
+            .max(self.log.tables().low_watermarks.log_offset(topic))
             .max(self.store.log().min_offset().get())
     }
 
@@ -244,7 +244,9 @@ impl Archiver {
 
     /// For how long a topic keeps its messages.
     fn retention_hours(&self, topic: &str) -> i64 {
-        self.log.tables().kept_hours(&self.config.to_arc(), topic)
+        self.log
+            .tables()
+            .effective_retention_hours(&self.config.to_arc(), topic)
     }
 }
 

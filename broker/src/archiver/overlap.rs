@@ -27,7 +27,7 @@ impl Archiver {
                 continue;
             };
             let begins_in_gap = object.from < next.from && next.from < object.to;
-            if !begins_in_gap || next.from <= self.log.tables().floors.below(topic) {
+            if !begins_in_gap || next.from <= self.log.tables().low_watermarks.log_offset(topic) {
                 continue;
             }
             let Some(prefix) = self.upload_prefix(topic, object, next.from).await? else {

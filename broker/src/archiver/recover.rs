@@ -9,7 +9,7 @@ use minimq_protocol::internal::attributes::RESERVE_TIME;
 use minimq_protocol::name::{DLQ_PREFIX, RETRY_PREFIX};
 
 use crate::base::Refusal;
-use crate::state::{ArchiveEdit, ArchivedTopic, Change, LowWatermark, own_hours};
+use crate::state::{ArchiveEdit, ArchivedTopic, Change, LowWatermark, topic_retention_hours};
 
 use super::{Archiver, CHECK_CACHE_BYTES, HOUR_MS, SHORT_TIMEOUT, write_edits};
 
@@ -44,7 +44,7 @@ impl Archiver {
         if let Some((oldest, watermark)) = entry
             .segments
             .first()
-            .zip(self.log.tables().floors.get(topic))
+            .zip(self.log.tables().low_watermarks.get(topic))
         {
             self.check_owner().await?;
             let since_ms = self
@@ -141,14 +141,14 @@ impl Archiver {
     ) -> Result<(), Refusal> {
         let mut writer = self.log.writer()?;
         if self.entry(topic).purged != planned.purged
-            || self.log.tables().floors.get(topic).as_ref() != Some(from)
+            || self.log.tables().low_watermarks.get(topic).as_ref() != Some(from)
         {
             return Err(Refusal::error(format!(
                 "topic {topic} has changed meanwhile: repeat the command"
             )));
         }
         let parts = to.split(writer.max_queues_per_change()).into_iter();
-        writer.write(parts.map(|part| Change::FloorLowered(topic.to_owned(), part)))
+        writer.write(parts.map(|part| Change::LowWatermarkLowered(topic.to_owned(), part)))
     }
 
     /// A retention time under which a message stored at `stored_ms` does not expire at once.
@@ -187,7 +187,7 @@ impl Archiver {
         let needs_archive = hours > self.config.get().store.file_reserved_time;
         // Retry and dead-letter topics inherit their retention from their group's topics or from
         // `deadLetterReserveTime`. An explicit attribute would end that.
-        let inherits = own_hours(&settings).is_none()
+        let inherits = topic_retention_hours(&settings).is_none()
             && (topic.starts_with(RETRY_PREFIX) || topic.starts_with(DLQ_PREFIX));
         if !(needs_archive && inherits) {
             let attributes = settings.extras.attributes.get_or_insert_default();
@@ -199,6 +199,10 @@ impl Archiver {
             settings,
         )])?;
         tracing::info!(topic, hours, "time set for the messages in the archive");
-        write_edits(&mut writer, topic, [ArchiveEdit::Hours(archive_hours)])
+        write_edits(
+            &mut writer,
+            topic,
+            [ArchiveEdit::RetentionHours(archive_hours)],
+        )
     }
 }

@@ -22,7 +22,7 @@ impl Archiver {
         lost: &[Segment],
     ) -> Result<(), Refusal> {
         let entry = self.entry(topic);
-        let low_watermark = self.log.tables().floors.below(topic);
+        let low_watermark = self.log.tables().low_watermarks.log_offset(topic);
         let restored_end = entry.restored.map_or(0, |log_range| log_range.end);
         let local_range = low_watermark
             .max(restored_end)

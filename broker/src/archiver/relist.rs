@@ -13,7 +13,7 @@ use minimq_store::PhysicalOffset;
 use minimq_store::internal::{QueueCursor, is_topic_deleted};
 
 use crate::base::Refusal;
-use crate::state::{ArchiveEdit, Change, Tenure};
+use crate::state::{ArchiveEdit, Change, Ownership};
 
 use super::losses::{count_offsets, regained_by};
 use super::{Archiver, LONG_TIMEOUT, MAX_CONCURRENT_DESCRIBES, SHORT_TIMEOUT, write_edits};
@@ -217,7 +217,7 @@ impl Archiver {
     pub(super) fn is_list_lost(&self) -> bool {
         self.archived
             .owner()
-            .is_none_or(|owner| owner.tenure == Tenure::Claimed)
+            .is_none_or(|owner| owner.ownership == Ownership::Claimed)
     }
 
     /// Whether a segment is neither expired nor deleted, and lies in a past range of this commit log that no regular
@@ -225,7 +225,7 @@ impl Archiver {
     fn is_relist_candidate(&self, topic: &str, segment: &Segment, listed_end: i64) -> bool {
         segment.from < listed_end.max(self.store.log().min_offset().get())
             && segment.to <= self.log.end()
-            && segment.to > self.log.tables().floors.below(topic)
+            && segment.to > self.log.tables().low_watermarks.log_offset(topic)
             && !is_topic_deleted(&self.store, topic, PhysicalOffset(segment.from))
     }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::base::{Refusal, runs_after};
-use crate::state::Tenure;
+use crate::state::Ownership;
 
 use super::Archiver;
 use super::audit::Audit;
@@ -97,7 +97,7 @@ impl Archiver {
         if self
             .archived
             .owner()
-            .is_none_or(|owner| owner.tenure == Tenure::Claimed)
+            .is_none_or(|owner| owner.ownership == Ownership::Claimed)
         {
             if !self.is_leading() {
                 return Ok(());

@@ -75,9 +75,11 @@ impl Archiver {
         let listed = self.archived.segments(topic);
         let segments = self.reads.unexpired(topic, &listed).segments;
         let entry = self.entry(topic);
-        let low_watermarks = &self.log.tables().floors;
+        let low_watermarks = &self.log.tables().low_watermarks;
         let counts = entry.queues.iter().map(|(&id, offsets)| {
-            let first = offsets.start.max(low_watermarks.first(topic, id));
+            let first = offsets
+                .start
+                .max(low_watermarks.first_queue_offset(topic, id));
             entry.losses.count_not_lost(id, first..offsets.end)
         });
         let mut status = TopicRetention::default();

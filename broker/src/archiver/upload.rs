@@ -163,7 +163,8 @@ impl Archiver {
             return Ok(false);
         };
         if let Some(watermark) = self.watermark_after_pause(topic, &built) {
-            let changes = Change::raising(&watermark, topic, writer.max_queues_per_change());
+            let changes =
+                Change::raise_low_watermark(&watermark, topic, writer.max_queues_per_change());
             writer.write(changes)?;
         }
         write_edits(&mut writer, topic, edits)?;
@@ -176,7 +177,7 @@ impl Archiver {
     /// The low watermark to set when archiving of a topic resumes. While the topic was not archived, its messages were
     /// deleted with the log. Following expired segments, their offsets would otherwise look like missing data.
     fn watermark_after_pause(&self, topic: &str, built: &BuiltSegment) -> Option<LowWatermark> {
-        let watermark = self.log.tables().floors.get(topic)?;
+        let watermark = self.log.tables().low_watermarks.get(topic)?;
         let entry = self.entry(topic);
         let mut first_offsets = BTreeMap::from_iter(
             built

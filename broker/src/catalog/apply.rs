@@ -11,7 +11,7 @@ use minimq_protocol::internal::catalog::setting::Kind;
 
 use crate::base::Refusal;
 use crate::metadata::Shortening;
-use crate::state::{Change, CopyEdit};
+use crate::state::{CatalogCopyEdit, Change};
 
 use super::kinds::{JOURNALLED, is_journalled, is_stored_when_applied};
 use super::{Catalog, SyncState};
@@ -78,7 +78,7 @@ impl Catalog {
         }
         applied?;
         if self.local_copy().version().as_ref() != Some(&content.version) {
-            let complete = CopyEdit::Complete(content.version.clone());
+            let complete = CatalogCopyEdit::Complete(content.version.clone());
             self.log
                 .journal
                 .writer()?
@@ -219,10 +219,10 @@ impl Catalog {
             return Ok(());
         };
         let entry = batch.content.entries.get(key);
-        let edit = (!self.local_copy().has(key, entry)).then(|| {
+        let edit = (!self.local_copy().entry_equals(key, entry)).then(|| {
             Change::Catalog(entry.map_or_else(
-                || CopyEdit::Remove(key.to_owned()),
-                |entry| CopyEdit::Store(entry.clone()),
+                || CatalogCopyEdit::Remove(key.to_owned()),
+                |entry| CatalogCopyEdit::Store(entry.clone()),
             ))
         });
         if entry.is_some() && !is_stored_when_applied(kind) {
@@ -240,7 +240,9 @@ impl Catalog {
     /// table's file was edited by hand.
     pub(super) fn warn_if_edited(&self, kind: Kind, name: &str, batch: &Batch<'_>) {
         let key = kind.key(name);
-        if self.local_copy().has(&key, batch.content.entries.get(&key))
+        if self
+            .local_copy()
+            .entry_equals(&key, batch.content.entries.get(&key))
             && self.view.lock().verdict.is_none()
         {
             tracing::warn!(

@@ -51,7 +51,7 @@ impl Catalog {
                 self.warn_if_edited(Kind::Group, name, batch);
             }
             if let Some(retries) = self.metadata.with_more_queues(&group) {
-                batch.set_topic(self.metadata.topics.keeping_extras(retries));
+                batch.set_topic(self.metadata.topics.with_current_extras(retries));
             }
             tracing::info!(group = name, "consumer group set by the catalog");
             let version = batch.next_groups_version();
@@ -65,7 +65,7 @@ impl Catalog {
     }
 
     fn apply_modes(&self, group: &str, entry: &GroupEntry, batch: &mut Batch<'_>) {
-        let mut existing = self.log.tables().received.modes_of(group);
+        let mut existing = self.log.tables().in_flight.modes_of(group);
         for (topic, mode) in &entry.modes {
             if existing.remove(topic) != Some(*mode) {
                 batch.push(Change::Mode {
@@ -96,7 +96,7 @@ impl Catalog {
 
     fn entry_of_group(&self, group: &FullGroup) -> GroupEntry {
         let mut entry = GroupEntry {
-            modes: self.log.tables().received.modes_of(&group.group_name),
+            modes: self.log.tables().in_flight.modes_of(&group.group_name),
             ..GroupEntry::default()
         };
         entry.set_settings(group);

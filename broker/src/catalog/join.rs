@@ -17,7 +17,7 @@ use minimq_store::internal::numbered_topics;
 
 use crate::base::{Refusal, may_block};
 use crate::log::PendingChange;
-use crate::state::{Change, CopyEdit};
+use crate::state::{CatalogCopyEdit, Change};
 
 use super::apply::BATCH_LEN;
 use super::kinds::is_journalled;
@@ -124,7 +124,12 @@ impl Catalog {
                 );
                 sync.wiped = Some(true);
             }
-        } else if entry.wiped && self.local_copy().set(set).is_none_or(|local| !local.wiped) {
+        } else if entry.wiped
+            && self
+                .local_copy()
+                .broker_set(set)
+                .is_none_or(|local| !local.wiped)
+        {
             // The local copy lacks the flag, so it was set while the set ran on a different store.
             sync.wiped.get_or_insert(false);
         }
@@ -154,16 +159,16 @@ impl Catalog {
         };
         let entries = content.entries.values().filter(is_stored);
         let entries: Vec<&Entry> = entries
-            .filter(|entry| !self.local_copy().has(&entry.key, Some(entry)))
+            .filter(|entry| !self.local_copy().entry_equals(&entry.key, Some(entry)))
             .collect();
         for entries in entries.chunks(BATCH_LEN) {
             let edits = entries
                 .iter()
-                .map(|entry| Change::Catalog(CopyEdit::Store((*entry).clone())));
+                .map(|entry| Change::Catalog(CatalogCopyEdit::Store((*entry).clone())));
             self.log.journal.writer()?.write(edits)?;
         }
         self.keys.refresh();
-        let complete = CopyEdit::Complete(content.version.clone());
+        let complete = CatalogCopyEdit::Complete(content.version.clone());
         self.log
             .journal
             .writer()?
@@ -230,7 +235,7 @@ impl Catalog {
             writer.write(
                 self.local_copy()
                     .version()
-                    .map(|_| Change::Catalog(CopyEdit::Clear)),
+                    .map(|_| Change::Catalog(CatalogCopyEdit::Clear)),
             )
         })?;
         durability.wait(&self.log, self.log.end()).await?;

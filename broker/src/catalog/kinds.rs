@@ -82,7 +82,8 @@ impl Catalog {
         batch: &mut Batch<'_>,
     ) -> Result<(), Refusal> {
         if name == self.identity.name
-            && entry.map(Entry::decode::<SetEntry>).transpose()? != self.local_copy().set(name)
+            && entry.map(Entry::decode::<SetEntry>).transpose()?
+                != self.local_copy().broker_set(name)
         {
             let version = batch.next_topics_version();
             batch.push(Change::TopicsVersion(version));

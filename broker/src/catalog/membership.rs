@@ -175,7 +175,7 @@ impl Catalog {
                 .entry(&entry.key)
                 .is_some_and(|stored| stored.revision >= entry.revision && stored != *entry),
             Some((kind, _)) => {
-                is_journalled(kind) && !self.local_copy().has(&entry.key, Some(entry))
+                is_journalled(kind) && !self.local_copy().entry_equals(&entry.key, Some(entry))
             }
         })
     }

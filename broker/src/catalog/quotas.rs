@@ -24,7 +24,7 @@ impl Catalog {
     ) -> Result<(), Refusal> {
         let QuotaEntry { attributes, .. } =
             entry.map(Entry::decode).transpose()?.unwrap_or_default();
-        if attributes != self.log.tables().account_quotas.of(account) {
+        if attributes != self.log.tables().account_quotas.attributes_of(account) {
             batch.push(Change::AccountQuota {
                 account: account.to_owned(),
                 attributes,
@@ -39,7 +39,7 @@ impl Catalog {
             settings.set(
                 &account,
                 &QuotaEntry {
-                    attributes: table.of(&account),
+                    attributes: table.attributes_of(&account),
                     ..QuotaEntry::default()
                 },
             );

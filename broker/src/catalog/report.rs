@@ -54,7 +54,7 @@ impl Catalog {
         report.longest_hours = self.max_retention_hours();
         report.pending = pending;
         report.serves = self.log.catch_up.serves();
-        report.sets = self.local_copy().sets();
+        report.sets = self.local_copy().broker_sets();
         report.standing = self.membership();
         report.trouble = self.why_not_following();
         report

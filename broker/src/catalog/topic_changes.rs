@@ -16,7 +16,7 @@ use minimq_protocol::internal::catalog::setting::Kind;
 use crate::base::{Refusal, Target, may_block, name_servers_of};
 use crate::log::PendingChange;
 use crate::metadata::{Shortening, change_attributes, changes_time};
-use crate::state::own_hours;
+use crate::state::topic_retention_hours;
 
 use super::groups::remove_modes;
 use super::topics::copy_topic_flags;
@@ -151,9 +151,9 @@ impl Catalog {
                 .map_err(Refusal::error)?;
             // The topic may be at other sets only.
             let old_hours = tables
-                .wanted_hours(&config, &before)
-                .max(tables.listed_hours(name));
-            let new_hours = tables.wanted_hours(&config, &after);
+                .configured_retention_hours(&config, &before)
+                .max(tables.recorded_retention_hours(name));
+            let new_hours = tables.configured_retention_hours(&config, &after);
             if exists && new_hours < old_hours {
                 Shortening {
                     topic: name.clone(),
@@ -332,7 +332,7 @@ impl Catalog {
     /// The topics whose local retention is longer than that in the catalog, with the local retention in hours.
     pub(crate) fn longer_local_retentions(&self) -> BTreeMap<String, i64> {
         let longer = |(name, topic): (String, FullTopic)| {
-            let hours = own_hours(&topic)?;
+            let hours = topic_retention_hours(&topic)?;
             let listed =
                 RESERVE_TIME.number_in(&extras_of(&self.local_copy().get(&name)?).attributes);
             (listed < Some(hours)).then_some((name, hours))

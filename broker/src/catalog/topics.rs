@@ -13,7 +13,7 @@ use minimq_protocol::internal::catalog::setting::{Kind, RawFields};
 use minimq_protocol::perm;
 
 use crate::base::Refusal;
-use crate::state::{own_hours, system_topics};
+use crate::state::{system_topics, topic_retention_hours};
 
 use super::Catalog;
 use super::apply::Batch;
@@ -115,7 +115,7 @@ impl Catalog {
 
     fn is_retired(&self) -> bool {
         self.local_copy()
-            .set(&self.identity.name)
+            .broker_set(&self.identity.name)
             .is_some_and(|set| set.state == SetState::Retired)
     }
 
@@ -135,7 +135,7 @@ impl Catalog {
             self.warn_if_edited(Kind::Topic, name, batch);
         }
         // Write the archive change before the topic, so that it is repeated after a crash between the two.
-        if existing.and_then(own_hours) != own_hours(&topic) {
+        if existing.and_then(topic_retention_hours) != topic_retention_hours(&topic) {
             if let Some(change) = self
                 .metadata
                 .archive_change(&topic)
@@ -177,7 +177,7 @@ impl Catalog {
         let placement = self
             .metadata
             .topics
-            .look(name, |existing| Placement::of(existing))?;
+            .with_entry(name, |existing| Placement::of(existing))?;
         let is_closed = self.why_pending(&Kind::Mark.key(name)).is_some();
         (placement != Placement::NONE && !self.is_retired() && !is_closed).then_some(placement)
     }

@@ -34,7 +34,7 @@ use minimq_store::Store;
 use crate::base::{Mutex, rank};
 use crate::log::Log;
 use crate::log::slaves::Slaves;
-use crate::state::own_hours;
+use crate::state::topic_retention_hours;
 use crate::waiting::Waiting;
 
 pub(crate) use append::{Skip, Skipped};
@@ -77,7 +77,7 @@ pub(crate) fn window_ms(topic: &TopicExtras) -> Option<i64> {
 impl Dedup {
     pub(crate) fn window_ms_of(&self, topic: &str) -> Option<i64> {
         let topics = &self.log.tables().topics;
-        topics.look(topic, |topic| window_ms(&topic.extras))?
+        topics.with_entry(topic, |topic| window_ms(&topic.extras))?
     }
 
     pub(crate) fn figures(&self) -> Vec<WindowFigures> {
@@ -95,7 +95,12 @@ impl Dedup {
 
     /// A message that has expired makes no send a repeat.
     fn kept_s(&self, topic: &str) -> i64 {
-        let hours = self.log.tables().topics.look(topic, own_hours).flatten();
+        let hours = self
+            .log
+            .tables()
+            .topics
+            .with_entry(topic, topic_retention_hours)
+            .flatten();
         hours.map_or(i64::MAX, |hours| hours.saturating_mul(3600))
     }
 

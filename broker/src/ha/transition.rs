@@ -535,7 +535,7 @@ impl Replication {
         let levels = tables.delay.to_wrapper().offset_table.into_iter();
         let levels = levels.map(|(level, next)| (SCHEDULE_TOPIC, level.saturating_sub(1), next));
         let others = [
-            (TRANS_HALF_TOPIC, 0, tables.ended.end()),
+            (TRANS_HALF_TOPIC, 0, tables.ended_transactions.end()),
             (TIMER_TOPIC, 0, tables.timers.end()),
         ];
         for (topic, queue_id, next) in levels.chain(others).filter(|(.., next)| *next > 0) {

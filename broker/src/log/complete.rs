@@ -24,7 +24,7 @@ pub(crate) fn complete_from_exports(
         &exports.path(OFFSETS),
         decode_table::<ConsumerOffsetWrapper>,
     )?;
-    for (group, topic, queues) in OffsetTable::of(exported.unwrap_or_default()).all() {
+    for (group, topic, queues) in OffsetTable::from_wrapper(exported.unwrap_or_default()).all() {
         let before = tables.offsets.queues(&group, &topic);
         tables
             .offsets

@@ -83,7 +83,7 @@ impl Log {
         let version = Some(match file.name {
             TOPICS => self.tables().topics.version(),
             GROUPS => self.tables().groups.version(),
-            OFFSETS => version_from_counter(self.tables().offsets.changes()),
+            OFFSETS => version_from_counter(self.tables().offsets.change_count()),
             _ => version_from_counter(self.tables().delay.to_wrapper().offset_table.values().sum()),
         });
         if file.exported_version != version && self.export(file.name) {

@@ -24,7 +24,7 @@ impl Log {
         let durability = self.begin_change().synced();
         let mut writer = self.writer()?;
         let tables = self.tables();
-        let edit = tables.floors.get(topic).and_then(|watermark| {
+        let edit = tables.low_watermarks.get(topic).and_then(|watermark| {
             tables
                 .archived
                 .look(topic, |entry| entry.purge(watermark, before_ms))?
@@ -46,7 +46,8 @@ impl Log {
         };
         let topic = message.properties().get(property::REAL_TOPIC);
         is_topic_deleted(message, &self.store)
-            || topic.is_some_and(|topic| is_wait_over && at < tables.floors.below(topic))
+            || topic
+                .is_some_and(|topic| is_wait_over && at < tables.low_watermarks.log_offset(topic))
     }
 
     /// Whether the wait of a timed, delayed or half message is over. `None` for other records.
@@ -57,7 +58,9 @@ impl Log {
                 tables.delay.offset(message.queue_id().saturating_add(1)) > Some(offset)
             }
             name::TIMER_TOPIC => offset >= 0 && tables.timers.contains(offset),
-            name::TRANS_HALF_TOPIC => tables.ended.contains(first_half_offset(message)),
+            name::TRANS_HALF_TOPIC => tables
+                .ended_transactions
+                .contains(first_half_offset(message)),
             _ => return None,
         })
     }

@@ -49,7 +49,7 @@ impl Metadata {
         });
         let topic_changes = topics.into_iter().map(|topic| {
             topics_version = topics_version.next(now_ms);
-            Change::Topic(topics_version, self.topics.keeping_extras(topic))
+            Change::Topic(topics_version, self.topics.with_current_extras(topic))
         });
         // A long list takes several records, and the first ones may be written.
         let written = writer.write(group_changes.chain(topic_changes));

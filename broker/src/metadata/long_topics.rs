@@ -5,7 +5,7 @@ use minimq_protocol::internal::attributes::RESERVE_TIME;
 
 use crate::base::Refusal;
 use crate::config::BrokerConfig;
-use crate::state::{ArchiveEdit, Change, own_hours};
+use crate::state::{ArchiveEdit, Change, topic_retention_hours};
 
 use super::Metadata;
 
@@ -14,7 +14,7 @@ impl Metadata {
     pub(crate) fn archive_change(&self, topic: &FullTopic) -> Result<Option<Change>, String> {
         let config = self.config.to_arc();
         self.check_reserve_time(&config, topic)?;
-        let hours = self.log.tables().wanted_hours(&config, topic);
+        let hours = self.log.tables().configured_retention_hours(&config, topic);
         Ok(self.listing(&config, &topic.topic_name, hours))
     }
 
@@ -25,9 +25,9 @@ impl Metadata {
         } else {
             0
         };
-        (hours != self.log.tables().listed_hours(topic)).then(|| Change::Archive {
+        (hours != self.log.tables().recorded_retention_hours(topic)).then(|| Change::Archive {
             topic: topic.to_owned(),
-            edit: ArchiveEdit::Hours(hours),
+            edit: ArchiveEdit::RetentionHours(hours),
         })
     }
 
@@ -35,12 +35,12 @@ impl Metadata {
     pub(crate) fn keep_retries_of(&self, origin: &str, retry_topic: &str) -> Result<(), Refusal> {
         let tables = self.log.tables();
         let change = || {
-            let hours = tables.listed_hours(origin);
-            let is_due = hours > tables.listed_hours(retry_topic)
-                && own_hours(&self.topics.entry(retry_topic)?).is_none();
+            let hours = tables.recorded_retention_hours(origin);
+            let is_due = hours > tables.recorded_retention_hours(retry_topic)
+                && topic_retention_hours(&self.topics.entry(retry_topic)?).is_none();
             is_due.then(|| Change::Archive {
                 topic: retry_topic.to_owned(),
-                edit: ArchiveEdit::Hours(hours),
+                edit: ArchiveEdit::RetentionHours(hours),
             })
         };
         if change().is_some() {

@@ -12,7 +12,7 @@ use crate::base::Refusal;
 use crate::config::BrokerConfig;
 use crate::log::PendingChange;
 use crate::log::journal::{StoreLog, Writer};
-use crate::state::{Change, own_hours};
+use crate::state::{Change, topic_retention_hours};
 
 use super::Metadata;
 
@@ -53,7 +53,7 @@ impl Metadata {
         let old_hours = self
             .log
             .tables()
-            .kept_hours(&self.config.to_arc(), topic)
+            .effective_retention_hours(&self.config.to_arc(), topic)
             .max(self.log.former_retention_hours(topic));
         (new_hours < old_hours && self.topics.contains(topic)).then(|| Shortening {
             topic: topic.to_owned(),
@@ -64,7 +64,10 @@ impl Metadata {
 
     /// For a topic as it is after a change of `reserve.time`.
     pub(crate) fn shortening_by_attribute(&self, topic: &FullTopic) -> Option<Shortening> {
-        let hours = self.log.tables().wanted_hours(&self.config.to_arc(), topic);
+        let hours = self
+            .log
+            .tables()
+            .configured_retention_hours(&self.config.to_arc(), topic);
         self.shortening(&topic.topic_name, hours)
     }
 
@@ -90,11 +93,11 @@ impl Metadata {
             self.check_name(&topic).ok()?;
             let hours = if sets_letters
                 && topic.starts_with(name::DLQ_PREFIX)
-                && own_hours(&entry).is_none()
+                && topic_retention_hours(&entry).is_none()
             {
-                tables.wanted_hours(&config, &entry)
+                tables.configured_retention_hours(&config, &entry)
             } else if sets_log {
-                tables.kept_hours(&config, &topic)
+                tables.effective_retention_hours(&config, &topic)
             } else {
                 return None;
             };
@@ -129,7 +132,7 @@ impl Metadata {
     }
 
     fn lowers_listing(&self, shorter: &Shortening) -> bool {
-        shorter.new_hours < self.log.tables().listed_hours(&shorter.topic)
+        shorter.new_hours < self.log.tables().recorded_retention_hours(&shorter.topic)
     }
 
     /// The changes of the archive's list that go with the keys in `config`.
@@ -171,12 +174,14 @@ impl Metadata {
         groups
             .iter()
             .filter_map(|group| self.topics.entry(&name::retry_topic(group)))
-            .filter(|retries| tables.listed_hours(&retries.topic_name) == shortening.old_hours)
+            .filter(|retries| {
+                tables.recorded_retention_hours(&retries.topic_name) == shortening.old_hours
+            })
             .filter_map(|retries| {
                 self.listing(
                     &config,
                     &retries.topic_name,
-                    tables.wanted_hours(&config, &retries),
+                    tables.configured_retention_hours(&config, &retries),
                 )
             })
             .collect()

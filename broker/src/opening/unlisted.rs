@@ -4,17 +4,17 @@
 use minimq_store::Store;
 
 use crate::config::BrokerConfig;
-use crate::state::{ArchiveEdit, ArchivedTopic, Change, Tables, long_hours};
+use crate::state::{ArchiveEdit, ArchivedTopic, Change, Tables, archive_retention_hours};
 
 /// Takes all that has left the log for archived. The topic's note later says where a queue without a listed segment really begins.
 pub(super) fn assume_archived(config: &BrokerConfig, store: &Store, tables: &Tables) {
     let mut topics = tables.archived.topics();
-    topics.retain(|topic| tables.listed_hours(topic) > 0);
+    topics.retain(|topic| tables.recorded_retention_hours(topic) > 0);
     if config.archive.given_location().is_some() {
         topics.extend(
             tables
                 .topics
-                .names_where(|topic| long_hours(config, topic).is_some()),
+                .names_where(|topic| archive_retention_hours(config, topic).is_some()),
         );
     }
     for topic in topics {
@@ -30,7 +30,9 @@ pub(super) fn assume_archived(config: &BrokerConfig, store: &Store, tables: &Tab
                 .get(&id)
                 .cloned()
                 .unwrap_or(ArchivedTopic::UNKNOWN_START..0);
-            let first_unlisted = listed.end.max(tables.floors.first(&topic, id));
+            let first_unlisted = listed
+                .end
+                .max(tables.low_watermarks.first_queue_offset(&topic, id));
             if entry.losses.skip_lost(id, first_unlisted) < queue.min_offset() {
                 unlisted.push((id, listed.start..queue.min_offset()));
             }

@@ -267,7 +267,7 @@ impl Planner<'_> {
 
     fn topic_of(&mut self, header: &SendMessageRequest<'_>) -> Result<Arc<TopicConfig>, Refusal> {
         // A topic that is known has a valid name.
-        let known = self.sends.topics.look(header.topic, |topic| {
+        let known = self.sends.topics.with_entry(header.topic, |topic| {
             (topic.base.clone(), dedup::window_ms(&topic.extras))
         });
         let (known, window_ms) = known.unzip();

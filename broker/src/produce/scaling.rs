@@ -20,7 +20,7 @@ impl Sends {
             ));
         }
         let set = &self.identity.name;
-        let entry = catalog.set(set).unwrap_or_default();
+        let entry = catalog.broker_set(set).unwrap_or_default();
         let finishes_work =
             || is_retry_or_dlq_topic(topic) || topic == name::reply_topic(&self.identity.cluster);
         match entry.state {

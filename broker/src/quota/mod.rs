@@ -67,10 +67,10 @@ impl Quotas {
         let limit = match owner {
             Owner::Topic => tables
                 .topics
-                .look(name, |item| attribute.number_in(&item.extras.attributes))?,
+                .with_entry(name, |item| attribute.number_in(&item.extras.attributes))?,
             Owner::Group => tables
                 .groups
-                .look(name, |item| attribute.number_in(&item.extras.attributes))?,
+                .with_entry(name, |item| attribute.number_in(&item.extras.attributes))?,
             Owner::Account => tables.account_quotas.limit(name, attribute.key),
         };
         // A slave copies the tables of a master without a journal unchecked.
@@ -159,7 +159,7 @@ impl Quotas {
         let mut writer = self.log.writer()?;
         let table = &self.log.tables().account_quotas;
         let attributes = Owner::Account
-            .changed(Some(table.of(account)), changes)?
+            .changed(Some(table.attributes_of(account)), changes)?
             .unwrap_or_default();
         self.check_room_for(account)?;
         writer.write([Change::AccountQuota {

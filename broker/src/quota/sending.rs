@@ -21,7 +21,7 @@ impl Quotas {
     pub(crate) fn of_sends(&self, topic: &str, account: Option<&str>) -> Option<SendQuotas> {
         let topics = &self.log.tables().topics;
         let has_attributes =
-            topics.look(topic, |topic| topic.extras.attributes.is_some()) == Some(true);
+            topics.with_entry(topic, |topic| topic.extras.attributes.is_some()) == Some(true);
         // Consumers send failed messages to the topics of their group.
         if (!has_attributes && account.is_none()) || is_retry_or_dlq_topic(topic) {
             return None;

@@ -281,7 +281,7 @@ impl Registrar {
         // Uses the present state of the topic, so that a deleted topic does not come back.
         let topic = topic.and_then(|topic| self.topics.get(&topic.topic_name));
         let body = match &topic {
-            Some(topic) => self.encode(self.topics.part(topic)),
+            Some(topic) => self.encode(self.topics.single_topic_body(topic)),
             None => {
                 // With many topics, this takes some time.
                 let make = async || {
@@ -375,7 +375,7 @@ impl Registrar {
                 ..(*topic).clone()
             });
             writer.write(
-                changed.map(|topic| Change::Topic(version, self.topics.keeping_extras(topic))),
+                changed.map(|topic| Change::Topic(version, self.topics.with_current_extras(topic))),
             )
         });
         if let Err(refusal) = written {
@@ -389,7 +389,7 @@ impl Registrar {
         let wants_compression =
             config.broker.compressed_register && topics.topic_config_table.len() > 1;
         mask_permissions(&mut topics.topic_config_table, &config);
-        if let Some(set) = self.log.tables().catalog.set(&self.identity.name) {
+        if let Some(set) = self.log.tables().catalog.broker_set(&self.identity.name) {
             draining::restrict_topics(&mut topics.topic_config_table, set.state);
         }
         let body = FullRegistration {

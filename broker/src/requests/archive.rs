@@ -109,7 +109,7 @@ pub(super) async fn recover(broker: &Arc<Broker>, request: &Command) -> Handled 
     let kept_hours = broker
         .log
         .tables()
-        .kept_hours(&broker.config.to_arc(), header.topic);
+        .effective_retention_hours(&broker.config.to_arc(), header.topic);
     if let Some(hours) = header
         .hours
         .filter(|hours| *hours > kept_hours && broker.metadata.has_archive)

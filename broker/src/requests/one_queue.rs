@@ -50,10 +50,10 @@ pub(crate) fn move_queue_offset(
         let steps = if header.from < header.to {
             vec![
                 Step::End(header.from..header.to.min(cursor).max(header.from)),
-                Step::Pass(header.to),
+                Step::Advance(header.to),
             ]
         } else {
-            vec![Step::Begin(header.to)]
+            vec![Step::Reset(header.to)]
         };
         broker.receives.move_received(
             group,

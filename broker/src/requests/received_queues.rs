@@ -16,7 +16,7 @@ pub(crate) fn received_queues(broker: &Arc<Broker>, request: &Command, rights: &
     let group = request
         .header::<GetConsumerListByGroupRequest<'_>>()?
         .consumer_group;
-    let mut topics = broker.log.tables().received.topics_of(group);
+    let mut topics = broker.log.tables().in_flight.topics_of(group);
     let mut queues = Vec::new();
     topics.retain(|topic| rights.sees_group_in_topic(group, topic));
     topics.sort();
@@ -31,7 +31,7 @@ pub(crate) fn received_queues(broker: &Arc<Broker>, request: &Command, rights: &
             .unordered
             .lock()
             .contains(&(group.into(), topic.clone()));
-        for id in broker.log.tables().received.look(group, &topic, |lane| {
+        for id in broker.log.tables().in_flight.look(group, &topic, |lane| {
             lane.queues.keys().copied().collect::<Vec<_>>()
         }) {
             let Some(mut one) = broker.positions.receive_stats(group, &topic, id) else {

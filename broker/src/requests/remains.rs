@@ -90,7 +90,8 @@ fn wait_for_dispatch(broker: &Broker) -> Result<(), Refusal> {
 }
 
 fn needs_archive(broker: &Broker, topic: &str) -> bool {
-    broker.log.tables().listed_hours(topic) > 0 || broker.catalog.lacks_archive_for(topic)
+    broker.log.tables().recorded_retention_hours(topic) > 0
+        || broker.catalog.lacks_archive_for(topic)
 }
 
 fn all_topics(broker: &Broker) -> FirstQueues {
@@ -174,11 +175,11 @@ impl Counter<'_> {
                 (end - self.broker.store.reader().max_offset(topic, queue.id).get()).max(0);
             let waiting = match positions.receive_stats(group, topic, queue.id) {
                 Some(received) => {
-                    let due_ms = log
-                        .tables()
-                        .received_queue((group, topic), queue.id, |pending| {
-                            pending.runs().map(|(_, run)| run.due_ms).max()
-                        });
+                    let due_ms =
+                        log.tables()
+                            .with_in_flight_queue((group, topic), queue.id, |pending| {
+                                pending.runs().map(|(_, run)| run.due_ms).max()
+                            });
                     in_flight.count += received.in_flight;
                     in_flight.ends_ms =
                         in_flight.ends_ms.max(due_ms.flatten().filter(|ms| *ms > 0));
@@ -238,7 +239,7 @@ impl Counter<'_> {
         if log
             .tables()
             .catalog
-            .set(&identity.name)
+            .broker_set(&identity.name)
             .is_some_and(|set| set.wiped)
         {
             self.add_unknown(RemainsKind::Lag);
@@ -299,7 +300,10 @@ impl Counter<'_> {
             broker
                 .archive_reads
                 .time_for_metrics(&broker.store, topic, queue_id, offset)?;
-        let hours = broker.log.tables().kept_hours(&broker.config.get(), topic);
+        let hours = broker
+            .log
+            .tables()
+            .effective_retention_hours(&broker.config.get(), topic);
         Some(stored_ms.saturating_add(hours.saturating_mul(HOUR_MS)))
     }
 }

@@ -156,7 +156,7 @@ pub(crate) fn reset(broker: &Arc<Broker>, command: &Command) -> Result<PendingRe
     if is_set || broker.log.tables().receives(group, name) {
         let steps = table
             .iter()
-            .map(|(queue, offset)| (queue.queue_id, Step::Begin((*offset).max(0))));
+            .map(|(queue, offset)| (queue.queue_id, Step::Reset((*offset).max(0))));
         end = Some(
             broker
                 .receives

@@ -11,7 +11,7 @@ use minimq_store::backup::RESTORED;
 
 use crate::base::{Refusal, in_thread};
 use crate::log::Log;
-use crate::state::{Ages, Change, LowWatermark, Tenure, own_hours};
+use crate::state::{AgeCalculator, Change, LowWatermark, Ownership, topic_retention_hours};
 
 use super::{Retention, count_below};
 
@@ -52,15 +52,15 @@ fn is_same_period(period_ms: i64, first_ms: i64, second_ms: i64) -> bool {
     first_ms.div_euclid(period_ms) == second_ms.div_euclid(period_ms)
 }
 
-fn oldest_kept_ms(ages: &Ages, hours: i64) -> i64 {
+fn oldest_kept_ms(ages: &AgeCalculator, hours: i64) -> i64 {
     ages.now_ms.saturating_sub(hours.saturating_mul(HOUR_MS))
 }
 
 pub(crate) fn log_expiry(log: &Log, topic: &str, count: i64) {
     if count > 0 {
         let config = log.config();
-        let hours = log.tables().kept_hours(&config, topic);
-        let source = log.tables().source_of_hours(&config, topic);
+        let hours = log.tables().effective_retention_hours(&config, topic);
+        let source = log.tables().retention_source(&config, topic);
         tracing::info!(topic, count, hours, "messages expired: older than {source}");
     }
 }
@@ -111,7 +111,8 @@ impl Retention {
             .1
             .into_iter()
             .filter_map(|(name, topic)| {
-                let hours = own_hours(&topic)?.max(self.log.tables().listed_hours(&name));
+                let hours = topic_retention_hours(&topic)?
+                    .max(self.log.tables().recorded_retention_hours(&name));
                 Some((name, hours))
             })
     }
@@ -143,7 +144,7 @@ impl Retention {
                 .tables()
                 .archived
                 .owner()
-                .is_some_and(|owner| owner.tenure == Tenure::Restored)
+                .is_some_and(|owner| owner.ownership == Ownership::Restored)
     }
 
     /// Runs one expiry pass over the topics of a tier. Blocks on the disk or the archive.
@@ -169,7 +170,9 @@ impl Retention {
         for (topic, hours) in self
             .reserve_times()
             .filter(|(topic, _)| self.tier_of(topic) == tier)
-            .filter(|(topic, _)| !is_restored || self.log.tables().listed_hours(topic) == 0)
+            .filter(|(topic, _)| {
+                !is_restored || self.log.tables().recorded_retention_hours(topic) == 0
+            })
         {
             if self.stopping.is_cancelled() {
                 return;
@@ -222,12 +225,12 @@ impl Retention {
         let log_start = self.store.log().min_offset().get();
         let mut writer = self.log.writer()?;
         topics.retain(|topic| {
-            !self.topics.contains(topic) && self.low_watermarks.below(topic) <= log_start
+            !self.topics.contains(topic) && self.low_watermarks.log_offset(topic) <= log_start
         });
         writer.write(
             topics
                 .into_iter()
-                .map(|topic| Change::Floor(topic, LowWatermark::default())),
+                .map(|topic| Change::LowWatermarkRaised(topic, LowWatermark::default())),
         )
     }
 }

@@ -21,7 +21,7 @@ use crate::base::{Mutex, Refusal};
 use crate::consume::positions::Positions;
 use crate::log::{Log, PendingChange};
 use crate::metadata::Metadata;
-use crate::state::{Change, Corrections, Floors, LowWatermark, TopicTable};
+use crate::state::{Change, Corrections, LowWatermark, LowWatermarks, TopicTable};
 
 pub(crate) use expiry::{Tier, log_expiry};
 
@@ -31,7 +31,7 @@ pub(crate) struct Retention {
     pub(crate) store: Arc<Store>,
     pub(crate) log: Arc<Log>,
     pub(crate) topics: Arc<TopicTable>,
-    pub(crate) low_watermarks: Arc<Floors>,
+    pub(crate) low_watermarks: Arc<LowWatermarks>,
     pub(crate) metadata: Arc<Metadata>,
     pub(crate) positions: Arc<Positions>,
     pub(crate) stopping: CancellationToken,
@@ -82,7 +82,8 @@ impl Retention {
             return Ok((durability.until(writer.end()), 0));
         }
         let count = count_below(&self.store, topic, &low_watermark);
-        let changes = Change::raising(&low_watermark, topic, writer.max_queues_per_change());
+        let changes =
+            Change::raise_low_watermark(&low_watermark, topic, writer.max_queues_per_change());
         writer.write(changes)?;
         Ok((durability.until(writer.end()), count))
     }
@@ -91,7 +92,8 @@ impl Retention {
     /// has.
     fn watermark_at_end(&self, topic: &str) -> LowWatermark {
         let (mut first_offsets, end) = internal::next_offsets_at_end(&self.store, topic);
-        first_offsets.retain(|(id, next)| *next > self.low_watermarks.first(topic, *id));
+        first_offsets
+            .retain(|(id, next)| *next > self.low_watermarks.first_queue_offset(topic, *id));
         LowWatermark {
             below: end.get(),
             before_ms: self.clock.now_ms(),

@@ -81,7 +81,7 @@ impl Retention {
                 message.physical_offset() < below
             })?;
             if first > offsets.start
-                || are_deleted_expired && first > self.low_watermarks.first(topic, id)
+                || are_deleted_expired && first > self.low_watermarks.first_queue_offset(topic, id)
             {
                 first_offsets.insert(id, first);
             }

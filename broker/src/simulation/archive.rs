@@ -77,7 +77,7 @@ impl ArchiveAudit {
                 panic!("earlier releases cannot read {change:?}, and no topic needs it")
             }
             Change::TopicDeleted(_, topic) => self.forget_below(&topic, i64::MAX),
-            Change::Floor(topic, floor) => self.forget_below(&topic, floor.below),
+            Change::LowWatermarkRaised(topic, floor) => self.forget_below(&topic, floor.below),
             Change::Archive {
                 topic,
                 edit: ArchiveEdit::Added(segments),

@@ -10,7 +10,7 @@ use minimq_protocol::message::MessageView;
 
 use crate::base::Refusal;
 use crate::consume::filters::{Evaluation, EvaluationError, FilterRunner, Purpose};
-use crate::state::Attached;
+use crate::state::ActiveAttachment;
 
 use super::Shared;
 use super::model::{Model, number_of};
@@ -63,7 +63,7 @@ impl FilterRunner for SimulatedFilterServer {
 
     fn evaluate<'a>(
         &'a self,
-        _: &'a Attached,
+        _: &'a ActiveAttachment,
         messages: &'a [MessageView],
         _: Purpose,
     ) -> BoxFuture<'a, Result<Evaluation, EvaluationError>> {

@@ -34,7 +34,7 @@ impl FloorAudit {
         for change in changes {
             match change {
                 Change::TopicDeleted(_, topic) => self.kept.retain(|kept| kept.topic != *topic),
-                Change::Floor(topic, floor) => {
+                Change::LowWatermarkRaised(topic, floor) => {
                     for kept in self.kept.iter().filter(|kept| kept.topic == *topic) {
                         let first = floor.first_offsets.get(&kept.queue_id);
                         let agrees = first
@@ -58,7 +58,7 @@ impl FloorAudit {
 pub(super) fn check_queues(broker: &Broker) {
     let log_start = broker.store.log().min_offset().get();
     for topic in TOPICS {
-        let floor = broker.log.tables().floors.below(topic);
+        let floor = broker.log.tables().low_watermarks.log_offset(topic);
         for queue in broker.store.queues().of_topic(topic) {
             let place = |offset| {
                 let entry = queue.entry(offset).ok()??;

@@ -10,7 +10,7 @@ pub(super) fn content_of(tables: &Tables) -> Vec<String> {
     // Without `..`, so that a new table has to be added here. Each member has SQL filters of its own.
     let Tables {
         topics,
-        floors,
+        low_watermarks,
         expiry,
         archived,
         groups,
@@ -21,23 +21,27 @@ pub(super) fn content_of(tables: &Tables) -> Vec<String> {
         dropped_topics,
         locks,
         delay,
-        ended,
+        ended_transactions,
         timers,
         deployed,
-        received,
+        in_flight,
         filters: _,
     } = tables;
     let mut content = vec![
         format!("versions {:?} {:?}", topics.version(), groups.version()),
         format!("levels {:?}", delay.to_wrapper().offset_table),
-        format!("expiry {:?} {:?}", expiry.log_times(), expiry.corrections()),
-        format!("ended {:?}", ended.ranges()),
+        format!(
+            "expiry {:?} {:?}",
+            expiry.retention_periods(),
+            expiry.corrections()
+        ),
+        format!("ended {:?}", ended_transactions.ranges()),
     ];
     for topic in topics.snapshot().1 {
         content.push(format!("{:?}", topics.entry(&topic.topic_name)));
     }
-    for topic in floors.topics() {
-        content.push(format!("{topic} {:?}", floors.get(&topic)));
+    for topic in low_watermarks.topics() {
+        content.push(format!("{topic} {:?}", low_watermarks.get(&topic)));
     }
     for group in groups.snapshot().1 {
         content.push(format!("{:?}", groups.entry(&group.group_name)));
@@ -50,12 +54,12 @@ pub(super) fn content_of(tables: &Tables) -> Vec<String> {
     }
     content.extend(offsets.all().map(|offsets| format!("offsets {offsets:?}")));
     let changes = archived
-        .items(usize::MAX)
-        .chain(catalog.items())
-        .chain(account_quotas.items())
-        .chain(late_starts.items())
-        .chain(dropped_topics.items())
-        .chain(received.items(usize::MAX))
+        .snapshot_items(usize::MAX)
+        .chain(catalog.snapshot_items())
+        .chain(account_quotas.snapshot_items())
+        .chain(late_starts.snapshot_items())
+        .chain(dropped_topics.snapshot_items())
+        .chain(in_flight.snapshot_items(usize::MAX))
         .flatten()
         .chain(timers.changes())
         .chain(deployed.changes(usize::MAX));
@@ -68,7 +72,7 @@ pub(super) fn content_of(tables: &Tables) -> Vec<String> {
         } => {
             // Only a master knows for whom it renews.
             for (_, step) in &mut steps {
-                if let Step::Take(_, run) = step {
+                if let Step::AddPending(_, run) = step {
                     run.holder = 0;
                 }
             }

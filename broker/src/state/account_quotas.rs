@@ -1,4 +1,5 @@
-//! The quotas of accounts. Unlike the accounts themselves they hold no secret, so they are in the journal and slaves copy them.
+//! The table of quotas for each ACL account. Unlike the accounts themselves, quotas hold no secret, so they are stored
+//! in the journal (the metadata changes in the commit log) and slaves copy them.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +18,7 @@ impl AccountQuotas {
         self.0.read().get(account)?.get(key)?.parse().ok()
     }
 
-    pub(crate) fn of(&self, account: &str) -> Attributes {
+    pub(crate) fn attributes_of(&self, account: &str) -> Attributes {
         self.0.read().get(account).cloned().unwrap_or_default()
     }
 
@@ -25,7 +26,7 @@ impl AccountQuotas {
         self.0.read().keys().cloned().collect()
     }
 
-    /// Whether the table has at most `max` accounts with this one.
+    /// Whether `account` already has an entry, or can get one without exceeding `max` accounts.
     pub(crate) fn has_room_for(&self, account: &str, max: usize) -> bool {
         let all = self.0.read();
         all.len() < max || all.contains_key(account)
@@ -40,8 +41,8 @@ impl AccountQuotas {
         }
     }
 
-    /// The items of a snapshot.
-    pub(crate) fn items(&self) -> impl Iterator<Item = Vec<Change>> {
+    /// The changes that rebuild this table, for a journal snapshot.
+    pub(crate) fn snapshot_items(&self) -> impl Iterator<Item = Vec<Change>> {
         self.accounts().into_iter().filter_map(|account| {
             let attributes = self.0.read().get(&account)?.clone();
             Some(vec![Change::AccountQuota {

@@ -1,120 +1,131 @@
-//! The changes of the archive's list, and their bytes. `broker/store/README.md` has the format.
+//! The journal's changes to the table of archived segments (a topic's old messages, uploaded to object storage or a
+//! folder), and their binary encoding. `broker/store/README.md` has the format.
 
 use std::ops::Range;
 
 use minimq_archive::{QueueRange, Segment};
 
-use super::change::{Change, In, Out};
-use super::floors::LowWatermark;
+use super::change::{Change, Decoder, Encoder};
+use super::low_watermarks::LowWatermark;
 
-/// Which archive the list describes. Only a broker set whose id is in the archive's marker may write there.
+/// Identifies the archive that the table describes. A broker set (a master and its slaves) may write to an archive only
+/// if the archive's marker object holds this id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Owner {
+pub(crate) struct ArchiveOwner {
     pub(crate) id: u64,
-    pub(crate) tenure: Tenure,
+    pub(crate) ownership: Ownership,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Tenure {
-    /// The marker may not be written yet.
+pub(crate) enum Ownership {
+    /// The id is chosen, but the marker is possibly not written yet.
     Claimed = 0,
-    /// The marker is written, so a place without it is the wrong one.
+    /// The marker is written, so a storage location without it is the wrong one.
     Marked = 1,
     /// This log comes from a backup. The broker that it was taken from may still use the archive.
     Restored = 2,
 }
 
-impl Owner {
-    pub(super) fn encode<'r, 'o>(&self, out: &'r mut Out<'o>) -> &'r mut Out<'o> {
-        out.number(self.id as i64).number(self.tenure as i64)
+impl ArchiveOwner {
+    pub(super) fn encode<'r, 'o>(&self, out: &'r mut Encoder<'o>) -> &'r mut Encoder<'o> {
+        out.number(self.id as i64).number(self.ownership as i64)
     }
 
-    pub(super) fn decode(read: &mut In<'_, '_>) -> Option<Self> {
-        let id = read.number()? as u64;
-        let tenure = match read.number()? {
-            0 => Tenure::Claimed,
-            1 => Tenure::Marked,
-            2 => Tenure::Restored,
+    pub(super) fn decode(decoder: &mut Decoder<'_, '_>) -> Option<Self> {
+        let id = decoder.number()? as u64;
+        let ownership = match decoder.number()? {
+            0 => Ownership::Claimed,
+            1 => Ownership::Marked,
+            2 => Ownership::Restored,
             _ => return None,
         };
-        Some(Self { id, tenure })
+        Some(Self { id, ownership })
     }
 }
 
 /// A change of one topic's entry.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum ArchiveEdit {
-    /// In a snapshot: the whole entry follows.
+    /// Resets the entry. In a snapshot, the whole entry follows.
     Cleared,
-    Hours(i64),
+    /// Sets the topic's retention in the archive.
+    RetentionHours(i64),
     /// Sets the archived offsets of some queues.
     Queues(Vec<(i32, Range<i64>)>),
     Added(Vec<Segment>),
-    /// Nobody reads these segments any more.
+    /// These segments are no longer read, and their objects are to be deleted.
     Retired(Vec<Segment>),
-    /// The objects of the retired segments with these marks are gone.
+    /// The objects of the retired segments with these upload ids are deleted.
     Deleted(Vec<u64>),
+    /// Messages below the log offset `skipped_to` will not be uploaded. `total` counts all lost messages.
     Lost {
         skipped_to: i64,
         total: i64,
     },
-    /// These offsets are among the lost ones, so readers skip them.
+    /// The messages at these queue offsets are lost, so readers skip them.
     Skipped(QueueRange),
-    /// The archive has them again.
+    /// The archive has these previously lost messages again.
     Regained(QueueRange),
-    /// Messages below this floor never come back.
+    /// Messages below this low watermark can never be brought back.
     Purged(LowWatermark),
     /// A restore has dropped the topic's messages in this part of the log from the queues, because the archive has them and later ones.
     Restored(Range<i64>),
 }
 
 impl ArchiveEdit {
-    /// The changes for these edits. None is longer than one with `most_queues` offsets may be.
+    /// Converts edits to journal changes, split so that none is larger than a change with `max_queues` offsets.
     pub(crate) fn changes(
         topic: &str,
         edits: impl IntoIterator<Item = Self>,
-        most_queues: usize,
+        max_queues: usize,
     ) -> impl Iterator<Item = Change> {
         let parts = edits
             .into_iter()
-            .flat_map(move |edit| edit.split(most_queues.div_ceil(2)));
+            .flat_map(move |edit| edit.split(max_queues.div_ceil(2)));
         parts.map(|edit| Change::Archive {
             topic: topic.to_owned(),
             edit,
         })
     }
 
-    fn split(self, most: usize) -> Vec<Self> {
+    fn split(self, max_items: usize) -> Vec<Self> {
         fn parts<T: Clone>(
             items: &[T],
-            most: usize,
+            max_items: usize,
             edit: fn(Vec<T>) -> ArchiveEdit,
         ) -> Vec<ArchiveEdit> {
-            items.chunks(most).map(|part| edit(part.to_vec())).collect()
+            items
+                .chunks(max_items)
+                .map(|part| edit(part.to_vec()))
+                .collect()
         }
         match self {
-            Self::Queues(queues) => parts(&queues, most, Self::Queues),
-            Self::Added(segments) => parts(&segments, most, Self::Added),
-            Self::Retired(segments) => parts(&segments, most, Self::Retired),
-            Self::Deleted(marks) => parts(&marks, most, Self::Deleted),
-            Self::Purged(floor) => floor.split(most).into_iter().map(Self::Purged).collect(),
+            Self::Queues(queues) => parts(&queues, max_items, Self::Queues),
+            Self::Added(segments) => parts(&segments, max_items, Self::Added),
+            Self::Retired(segments) => parts(&segments, max_items, Self::Retired),
+            Self::Deleted(upload_ids) => parts(&upload_ids, max_items, Self::Deleted),
+            Self::Purged(watermark) => watermark
+                .split(max_items)
+                .into_iter()
+                .map(Self::Purged)
+                .collect(),
             Self::Skipped(_)
             | Self::Regained(_)
             | Self::Restored(_)
             | Self::Cleared
-            | Self::Hours(_)
+            | Self::RetentionHours(_)
             | Self::Lost { .. } => vec![self],
         }
     }
 
-    pub(super) fn encode<'r, 'o>(&self, out: &'r mut Out<'o>) -> &'r mut Out<'o> {
+    pub(super) fn encode<'r, 'o>(&self, out: &'r mut Encoder<'o>) -> &'r mut Encoder<'o> {
         match self {
             Self::Purged(_) | Self::Skipped(_) | Self::Regained(_) => {
                 unreachable!("it is stored in disguise")
             }
             Self::Restored(log) => out.number(7).number(log.start).number(log.end),
             Self::Cleared => out.number(0),
-            Self::Hours(hours) => out.number(1).number(*hours),
+            Self::RetentionHours(hours) => out.number(1).number(*hours),
             Self::Queues(queues) => out.number(2).list(queues.iter(), |out, (id, offsets)| {
                 out.number((*id).into())
                     .number(offsets.start)
@@ -122,34 +133,34 @@ impl ArchiveEdit {
             }),
             Self::Added(segments) => encode_segments(out.number(3), segments),
             Self::Retired(segments) => encode_segments(out.number(4), segments),
-            Self::Deleted(marks) => out
-                .number(5)
-                .list(marks.iter(), |out, mark| out.number(*mark as i64)),
+            Self::Deleted(upload_ids) => out.number(5).list(upload_ids.iter(), |out, upload_id| {
+                out.number(*upload_id as i64)
+            }),
             Self::Lost { skipped_to, total } => out.number(6).number(*skipped_to).number(*total),
         }
     }
 
-    pub(super) fn decode(read: &mut In<'_, '_>) -> Option<Self> {
-        Some(match read.number()? {
+    pub(super) fn decode(decoder: &mut Decoder<'_, '_>) -> Option<Self> {
+        Some(match decoder.number()? {
             0 => Self::Cleared,
-            1 => Self::Hours(read.number()?),
-            2 => Self::Queues(
-                read.list(|read| Some((read.small()?, read.number()?..read.number()?)))?,
-            ),
-            3 => Self::Added(read.list(decode_segment)?),
-            4 => Self::Retired(read.list(decode_segment)?),
-            5 => Self::Deleted(read.list(|read| Some(read.number()? as u64))?),
+            1 => Self::RetentionHours(decoder.number()?),
+            2 => Self::Queues(decoder.list(|decoder| {
+                Some((decoder.number_i32()?, decoder.number()?..decoder.number()?))
+            })?),
+            3 => Self::Added(decoder.list(decode_segment)?),
+            4 => Self::Retired(decoder.list(decode_segment)?),
+            5 => Self::Deleted(decoder.list(|decoder| Some(decoder.number()? as u64))?),
             6 => Self::Lost {
-                skipped_to: read.number()?,
-                total: read.number()?,
+                skipped_to: decoder.number()?,
+                total: decoder.number()?,
             },
-            7 => Self::Restored(read.number()?..read.number()?),
+            7 => Self::Restored(decoder.number()?..decoder.number()?),
             _ => return None,
         })
     }
 }
 
-fn encode_segments<'r, 'o>(out: &'r mut Out<'o>, segments: &[Segment]) -> &'r mut Out<'o> {
+fn encode_segments<'r, 'o>(out: &'r mut Encoder<'o>, segments: &[Segment]) -> &'r mut Encoder<'o> {
     out.list(segments.iter(), |out, segment| {
         out.number(segment.from)
             .number(segment.to)
@@ -161,14 +172,14 @@ fn encode_segments<'r, 'o>(out: &'r mut Out<'o>, segments: &[Segment]) -> &'r mu
     })
 }
 
-fn decode_segment(read: &mut In<'_, '_>) -> Option<Segment> {
+fn decode_segment(decoder: &mut Decoder<'_, '_>) -> Option<Segment> {
     Some(Segment {
-        from: read.number()?,
-        to: read.number()?,
-        upload_id: read.number()? as u64,
-        first_ms: read.number()?,
-        last_ms: read.number()?,
-        length: read.number()?.try_into().ok()?,
-        index_length: read.number()?.try_into().ok()?,
+        from: decoder.number()?,
+        to: decoder.number()?,
+        upload_id: decoder.number()? as u64,
+        first_ms: decoder.number()?,
+        last_ms: decoder.number()?,
+        length: decoder.number()?.try_into().ok()?,
+        index_length: decoder.number()?.try_into().ok()?,
     })
 }

@@ -1,4 +1,6 @@
-//! The list of what is in the archive. An object is listed after it is written, and deleted after it has left the list.
+//! The table of what the archive (object storage or a folder) holds of each topic: segments of old messages. A segment
+//! is listed after its object is written, and the object is deleted after the segment has left the list. Messages below
+//! a topic's *low watermark* have expired or were purged.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -11,37 +13,40 @@ use minimq_protocol::name;
 use crate::base::{RwLock, rank};
 use crate::config::BrokerConfig;
 
-use super::archive_change::{ArchiveEdit, Owner};
+use super::archive_change::{ArchiveEdit, ArchiveOwner};
 use super::change::Change;
-use super::floors::LowWatermark;
-use super::own_hours;
+use super::low_watermarks::LowWatermark;
+use super::topic_retention_hours;
 
 /// What the archive has of one topic.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct ArchivedTopic {
-    /// For how long the master archives it; 0: it does not. This time goes on if the attribute or the key gets lost, as under
-    /// RocketMQ 4.9.8 or on a member with other keys.
+    /// The topic's retention in the archive; 0 if it is not archived. This value stays in effect if the topic attribute
+    /// or the broker setting gets lost, as under RocketMQ 4.9.8 or on a replica with another configuration.
     pub(crate) hours: i64,
-    /// In log order, without overlaps. Expired ones stay listed, below the floor, for `archiveGraceMillis`.
+    /// In log order, without overlaps. Expired segments stay listed, below the low watermark, for `archiveGraceMillis`.
     pub(crate) segments: Arc<Vec<Segment>>,
-    /// The first and the next archived offset of each queue. The topic's floor may be above the first.
+    /// The first and the next archived offset of each queue. The low watermark may be above the first.
     pub(crate) queues: BTreeMap<i32, Range<i64>>,
     /// Messages below this log offset are not uploaded any more.
     pub(crate) skipped_to: i64,
-    /// How many messages were damaged, dropped from a full disk, or given up.
+    /// How many messages were corrupt, dropped from a full disk, or given up.
     pub(crate) lost: i64,
-    /// Their offsets, which readers skip.
+    /// The offsets of the lost messages, which readers skip.
     pub(crate) losses: Losses,
-    /// Segments whose objects are to be deleted, by their marks. They outlast the topic.
+    /// Segments whose objects are to be deleted, by upload id. They outlast the topic.
     pub(crate) retired: BTreeMap<u64, Segment>,
-    /// The part of the topic's floor that cannot be taken back. `None`: all of it, as `f8771ab` does not tell purges from expiry.
+    /// The position below which the low watermark cannot be lowered again. `None`: it cannot be lowered at all, since
+    /// the build `f8771ab` does not distinguish purges from expiry.
     pub(crate) purged: Option<LowWatermark>,
-    /// See [`ArchiveEdit::Restored`].
+    /// The range of the log in which a restore has dropped the topic's messages from the queues, because the archive
+    /// has them.
     pub(crate) restored: Option<Range<i64>>,
 }
 
 impl ArchivedTopic {
-    /// Stands for a queue's first archived offset after a loss in the journal. Readers take the floor for it.
+    /// Placeholder for a queue's first archived offset after journal records were lost. Readers use the low watermark
+    /// instead.
     pub(crate) const UNKNOWN_START: i64 = -1;
 
     /// The log offset from which the next segment takes messages.
@@ -50,7 +55,7 @@ impl ArchivedTopic {
         listed.max(self.skipped_to)
     }
 
-    /// How many lost messages have no known offsets. `f8771ab` records none.
+    /// How many lost messages have no known offsets. The build `f8771ab` records no offsets.
     pub(crate) fn unlocated_losses(&self) -> i64 {
         (self.lost - self.losses.ranges().map(|range| range.count()).sum::<i64>()).max(0)
     }
@@ -65,11 +70,11 @@ impl ArchivedTopic {
         self.hours > 0 || !self.segments.is_empty()
     }
 
-    /// The edit after a purge, which has left the topic at `floor`. A purge of expired messages only, those before `before_ms`, takes
+    /// The edit that records a purge up to `watermark`. A purge of only the expired messages before `before_ms` covers
     /// whole segments.
     pub(crate) fn purge(
         &self,
-        mut floor: LowWatermark,
+        mut watermark: LowWatermark,
         before_ms: Option<i64>,
     ) -> Option<ArchiveEdit> {
         self.purged.as_ref()?;
@@ -79,26 +84,26 @@ impl ArchivedTopic {
                 .iter()
                 .take_while(|segment| segment.first_ms < before_ms)
                 .last()?;
-            if last.to < floor.below {
-                floor = LowWatermark {
+            if last.to < watermark.below {
+                watermark = LowWatermark {
                     below: last.to,
                     before_ms,
                     ..LowWatermark::default()
                 };
             }
         }
-        Some(ArchiveEdit::Purged(floor))
+        Some(ArchiveEdit::Purged(watermark))
     }
 
     fn apply(&mut self, edit: ArchiveEdit) {
         match edit {
-            ArchiveEdit::Purged(floor) if floor.below == 0 => self.purged = None,
-            ArchiveEdit::Purged(floor) => self.purged.get_or_insert_default().raise(floor),
+            ArchiveEdit::Purged(watermark) if watermark.below == 0 => self.purged = None,
+            ArchiveEdit::Purged(watermark) => self.purged.get_or_insert_default().raise(watermark),
             ArchiveEdit::Restored(log) => self.restored = Some(log),
             ArchiveEdit::Skipped(range) => self.losses.insert(range),
             ArchiveEdit::Regained(range) => self.losses.remove(&range),
             ArchiveEdit::Cleared => *self = Self::default(),
-            ArchiveEdit::Hours(hours) => self.hours = hours,
+            ArchiveEdit::RetentionHours(hours) => self.hours = hours,
             ArchiveEdit::Queues(queues) => self.queues.extend(queues),
             ArchiveEdit::Added(added) => {
                 let segments = Arc::make_mut(&mut self.segments);
@@ -111,9 +116,9 @@ impl ArchivedTopic {
                 }
             }
             ArchiveEdit::Retired(retired) => self.retire(&retired),
-            ArchiveEdit::Deleted(marks) => {
-                for mark in marks {
-                    self.retired.remove(&mark);
+            ArchiveEdit::Deleted(upload_ids) => {
+                for upload_id in upload_ids {
+                    self.retired.remove(&upload_id);
                 }
             }
             ArchiveEdit::Lost { skipped_to, total } => {
@@ -134,12 +139,12 @@ impl ArchivedTopic {
     }
 
     /// The edits that turn any entry into this one.
-    fn edits(self, most_queues: usize) -> impl Iterator<Item = ArchiveEdit> {
-        let parts = self.segments.chunks(most_queues.div_ceil(2));
+    fn edits(self, max_queues: usize) -> impl Iterator<Item = ArchiveEdit> {
+        let parts = self.segments.chunks(max_queues.div_ceil(2));
         let added = Vec::from_iter(parts.map(|part| ArchiveEdit::Added(part.to_vec())));
         [
             ArchiveEdit::Cleared,
-            ArchiveEdit::Hours(self.hours),
+            ArchiveEdit::RetentionHours(self.hours),
             ArchiveEdit::Retired(self.retired.into_values().collect()),
             ArchiveEdit::Queues(self.queues.into_iter().collect()),
         ]
@@ -159,17 +164,17 @@ impl ArchivedTopic {
 
 /// The table. It is empty on a broker that has never archived a topic.
 #[derive(Debug, Default)]
-pub(crate) struct Archived(RwLock<Content, { rank::QUEUE_START }>);
+pub(crate) struct ArchiveTable(RwLock<Content, { rank::QUEUE_START }>);
 
 #[derive(Debug, Default)]
 struct Content {
-    owner: Option<Owner>,
+    owner: Option<ArchiveOwner>,
     topics: BTreeMap<String, ArchivedTopic>,
     revision: u64,
 }
 
-impl Archived {
-    /// Calls `look` under a leaf lock, if the topic has an entry.
+impl ArchiveTable {
+    /// Calls `look` with the topic's entry, if it has one. `look` must take no lock.
     pub(crate) fn look<R>(&self, topic: &str, look: impl FnOnce(&ArchivedTopic) -> R) -> Option<R> {
         self.0.read().topics.get(topic).map(look)
     }
@@ -198,11 +203,11 @@ impl Archived {
         self.0.read().revision
     }
 
-    pub(crate) fn owner(&self) -> Option<Owner> {
+    pub(crate) fn owner(&self) -> Option<ArchiveOwner> {
         self.0.read().owner
     }
 
-    pub(super) fn set_owner(&self, owner: Owner) {
+    pub(super) fn set_owner(&self, owner: ArchiveOwner) {
         self.0.write().owner = Some(owner);
     }
 
@@ -210,7 +215,7 @@ impl Archived {
         self.change(topic, |entry| entry.apply(edit));
     }
 
-    /// A later topic of this name starts with nothing.
+    /// Retires the topic's segments and resets its entry, so that a later topic of this name starts empty.
     pub(super) fn delete_topic(&self, topic: &str) {
         self.change(topic, |entry| {
             let deleted = std::mem::take(entry);
@@ -234,12 +239,12 @@ impl Archived {
         }
     }
 
-    /// The items of a snapshot, each read when it is asked for.
-    pub(crate) fn items(&self, most_queues: usize) -> impl Iterator<Item = Vec<Change>> {
+    /// The changes that rebuild this table, for a journal snapshot. Each topic is read when the iterator reaches it.
+    pub(crate) fn snapshot_items(&self, max_queues: usize) -> impl Iterator<Item = Vec<Change>> {
         let owner = std::iter::once_with(|| Some(vec![Change::ArchiveOwner(self.owner()?)]));
         let topics = self.topics().into_iter().map(move |topic| {
             let entry = self.look(&topic, Clone::clone).unwrap_or_default();
-            ArchiveEdit::changes(&topic, entry.edits(most_queues), most_queues).collect()
+            ArchiveEdit::changes(&topic, entry.edits(max_queues), max_queues).collect()
         });
         owner.flatten().chain(topics)
     }
@@ -249,17 +254,18 @@ impl Archived {
     }
 }
 
-/// The hours for which a topic's attribute, or the key for dead letters, asks.
-pub(crate) fn asked_hours(config: &BrokerConfig, topic: &FullTopic) -> Option<i64> {
+/// The retention that the topic's `reserve.time` requests, or `deadLetterReserveTime` for a dead-letter topic.
+pub(crate) fn requested_retention_hours(config: &BrokerConfig, topic: &FullTopic) -> Option<i64> {
     let of_dead_letters = || {
         let hours = config.archive.dead_letter_hours;
         (hours > 0 && topic.topic_name.starts_with(name::DLQ_PREFIX))
             .then(|| hours.max(config.store.file_reserved_time))
     };
-    own_hours(topic).or_else(of_dead_letters)
+    topic_retention_hours(topic).or_else(of_dead_letters)
 }
 
-/// As [`asked_hours`], if only the archive can keep the topic for that long.
-pub(crate) fn long_hours(config: &BrokerConfig, topic: &FullTopic) -> Option<i64> {
-    asked_hours(config, topic).filter(|hours| *hours > config.store.file_reserved_time)
+/// The requested retention, if it exceeds `fileReservedTime`, so that only the archive can provide it.
+pub(crate) fn archive_retention_hours(config: &BrokerConfig, topic: &FullTopic) -> Option<i64> {
+    requested_retention_hours(config, topic)
+        .filter(|hours| *hours > config.store.file_reserved_time)
 }

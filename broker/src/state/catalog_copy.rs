@@ -1,4 +1,5 @@
-//! This set's copy of its cluster's catalog. It has no users, because passwords stay out of the log.
+//! A broker set's copy of the catalog, the cluster-wide settings that the name servers keep. A master replicates the
+//! copy to its slaves through the commit log. It omits the ACL users, because passwords must stay out of that log.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,21 +11,22 @@ use tokio::time::Instant;
 
 use crate::base::RwLock;
 
-use super::change::{Change, In, Out};
+use super::change::{Change, Decoder, Encoder};
 
 /// A change of the copy.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum CopyEdit {
+pub(crate) enum CatalogCopyEdit {
     Store(Entry),
     Remove(String),
     /// The copy has all entries of this version.
     Complete(Version),
-    /// The set no longer belongs to a catalog. The broker keys stay in force as its other settings do, and no table has them.
+    /// The set no longer belongs to a catalog. Only the broker configuration keys are kept: they stay in effect like
+    /// the other settings, but no other table stores them.
     Clear,
 }
 
-impl CopyEdit {
-    pub(super) fn encode<'r, 'o>(&self, out: &'r mut Out<'o>) -> &'r mut Out<'o> {
+impl CatalogCopyEdit {
+    pub(super) fn encode<'r, 'o>(&self, out: &'r mut Encoder<'o>) -> &'r mut Encoder<'o> {
         match self {
             Self::Store(entry) => out
                 .kind(0)
@@ -37,15 +39,15 @@ impl CopyEdit {
         }
     }
 
-    pub(super) fn decode(read: &mut In<'_, '_>) -> Option<Self> {
-        Some(match read.number()? {
+    pub(super) fn decode(decoder: &mut Decoder<'_, '_>) -> Option<Self> {
+        Some(match decoder.number()? {
             0 => Self::Store(Entry::new(
-                read.text()?,
-                read.number()?,
-                Opaque(read.text()?),
+                decoder.text()?,
+                decoder.number()?,
+                Opaque(decoder.text()?),
             )),
-            1 => Self::Remove(read.text()?),
-            2 => Self::Complete(Version::new(read.text()?, read.number()?)),
+            1 => Self::Remove(decoder.text()?),
+            2 => Self::Complete(Version::new(decoder.text()?, decoder.number()?)),
             3 => Self::Clear,
             _ => return None,
         })
@@ -62,7 +64,7 @@ pub(crate) struct CatalogCopy {
 struct Stored {
     version: Option<Version>,
     entries: BTreeMap<String, Entry>,
-    /// This and the next are decoded from the entries, because sends ask for them.
+    /// `sets` and `paused_topics` cache decoded entries, because the send path reads them.
     sets: BTreeMap<String, SetEntry>,
     /// Since when this broker has known of each pause.
     paused_topics: BTreeMap<String, Instant>,
@@ -88,7 +90,7 @@ impl Stored {
                 }
             }
             Some((Kind::Topic, name)) => {
-                // The search spares a start the decoding of all topics.
+                // The substring search avoids decoding every topic at startup.
                 let resized = value.filter(|value| value.0.contains("\"resize\""));
                 if resized.is_some_and(|value| {
                     TopicEntry::decode(value).is_ok_and(|topic| topic.is_paused())
@@ -106,7 +108,7 @@ impl Stored {
 }
 
 impl CatalogCopy {
-    /// `None`: this set has joined no catalog.
+    /// The catalog version of the copy. `None` if this set has joined no catalog.
     pub(crate) fn version(&self) -> Option<Version> {
         self.stored.read().version.clone()
     }
@@ -116,12 +118,12 @@ impl CatalogCopy {
     }
 
     /// Whether a key has exactly this entry, or none.
-    pub(crate) fn has(&self, key: &str, entry: Option<&Entry>) -> bool {
+    pub(crate) fn entry_equals(&self, key: &str, entry: Option<&Entry>) -> bool {
         self.stored.read().entries.get(key) == entry
     }
 
     pub(crate) fn contains(&self, kind: Kind, name: &str) -> bool {
-        !self.has(&kind.key(name), None)
+        !self.entry_equals(&kind.key(name), None)
     }
 
     pub(crate) fn get<T: Setting>(&self, name: &str) -> Option<T> {
@@ -132,16 +134,16 @@ impl CatalogCopy {
         self.stored.read().entries.keys().cloned().collect()
     }
 
-    /// Each entry is read when it is asked for.
+    /// Iterates over the entries, reading each when the iterator reaches it.
     pub(crate) fn entries(&self) -> impl Iterator<Item = Entry> {
         self.keys().into_iter().filter_map(|key| self.entry(&key))
     }
 
-    pub(crate) fn set(&self, name: &str) -> Option<SetEntry> {
+    pub(crate) fn broker_set(&self, name: &str) -> Option<SetEntry> {
         self.stored.read().sets.get(name).cloned()
     }
 
-    pub(crate) fn sets(&self) -> BTreeMap<String, SetEntry> {
+    pub(crate) fn broker_sets(&self) -> BTreeMap<String, SetEntry> {
         self.stored.read().sets.clone()
     }
 
@@ -163,16 +165,16 @@ impl CatalogCopy {
         self.stored.read().paused_topics.clone()
     }
 
-    pub(super) fn apply(&self, edit: CopyEdit) {
+    pub(super) fn apply(&self, edit: CatalogCopyEdit) {
         let stored = &mut *self.stored.write();
         match edit {
-            CopyEdit::Store(entry) => stored.insert(entry),
-            CopyEdit::Remove(key) => {
+            CatalogCopyEdit::Store(entry) => stored.insert(entry),
+            CatalogCopyEdit::Remove(key) => {
                 stored.index(&key, None);
                 stored.entries.remove(&key);
             }
-            CopyEdit::Complete(version) => stored.version = Some(version),
-            CopyEdit::Clear => {
+            CatalogCopyEdit::Complete(version) => stored.version = Some(version),
+            CatalogCopyEdit::Clear => {
                 for (name, entry) in std::mem::take(stored).broker_keys {
                     stored.insert(Entry::new(
                         Kind::BrokerKey.key(&name),
@@ -182,10 +184,10 @@ impl CatalogCopy {
                 }
             }
         }
-        self.note_refusals(stored);
+        self.update_may_refuse_sends(stored);
     }
 
-    fn note_refusals(&self, stored: &Stored) {
+    fn update_may_refuse_sends(&self, stored: &Stored) {
         let refuses = !stored.paused_topics.is_empty()
             || stored
                 .sets
@@ -194,19 +196,19 @@ impl CatalogCopy {
         self.may_refuse_sends.store(refuses, Ordering::Release);
     }
 
-    /// The items of a snapshot.
-    pub(crate) fn items(&self) -> impl Iterator<Item = Vec<Change>> {
+    /// The changes that rebuild this table, for a journal snapshot.
+    pub(crate) fn snapshot_items(&self) -> impl Iterator<Item = Vec<Change>> {
         let version = std::iter::once_with(|| self.version())
             .flatten()
-            .map(CopyEdit::Complete);
+            .map(CatalogCopyEdit::Complete);
         self.entries()
-            .map(CopyEdit::Store)
+            .map(CatalogCopyEdit::Store)
             .chain(version)
             .map(|edit| vec![Change::Catalog(edit)])
     }
 
     pub(super) fn swap(&self, other: &Self) {
         self.stored.swap(&other.stored);
-        self.note_refusals(&self.stored.read());
+        self.update_may_refuse_sends(&self.stored.read());
     }
 }

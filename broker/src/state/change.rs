@@ -1,4 +1,5 @@
-//! The changes that the journal records, and their bytes. `broker/store/README.md` has the format.
+//! The changes of the broker's metadata tables, and their binary encoding. The journal stores them as records of the
+//! commit log. `broker/store/README.md` has the format.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -9,34 +10,35 @@ use minimq_protocol::body::{
     SubscriptionData,
 };
 
-use super::archive_change::{ArchiveEdit, Owner};
-use super::catalog_copy::CopyEdit;
-use super::disguised::{disguise, reveal};
+use super::archive_change::{ArchiveEdit, ArchiveOwner};
+use super::catalog_copy::CatalogCopyEdit;
+use super::compat_encoding::{from_compat_form, to_compat_form};
 use super::dropped_topics::DroppedTopic;
 use super::expiry_terms::ExpiryEdit;
-use super::finished_timers::BLOCK;
-use super::floors::LowWatermark;
-use super::in_flight_queue::{Run, Step};
+use super::finished_timers::TIMERS_PER_BLOCK;
+use super::in_flight_queue::{PendingRun, Step};
 use super::late_starts::LateStart;
+use super::low_watermarks::LowWatermark;
 
-/// One change of one table. Applying it twice does no harm.
+/// One change of one table. Changes are idempotent.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Change {
     /// A topic is created or changed. The version is that of the table after the change, here and below.
     Topic(DataVersion, FullTopic),
     /// A topic is deleted, with the offsets of all groups and the messages before this record.
     TopicDeleted(DataVersion, String),
-    /// A topic's floor rises. The log offset 0 forgets the floor of a deleted topic.
-    Floor(String, LowWatermark),
+    /// Raises a topic's low watermark, below which its messages are expired or purged. The log offset 0 removes the
+    /// watermark of a deleted topic.
+    LowWatermarkRaised(String, LowWatermark),
     Expiry(ExpiryEdit),
-    /// Expired messages come back: a topic's floor, and those of the named queues, are set to these values.
-    FloorLowered(String, LowWatermark),
-    /// The archive's list changes for one topic.
+    /// Brings expired messages back: sets the low watermark of a topic, and of the listed queues, to these values.
+    LowWatermarkLowered(String, LowWatermark),
+    /// The table of archived segments changes for one topic.
     Archive {
         topic: String,
         edit: ArchiveEdit,
     },
-    ArchiveOwner(Owner),
+    ArchiveOwner(ArchiveOwner),
     /// The table of topics counts as changed, so that name servers read it again.
     TopicsVersion(DataVersion),
     Group(DataVersion, FullGroup),
@@ -57,7 +59,9 @@ pub(crate) enum Change {
         group: String,
         topic: Option<String>,
     },
+    /// A new group has started after a topic's first message, or has gone back to it.
     LateStart(LateStart),
+    /// A group no longer subscribes to a topic for which it has offsets, or does so again.
     DroppedTopic(DroppedTopic),
     /// A queue gets a lock holder, or loses it.
     Lock {
@@ -76,12 +80,13 @@ pub(crate) enum Change {
         level: i32,
         next: i64,
     },
-    /// No transaction that began with one of these half messages is open.
-    Ended(Range<i64>),
-    /// Copies of waiting messages may follow whose progress no record names yet. See `origin`.
+    /// The transactions whose first half messages have these queue offsets have ended.
+    TransactionsEnded(Range<i64>),
+    /// Marker: copies of delayed or transactional messages may follow whose delivery is in no journal record yet. A new
+    /// master scans for them.
     CopiesFollow,
-    /// The records so far name the progress of all copies before this one.
-    CopiesNoted,
+    /// Marker: the journal records so far cover the delivery of all earlier copies.
+    CopiesRecorded,
     /// In a snapshot: the messages of a topic below this log offset are deleted.
     MessagesDeleted {
         topic: String,
@@ -92,17 +97,17 @@ pub(crate) enum Change {
         topic: String,
         ends: Vec<(i32, i64)>,
     },
-    /// In each of these blocks of timers, those with these bits no longer wait.
+    /// In each of these blocks of 128 timers, the timers whose bits are set are done.
     TimersDone {
         blocks: Range<i64>,
         bits: u128,
     },
-    /// The bytes of a module from this place on.
+    /// The bytes of a filter's module from byte offset `at` on.
     ModulePart {
         at: usize,
         bytes: Bytes,
     },
-    /// The parts before this change are a version of a filter.
+    /// The preceding `ModulePart`s form this version of a filter.
     FilterDeployed(FilterVersion),
     FilterDeleted(String, i32),
     FilterAttached(Box<FilterAttachment>),
@@ -110,13 +115,14 @@ pub(crate) enum Change {
         group: String,
         topic: String,
     },
-    /// A group has received, acknowledged or put off messages. The steps are by queue id.
+    /// A group has received (POP), acknowledged or postponed messages. Each step comes with its queue id.
     Received {
         group: Arc<str>,
         topic: Arc<str>,
         steps: Vec<(i32, Step)>,
     },
-    /// Stock consumers pull, or they receive and share their queues with so many other members.
+    /// Sets how a group's RocketMQ consumers read a topic. `None`: they pull. `Some(n)`: they use POP, and share their
+    /// queues with `n` other members.
     Mode {
         group: Arc<str>,
         topic: Arc<str>,
@@ -127,9 +133,9 @@ pub(crate) enum Change {
         topic: String,
     },
     /// The copy of the cluster's catalog changes.
-    Catalog(CopyEdit),
-    /// A change of a later release, which a reader may ignore. Its snapshots then lack it. This release writes none, because 0.1.4
-    /// would give up the journal.
+    Catalog(CatalogCopyEdit),
+    /// A change of a later release, which a reader may ignore and omit from its snapshots. This release writes none,
+    /// because 0.1.4 would abandon the journal.
     Optional {
         kind: i64,
         content: Bytes,
@@ -139,19 +145,19 @@ pub(crate) enum Change {
 impl Change {
     /// The timer with this queue offset no longer waits.
     pub(crate) fn timer_done(offset: i64) -> Self {
-        let block = offset / BLOCK;
+        let block = offset / TIMERS_PER_BLOCK;
         Self::TimersDone {
             blocks: block..block + 1,
-            bits: 1 << (offset % BLOCK),
+            bits: 1 << (offset % TIMERS_PER_BLOCK),
         }
     }
 
     /// Appends the change's bytes.
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
-        if let Some(stored) = disguise(self) {
+        if let Some(stored) = to_compat_form(self) {
             return stored.encode(out);
         }
-        let mut out = Out(out);
+        let mut out = Encoder(out);
         match self {
             Self::Expiry(_)
             | Self::LateStart(_)
@@ -163,8 +169,8 @@ impl Change {
             Self::TopicDeleted(version, topic) => out.kind(2).version(version).text(topic),
             Self::Archive { topic, edit } => edit.encode(out.kind(24).text(topic)),
             Self::ArchiveOwner(owner) => owner.encode(out.kind(25)),
-            Self::Floor(topic, floor) => out.kind(23).floor(topic, floor),
-            Self::FloorLowered(topic, floor) => out.kind(26).floor(topic, floor),
+            Self::LowWatermarkRaised(topic, watermark) => out.kind(23).watermark(topic, watermark),
+            Self::LowWatermarkLowered(topic, watermark) => out.kind(26).watermark(topic, watermark),
             Self::TopicsVersion(version) => out.kind(3).version(version),
             Self::Group(version, group) => out.kind(4).version(version).bytes(&group.to_wire()),
             Self::GroupDeleted(version, group) => out.kind(5).version(version).text(group),
@@ -202,9 +208,9 @@ impl Change {
                 subscription,
             } => out.kind(9).text(group).bytes(&subscription.to_wire()),
             Self::Delivered { level, next } => out.kind(10).number((*level).into()).number(*next),
-            Self::Ended(range) => out.kind(11).number(range.start).number(range.end),
+            Self::TransactionsEnded(range) => out.kind(11).number(range.start).number(range.end),
             Self::CopiesFollow => out.kind(12),
-            Self::CopiesNoted => out.kind(13),
+            Self::CopiesRecorded => out.kind(13),
             Self::MessagesDeleted { topic, below } => out.kind(14).text(topic).number(*below),
             Self::TimersDone { blocks, bits } => out
                 .kind(15)
@@ -245,12 +251,12 @@ impl Change {
     /// Takes the first change out of `bytes`. `None`: they do not begin with one.
     pub(crate) fn decode(bytes: &mut &[u8]) -> Option<Self> {
         let stored = Self::decode_stored(bytes)?;
-        Some(reveal(&stored).unwrap_or(stored))
+        Some(from_compat_form(&stored).unwrap_or(stored))
     }
 
     fn decode_stored(bytes: &mut &[u8]) -> Option<Self> {
         let kind = bytes.try_get_u8().ok()?;
-        let mut read = In(bytes);
+        let mut read = Decoder(bytes);
         Some(match kind {
             1 => Self::Topic(read.version()?, FullTopic::from_json(read.bytes()?).ok()?),
             2 => Self::TopicDeleted(read.version()?, read.text()?),
@@ -260,7 +266,7 @@ impl Change {
             6 => Self::Offsets {
                 group: read.text()?.into(),
                 topic: read.text()?,
-                queues: read.list(|read| read.small().zip(read.number()))?,
+                queues: read.list(|read| read.number_i32().zip(read.number()))?,
             },
             7 => Self::OffsetsDeleted {
                 group: read.text()?,
@@ -268,7 +274,7 @@ impl Change {
             },
             8 => Self::Lock {
                 group: read.text()?,
-                queue: MessageQueue::new(read.text()?, read.text()?, read.small()?),
+                queue: MessageQueue::new(read.text()?, read.text()?, read.number_i32()?),
                 holder: read.optional()?,
                 at_ms: read.number()?,
             },
@@ -277,12 +283,12 @@ impl Change {
                 subscription: SubscriptionData::from_json(read.bytes()?).ok()?.into(),
             },
             10 => Self::Delivered {
-                level: read.small()?,
+                level: read.number_i32()?,
                 next: read.number()?,
             },
-            11 => Self::Ended(read.number()?..read.number()?),
+            11 => Self::TransactionsEnded(read.number()?..read.number()?),
             12 => Self::CopiesFollow,
-            13 => Self::CopiesNoted,
+            13 => Self::CopiesRecorded,
             14 => Self::MessagesDeleted {
                 topic: read.text()?,
                 below: read.number()?,
@@ -291,17 +297,18 @@ impl Change {
                 let blocks = read.number()?..read.number()?;
                 let bits =
                     u128::from(read.number()? as u64) | u128::from(read.number()? as u64) << 64;
-                let is_sane =
-                    0 <= blocks.start && blocks.start < blocks.end && blocks.end < i64::MAX / BLOCK;
-                let is_sane = is_sane && (bits == u128::MAX || blocks.end == blocks.start + 1);
-                is_sane.then_some(Self::TimersDone { blocks, bits })?
+                let is_valid = 0 <= blocks.start
+                    && blocks.start < blocks.end
+                    && blocks.end < i64::MAX / TIMERS_PER_BLOCK;
+                let is_valid = is_valid && (bits == u128::MAX || blocks.end == blocks.start + 1);
+                is_valid.then_some(Self::TimersDone { blocks, bits })?
             }
             16 => Self::ModulePart {
                 at: read.number()?.try_into().ok()?,
                 bytes: Bytes::copy_from_slice(read.bytes()?),
             },
             17 => Self::FilterDeployed(FilterVersion::from_json(read.bytes()?).ok()?),
-            18 => Self::FilterDeleted(read.text()?, read.small()?),
+            18 => Self::FilterDeleted(read.text()?, read.number_i32()?),
             19 => Self::FilterAttached(FilterAttachment::from_json(read.bytes()?).ok()?.into()),
             20 => Self::FilterDetached {
                 group: read.text()?,
@@ -310,7 +317,7 @@ impl Change {
             21 => Self::Received {
                 group: read.text()?.into(),
                 topic: read.text()?.into(),
-                steps: read.list(|read| read.small().zip(read.step()))?,
+                steps: read.list(|read| read.number_i32().zip(read.step()))?,
             },
             22 => Self::Mode {
                 group: read.text()?.into(),
@@ -321,8 +328,8 @@ impl Change {
                     .and_then(|share| share.try_into().ok())
                     .filter(|share| *share >= 0),
             },
-            23 => Self::Floor(read.text()?, read.floor()?),
-            26 => Self::FloorLowered(read.text()?, read.floor()?),
+            23 => Self::LowWatermarkRaised(read.text()?, read.watermark()?),
+            26 => Self::LowWatermarkLowered(read.text()?, read.watermark()?),
             30 => Self::AccountQuota {
                 account: read.text()?,
                 attributes: read.list(|read| read.text().zip(read.text()))?,
@@ -331,8 +338,8 @@ impl Change {
                 topic: read.text()?,
                 edit: ArchiveEdit::decode(&mut read)?,
             },
-            25 => Self::ArchiveOwner(Owner::decode(&mut read)?),
-            40 => Self::Catalog(CopyEdit::decode(&mut read)?),
+            25 => Self::ArchiveOwner(ArchiveOwner::decode(&mut read)?),
+            40 => Self::Catalog(CatalogCopyEdit::decode(&mut read)?),
             41 => Self::ModeRemoved {
                 group: read.text()?.into(),
                 topic: read.text()?,
@@ -346,15 +353,15 @@ impl Change {
     }
 }
 
-pub(super) struct Out<'o>(&'o mut Vec<u8>);
+pub(super) struct Encoder<'o>(&'o mut Vec<u8>);
 
-impl Out<'_> {
+impl Encoder<'_> {
     pub(super) fn kind(&mut self, kind: u8) -> &mut Self {
         self.0.put_u8(kind);
         self
     }
 
-    /// Seven bits a byte, the lowest first. Offsets are small, and there may be millions.
+    /// Writes a varint: seven bits a byte, the lowest first. Offsets are small, and there may be millions.
     pub(super) fn number(&mut self, number: i64) -> &mut Self {
         let mut rest = number as u64;
         while rest >= 0x80 {
@@ -373,7 +380,7 @@ impl Out<'_> {
         self.bytes(text.as_bytes())
     }
 
-    /// Their number, and then each of them.
+    /// Writes the number of items, and then each item.
     pub(super) fn list<T>(
         &mut self,
         items: impl ExactSizeIterator<Item = T>,
@@ -397,25 +404,27 @@ impl Out<'_> {
         })
     }
 
-    pub(super) fn floor(&mut self, topic: &str, floor: &LowWatermark) -> &mut Self {
-        self.text(topic).number(floor.below).number(floor.before_ms);
-        self.list(floor.first_offsets.iter(), |out, (id, first)| {
+    pub(super) fn watermark(&mut self, topic: &str, watermark: &LowWatermark) -> &mut Self {
+        self.text(topic)
+            .number(watermark.below)
+            .number(watermark.before_ms);
+        self.list(watermark.first_offsets.iter(), |out, (id, first)| {
             out.number((*id).into()).number(*first)
         })
     }
 
     fn step(&mut self, step: &Step) -> &mut Self {
         match step {
-            Step::Begin(offset) => self.kind(0).number(*offset),
-            Step::Pass(offset) => self.kind(1).number(*offset),
-            Step::Take(offset, run) => {
+            Step::Reset(offset) => self.kind(0).number(*offset),
+            Step::Advance(offset) => self.kind(1).number(*offset),
+            Step::AddPending(offset, run) => {
                 self.kind(2)
                     .number(*offset)
                     .number(run.len.into())
                     .number(run.attempts.into());
                 self.number(run.key.into())
-                    .number(run.taken_ms)
-                    .number(run.due_ms.wrapping_sub(run.taken_ms))
+                    .number(run.delivered_ms)
+                    .number(run.due_ms.wrapping_sub(run.delivered_ms))
             }
             Step::Delay {
                 offsets,
@@ -440,9 +449,9 @@ impl Out<'_> {
     }
 }
 
-pub(super) struct In<'r, 'b>(&'r mut &'b [u8]);
+pub(super) struct Decoder<'r, 'b>(&'r mut &'b [u8]);
 
-impl<'b> In<'_, 'b> {
+impl<'b> Decoder<'_, 'b> {
     pub(super) fn number(&mut self) -> Option<i64> {
         let mut number = 0_u64;
         for shift in (0..64).step_by(7) {
@@ -455,7 +464,7 @@ impl<'b> In<'_, 'b> {
         None
     }
 
-    pub(super) fn small(&mut self) -> Option<i32> {
+    pub(super) fn number_i32(&mut self) -> Option<i32> {
         self.number()?.try_into().ok()
     }
 
@@ -482,11 +491,11 @@ impl<'b> In<'_, 'b> {
         }
     }
 
-    fn floor(&mut self) -> Option<LowWatermark> {
+    fn watermark(&mut self) -> Option<LowWatermark> {
         Some(LowWatermark {
             below: self.number()?,
             before_ms: self.number()?,
-            first_offsets: self.list(|read| read.small().zip(read.number()))?,
+            first_offsets: self.list(|read| read.number_i32().zip(read.number()))?,
         })
     }
 
@@ -495,22 +504,22 @@ impl<'b> In<'_, 'b> {
         let start = self.number().filter(|start| (0..1 << 62).contains(start))?;
         let mut count = || u32::try_from(self.number()?).ok();
         Some(match kind {
-            0 => Step::Begin(start),
-            1 => Step::Pass(start),
+            0 => Step::Reset(start),
+            1 => Step::Advance(start),
             2 => {
                 let len = count()?;
                 let attempts = count()?;
                 let key = count()?;
-                let taken_ms = self.number()?;
-                let due_ms = taken_ms.wrapping_add(self.number()?);
-                (len == 1 || len > 1 && key == 0).then_some(Step::Take(
+                let delivered_ms = self.number()?;
+                let due_ms = delivered_ms.wrapping_add(self.number()?);
+                (len == 1 || len > 1 && key == 0).then_some(Step::AddPending(
                     start,
-                    Run {
+                    PendingRun {
                         len,
                         attempts,
                         key,
                         holder: 0,
-                        taken_ms,
+                        delivered_ms,
                         due_ms,
                     },
                 ))?

@@ -1,10 +1,13 @@
-//! The age of messages whose store times come from a wrong clock.
+//! Computes the age of messages for retention when their store timestamps come from a wrong wall clock. A correction
+//! says by how much the timestamps in a range of the commit log may be too early, so that those messages do not expire
+//! prematurely.
 
 use std::ops::Range;
 
 /// Beyond this number, the oldest corrections are merged.
 const MAX_CORRECTIONS: usize = 64;
-/// A correction from further in the future was made for a clock that this member does not have.
+/// Another broker's correction that lies further in the future is ignored: it was made for a clock that this broker
+/// does not have.
 const MAX_AHEAD_MS: i64 = 24 * 3_600_000;
 
 /// A part of the log that is younger than its store times say.
@@ -13,11 +16,11 @@ pub(crate) struct Correction {
     pub(crate) offsets: Range<i64>,
     /// By how much the store times may be too early.
     pub(crate) behind_ms: i64,
-    /// All of it was stored by this time.
+    /// All messages in the range were stored by this time.
     pub(crate) latest_ms: i64,
 }
 
-/// The corrections of a log, the oldest first. None makes a message older.
+/// The corrections of a log, the oldest first. A correction never makes a message older.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Corrections(pub(crate) Vec<Correction>);
 
@@ -56,14 +59,15 @@ impl Corrections {
     }
 }
 
-/// A time that expiry may go by.
-pub(crate) struct Ages {
+/// A trusted current time, with the corrections needed to compute message ages from it.
+pub(crate) struct AgeCalculator {
     pub(crate) now_ms: i64,
     pub(crate) corrections: Corrections,
 }
 
-impl Ages {
-    /// Also applies another member's corrections. A step that both have seen counts twice, but never beyond its own time.
+impl AgeCalculator {
+    /// Adds another broker's corrections. A clock jump that both brokers have seen is applied twice, but never moves a
+    /// timestamp beyond `latest_ms`.
     pub(crate) fn include(&mut self, others: Corrections) {
         let limit_ms = self.now_ms.saturating_add(MAX_AHEAD_MS);
         let all = &mut self.corrections.0;
@@ -76,7 +80,7 @@ impl Ages {
         all.sort_by_key(|correction| correction.latest_ms);
     }
 
-    /// The least age of a store time in this part of the log.
+    /// The minimum age of a message with this store timestamp in this range of the log.
     pub(crate) fn age_ms(&self, offsets: Range<i64>, stored_ms: i64) -> i64 {
         self.now_ms
             .saturating_sub(self.corrections.corrected_ms(offsets, stored_ms))

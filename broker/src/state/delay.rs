@@ -1,4 +1,5 @@
-//! How far each delay level was delivered, and the signal of new delayed messages.
+//! The delivery progress of delayed messages: the next queue offset of each delay level. Also wakes the delivery thread
+//! when a new delayed message is stored.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -10,7 +11,7 @@ use tokio::sync::watch;
 
 use crate::base::Mutex;
 
-/// Positions of all levels.
+/// The next offset to deliver for each delay level.
 #[derive(Debug, Default)]
 pub struct DelayQueue {
     offsets: Mutex<BTreeMap<i32, i64>>,
@@ -21,7 +22,7 @@ pub struct DelayQueue {
 }
 
 impl DelayQueue {
-    /// A delayed message was stored.
+    /// Signals that a delayed message was stored.
     pub fn arrived(&self) {
         self.arrivals.fetch_add(1, Ordering::Release);
         self.arrival.notify();
@@ -30,25 +31,25 @@ impl DelayQueue {
     /// Wakes the delivery thread, and returns when it has gone through all levels.
     pub(crate) async fn next_round(&self) {
         self.arrived();
-        let wanted = self.arrivals();
+        let target = self.arrivals();
         let mut finished = self.finished.subscribe();
         // `self` owns the sender, so this cannot fail.
-        let _ = finished.wait_for(|seen| *seen >= wanted).await;
+        let _ = finished.wait_for(|seen| *seen >= target).await;
     }
 
-    /// The round that began after `seen` arrivals has gone through all levels.
+    /// Records that the round that began after `seen` arrivals has gone through all levels.
     pub(crate) fn round_finished(&self, seen: u64) {
         self.finished.send_replace(seen);
     }
 
-    /// The table as body of 45 and of the file.
+    /// The table as the body of `GET_ALL_DELAY_OFFSET` and of `delayOffset.json`.
     pub fn to_wrapper(&self) -> DelayOffsetWrapper {
         DelayOffsetWrapper {
             offset_table: self.offsets.lock().clone(),
         }
     }
 
-    /// Becomes a copy of a file, or of another table.
+    /// Replaces all offsets, with those of a file or of another table.
     pub(crate) fn replace(&self, table: DelayOffsetWrapper) {
         *self.offsets.lock() = table.offset_table;
     }
@@ -69,12 +70,12 @@ impl DelayQueue {
         }
     }
 
-    /// The next message of a level, if one was delivered before.
+    /// The offset of a level's next message; `None` if the level has delivered nothing yet.
     pub(crate) fn offset(&self, level: i32) -> Option<i64> {
         self.offsets.lock().get(&level).copied()
     }
 
-    /// A level is delivered at least up to `next`.
+    /// Raises a level's offset to at least `next`.
     pub(crate) fn raise(&self, level: i32, next: i64) {
         let mut offsets = self.offsets.lock();
         let known = offsets.entry(level).or_insert(next);
@@ -86,8 +87,8 @@ impl DelayQueue {
         self.arrivals.load(Ordering::Acquire)
     }
 
-    /// Sleeps until `is_over` returns true, for at most `limit`. Checks it after each new message.
-    pub(crate) fn wait(&self, limit: Duration, is_over: impl FnMut() -> bool) {
-        self.arrival.wait(limit, is_over);
+    /// Sleeps until `is_done` returns true, for at most `timeout`. Checks it after each new message.
+    pub(crate) fn wait(&self, timeout: Duration, is_done: impl FnMut() -> bool) {
+        self.arrival.wait(timeout, is_done);
     }
 }

@@ -1,4 +1,6 @@
-//! The modules and attachments of deployed filters. Only the journal changes them.
+//! The table of deployed message filters, which filter servers run for the broker. A *module* is the code of one
+//! version of a filter; an *attachment* binds a module or an expression to a consumer group and topic. The table is
+//! changed only by applying records of the metadata journal.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -15,36 +17,37 @@ use crate::base::{Mutex, RwLock};
 use super::change::Change;
 use super::mismatches::Mismatches;
 
-/// Failures and log lines that are kept for an attachment, each.
-const NOTES: usize = 20;
+/// Maximum number of failures, and of log lines, that are kept for an attachment.
+const MAX_NOTES: usize = 20;
 
 /// An attachment in use.
 #[derive(Debug)]
-pub(crate) struct Attached {
+pub(crate) struct ActiveAttachment {
     pub(crate) attachment: FilterAttachment,
     pub(crate) on_error: OnError,
     /// Empty for an expression.
     pub(crate) module: Bytes,
-    /// Its fields `attachment` and `mismatches` stay empty.
-    pub(crate) figures: Mutex<AttachedFilter>,
+    /// Runtime stats. The fields `attachment` and `mismatches` stay empty here; `to_body` fills them in.
+    pub(crate) stats: Mutex<AttachedFilter>,
     pub(crate) mismatches: Mutex<Mismatches>,
-    /// How many messages its last batch had for each one that it kept. At least 1.
+    /// Messages read for each message that the filter kept, in its last batch. At least 1.
     pub(crate) read_per_kept: AtomicUsize,
     /// Whether a filter server has said that the module needs no bodies.
     pub(crate) ignores_bodies: AtomicBool,
-    /// By the connection of a filter server.
-    loading: Mutex<BTreeMap<u64, Weak<tokio::sync::Mutex<()>>>>,
+    /// The locks of `load_lock`, by the connection id of a filter server.
+    load_locks: Mutex<BTreeMap<u64, Weak<tokio::sync::Mutex<()>>>>,
 }
 
-impl Attached {
-    /// Whether its group must wait, because the module has yet to come from another set, or its record is damaged.
+impl ActiveAttachment {
+    /// Whether the module is missing, so that the group must wait: it has yet to come from another broker set, or its
+    /// record is corrupt.
     pub(crate) fn lacks_module(&self) -> bool {
         self.module.is_empty() && self.attachment.expression().is_none()
     }
 
     /// The lock that is held while a filter server gets the module, so that the pulls of many queues send it once.
-    pub(crate) fn loading_at(&self, connection: u64) -> Arc<tokio::sync::Mutex<()>> {
-        let mut all = self.loading.lock();
+    pub(crate) fn load_lock(&self, connection: u64) -> Arc<tokio::sync::Mutex<()>> {
+        let mut all = self.load_locks.lock();
         all.retain(|_, lock| lock.strong_count() > 0);
         let lock = all
             .get(&connection)
@@ -55,10 +58,10 @@ impl Attached {
     }
 }
 
-/// Adds a note. One with the same text makes room for it.
-pub(crate) fn note(notes: &mut Vec<FilterNote>, text: &str, now_ms: i64) {
+/// Appends a failure or log line to a bounded list. An older entry with the same text is removed.
+pub(crate) fn push_filter_note(notes: &mut Vec<FilterNote>, text: &str, now_ms: i64) {
     notes.retain(|note| note.text != text);
-    notes.drain(..notes.len().saturating_sub(NOTES - 1));
+    notes.drain(..notes.len().saturating_sub(MAX_NOTES - 1));
     let mut note = FilterNote::default();
     note.text = text.to_owned();
     note.timestamp = now_ms;
@@ -69,20 +72,20 @@ pub(crate) fn note(notes: &mut Vec<FilterNote>, text: &str, now_ms: i64) {
 struct Content {
     versions: BTreeMap<(String, i32), (FilterVersion, Bytes)>,
     /// By group and topic.
-    attached: BTreeMap<String, BTreeMap<String, Arc<Attached>>>,
-    /// The parts of the module whose version follows.
-    parts: Vec<u8>,
+    attached: BTreeMap<String, BTreeMap<String, Arc<ActiveAttachment>>>,
+    /// The bytes received so far of the module that is being deployed.
+    pending_module: Vec<u8>,
 }
 
-/// The table.
+/// All deployed filter versions and their attachments.
 #[derive(Debug, Default)]
-pub(crate) struct Deployed {
+pub(crate) struct DeployedFilterTable {
     content: RwLock<Content>,
-    /// Spares pulls the lock while nothing is attached.
+    /// Lets pulls skip the lock while nothing is attached.
     has_attachments: AtomicBool,
 }
 
-impl Deployed {
+impl DeployedFilterTable {
     fn change(&self, change: impl FnOnce(&mut Content)) {
         let mut content = self.content.write();
         change(&mut content);
@@ -92,8 +95,8 @@ impl Deployed {
 
     pub(crate) fn add_part(&self, at: usize, bytes: &[u8]) {
         self.change(|content| {
-            content.parts.truncate(at);
-            content.parts.extend_from_slice(bytes);
+            content.pending_module.truncate(at);
+            content.pending_module.extend_from_slice(bytes);
         });
     }
 
@@ -102,8 +105,8 @@ impl Deployed {
         waiting
             .retain(|attached| attached.lacks_module() && attached.attachment.hash == version.hash);
         self.change(|content| {
-            let module = std::mem::take(&mut content.parts).into_boxed_slice();
-            // A part is missing if its record is damaged. The journal reports that.
+            let module = std::mem::take(&mut content.pending_module).into_boxed_slice();
+            // A part is missing if its record is corrupt. The journal reports that.
             if module.len() as i64 == version.size {
                 let key = (version.name.clone(), version.version);
                 content.versions.insert(key, (version, module.into()));
@@ -122,15 +125,15 @@ impl Deployed {
         let module = self.module(&attachment.hash).unwrap_or_default();
         let group = attachment.group.clone();
         let topic = attachment.topic.clone();
-        let attached = Arc::new(Attached {
+        let attached = Arc::new(ActiveAttachment {
             on_error: OnError::parse(&attachment.on_error),
             attachment,
             module,
-            figures: Mutex::default(),
+            stats: Mutex::default(),
             mismatches: Mutex::default(),
             read_per_kept: AtomicUsize::new(1),
             ignores_bodies: AtomicBool::new(false),
-            loading: Default::default(),
+            load_locks: Default::default(),
         });
         self.change(|content| {
             _ = content
@@ -154,22 +157,22 @@ impl Deployed {
     pub(crate) fn swap(&self, other: &Self) {
         let new = std::mem::take(&mut *other.content.write());
         let mut old = Content::default();
-        self.change(|own| old = std::mem::replace(own, new));
-        // Not under the lock, since that may take a while.
+        self.change(|content| old = std::mem::replace(content, new));
+        // Drop the old content outside the lock, since that may take a while.
         drop(old);
     }
 
     /// Whether the group has an attachment for any topic.
-    pub(crate) fn concerns(&self, group: &str) -> bool {
+    pub(crate) fn has_attachment_for(&self, group: &str) -> bool {
         self.has_attachments.load(Ordering::SeqCst)
             && self.content.read().attached.contains_key(group)
     }
 
-    pub(crate) fn attached(&self, group: &str, topic: &str) -> Option<Arc<Attached>> {
+    pub(crate) fn attached(&self, group: &str, topic: &str) -> Option<Arc<ActiveAttachment>> {
         self.content.read().attached.get(group)?.get(topic).cloned()
     }
 
-    pub(crate) fn all_attached(&self) -> Vec<Arc<Attached>> {
+    pub(crate) fn all_attached(&self) -> Vec<Arc<ActiveAttachment>> {
         let content = self.content.read();
         content
             .attached
@@ -207,40 +210,41 @@ impl Deployed {
     }
 
     pub(crate) fn to_body(&self) -> DeployedFilters {
-        let with_figures = |one: Arc<Attached>| {
-            let mut figures = one.figures.lock().clone();
-            figures.attachment = one.attachment.clone();
-            figures.mismatches = one.mismatches.lock().total.clone();
-            figures
+        let with_stats = |active: Arc<ActiveAttachment>| {
+            let mut stats = active.stats.lock().clone();
+            stats.attachment = active.attachment.clone();
+            stats.mismatches = active.mismatches.lock().total.clone();
+            stats
         };
         let mut body = DeployedFilters::default();
-        body.attached = self.all_attached().into_iter().map(with_figures).collect();
+        body.attached = self.all_attached().into_iter().map(with_stats).collect();
         body.versions = self.versions();
         body
     }
 
-    /// The changes that make this table. A part of a module has at most `part` bytes.
-    pub(crate) fn changes(&self, part: usize) -> impl Iterator<Item = Change> + use<> {
+    /// The changes that rebuild this table, with modules in parts of at most `max_part_len` bytes.
+    pub(crate) fn changes(&self, max_part_len: usize) -> impl Iterator<Item = Change> + use<> {
         let versions: Vec<_> = self.content.read().versions.values().cloned().collect();
         let versions = versions
             .into_iter()
-            .flat_map(move |(version, module)| module_changes(version, module, part));
+            .flat_map(move |(version, module)| module_changes(version, module, max_part_len));
         let attached = self.all_attached().into_iter();
-        versions.chain(attached.map(|one| Change::FilterAttached(one.attachment.clone().into())))
+        versions
+            .chain(attached.map(|active| Change::FilterAttached(active.attachment.clone().into())))
     }
 }
 
-/// The changes that deploy a version, in parts of at most `part` bytes.
+/// The changes that deploy a version, in parts of at most `max_part_len` bytes.
 pub(crate) fn module_changes(
     version: FilterVersion,
     module: Bytes,
-    part: usize,
+    max_part_len: usize,
 ) -> impl Iterator<Item = Change> {
     let parts = (0..module.len())
-        .step_by(part)
+        .step_by(max_part_len)
         .map(move |at| Change::ModulePart {
             at,
-            bytes: module.slice(at..module.len().min(at + part)),
+            bytes: module.slice(at..module.len().min(at + max_part_len)),
         });
     parts.chain([Change::FilterDeployed(version)])
 }

@@ -1,4 +1,5 @@
-//! The topics for which a group has offsets, although its last members no longer subscribed them.
+//! The table of dropped topics: topics for which a consumer group still has offsets, although its most recent members
+//! no longer subscribed to them. It is persisted in the journal (the metadata changes in the commit log).
 
 use super::change::Change;
 use super::nested_map::NestedMap;
@@ -7,8 +8,9 @@ use super::nested_map::NestedMap;
 pub(crate) struct DroppedTopic {
     pub(crate) group: String,
     pub(crate) topic: String,
-    /// The sum of the group's offsets in the topic. Another sum shows that the group has consumed since, which needs no heartbeat.
-    /// `None`: the group subscribes the topic again.
+    /// The sum of the group's offsets in the topic when it was dropped. A different sum later shows that the group has
+    /// consumed since, which is possible without a heartbeat. `None` removes the entry: the group subscribes to the
+    /// topic again.
     pub(crate) offset_sum: Option<i64>,
 }
 
@@ -38,7 +40,7 @@ impl DroppedTopic {
 pub(crate) struct DroppedTopics(NestedMap<DroppedTopic>);
 
 impl DroppedTopics {
-    /// See [`DroppedTopic::offset_sum`].
+    /// The sum of the group's offsets when it dropped the topic; `None` if it has not dropped it.
     pub(crate) fn offset_sum(&self, group: &str, topic: &str) -> Option<i64> {
         self.0.get(group, topic)?.offset_sum
     }
@@ -64,8 +66,8 @@ impl DroppedTopics {
         self.0.remove_inner(topic);
     }
 
-    /// The items of a snapshot.
-    pub(crate) fn items(&self) -> impl Iterator<Item = Vec<Change>> {
+    /// The changes that rebuild this table, for a journal snapshot.
+    pub(crate) fn snapshot_items(&self) -> impl Iterator<Item = Vec<Change>> {
         self.0
             .batches()
             .map(|batch| batch.into_iter().map(Change::DroppedTopic).collect())

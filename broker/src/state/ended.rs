@@ -1,4 +1,6 @@
-//! The transactions that have ended.
+//! The set of transactions that have ended, so that none is committed or rolled back twice. The broker may append a
+//! half message again while its transaction is open, so a transaction is identified by the queue offset of its *first*
+//! half message.
 
 use std::ops::Range;
 
@@ -6,37 +8,38 @@ use crate::base::Mutex;
 
 use super::ranges::Ranges;
 
-/// So many ranges of ended transactions are remembered after their first half messages are deleted. A gap between two is a
-/// transaction that is open or was given up.
-const OLD_RANGES: usize = 1 << 16;
+/// Maximum number of ranges of ended transactions that are remembered after their first half messages are deleted. A
+/// gap between two ranges is a transaction that is open or was given up.
+const MAX_OLD_RANGES: usize = 1 << 16;
 
 /// The transactions that have ended, by the queue offset of their first half message.
 #[derive(Debug, Default)]
-pub(crate) struct Ended(Mutex<Ranges>);
+pub(crate) struct EndedTransactions(Mutex<Ranges>);
 
-impl Ended {
-    pub(crate) fn contains(&self, first: i64) -> bool {
-        self.0.lock().contains(first)
+impl EndedTransactions {
+    pub(crate) fn contains(&self, first_half_offset: i64) -> bool {
+        self.0.lock().contains(first_half_offset)
     }
 
     pub(crate) fn insert(&self, range: Range<i64>) {
         self.0.lock().insert(range);
     }
 
-    /// The half messages below this offset are deleted. Their copies may not be, so only the oldest of many are forgotten.
-    pub(crate) fn forget_below(&self, first: i64) {
+    /// Trims the ranges below `min_offset`, whose half messages are deleted. Later copies of those messages may still
+    /// exist, so the newest `MAX_OLD_RANGES` of these ranges are kept.
+    pub(crate) fn forget_below(&self, min_offset: i64) {
         let all = &mut *self.0.lock();
         let mut old = all
             .ranges()
             .into_iter()
             .rev()
-            .filter(|range| range.end <= first);
-        if let Some(last) = old.nth(OLD_RANGES) {
+            .filter(|range| range.end <= min_offset);
+        if let Some(last) = old.nth(MAX_OLD_RANGES) {
             all.forget_below(last.end);
         }
     }
 
-    /// The offset after the last one that has ended.
+    /// The offset after the highest ended transaction, or 0.
     pub(crate) fn end(&self) -> i64 {
         self.0.lock().end()
     }
@@ -61,7 +64,7 @@ mod tests {
 
     #[test]
     fn ended_transactions_merge_into_ranges() {
-        let ended = Ended::default();
+        let ended = EndedTransactions::default();
         for first in [5, 1, 2, 7, 2] {
             ended.insert(first..first + 1);
         }
@@ -74,7 +77,7 @@ mod tests {
         assert_eq!(ended.ranges(), [1..3, 5..8]);
         ended.forget_below(3);
         assert!(ended.contains(1), "a copy of it may still be in the log");
-        let many = (0..OLD_RANGES as i64 - 1).map(|number| 10 + 2 * number);
+        let many = (0..MAX_OLD_RANGES as i64 - 1).map(|number| 10 + 2 * number);
         many.for_each(|first| ended.insert(first..first + 1));
         ended.forget_below(i64::MAX);
         assert!(!ended.contains(1) && ended.contains(5));

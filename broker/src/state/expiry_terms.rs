@@ -1,4 +1,6 @@
-//! What masters tell their successors about expiry, so that a failover or a restore shortens no time.
+//! The replicated table of retention periods and clock corrections (ranges of the log that are younger than their
+//! timestamps say). Masters record both in the metadata journal, so that no message expires early after a failover or a
+//! restore.
 
 use std::collections::BTreeMap;
 
@@ -9,23 +11,23 @@ use super::corrections::{Correction, Corrections};
 
 /// The `fileReservedTime` under which a part of the log was written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct LogTime {
-    /// The end of that part; [`LogTime::OPEN`] for the last one.
+pub(crate) struct RetentionPeriod {
+    /// The end offset of that part of the log; `OPEN` for the last part.
     pub(crate) below: i64,
     pub(crate) hours: i64,
-    /// A request has set it, so only another one lowers it.
+    /// An admin request has set this retention, so only another request can lower it.
     pub(crate) is_requested: bool,
 }
 
-impl LogTime {
+impl RetentionPeriod {
     pub(crate) const OPEN: i64 = i64::MAX;
 }
 
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum ExpiryEdit {
-    /// All of them, in log order.
-    LogTimes(Vec<LogTime>),
-    /// All that one member has made.
+    /// Replaces all retention periods, in log order.
+    RetentionPeriods(Vec<RetentionPeriod>),
+    /// Replaces all corrections of the broker with the id `member`.
     Corrections {
         member: i64,
         corrections: Corrections,
@@ -36,10 +38,10 @@ impl ExpiryEdit {
     pub(super) fn to_text(&self) -> String {
         let mut numbers = Vec::new();
         match self {
-            Self::LogTimes(times) => {
+            Self::RetentionPeriods(periods) => {
                 numbers.push(0);
-                for time in times {
-                    numbers.extend([time.below, time.hours, time.is_requested.into()]);
+                for period in periods {
+                    numbers.extend([period.below, period.hours, period.is_requested.into()]);
                 }
             }
             Self::Corrections {
@@ -63,7 +65,7 @@ impl ExpiryEdit {
     pub(super) fn parse(text: &str) -> Option<Self> {
         let words = text.split(' ');
         let numbers: Vec<i64> = words.map(|word| word.parse().ok()).collect::<Option<_>>()?;
-        let time = |&[below, hours, flag]: &[i64; 3]| LogTime {
+        let period = |&[below, hours, flag]: &[i64; 3]| RetentionPeriod {
             below,
             hours,
             is_requested: flag == 1,
@@ -74,8 +76,8 @@ impl ExpiryEdit {
             latest_ms,
         };
         match &numbers[..] {
-            [0, rest @ ..] => Some(Self::LogTimes(
-                rest.as_chunks().0.iter().map(time).collect(),
+            [0, rest @ ..] => Some(Self::RetentionPeriods(
+                rest.as_chunks().0.iter().map(period).collect(),
             )),
             [1, member, rest @ ..] => Some(Self::Corrections {
                 member: *member,
@@ -86,22 +88,22 @@ impl ExpiryEdit {
     }
 }
 
-/// The table. It is empty while all masters have had right clocks and the default time.
+/// The table. It is empty as long as all masters have had correct clocks and the default retention.
 #[derive(Debug, Default)]
-pub(crate) struct ExpiryTerms(RwLock<Content>);
+pub(crate) struct ExpiryTable(RwLock<Content>);
 
 #[derive(Debug, Default)]
 struct Content {
-    log_times: Vec<LogTime>,
+    retention_periods: Vec<RetentionPeriod>,
     corrections: BTreeMap<i64, Corrections>,
 }
 
-impl ExpiryTerms {
-    pub(crate) fn log_times(&self) -> Vec<LogTime> {
-        self.0.read().log_times.clone()
+impl ExpiryTable {
+    pub(crate) fn retention_periods(&self) -> Vec<RetentionPeriod> {
+        self.0.read().retention_periods.clone()
     }
 
-    /// By the member that has made them.
+    /// The corrections, by the id of the broker that has made them.
     pub(crate) fn corrections(&self) -> BTreeMap<i64, Corrections> {
         self.0.read().corrections.clone()
     }
@@ -109,7 +111,7 @@ impl ExpiryTerms {
     pub(crate) fn apply(&self, edit: ExpiryEdit) {
         let mut content = self.0.write();
         match edit {
-            ExpiryEdit::LogTimes(times) => content.log_times = times,
+            ExpiryEdit::RetentionPeriods(periods) => content.retention_periods = periods,
             ExpiryEdit::Corrections {
                 member,
                 corrections,
@@ -117,16 +119,16 @@ impl ExpiryTerms {
         }
     }
 
-    /// The item of a snapshot.
+    /// The changes that rebuild this table, for a journal snapshot.
     pub(super) fn changes(&self) -> Vec<Change> {
-        let times = Some(self.log_times()).filter(|times| !times.is_empty());
+        let periods = Some(self.retention_periods()).filter(|periods| !periods.is_empty());
         self.corrections()
             .into_iter()
             .map(|(member, corrections)| ExpiryEdit::Corrections {
                 member,
                 corrections,
             })
-            .chain(times.map(ExpiryEdit::LogTimes))
+            .chain(periods.map(ExpiryEdit::RetentionPeriods))
             .map(Change::Expiry)
             .collect()
     }

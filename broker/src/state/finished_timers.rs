@@ -1,4 +1,5 @@
-//! The timers that no longer wait, by their queue offsets: they were delivered, recalled or moved.
+//! A compressed bitmap of the timers (messages scheduled for a given time) that are done: delivered, recalled or moved.
+//! A timer is identified by its offset in the timer queue, and offsets are grouped in blocks of 128.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -8,33 +9,35 @@ use crate::base::Mutex;
 use super::change::Change;
 use super::ranges::Ranges;
 
-/// Timers in a block. Each has one bit of a `u128`, the first one the lowest.
-pub(crate) const BLOCK: i64 = u128::BITS as i64;
+/// Each timer of a block has one bit of a `u128`; the first timer has the lowest bit.
+pub(crate) const TIMERS_PER_BLOCK: i64 = u128::BITS as i64;
 
-/// The bits of a block for these offsets.
-pub(crate) fn bits_of(block: i64, offsets: &Range<i64>) -> u128 {
+/// The mask of the bits in `block` that belong to `offsets`.
+pub(crate) fn block_mask(block: i64, offsets: &Range<i64>) -> u128 {
     let from = |offset: i64| {
-        let bit = offset.saturating_sub(block * BLOCK).clamp(0, BLOCK);
+        let bit = offset
+            .saturating_sub(block * TIMERS_PER_BLOCK)
+            .clamp(0, TIMERS_PER_BLOCK);
         u128::MAX.checked_shl(bit as u32).unwrap_or(0)
     };
     from(offsets.start) & !from(offsets.end)
 }
 
-/// Only a block in which some timers are done and others wait takes memory.
+/// The set of finished timers. Only a block in which some timers are done and others wait needs a bitmap.
 #[derive(Debug, Default)]
 pub(crate) struct FinishedTimers(Mutex<Blocks>);
 
 #[derive(Debug, Default)]
 struct Blocks {
-    whole: Ranges,
-    partly: BTreeMap<i64, u128>,
+    full: Ranges,
+    partial: BTreeMap<i64, u128>,
 }
 
 impl Blocks {
     fn bits(&self, block: i64) -> u128 {
-        match self.partly.get(&block) {
+        match self.partial.get(&block) {
             Some(bits) => *bits,
-            None if self.whole.contains(block) => u128::MAX,
+            None if self.full.contains(block) => u128::MAX,
             None => 0,
         }
     }
@@ -45,39 +48,39 @@ impl FinishedTimers {
     pub(crate) fn insert(&self, blocks: Range<i64>, bits: u128) {
         let all = &mut *self.0.lock();
         if bits == u128::MAX {
-            all.partly
+            all.partial
                 .extract_if(blocks.clone(), |_, _| true)
                 .for_each(drop);
-            return all.whole.insert(blocks);
+            return all.full.insert(blocks);
         }
         for block in blocks {
             match all.bits(block) | bits {
                 u128::MAX => {
-                    all.partly.remove(&block);
-                    all.whole.insert(block..block + 1);
+                    all.partial.remove(&block);
+                    all.full.insert(block..block + 1);
                 }
-                bits => _ = all.partly.insert(block, bits),
+                bits => _ = all.partial.insert(block, bits),
             }
         }
     }
 
     /// The bits of the timers among `offsets` that wait in a block.
     pub(crate) fn waiting(&self, block: i64, offsets: &Range<i64>) -> u128 {
-        bits_of(block, offsets) & !self.0.lock().bits(block)
+        block_mask(block, offsets) & !self.0.lock().bits(block)
     }
 
     pub(crate) fn contains(&self, offset: i64) -> bool {
-        self.waiting(offset / BLOCK, &(offset..offset + 1)) == 0
+        self.waiting(offset / TIMERS_PER_BLOCK, &(offset..offset + 1)) == 0
     }
 
     /// The first offset from `from` on that is not done.
     pub(crate) fn first_waiting(&self, mut from: i64) -> i64 {
         let all = self.0.lock();
         loop {
-            let block = from / BLOCK;
-            from = match bits_of(block, &(from..i64::MAX)) & !all.bits(block) {
-                0 => all.whole.end_of(block).unwrap_or(block + 1) * BLOCK,
-                waiting => return block * BLOCK + i64::from(waiting.trailing_zeros()),
+            let block = from / TIMERS_PER_BLOCK;
+            from = match block_mask(block, &(from..i64::MAX)) & !all.bits(block) {
+                0 => all.full.end_of(block).unwrap_or(block + 1) * TIMERS_PER_BLOCK,
+                waiting => return block * TIMERS_PER_BLOCK + i64::from(waiting.trailing_zeros()),
             };
         }
     }
@@ -85,45 +88,46 @@ impl FinishedTimers {
     /// How many of these offsets are not done.
     pub(crate) fn count_waiting(&self, offsets: &Range<i64>) -> i64 {
         let all = self.0.lock();
-        let whole = all.whole.ranges().into_iter();
-        let whole = whole.map(|blocks| {
-            (offsets.end.min(blocks.end * BLOCK) - offsets.start.max(blocks.start * BLOCK)).max(0)
+        let full = all.full.ranges().into_iter();
+        let full = full.map(|blocks| {
+            (offsets.end.min(blocks.end * TIMERS_PER_BLOCK)
+                - offsets.start.max(blocks.start * TIMERS_PER_BLOCK))
+            .max(0)
         });
-        let partly = all
-            .partly
+        let partial = all
+            .partial
             .iter()
-            .map(|(block, bits)| i64::from((bits & bits_of(*block, offsets)).count_ones()));
-        (offsets.end - offsets.start).max(0) - whole.chain(partly).sum::<i64>()
+            .map(|(block, bits)| i64::from((bits & block_mask(*block, offsets)).count_ones()));
+        (offsets.end - offsets.start).max(0) - full.chain(partial).sum::<i64>()
     }
 
     /// The offset after the last one that is done.
     pub(crate) fn end(&self) -> i64 {
         let all = self.0.lock();
-        let partly = all.partly.last_key_value();
-        let partly = partly.map_or(0, |(block, bits)| {
-            (block + 1) * BLOCK - i64::from(bits.leading_zeros())
+        let partial = all.partial.last_key_value();
+        let partial = partial.map_or(0, |(block, bits)| {
+            (block + 1) * TIMERS_PER_BLOCK - i64::from(bits.leading_zeros())
         });
-        partly.max(all.whole.end() * BLOCK)
+        partial.max(all.full.end() * TIMERS_PER_BLOCK)
     }
 
     pub(crate) fn is_empty(&self) -> bool {
         self.end() == 0
     }
 
-    /// The changes that make this table.
+    /// The changes that rebuild this table, for the metadata journal.
     pub(crate) fn changes(&self) -> Vec<Change> {
         let all = self.0.lock();
-        let whole = all
-            .whole
+        let full = all
+            .full
             .ranges()
             .into_iter()
             .map(|blocks| (blocks, u128::MAX));
-        let partly = all
-            .partly
+        let partial = all
+            .partial
             .iter()
             .map(|(block, bits)| (*block..block + 1, *bits));
-        whole
-            .chain(partly)
+        full.chain(partial)
             .map(|(blocks, bits)| Change::TimersDone { blocks, bits })
             .collect()
     }
@@ -150,7 +154,7 @@ mod tests {
     #[test]
     fn the_table_is_a_set_of_offsets_and_shrinks_when_blocks_are_done() {
         let mut rng = fastrand::Rng::with_seed(1);
-        let mut offsets: Vec<i64> = (0..5 * BLOCK).collect();
+        let mut offsets: Vec<i64> = (0..5 * TIMERS_PER_BLOCK).collect();
         rng.shuffle(&mut offsets[200..]);
         let done = FinishedTimers::default();
         let mut set = BTreeSet::new();

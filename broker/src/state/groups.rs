@@ -40,7 +40,7 @@ impl Item for SubscriptionGroupConfig {
 pub(crate) type GroupTable = Table<SubscriptionGroupConfig>;
 
 impl GroupTable {
-    /// The table as body of 201.
+    /// The table as the body of `GET_ALL_SUBSCRIPTIONGROUP_CONFIG`.
     pub(crate) fn to_body(&self) -> FullGroupTable {
         let (data_version, subscription_group_table) = self.entries();
         FullGroupTable {
@@ -49,7 +49,7 @@ impl GroupTable {
         }
     }
 
-    /// The table without the settings of 5.x.
+    /// The table without the settings that RocketMQ 5.x adds.
     pub fn to_wrapper(&self) -> SubscriptionGroupWrapper {
         let (data_version, subscription_group_table) = self.to_map();
         SubscriptionGroupWrapper {

@@ -1,4 +1,6 @@
-//! What all groups have in flight, and whether their stock consumers pull or receive. Only the journal changes it.
+//! The table of messages in flight: those that consumer groups have received (POP consumption) and not yet
+//! acknowledged. It also holds each group's consume mode, pull or POP, for RocketMQ consumers. The table is changed
+//! only by applying records of the metadata journal.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,29 +10,28 @@ use minimq_protocol::internal::catalog::entries::ConsumeMode;
 use crate::base::{HashMap, RwLock, rank};
 
 use super::change::Change;
-use super::in_flight_queue::{Queue, Step};
+use super::in_flight_queue::{InFlightQueue, Step};
 use super::offsets::OffsetTable;
 
-/// One group in one topic.
+/// The in-flight state of one group in one topic.
 #[derive(Debug, Default)]
-pub(crate) struct Lane {
-    pub(crate) queues: BTreeMap<i32, Queue>,
-    /// Differs after every change.
+pub(crate) struct InFlightTopic {
+    pub(crate) queues: BTreeMap<i32, InFlightQueue>,
+    /// A random number that is replaced on every change.
     pub(crate) version: u64,
 }
 
-/// By group and topic.
-type ByNames<T> = HashMap<Arc<str>, HashMap<Arc<str>, T>>;
+type ByGroupAndTopic<T> = HashMap<Arc<str>, HashMap<Arc<str>, T>>;
 
 #[derive(Debug, Default)]
 struct Content {
-    lanes: ByNames<Lane>,
+    entries: ByGroupAndTopic<InFlightTopic>,
     pending: PendingCounts,
-    /// `None` for pulling; for receiving, with how many other members each shares its queues.
-    modes: ByNames<Option<i32>>,
+    /// `None` for pull mode. For POP mode, the number of other members with which each consumer shares its queues.
+    modes: ByGroupAndTopic<Option<i32>>,
 }
 
-/// The sums of the pending messages in the lanes. Each request for messages asks for them.
+/// Cached totals of pending messages, because every receive request reads them.
 #[derive(Debug, Default)]
 struct PendingCounts {
     all: i64,
@@ -46,10 +47,14 @@ impl PendingCounts {
         }
     }
 
-    fn forget(&mut self, group: &str, lane: &Lane) {
+    fn forget(&mut self, group: &str, entry: &InFlightTopic) {
         self.add(
             group,
-            -lane.queues.values().map(Queue::pending).sum::<i64>(),
+            -entry
+                .queues
+                .values()
+                .map(InFlightQueue::pending)
+                .sum::<i64>(),
         );
         if self.by_group.get(group) == Some(&0) {
             self.by_group.remove(group);
@@ -57,12 +62,12 @@ impl PendingCounts {
     }
 }
 
-/// The table.
+/// The in-flight messages and consume modes of all groups.
 #[derive(Debug, Default)]
-pub(crate) struct Received(RwLock<Content, { rank::TABLE }>);
+pub(crate) struct InFlightTable(RwLock<Content, { rank::TABLE }>);
 
-impl Received {
-    /// Also sets the group's ordinary offsets.
+impl InFlightTable {
+    /// Applies steps to their queues, and sets the group's consumer offsets to the lowest unacknowledged offsets.
     pub(crate) fn apply(
         &self,
         offsets: &OffsetTable,
@@ -70,8 +75,8 @@ impl Received {
         steps: Vec<(i32, Step)>,
     ) {
         let mut content = self.0.write();
-        let lane = content
-            .lanes
+        let entry = content
+            .entries
             .entry(group.clone())
             .or_default()
             .entry(topic.clone())
@@ -79,24 +84,26 @@ impl Received {
         let mut lowest: Vec<(i32, i64)> = Vec::new();
         let mut added = 0;
         for (queue_id, step) in steps {
-            let queue = lane.queues.entry(queue_id).or_default();
+            let queue = entry.queues.entry(queue_id).or_default();
             let before = queue.pending();
             queue.apply(step);
             added += queue.pending() - before;
             lowest.pop_if(|(last, _)| *last == queue_id);
             lowest.push((queue_id, queue.lowest()));
         }
-        lane.version = fastrand::u64(1..);
+        entry.version = fastrand::u64(1..);
         content.pending.add(&group, added);
-        // Under the lock, so that no reader takes the queue for outdated.
+        // Do this under the lock: a reader treats a queue as outdated if it disagrees with the consumer offset.
         offsets.set(&group, &topic, &lowest);
     }
 
     /// Forgets what a group, or all groups, have in flight in a topic, or in all topics.
     pub(crate) fn forget(&self, group: Option<&str>, topic: Option<&str>) {
-        let Content { lanes, pending, .. } = &mut *self.0.write();
-        forget(lanes, group, topic, |group, lane| {
-            pending.forget(group, &lane)
+        let Content {
+            entries, pending, ..
+        } = &mut *self.0.write();
+        forget(entries, group, topic, |group, entry| {
+            pending.forget(group, &entry)
         });
     }
 
@@ -113,7 +120,7 @@ impl Received {
             .insert(topic, share);
     }
 
-    /// `None` if no mode was set.
+    /// `None` if no mode was set, `Some(None)` for pull mode, and `Some(Some(share))` for POP mode.
     pub(crate) fn mode(&self, group: &str, topic: &str) -> Option<Option<i32>> {
         self.0.read().modes.get(group)?.get(topic).copied()
     }
@@ -131,20 +138,25 @@ impl Received {
         self.0.swap(&other.0);
     }
 
-    /// Calls `look` with a lane, which may be empty.
-    pub(crate) fn look<R>(&self, group: &str, topic: &str, look: impl FnOnce(&Lane) -> R) -> R {
+    /// Calls `look` with the group's state in the topic, which may be empty.
+    pub(crate) fn look<R>(
+        &self,
+        group: &str,
+        topic: &str,
+        look: impl FnOnce(&InFlightTopic) -> R,
+    ) -> R {
         let content = self.0.read();
-        let lane = content
-            .lanes
+        let entry = content
+            .entries
             .get(group)
             .and_then(|topics| topics.get(topic));
-        look(lane.unwrap_or(&Lane::default()))
+        look(entry.unwrap_or(&InFlightTopic::default()))
     }
 
     pub(crate) fn topics_of(&self, group: &str) -> Vec<Arc<str>> {
         let content = self.0.read();
         content
-            .lanes
+            .entries
             .get(group)
             .into_iter()
             .flat_map(HashMap::keys)
@@ -161,18 +173,19 @@ impl Received {
         )
     }
 
-    /// The changes that make this table, lane by lane, each with at most `most` steps. A lane is read when it is asked for.
-    pub(crate) fn items(&self, most: usize) -> impl Iterator<Item = Vec<Change>> {
+    /// The changes that rebuild this table for a journal snapshot, each with at most `max_steps` steps. An entry is
+    /// read when the iterator reaches it.
+    pub(crate) fn snapshot_items(&self, max_steps: usize) -> impl Iterator<Item = Vec<Change>> {
         let content = self.0.read();
-        let lanes = names(&content.lanes)
+        let entries = names(&content.entries)
             .into_iter()
             .map(move |(group, topic)| {
-                self.look(&group, &topic, |lane| {
-                    let steps = lane
+                self.look(&group, &topic, |entry| {
+                    let steps = entry
                         .queues
                         .iter()
                         .flat_map(|(id, queue)| queue.steps().map(|step| (*id, step)));
-                    step_changes((&group, &topic), steps, most).collect()
+                    step_changes((&group, &topic), steps, max_steps).collect()
                 })
             });
         let modes = names(&content.modes)
@@ -185,11 +198,11 @@ impl Received {
                     share,
                 }])
             });
-        lanes.chain(modes)
+        entries.chain(modes)
     }
 }
 
-fn names<T>(all: &ByNames<T>) -> Vec<(Arc<str>, Arc<str>)> {
+fn names<T>(all: &ByGroupAndTopic<T>) -> Vec<(Arc<str>, Arc<str>)> {
     let names = all.iter().flat_map(|(group, topics)| {
         topics
             .keys()
@@ -200,7 +213,7 @@ fn names<T>(all: &ByNames<T>) -> Vec<(Arc<str>, Arc<str>)> {
 
 /// Calls `removed` with the group and the value of each entry that it removes.
 fn forget<T>(
-    all: &mut ByNames<T>,
+    all: &mut ByGroupAndTopic<T>,
     group: Option<&str>,
     topic: Option<&str>,
     mut removed: impl FnMut(&str, T),
@@ -211,8 +224,8 @@ fn forget<T>(
             Some(topic) => topics
                 .remove(topic)
                 .into_iter()
-                .for_each(|one| removed(group, one)),
-            None => topics.drain().for_each(|(_, one)| removed(group, one)),
+                .for_each(|value| removed(group, value)),
+            None => topics.drain().for_each(|(_, value)| removed(group, value)),
         }
         !topics.is_empty()
     };
@@ -229,14 +242,14 @@ fn forget<T>(
     }
 }
 
-/// The changes for these steps, each with at most `most` of them.
+/// The journal changes for these steps, each with at most `max_steps` of them.
 pub(crate) fn step_changes(
     (group, topic): (&Arc<str>, &Arc<str>),
     mut steps: impl Iterator<Item = (i32, Step)>,
-    most: usize,
+    max_steps: usize,
 ) -> impl Iterator<Item = Change> {
     std::iter::from_fn(move || {
-        let steps: Vec<_> = steps.by_ref().take(most).collect();
+        let steps: Vec<_> = steps.by_ref().take(max_steps).collect();
         let group = group.clone();
         let topic = topic.clone();
         (!steps.is_empty()).then_some(Change::Received {
@@ -249,21 +262,21 @@ pub(crate) fn step_changes(
 
 #[cfg(test)]
 mod tests {
-    use super::super::in_flight_queue::{QUEUES_COUNTED, Run};
+    use super::super::in_flight_queue::{PendingRun, QUEUES_COUNTED};
     use super::*;
 
     /// Each waiting request asks for the sums twice a second, and a group has such a request for each of its topics.
     #[test]
     fn the_sums_of_a_group_with_many_topics_take_no_look_at_its_queues() {
-        let received = Received::default();
+        let received = InFlightTable::default();
         let offsets = OffsetTable::default();
-        let run = Run {
+        let run = PendingRun {
             len: 1,
-            ..Run::default()
+            ..PendingRun::default()
         };
         for topic in 0..200 {
             for group in ["G", "H"] {
-                let steps = (0..8).map(|id| (id, Step::Take(0, run))).collect();
+                let steps = (0..8).map(|id| (id, Step::AddPending(0, run))).collect();
                 received.apply(&offsets, (group.into(), format!("T{topic}").into()), steps);
             }
         }

@@ -1,25 +1,28 @@
-//! What one group has in flight in one queue. Below the cursor, a message is either pending or ended.
+//! The state of POP consumption for one consumer group in one queue. Messages from the *cursor* on have not been read
+//! yet. Below it, a message is either *pending* (it awaits an acknowledgement or a delivery) or *ended*. In ordered
+//! consumption, only the first pending message of each message group may be delivered.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-/// Neighbouring pending messages with the same state.
+/// Consecutive pending messages with the same state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Run {
+pub(crate) struct PendingRun {
     pub(crate) len: u32,
-    /// Deliveries so far that count.
+    /// The number of delivery attempts counted so far.
     pub(crate) attempts: u32,
-    /// A hash of the message group, if the order is kept; otherwise 0. Such a run has one message.
+    /// For ordered consumption, a hash of the message group; otherwise 0. A run with a key has exactly one message.
     pub(crate) key: u32,
-    /// The consumer for which the broker renews it; 0 for none. The journal does not have this.
+    /// The consumer for which the broker renews the invisibility time; 0 for none. Not persisted.
     pub(crate) holder: u32,
-    /// When it was last handed out; 0 for never. All handles of that delivery have this time, also the renewed ones.
-    pub(crate) taken_ms: i64,
-    /// It may be handed out after this time.
+    /// When the run was last delivered; 0 for never. All receipt handles of that delivery carry this time, also the
+    /// renewed ones.
+    pub(crate) delivered_ms: i64,
+    /// The run may be delivered after this time.
     pub(crate) due_ms: i64,
 }
 
-impl Run {
+impl PendingRun {
     /// The step that gives these messages of the run another due time. They keep their attempts and their holder.
     pub(crate) fn due_at(&self, offsets: Range<i64>, due_ms: i64) -> Step {
         Step::Delay {
@@ -31,46 +34,47 @@ impl Run {
     }
 }
 
-/// A change of a queue. Applying it twice does no harm.
+/// An idempotent change of a queue's state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
     /// Forgets what is pending, and sets the cursor.
-    Begin(i64),
+    Reset(i64),
     /// Moves the cursor forwards.
-    Pass(i64),
-    /// From this offset on, messages are pending.
-    Take(i64, Run),
-    /// Changes those of these messages that are still pending.
+    Advance(i64),
+    /// Makes the run that starts at this offset pending.
+    AddPending(i64, PendingRun),
+    /// Sets due time, attempts and holder of the messages in `offsets` that are still pending.
     Delay {
         offsets: Range<i64>,
         due_ms: i64,
         attempts: u32,
         holder: u32,
     },
+    /// Ends these messages, for example after an acknowledgement.
     End(Range<i64>),
 }
 
 /// What a receipt handle stands for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Claim {
+pub(crate) enum ReceiptStatus {
     /// The last delivery of a pending message.
-    Current(Run),
+    Current(PendingRun),
     Ended,
     /// The message was handed out again.
     Stale,
-    /// It was not handed out, or a reset or a failover has made the broker forget that.
+    /// The message was not delivered, or a reset or a failover has made the broker forget the delivery.
     Unknown,
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Queue {
+pub(crate) struct InFlightQueue {
     cursor: i64,
     /// By first offset.
-    runs: BTreeMap<i64, Run>,
+    runs: BTreeMap<i64, PendingRun>,
     /// Due time and first offset of each run that no earlier message of its message group holds back.
     due: BTreeSet<(i64, i64)>,
     /// Key and offset of each run that has a key.
-    chains: BTreeSet<(u32, i64)>,
+    by_message_group: BTreeSet<(u32, i64)>,
     pending: i64,
     /// Pending messages without an attempt.
     untried: i64,
@@ -82,12 +86,12 @@ thread_local! {
     pub(super) static QUEUES_COUNTED: std::cell::Cell<usize> = const { std::cell::Cell::new(0) };
 }
 
-impl Queue {
+impl InFlightQueue {
     pub(crate) fn cursor(&self) -> i64 {
         self.cursor
     }
 
-    /// The first offset that is not ended. This is the group's ordinary offset.
+    /// The first offset that is not ended. This is the group's consumer offset.
     pub(crate) fn lowest(&self) -> i64 {
         self.runs
             .first_key_value()
@@ -104,24 +108,24 @@ impl Queue {
         self.untried
     }
 
-    pub(crate) fn runs(&self) -> impl Iterator<Item = (i64, Run)> {
+    pub(crate) fn runs(&self) -> impl Iterator<Item = (i64, PendingRun)> {
         self.runs.iter().map(|(start, run)| (*start, *run))
     }
 
     /// The pending offsets below `end`, with their runs.
-    pub(crate) fn pending_below(&self, end: i64) -> impl Iterator<Item = (Range<i64>, Run)> {
+    pub(crate) fn pending_below(&self, end: i64) -> impl Iterator<Item = (Range<i64>, PendingRun)> {
         self.runs
             .range(..end)
             .map(move |(start, run)| (*start..end.min(start + i64::from(run.len)), *run))
     }
 
     /// The runs that may be handed out, those that have waited longest first.
-    pub(crate) fn due(&self, now_ms: i64) -> impl Iterator<Item = (i64, Run)> {
+    pub(crate) fn due(&self, now_ms: i64) -> impl Iterator<Item = (i64, PendingRun)> {
         self.due_within(i64::MIN..now_ms)
     }
 
-    /// Those of them that became due within these times.
-    pub(crate) fn due_within(&self, times: Range<i64>) -> impl Iterator<Item = (i64, Run)> {
+    /// The deliverable runs whose due time lies in `times`.
+    pub(crate) fn due_within(&self, times: Range<i64>) -> impl Iterator<Item = (i64, PendingRun)> {
         let due = self
             .due
             .range((times.start, i64::MIN)..(times.end, i64::MIN));
@@ -135,47 +139,47 @@ impl Queue {
     }
 
     /// Whether a message of this message group is pending.
-    pub(crate) fn holds_back(&self, key: u32) -> bool {
-        self.chains
+    pub(crate) fn has_pending_in_group(&self, key: u32) -> bool {
+        self.by_message_group
             .range((key, i64::MIN)..=(key, i64::MAX))
             .next()
             .is_some()
     }
 
     /// The run that begins at this offset.
-    pub(crate) fn run_from(&self, start: i64) -> Option<Run> {
+    pub(crate) fn run_from(&self, start: i64) -> Option<PendingRun> {
         self.runs.get(&start).copied()
     }
 
-    pub(crate) fn pending_at(&self, offset: i64) -> Option<Run> {
+    pub(crate) fn pending_at(&self, offset: i64) -> Option<PendingRun> {
         let (start, run) = self.runs.range(..=offset).next_back()?;
         (offset < start + i64::from(run.len)).then_some(*run)
     }
 
-    pub(crate) fn claim(&self, offset: i64, pop_ms: i64) -> Claim {
+    pub(crate) fn receipt_status(&self, offset: i64, pop_ms: i64) -> ReceiptStatus {
         match self.pending_at(offset) {
-            Some(run) if run.taken_ms == 0 => Claim::Unknown,
-            Some(run) if pop_ms < run.taken_ms => Claim::Stale,
+            Some(run) if run.delivered_ms == 0 => ReceiptStatus::Unknown,
+            Some(run) if pop_ms < run.delivered_ms => ReceiptStatus::Stale,
             // Another message may have had this offset before a deletion or a failover, when the clock was ahead.
-            Some(run) if pop_ms > run.taken_ms => Claim::Unknown,
-            Some(run) => Claim::Current(run),
-            None if (0..self.cursor).contains(&offset) => Claim::Ended,
-            None => Claim::Unknown,
+            Some(run) if pop_ms > run.delivered_ms => ReceiptStatus::Unknown,
+            Some(run) => ReceiptStatus::Current(run),
+            None if (0..self.cursor).contains(&offset) => ReceiptStatus::Ended,
+            None => ReceiptStatus::Unknown,
         }
     }
 
     pub(crate) fn apply(&mut self, step: Step) {
         match step {
-            Step::Begin(cursor) => {
+            Step::Reset(cursor) => {
                 *self = Self {
                     cursor,
                     ..Self::default()
                 }
             }
-            Step::Pass(cursor) => self.cursor = self.cursor.max(cursor),
-            Step::Take(start, run) => {
+            Step::Advance(cursor) => self.cursor = self.cursor.max(cursor),
+            Step::AddPending(start, run) => {
                 let end = start + i64::from(run.len);
-                self.cut(start..end);
+                self.remove_range(start..end);
                 self.insert(start, run);
                 self.cursor = self.cursor.max(end);
             }
@@ -185,10 +189,10 @@ impl Queue {
                 attempts,
                 holder,
             } => {
-                for (start, run) in self.cut(offsets) {
+                for (start, run) in self.remove_range(offsets) {
                     self.insert(
                         start,
-                        Run {
+                        PendingRun {
                             due_ms,
                             attempts,
                             holder,
@@ -197,18 +201,18 @@ impl Queue {
                     );
                 }
             }
-            Step::End(offsets) => _ = self.cut(offsets),
+            Step::End(offsets) => _ = self.remove_range(offsets),
         }
     }
 
-    /// The steps that make this queue.
+    /// The steps that rebuild this queue.
     pub(crate) fn steps(&self) -> impl Iterator<Item = Step> {
-        let runs = self.runs().map(|(start, run)| Step::Take(start, run));
-        [Step::Begin(self.cursor)].into_iter().chain(runs)
+        let runs = self.runs().map(|(start, run)| Step::AddPending(start, run));
+        [Step::Reset(self.cursor)].into_iter().chain(runs)
     }
 
     /// Removes the pending messages among these offsets, and returns them.
-    fn cut(&mut self, offsets: Range<i64>) -> Vec<(i64, Run)> {
+    fn remove_range(&mut self, offsets: Range<i64>) -> Vec<(i64, PendingRun)> {
         let mut removed = Vec::new();
         while let Some((&start, &run)) = self.runs.range(..offsets.end).next_back() {
             let end = start + i64::from(run.len);
@@ -219,7 +223,7 @@ impl Queue {
             let part = |part: Range<i64>| {
                 (
                     part.start,
-                    Run {
+                    PendingRun {
                         len: (part.end - part.start) as u32,
                         ..run
                     },
@@ -236,12 +240,15 @@ impl Queue {
         removed
     }
 
-    /// `None` if an earlier message of the run's message group is pending. Otherwise the entry of `due` for the next one, if any.
-    fn heads(&self, start: i64, key: u32) -> Option<Option<(i64, i64)>> {
+    /// Returns `None` unless the run at `start` is the first pending message of its message group. Otherwise returns
+    /// the `due` entry for the group's next message, if any.
+    fn successor_if_first(&self, start: i64, key: u32) -> Option<Option<(i64, i64)>> {
         if key == 0 {
             return Some(None);
         }
-        let others = self.chains.range((key, i64::MIN)..=(key, i64::MAX));
+        let others = self
+            .by_message_group
+            .range((key, i64::MIN)..=(key, i64::MAX));
         match others
             .map(|(_, offset)| *offset)
             .find(|offset| *offset != start)
@@ -251,29 +258,29 @@ impl Queue {
         }
     }
 
-    fn insert(&mut self, start: i64, run: Run) {
+    fn insert(&mut self, start: i64, run: PendingRun) {
         debug_assert!(run.len == 1 || run.len > 1 && run.key == 0);
-        if let Some(next) = self.heads(start, run.key) {
+        if let Some(next) = self.successor_if_first(start, run.key) {
             self.due.insert((run.due_ms, start));
             next.map(|next| self.due.remove(&next));
         }
         self.runs.insert(start, run);
-        self.chains
+        self.by_message_group
             .extend((run.key != 0).then_some((run.key, start)));
-        self.count(run, 1);
+        self.adjust_counts(run, 1);
     }
 
-    fn remove(&mut self, start: i64, run: Run) {
-        if let Some(next) = self.heads(start, run.key) {
+    fn remove(&mut self, start: i64, run: PendingRun) {
+        if let Some(next) = self.successor_if_first(start, run.key) {
             self.due.remove(&(run.due_ms, start));
             self.due.extend(next);
         }
         self.runs.remove(&start);
-        self.chains.remove(&(run.key, start));
-        self.count(run, -1);
+        self.by_message_group.remove(&(run.key, start));
+        self.adjust_counts(run, -1);
     }
 
-    fn count(&mut self, run: Run, sign: i64) {
+    fn adjust_counts(&mut self, run: PendingRun, sign: i64) {
         self.pending += sign * i64::from(run.len);
         self.untried += sign * i64::from(run.len) * i64::from(run.attempts == 0);
     }
@@ -284,17 +291,17 @@ impl Queue {
 pub(crate) struct Steps(pub(crate) Vec<(i32, Step)>);
 
 impl Steps {
-    /// Adds a step, or extends the last one by it.
+    /// Adds a step, merging it into the last step if they are adjacent.
     pub(crate) fn push(&mut self, queue_id: i32, step: Step) {
         let last = self.0.last_mut().filter(|(id, _)| *id == queue_id);
         match (last.map(|(_, last)| last), &step) {
             (Some(Step::End(last)), Step::End(next)) if last.end == next.start => {
                 last.end = next.end
             }
-            (Some(Step::Take(start, last)), Step::Take(at, next))
+            (Some(Step::AddPending(start, last)), Step::AddPending(at, next))
                 if *start + i64::from(last.len) == *at
                     && last.key == 0
-                    && Run {
+                    && PendingRun {
                         len: last.len,
                         ..*next
                     } == *last =>
@@ -316,17 +323,17 @@ mod tests {
             /// The model has an entry for each message.
             #[test]
             fn runs_behave_as_single_messages(steps in prop::collection::vec((0..3, 0..40_i64, 1..9_i64, 0..3_u32, 0..9_i64), 0..60)) {
-    let mut queue = Queue::default();
-    let mut model = BTreeMap::<i64, Run>::new();
+    let mut queue = InFlightQueue::default();
+    let mut model = BTreeMap::<i64, PendingRun>::new();
                 for (kind, start, len, key, due_ms) in steps {
                     let offsets = start..start + if key == 0 { len } else { 1 };
     let attempts = due_ms as u32 % 2;
     let len = (offsets.end - start) as u32;
-                    let run = Run { len: 1, attempts, key, holder: 0, taken_ms: 1, due_ms };
+                    let run = PendingRun { len: 1, attempts, key, holder: 0, delivered_ms: 1, due_ms };
                     match kind {
                         0 => {
                             model.extend(offsets.map(|offset| (offset, run)));
-                            queue.apply(Step::Take(start, Run { len, ..run }));
+                            queue.apply(Step::AddPending(start, PendingRun { len, ..run }));
                         }
                         1 => {
                             model.range_mut(offsets.clone()).for_each(|(_, run)| (run.due_ms, run.attempts) = (due_ms, attempts));
@@ -337,9 +344,9 @@ mod tests {
                             queue.apply(Step::End(offsets));
                         }
                     }
-                    let mut again = Queue::default();
+                    let mut again = InFlightQueue::default();
                     queue.steps().for_each(|step| again.apply(step));
-                    let is_first = |offset: i64, run: &Run| run.key == 0 || model.range(..offset).all(|(_, other)| other.key != run.key);
+                    let is_first = |offset: i64, run: &PendingRun| run.key == 0 || model.range(..offset).all(|(_, other)| other.key != run.key);
                     let due = model.iter().filter(|(offset, run)| run.due_ms < 5 && is_first(**offset, run));
                     let due: BTreeSet<_> = due.map(|(offset, _)| *offset).collect();
                     for queue in [&queue, &again] {

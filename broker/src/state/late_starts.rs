@@ -1,5 +1,6 @@
-//! The groups that counted as new, and so have started behind a topic's first message. `consume/positions/new_sets.rs` says why
-//! that is remembered.
+//! The table of late starts: consumer groups that were treated as new, and so started after a topic's first message. If
+//! such a group turns out to have been reading the topic at another broker set (a master and its slaves), it has to go
+//! back to the first message; `consume/positions/new_sets.rs` does that.
 
 use std::collections::BTreeSet;
 
@@ -10,9 +11,9 @@ use super::nested_map::NestedMap;
 pub(crate) struct LateStart {
     pub(crate) topic: String,
     pub(crate) group: String,
-    /// `None`: the group has gone back to the first message.
+    /// When the group started. `None` removes the entry: the group has gone back to the first message.
     pub(crate) at_ms: Option<i64>,
-    /// The other sets at which the group had not read the topic by then.
+    /// The other broker sets that confirmed that the group had not read the topic there by then.
     pub(crate) asked_sets: BTreeSet<String>,
 }
 
@@ -77,8 +78,8 @@ impl LateStarts {
         self.0.remove_outer(topic);
     }
 
-    /// The items of a snapshot.
-    pub(crate) fn items(&self) -> impl Iterator<Item = Vec<Change>> {
+    /// The changes that rebuild this table, for a snapshot in the metadata journal.
+    pub(crate) fn snapshot_items(&self) -> impl Iterator<Item = Vec<Change>> {
         self.0
             .batches()
             .map(|batch| batch.into_iter().map(Change::LateStart).collect())

@@ -1,4 +1,5 @@
-//! The table of locks.
+//! The table of queue locks, with which an ordered consumer gets exclusive use of a queue within its group. A lock
+//! expires unless its holder renews it.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -7,20 +8,20 @@ use minimq_protocol::body::MessageQueue;
 use crate::base::{HashMap, Mutex};
 
 /// Life of a lock that is not refreshed, ms.
-const LIFE_MS: i64 = 60_000;
+const LOCK_TTL_MS: i64 = 60_000;
 
 /// One lock.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct QueueLock {
     /// The client that holds the lock.
     pub client_id: String,
-    /// When it was last taken or refreshed, ms since 1970.
+    /// When the lock was last taken or refreshed, ms since 1970.
     pub refreshed_ms: i64,
 }
 
 impl QueueLock {
     fn is_expired(&self, now_ms: i64) -> bool {
-        now_ms - self.refreshed_ms > LIFE_MS
+        now_ms - self.refreshed_ms > LOCK_TTL_MS
     }
 }
 
@@ -44,7 +45,7 @@ impl QueueLocks {
             .is_some_and(|locks| locks.contains_key(queue))
     }
 
-    /// Those of the queues that the client does not hold, and may lock. A holder that `has_left` loses its locks early.
+    /// The `queues` that the client does not hold, and may lock. A holder that `has_left` loses its locks early.
     pub(crate) fn free_for(
         &self,
         group: &str,
@@ -65,7 +66,8 @@ impl QueueLocks {
         queues.iter().filter(is_free).cloned().collect()
     }
 
-    /// Renews the locks that the client holds. Returns the queues that it may have, each with whether it has to be locked first.
+    /// Renews the locks that the client holds. Returns the queues that it may have, each with `true` if the caller
+    /// still has to lock it.
     pub(crate) fn renew(
         &self,
         group: &str,
@@ -143,8 +145,8 @@ impl QueueLocks {
     /// Exchanges the content with that of a table that nobody else uses.
     pub(crate) fn swap(&self, other: &Self) {
         self.groups.swap(&other.groups);
-        let own = self.count.swap(other.count(), Ordering::Relaxed);
-        other.count.store(own, Ordering::Relaxed);
+        let previous_count = self.count.swap(other.count(), Ordering::Relaxed);
+        other.count.store(previous_count, Ordering::Relaxed);
     }
 
     /// The groups that have locks.
@@ -186,22 +188,22 @@ mod tests {
             granted.is_some()
         };
         assert!(try_lock("G", "c1", 0));
-        assert!(!try_lock("G", "c2", LIFE_MS));
-        assert!(try_lock("G", "c1", LIFE_MS), "refreshed");
-        assert!(!try_lock("G", "c2", LIFE_MS + 1));
+        assert!(!try_lock("G", "c2", LOCK_TTL_MS));
+        assert!(try_lock("G", "c1", LOCK_TTL_MS), "refreshed");
+        assert!(!try_lock("G", "c2", LOCK_TTL_MS + 1));
         assert!(
             !locks.is_held_by("G", &queue, "c2"),
             "a stranger cannot release it"
         );
         assert!(try_lock("H", "c2", 0), "groups are apart");
-        assert!(try_lock("G", "c2", 2 * LIFE_MS + 1), "expired");
+        assert!(try_lock("G", "c2", 2 * LOCK_TTL_MS + 1), "expired");
         locks.set("G".into(), queue.clone(), None, 0);
-        assert!(try_lock("G", "c1", 2 * LIFE_MS + 2));
+        assert!(try_lock("G", "c1", 2 * LOCK_TTL_MS + 2));
         assert_eq!(
-            locks.expired(3 * LIFE_MS),
+            locks.expired(3 * LOCK_TTL_MS),
             [("H".to_owned(), queue.clone())]
         );
-        locks.renew_all(3 * LIFE_MS);
-        assert_eq!(locks.expired(4 * LIFE_MS), []);
+        locks.renew_all(3 * LOCK_TTL_MS);
+        assert_eq!(locks.expired(4 * LOCK_TTL_MS), []);
     }
 }

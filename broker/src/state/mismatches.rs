@@ -1,10 +1,13 @@
-//! The mismatches that filter servers have reported for one attached expression.
+//! Counts the messages that do not fit a consumer group's filter expression, because a property is missing or a value
+//! has the wrong type. Filter servers report these mismatches for each batch; this file sums them up and derives a
+//! warning for operators.
 
 use minimq_protocol::internal::sql::MismatchReport;
 
-/// About this many of the latest messages decide on the warning, so that it follows a producer that changes its format.
-const RECENT_MESSAGES: i64 = 500;
-/// Fewer messages say too little, for example about an optional property.
+/// Size of a window. The warning depends on the last two windows, so that it follows a producer that changes its
+/// format.
+const WINDOW_MESSAGES: i64 = 500;
+/// Minimum sample for a warning. Fewer messages say too little, for example about an optional property.
 const MIN_MESSAGES: i64 = 20;
 
 #[derive(Debug, Default)]
@@ -19,7 +22,7 @@ impl Mismatches {
     pub(crate) fn add(&mut self, batch: &MismatchReport) {
         self.total.add(batch);
         self.current.add(batch);
-        if self.current.checked >= RECENT_MESSAGES {
+        if self.current.checked >= WINDOW_MESSAGES {
             self.previous = std::mem::take(&mut self.current);
         }
     }

@@ -1,56 +1,62 @@
-//! The tables, and the changes that the journal applies to them. The tables are a function of the log, so nothing here writes it.
+//! The broker's in-memory metadata tables (topics, groups, offsets, locks, messages in flight and more), and the
+//! `Change`s that modify them. The journal stores these changes in the commit log and applies them here; nothing in
+//! this module writes to the log.
 
 mod account_quotas;
 mod archive_change;
 mod archived;
 mod catalog_copy;
 mod change;
+mod compat_encoding;
 mod corrections;
 mod delay;
 mod deployed;
-mod disguised;
 mod dropped_topics;
 mod ended;
 mod expiry_terms;
 mod finished_timers;
-mod floors;
 mod groups;
 mod in_flight;
 mod in_flight_queue;
 mod late_starts;
 mod locks;
+mod low_watermarks;
 mod mismatches;
 mod nested_map;
 mod offsets;
 mod ranges;
+mod retention_hours;
 mod table;
 mod tables;
-mod times;
 mod topics;
 
-pub(crate) use archive_change::{ArchiveEdit, Owner, Tenure};
-pub(crate) use archived::{Archived, ArchivedTopic, asked_hours, long_hours};
-pub(crate) use catalog_copy::{CatalogCopy, CopyEdit};
+pub(crate) use archive_change::{ArchiveEdit, ArchiveOwner, Ownership};
+pub(crate) use archived::{
+    ArchiveTable, ArchivedTopic, archive_retention_hours, requested_retention_hours,
+};
+pub(crate) use catalog_copy::{CatalogCopy, CatalogCopyEdit};
 pub(crate) use change::Change;
-pub(crate) use corrections::{Ages, Correction, Corrections};
+pub(crate) use compat_encoding::QUEUE_ENDS_GROUP;
+pub(crate) use corrections::{AgeCalculator, Correction, Corrections};
 pub(crate) use delay::DelayQueue;
-pub(crate) use deployed::{Attached, Deployed, module_changes, note};
-pub(crate) use disguised::QUEUE_ENDS;
+pub(crate) use deployed::{
+    ActiveAttachment, DeployedFilterTable, module_changes, push_filter_note,
+};
 pub(crate) use dropped_topics::DroppedTopic;
-pub(crate) use ended::Ended;
-pub(crate) use expiry_terms::{ExpiryEdit, ExpiryTerms, LogTime};
-pub(crate) use finished_timers::{BLOCK, FinishedTimers};
-pub(crate) use floors::{Floors, LowWatermark};
+pub(crate) use ended::EndedTransactions;
+pub(crate) use expiry_terms::{ExpiryEdit, ExpiryTable, RetentionPeriod};
+pub(crate) use finished_timers::{FinishedTimers, TIMERS_PER_BLOCK};
 pub(crate) use groups::{GroupTable, system_groups};
 pub(crate) use in_flight::step_changes;
-pub(crate) use in_flight_queue::{Claim, Queue, Run, Step, Steps};
+pub(crate) use in_flight_queue::{InFlightQueue, PendingRun, ReceiptStatus, Step, Steps};
 pub(crate) use late_starts::{LateStart, LateStarts};
 pub(crate) use locks::QueueLocks;
+pub(crate) use low_watermarks::{LowWatermark, LowWatermarks};
 pub(crate) use minimq_protocol::internal::limits::MAX_QUEUES;
-pub(crate) use offsets::{HANDLED_GROUP, OffsetTable, Queues, warn_if_back};
+pub(crate) use offsets::{HANDLED_GROUP, OffsetTable, QueueOffsets, warn_if_moved_back};
 pub(crate) use ranges::Ranges;
+pub(crate) use retention_hours::topic_retention_hours;
 pub(crate) use table::{Entries, Item, Table};
 pub(crate) use tables::{Tables, offset_changes};
-pub(crate) use times::own_hours;
 pub use topics::TopicTable;
 pub(crate) use topics::system_topics;

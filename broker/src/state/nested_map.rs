@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::base::RwLock;
 
-/// No inner map is empty.
+/// A thread-safe map from an outer and an inner name to a value. Invariant: no inner map is empty.
 #[derive(Debug)]
 pub(super) struct NestedMap<V>(RwLock<BTreeMap<String, BTreeMap<String, V>>>);
 

@@ -1,4 +1,5 @@
-//! The table group → topic → queue → offset. A commit changes it at once; the journal writes the changed offsets soon after.
+//! The table of consumer offsets: group → topic → queue → offset. A commit changes the table at once; the journal (the
+//! metadata records in the commit log) persists the changed offsets soon after.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,25 +12,26 @@ use crate::base::{HashMap, Mutex, RwLock};
 /// Between topic and group in the keys of `consumerOffset.json`.
 const SEPARATOR: char = '@';
 /// Minimum interval between log entries about refused offsets, ms.
-const TELL_EVERY_MS: u64 = 60_000;
+const REFUSAL_LOG_INTERVAL_MS: u64 = 60_000;
 
 /// Offsets by queue id.
-pub(crate) type Queues = BTreeMap<i32, i64>;
+pub(crate) type QueueOffsets = BTreeMap<i32, i64>;
 
 /// Offsets of all groups.
 #[derive(Debug, Default)]
 pub struct OffsetTable {
     content: RwLock<Content>,
     /// Rises with every change.
-    changes: AtomicI64,
+    change_count: AtomicI64,
     /// When a refused offset was last logged, ms since 1970.
-    told_ms: AtomicI64,
-    on_slave: Mutex<OnSlave>,
+    refusal_logged_ms: AtomicI64,
+    slave_commits: Mutex<SlaveCommits>,
 }
 
-/// Commits to a slave whose master is away. They are no part of the table, and count only until the master writes again.
+/// Commits that a slave receives while its master is unreachable. They are not part of the table, and are discarded
+/// when the log grows beyond `log_end`.
 #[derive(Debug, Default)]
-struct OnSlave {
+struct SlaveCommits {
     log_end: i64,
     offsets: Offsets,
 }
@@ -44,12 +46,12 @@ struct Content {
 /// Offsets by group, topic and queue.
 #[derive(Debug, Default)]
 pub(crate) struct Offsets {
-    groups: HashMap<Arc<str>, HashMap<String, Queues>>,
+    groups: HashMap<Arc<str>, HashMap<String, QueueOffsets>>,
     count: usize,
 }
 
 impl Offsets {
-    fn queues(&mut self, group: &str, topic: &str) -> Option<&mut Queues> {
+    fn queues(&mut self, group: &str, topic: &str) -> Option<&mut QueueOffsets> {
         self.groups.get_mut(group)?.get_mut(topic)
     }
 
@@ -61,7 +63,7 @@ impl Offsets {
         self.get(group, topic)?.get(&queue_id).copied()
     }
 
-    fn get(&self, group: &str, topic: &str) -> Option<&Queues> {
+    fn get(&self, group: &str, topic: &str) -> Option<&QueueOffsets> {
         self.groups.get(group)?.get(topic)
     }
 
@@ -106,7 +108,7 @@ impl Offsets {
         });
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (&Arc<str>, &String, &Queues)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&Arc<str>, &String, &QueueOffsets)> {
         let groups = self.groups.iter();
         groups.flat_map(|(group, topics)| {
             topics
@@ -116,7 +118,11 @@ impl Offsets {
     }
 }
 
-pub(crate) fn warn_if_back((group, topic, queue_id): (&str, &str, i32), before: i64, offset: i64) {
+pub(crate) fn warn_if_moved_back(
+    (group, topic, queue_id): (&str, &str, i32),
+    before: i64,
+    offset: i64,
+) {
     if before > offset {
         tracing::warn!(
             group,
@@ -130,8 +136,8 @@ pub(crate) fn warn_if_back((group, topic, queue_id): (&str, &str, i32), before: 
 }
 
 impl OffsetTable {
-    /// The content of `consumerOffset.json`, or of the answer to code 43.
-    pub(crate) fn of(table: ConsumerOffsetWrapper) -> Self {
+    /// Builds the table from `consumerOffset.json`, or from the answer to `GET_ALL_CONSUMER_OFFSET`.
+    pub(crate) fn from_wrapper(table: ConsumerOffsetWrapper) -> Self {
         let this = Self::default();
         for (key, queues) in table.offset_table {
             match key.split_once(SEPARATOR) {
@@ -149,13 +155,13 @@ impl OffsetTable {
 
     fn change<R>(&self, change: impl FnOnce(&mut Content) -> R) -> R {
         let mut content = self.content.write();
-        self.changes.fetch_add(1, Ordering::Relaxed);
+        self.change_count.fetch_add(1, Ordering::Relaxed);
         change(&mut content)
     }
 
     /// A number that rises with every change.
-    pub(crate) fn changes(&self) -> i64 {
-        self.changes.load(Ordering::Relaxed)
+    pub(crate) fn change_count(&self) -> i64 {
+        self.change_count.load(Ordering::Relaxed)
     }
 
     /// How many offsets there are.
@@ -163,7 +169,7 @@ impl OffsetTable {
         self.content.read().all.count
     }
 
-    /// Whether there is none.
+    /// Whether the table has no offsets.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
@@ -183,7 +189,7 @@ impl OffsetTable {
         }
     }
 
-    /// Sets a group's offset of a queue if it has one; whether it had.
+    /// Sets a group's offset of a queue only if it already has one. Returns whether it had.
     pub fn update(&self, group: &str, topic: &str, queue_id: i32, offset: i64) -> bool {
         let mut content = self.content.write();
         let queues = content.all.queues(group, topic);
@@ -193,9 +199,9 @@ impl OffsetTable {
         let before = std::mem::replace(known, offset);
         if before != offset {
             content.unwritten.set(group, topic, queue_id, offset);
-            self.changes.fetch_add(1, Ordering::Relaxed);
+            self.change_count.fetch_add(1, Ordering::Relaxed);
         }
-        warn_if_back((group, topic, queue_id), before, offset);
+        warn_if_moved_back((group, topic, queue_id), before, offset);
         true
     }
 
@@ -207,8 +213,8 @@ impl OffsetTable {
         std::mem::take(&mut self.content.write().unwritten)
     }
 
-    /// These commits could not be written.
-    pub(crate) fn put_back(&self, mut commits: Offsets) {
+    /// Requeues commits that could not be written. Newer commits take precedence.
+    pub(crate) fn requeue_unwritten(&self, mut commits: Offsets) {
         let mut content = self.content.write();
         for (group, topic, newer) in content.unwritten.iter() {
             newer
@@ -234,7 +240,7 @@ impl OffsetTable {
             content.all.remove(group, topic);
             content.unwritten.remove(group, topic);
         });
-        self.on_slave.lock().offsets.remove(group, topic);
+        self.slave_commits.lock().offsets.remove(group, topic);
     }
 
     /// Forgets all groups' offsets of a topic.
@@ -244,33 +250,37 @@ impl OffsetTable {
             content.unwritten.remove_topic(topic);
         });
         // A slave applies the last records of a lost master only when it takes over, and has served the old topic until then.
-        self.on_slave.lock().offsets.remove_topic(topic);
+        self.slave_commits.lock().offsets.remove_topic(topic);
     }
 
     /// Takes the content of a table that nobody else uses.
     pub(crate) fn swap(&self, other: &Self) {
-        let mut theirs = std::mem::take(&mut *other.content.write());
-        self.change(|content| std::mem::swap(content, &mut theirs));
+        let mut incoming = std::mem::take(&mut *other.content.write());
+        self.change(|content| std::mem::swap(content, &mut incoming));
     }
 
-    /// Calls `work` with the commits that a slave has got since its log ends at `log_end`.
-    pub(crate) fn on_slave<R>(&self, log_end: i64, work: impl FnOnce(&mut Offsets) -> R) -> R {
-        let mut kept = self.on_slave.lock();
+    /// Calls `work` with the commits that this slave has received while its log has ended at `log_end`.
+    pub(crate) fn with_slave_commits<R>(
+        &self,
+        log_end: i64,
+        work: impl FnOnce(&mut Offsets) -> R,
+    ) -> R {
+        let mut kept = self.slave_commits.lock();
         if kept.log_end != log_end {
             let offsets = Offsets::default();
-            *kept = OnSlave { log_end, offsets };
+            *kept = SlaveCommits { log_end, offsets };
         }
         work(&mut kept.offsets)
     }
 
     /// Whether a refused offset should be logged now. If so, later ones are not logged for a while.
-    pub(crate) fn tells_refusal(&self, now_ms: i64) -> bool {
-        let told_ms = self.told_ms.load(Ordering::Relaxed);
-        let tells = now_ms.abs_diff(told_ms) >= TELL_EVERY_MS;
-        if tells {
-            self.told_ms.store(now_ms, Ordering::Relaxed);
+    pub(crate) fn should_log_refusal(&self, now_ms: i64) -> bool {
+        let refusal_logged_ms = self.refusal_logged_ms.load(Ordering::Relaxed);
+        let should_log = now_ms.abs_diff(refusal_logged_ms) >= REFUSAL_LOG_INTERVAL_MS;
+        if should_log {
+            self.refusal_logged_ms.store(now_ms, Ordering::Relaxed);
         }
-        tells
+        should_log
     }
 
     /// All queues of a topic a group has offsets for.
@@ -288,13 +298,13 @@ impl OffsetTable {
         &self,
         group: &str,
         topic: &str,
-        look: impl FnOnce(&Queues) -> R,
+        look: impl FnOnce(&QueueOffsets) -> R,
     ) -> Option<R> {
         self.content.read().all.get(group, topic).map(look)
     }
 
     /// Whether a group has an offset in any queue of a topic.
-    pub(crate) fn reads(&self, group: &str, topic: &str) -> bool {
+    pub(crate) fn has_offsets(&self, group: &str, topic: &str) -> bool {
         self.content
             .read()
             .all
@@ -320,15 +330,15 @@ impl OffsetTable {
         groups.map(|(group, _)| group.to_string()).collect()
     }
 
-    /// The offsets of some topics, in the form of the answer to code 43.
+    /// The offsets of some topics, in the form of the answer to `GET_ALL_CONSUMER_OFFSET`.
     pub(crate) fn to_wrapper_of(&self, topics: &BTreeSet<&str>) -> ConsumerOffsetWrapper {
         let content = self.content.read();
-        let wanted = content
+        let selected = content
             .all
             .iter()
             .filter(|(_, topic, _)| topics.contains(topic.as_str()));
         ConsumerOffsetWrapper {
-            offset_table: wanted
+            offset_table: selected
                 .map(|(group, topic, queues)| {
                     (format!("{topic}{SEPARATOR}{group}"), queues.clone())
                 })
@@ -338,7 +348,7 @@ impl OffsetTable {
     }
 
     /// All offsets, by group and topic. The lock is held for one topic at a time, so that commits do not wait for the reader.
-    pub(crate) fn all(&self) -> impl Iterator<Item = (Arc<str>, String, Queues)> {
+    pub(crate) fn all(&self) -> impl Iterator<Item = (Arc<str>, String, QueueOffsets)> {
         let groups: Vec<Arc<str>> = self.content.read().all.groups.keys().cloned().collect();
         groups.into_iter().flat_map(move |group| {
             self.topics_of(&group).into_iter().map(move |topic| {
@@ -348,15 +358,16 @@ impl OffsetTable {
         })
     }
 
-    /// Asks `corrected` about each offset, with its topic and queue id, and sets those for which it has another. Returns how many.
+    /// Calls `corrected` with each topic, queue id and offset, and commits the offset that it returns, if any. Returns
+    /// the number of corrections.
     pub(crate) fn correct(&self, corrected: impl Fn(&str, i32, i64) -> Option<i64>) -> usize {
         let mut count = 0;
-        // The ranges of handled dead letters are no offsets of queues.
+        // This reserved group stores ranges of handled dead letters, not queue offsets.
         let is_offset = |group: &str| group != HANDLED_GROUP;
         for (group, topic, queues) in self.all().filter(|(group, ..)| is_offset(group)) {
             for (queue_id, offset) in queues {
-                if let Some(instead) = corrected(&topic, queue_id, offset) {
-                    self.commit(&group, &topic, queue_id, instead);
+                if let Some(new_offset) = corrected(&topic, queue_id, offset) {
+                    self.commit(&group, &topic, queue_id, new_offset);
                     count += 1;
                 }
             }
@@ -364,7 +375,7 @@ impl OffsetTable {
         count
     }
 
-    /// The table as body of 43 and of the file.
+    /// The table as the body of `GET_ALL_CONSUMER_OFFSET` and of `consumerOffset.json`.
     pub fn to_wrapper(&self) -> ConsumerOffsetWrapper {
         let keyed = |(group, topic, queues)| (format!("{topic}{SEPARATOR}{group}"), queues);
         ConsumerOffsetWrapper {
@@ -385,11 +396,11 @@ mod tests {
     fn commits_on_a_slave_go_with_their_topic_or_group() {
         let table = OffsetTable::default();
         for (group, topic) in [("G", "Deleted"), ("Deleted", "T"), ("G", "T")] {
-            table.on_slave(100, |kept| kept.set(group, topic, 0, 5));
+            table.with_slave_commits(100, |kept| kept.set(group, topic, 0, 5));
         }
         table.remove_topic("Deleted");
         table.remove("Deleted", None);
-        let kept = table.on_slave(100, std::mem::take);
+        let kept = table.with_slave_commits(100, std::mem::take);
         assert_eq!((kept.count(), kept.offset("G", "T", 0)), (1, Some(5)));
     }
 }

@@ -1,4 +1,5 @@
-//! A table of named items with a version: the topics, or the groups. Only the journal changes it.
+//! A versioned table of named items, used for the topics and for the consumer groups. It is changed only through the
+//! journal (the metadata changes in the commit log).
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -11,7 +12,7 @@ use crate::base::{HashMap, RwLock};
 
 /// An item of a table: a topic or a group.
 pub trait Item: Clone + Debug + Send + Sync + 'static {
-    /// What RocketMQ 5.x adds to it.
+    /// The settings that RocketMQ 5.x adds to the item, such as attributes.
     type Extras: Clone + Debug + Default + Send + Sync;
 
     /// The key of the item.
@@ -29,7 +30,7 @@ pub(crate) type Entry<V> = Extended<V, <V as Item>::Extras>;
 /// Entries by name.
 pub(crate) type Entries<V> = BTreeMap<String, Entry<V>>;
 
-/// The table. An item that was found does not change in the reader's hands.
+/// The table. Readers get immutable items, which later changes do not affect.
 #[derive(Debug)]
 pub struct Table<V: Item>(RwLock<Content<V>>);
 
@@ -49,7 +50,7 @@ impl<V: Item> Default for Table<V> {
 }
 
 impl<V: Item> Table<V> {
-    /// An item.
+    /// The item with this name.
     pub fn get(&self, name: &str) -> Option<Arc<V>> {
         Some(self.0.read().items.get(name)?.base.clone())
     }
@@ -59,20 +60,20 @@ impl<V: Item> Table<V> {
         self.0.read().items.get(name).cloned()
     }
 
-    /// The sorted names of the items whose extras are wanted.
-    pub(crate) fn names_with(&self, is_wanted: impl Fn(&V::Extras) -> bool) -> Vec<String> {
-        let mut names = self.names_where(|entry| is_wanted(&entry.extras));
+    /// The sorted names of the items whose extras satisfy `predicate`.
+    pub(crate) fn names_with(&self, predicate: impl Fn(&V::Extras) -> bool) -> Vec<String> {
+        let mut names = self.names_where(|entry| predicate(&entry.extras));
         names.sort();
         names
     }
 
     /// Reads an item and its extras in place. `read` must take no lock.
-    pub(crate) fn look<R>(&self, name: &str, read: impl FnOnce(&Entry<V>) -> R) -> Option<R> {
+    pub(crate) fn with_entry<R>(&self, name: &str, read: impl FnOnce(&Entry<V>) -> R) -> Option<R> {
         self.0.read().items.get(name).map(read)
     }
 
-    /// A changed item with the extras that it has now.
-    pub(crate) fn keeping_extras(&self, item: V) -> Entry<V> {
+    /// Combines a changed item with the extras that the table currently has for it.
+    pub(crate) fn with_current_extras(&self, item: V) -> Entry<V> {
         let extras = self
             .entry(item.name())
             .map(|known| known.extras)
@@ -83,12 +84,12 @@ impl<V: Item> Table<V> {
         }
     }
 
-    /// Whether there is one of this name.
+    /// Whether an item has this name.
     pub fn contains(&self, name: &str) -> bool {
         self.0.read().items.contains_key(name)
     }
 
-    /// How many there are.
+    /// The number of items.
     pub fn len(&self) -> usize {
         self.0.read().items.len()
     }
@@ -125,11 +126,11 @@ impl<V: Item> Table<V> {
         (version, items.into_iter().collect())
     }
 
-    /// The names of some items. `is_wanted` is called under a leaf lock.
-    pub(crate) fn names_where(&self, is_wanted: impl Fn(&Entry<V>) -> bool) -> Vec<String> {
+    /// The names of the items that satisfy `predicate`, which must take no lock.
+    pub(crate) fn names_where(&self, predicate: impl Fn(&Entry<V>) -> bool) -> Vec<String> {
         let table = self.0.read();
-        let wanted = table.items.iter().filter(|(_, entry)| is_wanted(entry));
-        wanted.map(|(name, _)| name.clone()).collect()
+        let matching = table.items.iter().filter(|(_, entry)| predicate(entry));
+        matching.map(|(name, _)| name.clone()).collect()
     }
 
     /// All items by name.
@@ -156,7 +157,7 @@ impl<V: Item> Table<V> {
         self.0.write().version = version;
     }
 
-    /// Becomes a copy of a file, or of another broker's table.
+    /// Replaces the whole content, with that of a file or of another broker's table.
     pub(crate) fn replace(&self, version: DataVersion, items: Entries<V>) {
         let items = items.into_iter().collect();
         self.swap(&Self(RwLock::new(Content { items, version })));

@@ -42,11 +42,13 @@ const READ_WRITE: i32 = perm::READ | perm::WRITE;
 impl TopicTable {
     /// How many queues of a topic are read or written. 0 if there is no such topic.
     pub(crate) fn queue_count(&self, topic: &str) -> i32 {
-        let count = self.look(topic, |it| it.read_queue_nums.max(it.write_queue_nums));
+        let count = self.with_entry(topic, |entry| {
+            entry.read_queue_nums.max(entry.write_queue_nums)
+        });
         count.unwrap_or(0)
     }
 
-    /// The table as body of 21.
+    /// The table as the body of `GET_ALL_TOPIC_CONFIG`.
     pub(crate) fn to_body(&self) -> FullTopicTable {
         let (data_version, topic_config_table) = self.entries();
         FullTopicTable {
@@ -65,12 +67,12 @@ impl TopicTable {
     }
 
     /// One topic alone, with the version of the table.
-    pub(crate) fn part(&self, topic: &TopicConfig) -> FullTopicTable {
+    pub(crate) fn single_topic_body(&self, topic: &TopicConfig) -> FullTopicTable {
         FullTopicTable {
             data_version: self.version(),
             topic_config_table: BTreeMap::from([(
                 topic.topic_name.clone(),
-                self.keeping_extras(topic.clone()),
+                self.with_current_extras(topic.clone()),
             )]),
         }
     }
@@ -84,7 +86,7 @@ pub(crate) fn system_topics(config: &BrokerConfig) -> Vec<TopicConfig> {
         perm,
         ..TopicConfig::new(name)
     };
-    let keys = &config.broker;
+    let broker = &config.broker;
     let inherited = |enabled| {
         if enabled {
             READ_WRITE | perm::INHERIT
@@ -96,28 +98,36 @@ pub(crate) fn system_topics(config: &BrokerConfig) -> Vec<TopicConfig> {
         topic(name::SELF_TEST_TOPIC, 1, READ_WRITE),
         topic(name::BENCHMARK_TOPIC, 1024, READ_WRITE),
         topic(
-            &keys.broker_cluster_name,
+            &broker.broker_cluster_name,
             16,
-            inherited(keys.cluster_topic_enable),
+            inherited(broker.cluster_topic_enable),
         ),
-        topic(&keys.broker_name, 1, inherited(keys.broker_topic_enable)),
+        topic(
+            &broker.broker_name,
+            1,
+            inherited(broker.broker_topic_enable),
+        ),
         topic(name::OFFSET_MOVED_TOPIC, 1, READ_WRITE),
         topic(name::SCHEDULE_TOPIC, 18, READ_WRITE),
-        topic(&name::reply_topic(&keys.broker_cluster_name), 1, READ_WRITE),
-        // Their queues would pass for unused ones if the topics were not in the table.
+        topic(
+            &name::reply_topic(&broker.broker_cluster_name),
+            1,
+            READ_WRITE,
+        ),
+        // List the transaction topics, or their queues would be mistaken for unused ones.
         topic(name::TRANS_HALF_TOPIC, 1, READ_WRITE),
         topic(name::TRANS_CHECK_MAX_TIME_TOPIC, 1, READ_WRITE),
     ];
-    if keys.auto_create_topic_enable {
-        let queues = i32::try_from(keys.default_topic_queue_nums).unwrap_or(8);
+    if broker.auto_create_topic_enable {
+        let queues = i32::try_from(broker.default_topic_queue_nums).unwrap_or(8);
         topics.push(topic(
             name::AUTO_CREATE_TOPIC,
             queues,
             READ_WRITE | perm::INHERIT,
         ));
     }
-    if keys.trace_topic_enable {
-        topics.push(topic(&keys.msg_trace_topic_name, 1, READ_WRITE));
+    if broker.trace_topic_enable {
+        topics.push(topic(&broker.msg_trace_topic_name, 1, READ_WRITE));
     }
     topics
 }

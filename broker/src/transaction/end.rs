@@ -285,7 +285,7 @@ impl End {
         let queue_id = self.half.queue_id();
         let op = half::op(transactions, first, queue_id, &body, &properties);
         let mut writer = transactions.log.writer_for_copies()?;
-        if transactions.log.tables().ended.contains(first) {
+        if transactions.log.tables().ended_transactions.contains(first) {
             return Ok(Stored::Before);
         }
         let mut twins = None;
@@ -334,7 +334,7 @@ impl End {
 /// Ends a transaction whose message another one has committed. Its own check could come after the window, and store a double.
 fn end_twin(transactions: &Transactions, writer: &mut Writer<'_, StoreLog>, twin: &MessageView) {
     let first = first_half_offset(twin);
-    if transactions.log.tables().ended.contains(first) {
+    if transactions.log.tables().ended_transactions.contains(first) {
         return;
     }
     let body = twin.queue_offset().to_string();

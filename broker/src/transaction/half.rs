@@ -174,7 +174,7 @@ impl Transactions {
         let properties = rollback_properties(first);
         let op = op(self, first, QUEUE, &body, &properties);
         let mut writer = self.log.journal.writer()?;
-        if self.log.tables().ended.contains(first) {
+        if self.log.tables().ended_transactions.contains(first) {
             return Ok(());
         }
         if let Some(Err(error)) = self.log.append_copies_as(room, &mut writer, &[op])?.first() {

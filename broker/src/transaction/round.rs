@@ -337,7 +337,7 @@ impl Round {
         self.transactions
             .log
             .tables()
-            .ended
+            .ended_transactions
             .contains(first_half_offset(message))
             || self.done.contains(&message.queue_offset())
             || original.is_some_and(|original| self.done.contains(&original))

@@ -8,7 +8,7 @@ use minimq_protocol::name;
 
 use crate::base::Refusal;
 use crate::log::journal::first_half_offset;
-use crate::state::BLOCK;
+use crate::state::TIMERS_PER_BLOCK;
 
 use super::Waiting;
 use super::accept::max_transaction_ms;
@@ -72,8 +72,10 @@ impl Waiting {
                 WaitKind::HalfMessages => RemainsKind::Transactions,
             };
             let mut read_bytes = 0;
-            for start in (offsets.start.max(counted)..offsets.end).step_by(BLOCK as usize) {
-                for timer in queue.range(start..offsets.end.min(start + BLOCK))? {
+            for start in
+                (offsets.start.max(counted)..offsets.end).step_by(TIMERS_PER_BLOCK as usize)
+            {
+                for timer in queue.range(start..offsets.end.min(start + TIMERS_PER_BLOCK))? {
                     let timer = timer?;
                     if self.is_finished(queue.kind, &timer) {
                         continue;
@@ -111,7 +113,9 @@ impl Waiting {
         let WaitingRecord { record, topic, .. } = waiting;
         if kind == RemainsKind::Transactions {
             let first = first_half_offset(&record);
-            if !self.log.tables().ended.contains(first) && census.transactions.insert(first) {
+            if !self.log.tables().ended_transactions.contains(first)
+                && census.transactions.insert(first)
+            {
                 let expires_ms = record
                     .born_timestamp()
                     .saturating_add(max_transaction_ms(&self.config.get()));

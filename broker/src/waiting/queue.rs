@@ -17,7 +17,7 @@ use minimq_store::internal::sound_records;
 use minimq_store::{Blocking, PhysicalOffset, ReadError, Store, StoreError};
 
 use crate::log::is_topic_deleted;
-use crate::state::{BLOCK, Tables};
+use crate::state::{TIMERS_PER_BLOCK, Tables};
 
 use super::schedule::{Timer, TimerEntries};
 
@@ -187,9 +187,9 @@ impl TimerEntries for WaitQueue<'_> {
     }
 
     fn read(&self, block: i64, bits: u128) -> Result<Vec<Timer>, StoreError> {
-        let start = block * BLOCK;
+        let start = block * TIMERS_PER_BLOCK;
         let offsets = start + i64::from(bits.trailing_zeros())
-            ..start + BLOCK - i64::from(bits.leading_zeros());
+            ..start + TIMERS_PER_BLOCK - i64::from(bits.leading_zeros());
         let entries = self.entries(offsets.clone())?;
         offsets
             .zip(entries)

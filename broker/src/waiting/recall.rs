@@ -17,7 +17,7 @@ use minimq_store::{Blocking, PhysicalOffset, ReadError, StoreError};
 use crate::base::Refusal;
 use crate::log::PendingChange;
 use crate::log::journal::Origin;
-use crate::state::{BLOCK, Change};
+use crate::state::{Change, TIMERS_PER_BLOCK};
 
 use super::Waiting;
 use super::queue::WaitQueue;
@@ -125,7 +125,7 @@ impl Waiting {
         ) {
             waiting
                 .iter()
-                .for_each(|offset| schedule.refresh(offset / BLOCK, &queue, finished));
+                .for_each(|offset| schedule.refresh(offset / TIMERS_PER_BLOCK, &queue, finished));
         }
         Ok((durability.until(end), handle.id))
     }

@@ -1,5 +1,5 @@
 //! Orders timed messages ("timers") by due time. Timers lie in one queue in arrival order, which is divided into blocks
-//! of `BLOCK` consecutive offsets. Memory holds only the earliest timer of each block; the others are read from the
+//! of `TIMERS_PER_BLOCK` consecutive offsets. Memory holds only the earliest timer of each block; the others are read from the
 //! queue when that one is due. So ten million timers take a few megabytes, however their times are spread.
 
 use std::collections::{BTreeSet, HashMap};
@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use minimq_store::StoreError;
 
-use crate::state::{BLOCK, FinishedTimers};
+use crate::state::{FinishedTimers, TIMERS_PER_BLOCK};
 
 /// A waiting message. Timers are ordered by due time, and then by arrival.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -23,7 +23,7 @@ pub(crate) struct Timer {
 
 impl Timer {
     pub(super) fn block(&self) -> i64 {
-        self.offset / BLOCK
+        self.offset / TIMERS_PER_BLOCK
     }
 }
 
@@ -75,9 +75,9 @@ impl Schedule {
                 self.loaded_to = self.loaded_to.max(offsets.end);
                 return Ok(());
             }
-            let block = first / BLOCK;
+            let block = first / TIMERS_PER_BLOCK;
             self.add(&entries.read(block, finished.waiting(block, &(first..offsets.end)))?);
-            self.loaded_to = offsets.end.min((block + 1) * BLOCK);
+            self.loaded_to = offsets.end.min((block + 1) * TIMERS_PER_BLOCK);
         }
     }
 
@@ -203,9 +203,9 @@ mod tests {
         }
 
         fn read(&self, block: i64, bits: u128) -> Result<Vec<Timer>, StoreError> {
-            let offsets = (0..BLOCK)
+            let offsets = (0..TIMERS_PER_BLOCK)
                 .filter(|bit| bits >> bit & 1 == 1)
-                .map(|bit| block * BLOCK + bit);
+                .map(|bit| block * TIMERS_PER_BLOCK + bit);
             Ok(offsets
                 .map(|offset| Timer {
                     due_ms: self[offset as usize],
@@ -225,7 +225,10 @@ mod tests {
             let finished = FinishedTimers::default();
             let mut schedule = Schedule::default();
             let finish = |offset: i64| {
-                finished.insert(offset / BLOCK..offset / BLOCK + 1, 1 << (offset % BLOCK))
+                finished.insert(
+                    offset / TIMERS_PER_BLOCK..offset / TIMERS_PER_BLOCK + 1,
+                    1 << (offset % TIMERS_PER_BLOCK),
+                )
             };
             let mut waiting = BTreeSet::new();
             let mut now = 0;
@@ -261,7 +264,9 @@ mod tests {
                     finish(timer.offset);
                 }
                 assert!(due.len() >= enough || waiting.first().is_none_or(|(due, _)| *due >= now));
-                assert!(schedule.earliest.len() as i64 <= queue.len() as i64 / BLOCK + 1);
+                assert!(
+                    schedule.earliest.len() as i64 <= queue.len() as i64 / TIMERS_PER_BLOCK + 1
+                );
             }
             assert_eq!((waiting.len(), schedule.bytes()), (0, 0), "seed {seed}");
         }

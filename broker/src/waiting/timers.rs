@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use minimq_store::PhysicalOffset;
 
 use crate::base::{Mutex, Refusal, rank};
-use crate::state::BLOCK;
+use crate::state::TIMERS_PER_BLOCK;
 
 use super::Waiting;
 use super::copy::CopyTarget;
@@ -116,7 +116,7 @@ impl Waiting {
             .sum()
     }
 
-    /// The oldest waiting timers, if their log file is to be deleted. Limited to that file and to one block (`BLOCK`
+    /// The oldest waiting timers, if their log file is to be deleted. Limited to that file and to one block (`TIMERS_PER_BLOCK`
     /// consecutive queue offsets).
     fn oldest_timers(&self, queue: &WaitQueue<'_>) -> Result<Vec<Timer>, Refusal> {
         let Some(below) = self.moves_below() else {
@@ -125,7 +125,7 @@ impl Waiting {
         let tables = self.log.tables();
         let log = self.store.log();
         let offsets = queue.waiting_offsets(tables);
-        let block = offsets.start / BLOCK;
+        let block = offsets.start / TIMERS_PER_BLOCK;
         let mut old = queue.read(block, tables.timers.waiting(block, &offsets))?;
         let first = PhysicalOffset(old.first().map_or(0, |timer| timer.log_offset));
         let below = below.min(log.next_file_start(first).get());

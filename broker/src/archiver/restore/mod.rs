@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use crate::base::{Refusal, StartError};
 use crate::config::BrokerConfig;
-use crate::state::{ArchiveEdit, Change, LowWatermark, Tenure};
+use crate::state::{ArchiveEdit, Change, LowWatermark, Ownership};
 
 use super::relist::{overlaps, queue_ends, unlist_edits, widen_ranges};
 use super::{Archiver, write_edits};
@@ -81,7 +81,7 @@ impl Archiver {
         created.map_err(|error| StoreError::io(&file, "create", error))?;
         self.record_restore(i64::MAX)?;
         self.read_marker().await?;
-        self.write_owner(self.put_marker().await?, Tenure::Marked)
+        self.write_owner(self.put_marker().await?, Ownership::Marked)
             .await?;
         self.init_purge_watermarks()?;
         for plan in &plans {
@@ -251,7 +251,7 @@ impl Archiver {
         widen_ranges(&mut entry.queues, plan.queues.clone());
         let mut purged = entry
             .purged
-            .or_else(|| self.log.tables().floors.get(topic))
+            .or_else(|| self.log.tables().low_watermarks.get(topic))
             .unwrap_or_default();
         purged.raise(manifest.purged.clone());
         purged.below = purged.below.max(LowWatermark::LOWEST);
@@ -296,7 +296,7 @@ impl Archiver {
                 .chain(skipped.map(ArchiveEdit::Skipped)),
         )?;
         if manifest.low_watermark.below > 0 {
-            let changes = Change::raising(
+            let changes = Change::raise_low_watermark(
                 &manifest.low_watermark,
                 topic,
                 writer.max_queues_per_change(),

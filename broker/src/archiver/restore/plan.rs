@@ -16,7 +16,7 @@ use crate::archiver::{
 };
 use crate::base::Refusal;
 use crate::log::records::local_log_offset;
-use crate::state::asked_hours;
+use crate::state::requested_retention_hours;
 
 use super::Progress;
 use super::inventory::StoredTopic;
@@ -210,7 +210,7 @@ impl Archiver {
         let configured = settings
             .iter()
             .flatten()
-            .filter_map(|settings| asked_hours(&self.config.get(), settings));
+            .filter_map(|settings| requested_retention_hours(&self.config.get(), settings));
         let known_hours = configured
             .chain(self.recorded_hours(&plan.topic))
             .fold(plan.manifest.hours, i64::max);

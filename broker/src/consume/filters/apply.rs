@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use crate::base::{Refusal, in_thread};
 use crate::consume::retries::Attempts;
 use crate::log::records::original_topic;
-use crate::state::{Attached, note};
+use crate::state::{ActiveAttachment, push_filter_note};
 
 use super::late_calls::CallOutcome;
 use super::{Evaluation, EvaluationError, Filters, NO_SERVER, Purpose};
@@ -85,7 +85,7 @@ impl Filters {
     pub(crate) fn applies_to_group(&self, group: &str) -> bool {
         // Check `missing` first: an attachment is stored before it is removed from there, so this order cannot overlook
         // it.
-        self.missing.affects_group(group) || self.deployed.concerns(group)
+        self.missing.affects_group(group) || self.deployed.has_attachment_for(group)
     }
 
     /// Like `applies_to_group`, for the messages that are stored in one topic.
@@ -93,7 +93,8 @@ impl Filters {
         let is_filtered = || {
             topic.starts_with(name::RETRY_PREFIX) || self.deployed.attached(group, topic).is_some()
         };
-        self.missing.affects_group(group) || self.deployed.concerns(group) && is_filtered()
+        self.missing.affects_group(group)
+            || self.deployed.has_attachment_for(group) && is_filtered()
     }
 
     /// How many messages of a topic to read, so that one round trip to a filter server probably keeps the `requested`
@@ -202,7 +203,7 @@ impl Filters {
     /// Adds the verdicts of one call to a filter server. Adds none if the attachment has changed meanwhile.
     async fn evaluate(
         &self,
-        attached: &Attached,
+        attached: &ActiveAttachment,
         messages: &[MessageView],
         max_kept: usize,
         verdicts: &mut Vec<bool>,
@@ -254,15 +255,15 @@ impl Filters {
             )
         });
         {
-            let mut stats = attached.figures.lock();
+            let mut stats = attached.stats.lock();
             stats.kept += kept as i64;
             stats.dropped += (evaluated - kept) as i64;
             for line in String::from_utf8_lossy(&answer.log).lines() {
-                note(&mut stats.log, line, now_ms());
+                push_filter_note(&mut stats.log, line, now_ms());
             }
             if let Some((_, why)) = &failure {
                 stats.failed += 1;
-                note(&mut stats.failures, why, now_ms());
+                push_filter_note(&mut stats.failures, why, now_ms());
             }
         }
         let Some((message, why)) = failure else {
@@ -286,7 +287,7 @@ impl Filters {
                         "{why}; it did not become a dead letter: {}",
                         store_error.remark
                     );
-                    note(&mut attached.figures.lock().failures, &why, now_ms());
+                    push_filter_note(&mut attached.stats.lock().failures, &why, now_ms());
                     return Err(refusal(&why).into());
                 }
                 verdicts.push(false);
@@ -324,7 +325,7 @@ impl Filters {
         )
     }
 
-    fn why_not_ready(&self, attached: &Attached) -> Option<&'static str> {
+    fn why_not_ready(&self, attached: &ActiveAttachment) -> Option<&'static str> {
         if !self.log.catch_up.is_current() {
             return Some(
                 "it may be outdated, so the group waits until this broker has caught up with the catalog. See `mqadmin cluster status`",
@@ -348,7 +349,7 @@ impl Filters {
     /// Stores a message as a dead letter, and waits until that is durable, before the group moves past the message.
     async fn dead_letter(
         &self,
-        attached: &Attached,
+        attached: &ActiveAttachment,
         message: &MessageView,
         why: String,
     ) -> Result<(), Refusal> {
@@ -392,7 +393,7 @@ impl Filters {
         if self.config.get().is_slave() {
             return Vec::new();
         }
-        let warning = |attached: &Arc<Attached>| {
+        let warning = |attached: &Arc<ActiveAttachment>| {
             let FilterAttachment { group, topic, .. } = &attached.attachment;
             let cause = attached.mismatches.lock().warning()?;
             Some(format!(

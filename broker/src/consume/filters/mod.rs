@@ -27,7 +27,7 @@ use crate::base::Refusal;
 use crate::config::BrokerConfig;
 use crate::consume::retries::Retries;
 use crate::log::Log;
-use crate::state::{Attached, Deployed, TopicTable};
+use crate::state::{ActiveAttachment, DeployedFilterTable, TopicTable};
 
 pub(crate) use apply::NoVerdict;
 use late_calls::LateCalls;
@@ -43,7 +43,7 @@ pub(crate) struct Filters {
     pub(crate) store: Arc<Store>,
     pub(crate) log: Arc<Log>,
     pub(crate) topics: Arc<TopicTable>,
-    pub(crate) deployed: Arc<Deployed>,
+    pub(crate) deployed: Arc<DeployedFilterTable>,
     pub(crate) missing: MissingAttachments,
     pub(crate) late_calls: LateCalls,
     pub(crate) retries: Arc<Retries>,
@@ -96,7 +96,7 @@ pub(crate) trait FilterRunner: Send + Sync {
 
     fn evaluate<'a>(
         &'a self,
-        attached: &'a Attached,
+        attached: &'a ActiveAttachment,
         messages: &'a [MessageView],
         purpose: Purpose,
     ) -> BoxFuture<'a, Result<Evaluation, EvaluationError>>;

@@ -9,7 +9,7 @@ use super::GroupQueue;
 use crate::base::Refusal;
 use crate::log::PendingChange;
 use crate::log::journal::{StoreLog, Writer};
-use crate::state::{Change, MAX_QUEUES, offset_changes, warn_if_back};
+use crate::state::{Change, MAX_QUEUES, offset_changes, warn_if_moved_back};
 
 use super::Positions;
 
@@ -133,7 +133,7 @@ impl Positions {
                 topic: topic.to_owned(),
                 queues: vec![(queue_id, offset)],
             }])?;
-            warn_if_back((group, topic, queue_id), previous.unwrap_or(offset), offset);
+            warn_if_moved_back((group, topic, queue_id), previous.unwrap_or(offset), offset);
         }
         Ok(())
     }
@@ -163,13 +163,14 @@ impl Positions {
             return;
         }
         let max_offsets = self.config.get().max_offsets;
-        self.offsets.on_slave(self.log.end(), |slave_commits| {
-            if slave_commits.count() < max_offsets
-                || slave_commits.offset(group, topic, queue_id).is_some()
-            {
-                slave_commits.set(group, topic, queue_id, offset);
-            }
-        });
+        self.offsets
+            .with_slave_commits(self.log.end(), |slave_commits| {
+                if slave_commits.count() < max_offsets
+                    || slave_commits.offset(group, topic, queue_id).is_some()
+                {
+                    slave_commits.set(group, topic, queue_id, offset);
+                }
+            });
     }
 
     /// The offset at which a consumer resumes, including commits that a slave has taken while its master is
@@ -179,16 +180,20 @@ impl Positions {
         if !self.config.get().is_slave() || !self.is_master_away() {
             return stored;
         }
-        let slave_commits = self.offsets.on_slave(self.log.end(), |slave_commits| {
-            slave_commits.offset(group, topic, queue_id)
-        });
+        let slave_commits = self
+            .offsets
+            .with_slave_commits(self.log.end(), |slave_commits| {
+                slave_commits.offset(group, topic, queue_id)
+            });
         stored.max(slave_commits)
     }
 
     /// Called when this slave becomes master: stores the commits that it took as a slave. No offset moves back, because
     /// the old master has acknowledged the stored ones.
     pub(crate) fn adopt_commits_of_slave(&self) {
-        let slave_commits = self.offsets.on_slave(self.log.end(), std::mem::take);
+        let slave_commits = self
+            .offsets
+            .with_slave_commits(self.log.end(), std::mem::take);
         for (group, topic, queues) in slave_commits.iter() {
             for (&queue_id, &offset) in queues {
                 if self.offsets.get(group, topic, queue_id) < Some(offset) {
@@ -212,7 +217,7 @@ impl Positions {
         self.check_new_offset(group, topic, queue_id)
             .inspect_err(|refusal| {
                 // Rate-limit the warning: clients do not see the refusal, and keep committing.
-                if self.offsets.tells_refusal(self.clock.now_ms()) {
+                if self.offsets.should_log_refusal(self.clock.now_ms()) {
                     let why = &refusal.remark;
                     tracing::warn!(group, topic, queue_id, "an offset is refused: {why}");
                 }

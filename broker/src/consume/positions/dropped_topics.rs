@@ -8,7 +8,7 @@ use std::collections::HashSet;
 use minimq_common::acl::internal::is_retry_or_dlq_topic;
 use minimq_protocol::name;
 
-use crate::state::{Change, DroppedTopic, Queues};
+use crate::state::{Change, DroppedTopic, QueueOffsets};
 
 use super::Positions;
 
@@ -66,7 +66,7 @@ impl Positions {
     }
 
     fn offset_sum(&self, group: &str, topic: &str) -> Option<i64> {
-        let sum = |queues: &Queues| queues.values().copied().fold(0, i64::wrapping_add);
+        let sum = |queues: &QueueOffsets| queues.values().copied().fold(0, i64::wrapping_add);
         self.offsets.look(group, topic, sum)
     }
 }

@@ -183,18 +183,18 @@ impl Positions {
             topic,
             queue_id,
         } = queue;
-        let received = self
-            .log
-            .tables()
-            .received_queue((group, topic), queue_id, |received| {
-                let mut ranges = Vec::from_iter(
-                    received
-                        .pending_below(queue_start)
-                        .map(|(offsets, _)| offsets),
-                );
-                ranges.push(received.cursor()..queue_start);
-                ranges
-            });
+        let received =
+            self.log
+                .tables()
+                .with_in_flight_queue((group, topic), queue_id, |received| {
+                    let mut ranges = Vec::from_iter(
+                        received
+                            .pending_below(queue_start)
+                            .map(|(offsets, _)| offsets),
+                    );
+                    ranges.push(received.cursor()..queue_start);
+                    ranges
+                });
         received.unwrap_or_else(|| {
             let stored = self
                 .offsets

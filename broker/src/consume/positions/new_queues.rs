@@ -104,7 +104,7 @@ impl Positions {
     /// Called when a group queries its offset in a queue in which it has none. Records the time if the group is new to
     /// the topic.
     pub(crate) fn record_first_start(&self, group: &str, topic: &str, queue_count: i32) {
-        if self.offsets.reads(group, topic)
+        if self.offsets.has_offsets(group, topic)
             || !self.groups.contains(group)
             || self.may_have_unknown_readers(topic)
         {
@@ -122,7 +122,7 @@ impl Positions {
 
     /// Whether a queue in which a group has no offset may have been added after the group began to read the topic.
     pub(crate) fn is_added_queue(&self, group: &str, topic: &str, queue_id: i32) -> bool {
-        if !self.offsets.reads(group, topic) {
+        if !self.offsets.has_offsets(group, topic) {
             return self.may_have_unknown_readers(topic);
         }
         // The members of a new group do not store their first offsets at the same moment.

@@ -15,7 +15,7 @@ use tokio::sync::Notify;
 use crate::base::{Mutex, OrderedWatch, Refusal, may_block, name_servers_of};
 use crate::log::journal::{StoreLog, Writer};
 use crate::metadata::PATIENCE;
-use crate::state::{Change, LateStart, LateStarts, MAX_QUEUES, Queues, offset_changes};
+use crate::state::{Change, LateStart, LateStarts, MAX_QUEUES, QueueOffsets, offset_changes};
 
 use super::Positions;
 
@@ -141,7 +141,7 @@ impl Positions {
     /// Gives a group of another set offsets at the beginning of a topic's queues, unless it has already started here.
     pub(crate) fn adopt_reader(&self, group: &str, topic: &str) -> Result<(), Refusal> {
         let mut writer = self.log.writer()?;
-        if self.offsets.reads(group, topic) {
+        if self.offsets.has_offsets(group, topic) {
             return Ok(());
         }
         self.write_starts(&mut writer, group, topic, |queue_id| {
@@ -194,7 +194,7 @@ impl Positions {
             .len()
             .saturating_sub(self.offsets.queues(group, topic).len());
         self.check_new_offset_at_count(other_offsets + last as usize, (group, topic, last))?;
-        let queues: Queues = (0..=last).map(|id| (id, start_of(id))).collect();
+        let queues: QueueOffsets = (0..=last).map(|id| (id, start_of(id))).collect();
         writer.write(offset_changes(
             &group.into(),
             topic,

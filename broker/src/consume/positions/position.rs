@@ -69,7 +69,12 @@ impl Positions {
 
     /// The offset below which a queue's messages have expired or were purged. No group has to consume them.
     pub(crate) fn low_watermark_offset(&self, topic: &str, queue_id: i32) -> i64 {
-        match self.log.tables().floors.first(topic, queue_id) {
+        match self
+            .log
+            .tables()
+            .low_watermarks
+            .first_queue_offset(topic, queue_id)
+        {
             0 => 0,
             // The last purged messages may not be dispatched to the consume queue yet.
             first => first.min(self.store.reader().min_offset(topic, queue_id).get()),
@@ -102,24 +107,24 @@ impl Positions {
         queue_id: i32,
     ) -> Option<ReceivedQueue> {
         let first = self.first_offset(topic, queue_id);
-        let mut stats = self
-            .log
-            .tables()
-            .received_queue((group, topic), queue_id, |queue| {
-                let mut stats = ReceivedQueue::default();
-                stats.oldest_offset = queue.lowest().max(first);
-                stats.cursor = queue.cursor().max(first);
-                stats.in_flight = queue.pending() - queue.untried();
-                stats.waiting = queue.untried();
-                for (offsets, run) in queue.pending_below(first) {
-                    if run.attempts == 0 {
-                        stats.waiting -= offsets.end - offsets.start;
-                    } else {
-                        stats.in_flight -= offsets.end - offsets.start;
+        let mut stats =
+            self.log
+                .tables()
+                .with_in_flight_queue((group, topic), queue_id, |queue| {
+                    let mut stats = ReceivedQueue::default();
+                    stats.oldest_offset = queue.lowest().max(first);
+                    stats.cursor = queue.cursor().max(first);
+                    stats.in_flight = queue.pending() - queue.untried();
+                    stats.waiting = queue.untried();
+                    for (offsets, run) in queue.pending_below(first) {
+                        if run.attempts == 0 {
+                            stats.waiting -= offsets.end - offsets.start;
+                        } else {
+                            stats.in_flight -= offsets.end - offsets.start;
+                        }
                     }
-                }
-                stats
-            })?;
+                    stats
+                })?;
         stats.waiting +=
             (self.store.reader().max_offset(topic, queue_id).get() - stats.cursor).max(0);
         Some(stats)

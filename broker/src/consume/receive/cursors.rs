@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use crate::base::{Refusal, may_block};
 use crate::consume::positions::GroupQueue;
-use crate::state::{Queue, Queues, Step};
+use crate::state::{InFlightQueue, QueueOffsets, Step};
 
 use super::exchange::Start;
 use super::queue_ref::{PlannedSteps, QueueRef};
@@ -20,8 +20,8 @@ impl GroupWorker {
         let receives = &self.service;
         let group = &*self.group;
         let topic = &*self.topic;
-        let (ids, version) = receives.log.tables().received.look(group, topic, |state| {
-            let is_new = |offsets: &Queues, id: &i32| {
+        let (ids, version) = receives.log.tables().in_flight.look(group, topic, |state| {
+            let is_new = |offsets: &QueueOffsets, id: &i32| {
                 state
                     .queues
                     .get(id)
@@ -82,7 +82,7 @@ impl GroupWorker {
                     self.initial_offset(id, start)?
                 }
             };
-            steps.push(id, Step::Begin(offset));
+            steps.push(id, Step::Reset(offset));
         }
         self.write(steps, || self.version_of(topic) == version)
             .map(drop)
@@ -145,21 +145,25 @@ impl GroupWorker {
 
     /// Lets a queue begin again if the cursor is beyond its end. What is in flight then belongs to messages that are gone.
     pub(super) fn correct_cursor(&self, id: QueueRef) -> Result<(), Refusal> {
-        let cursor = self.with_queue(id, Queue::cursor);
+        let cursor = self.with_queue(id, InFlightQueue::cursor);
         let Some(first) = cursor.and_then(|cursor| self.corrected_offset(id, cursor)) else {
             return Ok(());
         };
         let mut steps = PlannedSteps::default();
-        steps.push(id, Step::Begin(first));
-        self.write(steps, || self.with_queue(id, Queue::cursor) == cursor)
-            .map(drop)
+        steps.push(id, Step::Reset(first));
+        self.write(steps, || {
+            self.with_queue(id, InFlightQueue::cursor) == cursor
+        })
+        .map(drop)
     }
 
     /// Drops the pending messages that have expired or were purged. They would count against the in-flight limits, and
     /// block later messages of an ordered group.
     pub(super) fn drop_expired_pending(&self, ids: &[QueueRef]) -> Result<(), Refusal> {
-        let low_watermarks = &self.service.log.tables().floors;
-        if low_watermarks.below(&self.topic) == 0 && low_watermarks.below(&self.retry_topic) == 0 {
+        let low_watermarks = &self.service.log.tables().low_watermarks;
+        if low_watermarks.log_offset(&self.topic) == 0
+            && low_watermarks.log_offset(&self.retry_topic) == 0
+        {
             return Ok(());
         }
         for &id in ids {
@@ -183,7 +187,7 @@ impl GroupWorker {
             }
             // The topic may have been deleted meanwhile.
             self.write(steps, || {
-                low_watermarks.first(topic, queue_id) >= low_watermark
+                low_watermarks.first_queue_offset(topic, queue_id) >= low_watermark
             })?;
         }
         Ok(())

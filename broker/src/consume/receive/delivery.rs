@@ -11,7 +11,7 @@ use minimq_protocol::message::{MessageView, RecordFields};
 use minimq_protocol::properties::PropertiesBuf;
 
 use crate::base::Refusal;
-use crate::state::{Queue, Run, Step};
+use crate::state::{InFlightQueue, PendingRun, Step};
 
 use super::connection::Consumer;
 use super::due::Due;
@@ -41,7 +41,7 @@ pub(super) enum Precondition {
     Run {
         queue: QueueRef,
         start: i64,
-        run: Run,
+        run: PendingRun,
     },
 }
 
@@ -96,16 +96,16 @@ impl GroupWorker {
             key,
         } in selected
         {
-            let run = Run {
+            let run = PendingRun {
                 len: 1,
                 attempts: failures.saturating_add(1),
                 key,
                 holder,
-                taken_ms: batch.pop_ms,
+                delivered_ms: batch.pop_ms,
                 due_ms: Due::At(batch.pop_ms + request.invisible_ms).to_stored(),
             };
             let (id, offset) = (queue.to_wire(), message.queue_offset());
-            steps.push(queue, Step::Take(offset, run));
+            steps.push(queue, Step::AddPending(offset, run));
             batch.positions.push((id, offset));
             batch
                 .records
@@ -138,7 +138,7 @@ impl GroupWorker {
     fn is_still_valid(&self, precondition: &Precondition) -> bool {
         match *precondition {
             Precondition::Cursor { queue, cursor } => {
-                self.with_queue(queue, Queue::cursor) == Some(cursor)
+                self.with_queue(queue, InFlightQueue::cursor) == Some(cursor)
             }
             Precondition::Run { queue, start, run } => {
                 self.with_queue(queue, |queue| queue.run_from(start)) == Some(Some(run))

@@ -1,10 +1,10 @@
 //! When a pending (unacknowledged) message of a POP group can be delivered. The journal stores this condition as one
-//! number, `due_ms`, for each `Run` (a range of consecutive pending messages): positive for a time, 0 for ordering, and
+//! number, `due_ms`, for each `PendingRun` (a range of consecutive pending messages): positive for a time, 0 for ordering, and
 //! negative for a topic.
 
 use sha2::{Digest, Sha256};
 
-use crate::state::{Queue, Run};
+use crate::state::{InFlightQueue, PendingRun};
 
 /// A 56-bit hash of a topic's name. The journal stores it, so it must be the same in every release.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,10 +49,10 @@ impl Due {
 
 /// The runs of a retry queue that are parked for this topic, and then those that are due for any topic.
 pub(super) fn due_retries(
-    queue: &Queue,
+    queue: &InFlightQueue,
     topic: TopicHash,
     now_ms: i64,
-) -> impl Iterator<Item = (i64, Run)> {
+) -> impl Iterator<Item = (i64, PendingRun)> {
     let parked = Due::Parked(topic).to_stored();
     let after_predecessors = Due::AfterPredecessors.to_stored();
     queue

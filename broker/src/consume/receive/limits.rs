@@ -16,7 +16,7 @@ enum Limit {
 impl ReceiveService {
     /// The limit that the group will reach first, and how many more messages it allows.
     fn nearest_limit(&self, group: &str, config: &BrokerConfig) -> (Limit, i64) {
-        let (group_pending, total_pending) = self.log.tables().received.pending(group);
+        let (group_pending, total_pending) = self.log.tables().in_flight.pending(group);
         std::cmp::min_by_key(
             (
                 Limit::OfGroup,

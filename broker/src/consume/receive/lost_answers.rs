@@ -5,7 +5,7 @@
 //! hangs before it has forwarded the answer. The broker also withholds an ordered delivery that has not become durable.
 
 use super::recent_answers::{Answer, FORWARD_TIMEOUT_MS, MessagePosition, ProxiedAnswer};
-use crate::state::{Run, Step};
+use crate::state::{PendingRun, Step};
 
 use super::queue_ref::QueueRef;
 use super::worker_state::GroupWorker;
@@ -48,12 +48,15 @@ impl GroupWorker {
 
     /// The messages of an answer that have not been acknowledged, delayed, returned or redelivered since, each with its
     /// in-flight state.
-    fn unsettled_messages(&self, answer: &Answer) -> impl Iterator<Item = (MessagePosition, Run)> {
+    fn unsettled_messages(
+        &self,
+        answer: &Answer,
+    ) -> impl Iterator<Item = (MessagePosition, PendingRun)> {
         answer.positions.iter().filter_map(move |&(id, offset)| {
             let run =
                 self.with_queue(QueueRef::from_wire(id), |queue| queue.pending_at(offset))??;
             let is_still_invisible = run.holder != 0 || Some(run.due_ms) == answer.due_ms;
-            (run.taken_ms == answer.pop_ms && is_still_invisible).then_some(((id, offset), run))
+            (run.delivered_ms == answer.pop_ms && is_still_invisible).then_some(((id, offset), run))
         })
     }
 

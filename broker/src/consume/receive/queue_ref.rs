@@ -55,13 +55,13 @@ impl PlannedSteps {
         self.topic.0.is_empty() && self.retry.0.is_empty()
     }
 
-    /// Sorts each queue's `Take` steps, which mark messages as pending, before its other steps. The steps may span
+    /// Sorts each queue's `AddPending` steps, which mark messages as pending, before its other steps. The steps may span
     /// several journal records, and a snapshot or crash between two must not find the cursor past a message that is not
     /// pending yet.
     pub(super) fn put_takes_first(&mut self) {
         for steps in [&mut self.topic, &mut self.retry] {
             steps.0.sort_by_key(|(id, step)| match step {
-                Step::Take(offset, _) => (*id, *offset),
+                Step::AddPending(offset, _) => (*id, *offset),
                 _ => (*id, i64::MAX),
             });
         }

@@ -86,7 +86,7 @@ impl ReceiveService {
         let mode = self
             .log
             .tables()
-            .received
+            .in_flight
             .mode(group, topic)
             .unwrap_or_else(by_default);
         mode.filter(|_| !topic.starts_with(name::RETRY_PREFIX))

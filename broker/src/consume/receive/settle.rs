@@ -1,5 +1,5 @@
 //! Settles messages that POP consumers have received: acknowledges them, changes their invisible time, schedules a
-//! retry, or dead-letters them. Each receipt handle is checked against the message's in-flight state (its `Run`), and
+//! retry, or dead-letters them. Each receipt handle is checked against the message's in-flight state (its `PendingRun`), and
 //! yields a state change (a `Step`) that is written to the journal.
 
 use std::collections::HashSet;
@@ -10,7 +10,7 @@ use minimq_protocol::delay_level::DelayLevels;
 use super::settlement::{DeliveryHandle, RenewedTimes, SettleJob, SettleResult, Settlement};
 use crate::base::{Refusal, may_block};
 use crate::consume::retries::Attempts;
-use crate::state::{Claim, Run, Step};
+use crate::state::{PendingRun, ReceiptStatus, Step};
 
 use super::queue_ref::{PlannedSteps, QueueRef};
 use super::worker_state::GroupWorker;
@@ -74,27 +74,27 @@ impl GroupWorker {
             let claims = self.with_queue(id, |queue| {
                 same_queue
                     .iter()
-                    .map(|handle| queue.claim(handle.offset, handle.pop_ms))
+                    .map(|handle| queue.receipt_status(handle.offset, handle.pop_ms))
                     .collect::<Vec<_>>()
             });
             for (handle, claim) in same_queue
                 .iter()
-                .zip(claims.unwrap_or_else(|| vec![Claim::Unknown; same_queue.len()]))
+                .zip(claims.unwrap_or_else(|| vec![ReceiptStatus::Unknown; same_queue.len()]))
             {
                 let is_finished = finished
                     .as_ref()
                     .is_some_and(|finished| finished.contains(&(id, handle.offset)));
                 match claim {
-                    Claim::Current(run) if !is_finished => {
+                    ReceiptStatus::Current(run) if !is_finished => {
                         let step = self.settlement_step(*handle, run, settlement, &mut settled)?;
                         if let (Step::End(_), Some(finished)) = (&step, &mut finished) {
                             finished.insert((id, handle.offset));
                         }
                         steps.push(id, step);
                     }
-                    Claim::Current(_) | Claim::Ended => settled.ended += 1,
-                    Claim::Stale => settled.stale += 1,
-                    Claim::Unknown => settled.unknown += 1,
+                    ReceiptStatus::Current(_) | ReceiptStatus::Ended => settled.ended += 1,
+                    ReceiptStatus::Stale => settled.stale += 1,
+                    ReceiptStatus::Unknown => settled.unknown += 1,
                 }
             }
         }
@@ -106,7 +106,7 @@ impl GroupWorker {
     fn settlement_step(
         &self,
         handle: DeliveryHandle,
-        run: Run,
+        run: PendingRun,
         settlement: &Settlement,
         settled: &mut SettleResult,
     ) -> Result<Step, Refusal> {
@@ -144,11 +144,11 @@ impl GroupWorker {
                 )
             }
         };
-        let now_ms = self.service.clock.now_ms().max(run.taken_ms);
+        let now_ms = self.service.clock.now_ms().max(run.delivered_ms);
         let due_ms = now_ms.saturating_add(ms);
         settled.renewed = RenewedTimes {
-            pop_ms: run.taken_ms,
-            invisible_ms: due_ms - run.taken_ms,
+            pop_ms: run.delivered_ms,
+            invisible_ms: due_ms - run.delivered_ms,
         };
         Ok(Step::Delay {
             offsets,
@@ -164,7 +164,7 @@ impl GroupWorker {
         &self,
         id: QueueRef,
         offset: i64,
-        run: Run,
+        run: PendingRun,
         why: &str,
     ) -> Result<Step, Refusal> {
         let cause = Attempts::Exhausted(run.attempts.max(1) as i32);
@@ -177,7 +177,12 @@ impl GroupWorker {
     }
 
     /// Logs that a dead letter could not be stored, and returns the step that schedules another try.
-    pub(super) fn postpone_dead_letter(&self, offset: i64, run: Run, refusal: &Refusal) -> Step {
+    pub(super) fn postpone_dead_letter(
+        &self,
+        offset: i64,
+        run: PendingRun,
+        refusal: &Refusal,
+    ) -> Step {
         let group = &*self.group;
         let topic = &*self.topic;
         tracing::warn!(

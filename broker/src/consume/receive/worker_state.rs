@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::mailbox::{Mailbox, Waiter};
 use crate::base::{HashMap, Mutex};
-use crate::state::Queue;
+use crate::state::InFlightQueue;
 use crate::statistics::GetCache;
 
 use super::archive_loads::ArchiveLoads;
@@ -63,20 +63,24 @@ impl GroupWorker {
     }
 
     /// Calls `read` with a queue's in-flight state. Returns `None` if the group does not consume that queue by POP.
-    pub(super) fn with_queue<R>(&self, id: QueueRef, read: impl FnOnce(&Queue) -> R) -> Option<R> {
+    pub(super) fn with_queue<R>(
+        &self,
+        id: QueueRef,
+        read: impl FnOnce(&InFlightQueue) -> R,
+    ) -> Option<R> {
         let (topic, id) = self.topic_and_queue_id(id);
         self.service
             .log
             .tables()
-            .received_queue((&self.group, topic), id, read)
+            .with_in_flight_queue((&self.group, topic), id, read)
     }
 
     /// Calls `visit` with each queue of this worker from which the group receives.
-    pub(super) fn for_each_queue(&self, mut visit: impl FnMut(QueueRef, &Queue)) {
+    pub(super) fn for_each_queue(&self, mut visit: impl FnMut(QueueRef, &InFlightQueue)) {
         let service = &self.service;
         let group = &*self.group;
         let mut visit_topic = |topic: &str, queue_ref: fn(i32) -> QueueRef| {
-            service.log.tables().received.look(group, topic, |state| {
+            service.log.tables().in_flight.look(group, topic, |state| {
                 for (id, queue) in &state.queues {
                     // The in-flight state is valid only while it matches the group's committed offset.
                     if service.offsets.get(group, topic, *id) == Some(queue.lowest()) {
@@ -95,7 +99,7 @@ impl GroupWorker {
         self.service
             .log
             .tables()
-            .received
+            .in_flight
             .look(&self.group, topic, |state| state.version)
     }
 

@@ -15,7 +15,7 @@ use minimq_protocol::name;
 use crate::base::Refusal;
 use crate::log::PendingChange;
 use crate::log::records::{log_offset, message_in_queue};
-use crate::state::{Change, HANDLED_GROUP, Queues, Ranges, offset_changes};
+use crate::state::{Change, HANDLED_GROUP, QueueOffsets, Ranges, offset_changes};
 
 use super::Retries;
 use super::send_back::{Attempts, SendBack};
@@ -40,7 +40,7 @@ fn decode_range((start, end): (&i32, &i64)) -> Range<i64> {
     i64::from(*start)..*end
 }
 
-fn last_handled(stored: &Queues) -> Option<Range<i64>> {
+fn last_handled(stored: &QueueOffsets) -> Option<Range<i64>> {
     stored.range(..ANCHOR_KEY).next_back().map(decode_range)
 }
 
@@ -75,7 +75,7 @@ impl<'b> DeadLetterQueue<'b> {
     /// The stored ranges that begin among these offsets, and the one before them. Stored ranges may touch, but do not overlap.
     fn handled_near(&self, among: Range<i64>) -> Vec<Range<i64>> {
         let [start, end] = [among.start, among.end].map(|at| at.clamp(0, ANCHOR_KEY.into()) as i32);
-        let near = |stored: &Queues| {
+        let near = |stored: &QueueOffsets| {
             let before = stored.range(..start).next_back();
             let within = stored.range(start..end.max(start));
             let all = before.into_iter().chain(within).map(decode_range);
@@ -126,7 +126,7 @@ impl<'b> DeadLetterQueue<'b> {
                 .filter(|_| !should_compact);
             (before.unwrap_or(range.start) as i32, range.end)
         };
-        let mut changed: Queues = new.ranges().into_iter().map(entry).collect();
+        let mut changed: QueueOffsets = new.ranges().into_iter().map(entry).collect();
         changed.insert(ANCHOR_KEY, anchor);
         let mut writer = retries.log.writer()?;
         let delete_existing = should_compact.then(|| Change::OffsetsDeleted {

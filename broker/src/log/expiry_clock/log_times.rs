@@ -4,12 +4,12 @@
 
 use std::ops::Range;
 
-use crate::state::LogTime;
+use crate::state::RetentionPeriod;
 
 /// The retention that applies when the journal records none. It is part of the format, even if the default of
 /// `fileReservedTime` changes.
-pub(super) const IMPLIED_RETENTION: LogTime = LogTime {
-    below: LogTime::OPEN,
+pub(super) const IMPLIED_RETENTION: RetentionPeriod = RetentionPeriod {
+    below: RetentionPeriod::OPEN,
     hours: 72,
     is_requested: false,
 };
@@ -28,7 +28,7 @@ pub(super) enum Predecessor {
 pub(super) struct RetentionOrigin {
     pub(super) predecessor: Predecessor,
     /// The recorded periods at the moment when an admin request set `fileReservedTime`. The request replaces them.
-    pub(super) overridden: Option<Vec<LogTime>>,
+    pub(super) overridden: Option<Vec<RetentionPeriod>>,
 }
 
 impl RetentionOrigin {
@@ -36,16 +36,16 @@ impl RetentionOrigin {
     /// of its log.
     pub(super) fn periods_for_master(
         &self,
-        recorded: &[LogTime],
+        recorded: &[RetentionPeriod],
         hours: i64,
         log: Range<i64>,
-    ) -> Vec<LogTime> {
-        let configured = LogTime {
+    ) -> Vec<RetentionPeriod> {
+        let configured = RetentionPeriod {
             hours,
             ..IMPLIED_RETENTION
         };
         if self.overrides(recorded) {
-            return vec![LogTime {
+            return vec![RetentionPeriod {
                 is_requested: true,
                 ..configured
             }];
@@ -61,7 +61,7 @@ impl RetentionOrigin {
             Predecessor::OtherBroker => false,
         };
         if last.is_requested || !was_set_by_this_broker {
-            periods.push(LogTime {
+            periods.push(RetentionPeriod {
                 below: log.end,
                 ..last
             });
@@ -74,21 +74,22 @@ impl RetentionOrigin {
     /// The periods that apply to a slave with a configured role. Its own setting may be shorter than its master's, for
     /// a smaller disk. But closed periods apply, and so does a period set by request, since the request may just have
     /// missed the slave.
-    pub(super) fn periods_for_slave(&self, recorded: &[LogTime]) -> Vec<LogTime> {
-        let applies = |period: &LogTime| {
-            (period.is_requested || period.below != LogTime::OPEN) && !self.overrides(recorded)
+    pub(super) fn periods_for_slave(&self, recorded: &[RetentionPeriod]) -> Vec<RetentionPeriod> {
+        let applies = |period: &RetentionPeriod| {
+            (period.is_requested || period.below != RetentionPeriod::OPEN)
+                && !self.overrides(recorded)
         };
         recorded.iter().copied().filter(applies).collect()
     }
 
-    fn overrides(&self, recorded: &[LogTime]) -> bool {
+    fn overrides(&self, recorded: &[RetentionPeriod]) -> bool {
         self.overridden.as_deref() == Some(recorded)
     }
 }
 
 /// The periods that apply to a slave that the name servers may elect: all of its master's, whatever its own setting.
 /// Otherwise a failover would shorten the retention.
-pub(super) fn periods_for_candidate(recorded: &[LogTime]) -> Vec<LogTime> {
+pub(super) fn periods_for_candidate(recorded: &[RetentionPeriod]) -> Vec<RetentionPeriod> {
     match recorded {
         [] => vec![IMPLIED_RETENTION],
         _ => recorded.to_vec(),

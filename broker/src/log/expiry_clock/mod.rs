@@ -30,7 +30,9 @@ use tokio_util::sync::CancellationToken;
 use crate::base::{Mutex, SavedFile, in_thread, name_servers_of};
 use crate::config::BrokerConfig;
 use crate::log::journal::{Journal, StoreLog};
-use crate::state::{Ages, Correction, ExpiryEdit, ExpiryTerms, LogTime, QueueLocks};
+use crate::state::{
+    AgeCalculator, Correction, ExpiryEdit, ExpiryTable, QueueLocks, RetentionPeriod,
+};
 
 use history::ClockHistory;
 use log_times::{IMPLIED_RETENTION, Predecessor, RetentionOrigin};
@@ -47,7 +49,7 @@ pub(crate) struct ExpiryClock {
     store: Arc<Store>,
     file: SavedFile,
     monitor: Mutex<ClockMonitor>,
-    expiry_state: Arc<ExpiryTerms>,
+    expiry_state: Arc<ExpiryTable>,
     retention_origin: Mutex<RetentionOrigin>,
     locks: Arc<QueueLocks>,
     /// The time after which the previous run renewed no queue lock.
@@ -74,9 +76,9 @@ impl ExpiryClock {
         // Set the retention now, because the first journal snapshot may come before the first tick.
         if !journal.is_source_of_tables()
             && hours != IMPLIED_RETENTION.hours
-            && expiry_state.log_times().is_empty()
+            && expiry_state.retention_periods().is_empty()
         {
-            expiry_state.apply(ExpiryEdit::LogTimes(vec![LogTime {
+            expiry_state.apply(ExpiryEdit::RetentionPeriods(vec![RetentionPeriod {
                 hours,
                 ..IMPLIED_RETENTION
             }]));
@@ -129,7 +131,7 @@ impl ExpiryClock {
 
     /// Returns the time for computing message ages, or why expiry is suspended. The returned clock reading is the one
     /// that was checked, so no step can come between the check and its use.
-    pub(crate) fn ages(&self) -> Result<Ages, Suspension> {
+    pub(crate) fn ages(&self) -> Result<AgeCalculator, Suspension> {
         let recorded = self.expiry_state.corrections();
         let mut monitor = self.monitor.lock();
         let mut ages = monitor.observe(sample(&self.clock, &self.store))?;
@@ -151,9 +153,9 @@ impl ExpiryClock {
     }
 
     /// The retention periods that apply to this broker.
-    fn retention_periods(&self) -> Vec<LogTime> {
+    fn retention_periods(&self) -> Vec<RetentionPeriod> {
         let config = self.config.to_arc();
-        let recorded = self.expiry_state.log_times();
+        let recorded = self.expiry_state.retention_periods();
         let log = self.store.log();
         let offsets = log.min_offset().get()..log.max_offset().get();
         let mut origin = self.retention_origin.lock();

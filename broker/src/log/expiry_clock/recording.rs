@@ -8,7 +8,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::base::{Refusal, in_thread};
 use crate::log::Log;
-use crate::state::{Change, ExpiryEdit, own_hours};
+use crate::state::{Change, ExpiryEdit, topic_retention_hours};
 
 const TICK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -34,7 +34,7 @@ impl Log {
     /// Called after an admin request has set `fileReservedTime`. The value applies at once, even if it is written to
     /// the journal only later.
     pub(crate) fn on_retention_set_by_request(&self) {
-        let recorded = self.tables().expiry.log_times();
+        let recorded = self.tables().expiry.retention_periods();
         self.expiry_clock.retention_origin.lock().overridden = Some(recorded);
         let _ = self.write_expiry_edits();
     }
@@ -47,7 +47,7 @@ impl Log {
             .topics
             .entry(topic)
             .as_ref()
-            .and_then(own_hours);
+            .and_then(topic_retention_hours);
         let former = self
             .expiry_clock
             .extended_retention_hours(self.store.log().min_offset().get());
@@ -60,7 +60,8 @@ impl Log {
         }
         let recorded = &self.tables().expiry;
         let times = self.expiry_clock.retention_periods();
-        let times = (times != recorded.log_times()).then_some(ExpiryEdit::LogTimes(times));
+        let times =
+            (times != recorded.retention_periods()).then_some(ExpiryEdit::RetentionPeriods(times));
         let corrections = recorded.corrections();
         let corrections = self.expiry_clock.monitor.lock().pending_edit(corrections);
         times.into_iter().chain(corrections).collect()
@@ -80,11 +81,11 @@ impl Log {
                 ExpiryEdit::Corrections { .. } => {
                     self.expiry_clock.monitor.lock().recorded_end = writer.end()
                 }
-                ExpiryEdit::LogTimes(times) if times.len() > 1 => tracing::warn!(
+                ExpiryEdit::RetentionPeriods(times) if times.len() > 1 => tracing::warn!(
                     hours = times[0].hours,
                     "older messages keep the longer fileReservedTime that they had: to end that, set the key with `mqadmin broker alter`"
                 ),
-                ExpiryEdit::LogTimes(_) => {}
+                ExpiryEdit::RetentionPeriods(_) => {}
             }
         }
         Ok(())

@@ -9,7 +9,7 @@ use std::fmt;
 
 use minimq_common::clock::ClockReading;
 
-use crate::state::{Ages, Correction, Corrections, ExpiryEdit};
+use crate::state::{AgeCalculator, Correction, Corrections, ExpiryEdit};
 
 use super::history::{Boot, ClockHistory, ClockStep};
 
@@ -212,7 +212,7 @@ impl ClockMonitor {
         })
     }
 
-    pub(super) fn observe(&mut self, now: Sample) -> Result<Ages, Suspension> {
+    pub(super) fn observe(&mut self, now: Sample) -> Result<AgeCalculator, Suspension> {
         let step_ms = ahead_ms(now.clock, self.last.clock);
         if step_ms.abs() > TOLERANCE_MS {
             self.record_step(step_ms, now.clock);
@@ -236,7 +236,7 @@ impl ClockMonitor {
         }
         match suspension {
             Some(suspension) => Err(suspension),
-            None => Ok(Ages {
+            None => Ok(AgeCalculator {
                 now_ms: now.clock.wall_ms,
                 corrections: self.history.corrections.clone(),
             }),

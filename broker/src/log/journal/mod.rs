@@ -239,7 +239,9 @@ impl<L: JournalLog> Journal<L> {
         let is_replay = !std::ptr::eq(tables, &self.tables);
         let mut watermark_topic = None;
         match &change {
-            Change::Floor(topic, _) | Change::FloorLowered(topic, _) if !is_replay => {
+            Change::LowWatermarkRaised(topic, _) | Change::LowWatermarkLowered(topic, _)
+                if !is_replay =>
+            {
                 watermark_topic = Some(topic.clone())
             }
             Change::QueueEnds { topic, ends } => {
@@ -247,14 +249,14 @@ impl<L: JournalLog> Journal<L> {
                 state.queue_ends_at = Some(range.start);
             }
             Change::CopiesFollow => state.copies_from = Some(range.end),
-            Change::CopiesNoted => state.copies_from = None,
+            Change::CopiesRecorded => state.copies_from = None,
             Change::Lock { .. } => state.locks_end = range.end,
             _ => {}
         }
         tables.apply(change);
         if let Some(topic) = watermark_topic {
             self.log
-                .set_low_watermark(&topic, tables.floors.below(&topic))?;
+                .set_low_watermark(&topic, tables.low_watermarks.log_offset(&topic))?;
         }
         deleted.map_or(Ok(()), |(topic, below)| {
             self.log.delete_messages(&topic, below)
@@ -263,9 +265,9 @@ impl<L: JournalLog> Journal<L> {
 
     /// Passes the topics' low watermarks in freshly loaded tables to the store, which hides the messages below them.
     fn apply_low_watermarks(&self, tables: &Tables) -> Result<(), StoreError> {
-        for topic in tables.floors.topics() {
+        for topic in tables.low_watermarks.topics() {
             self.log
-                .set_low_watermark(&topic, tables.floors.below(&topic))?;
+                .set_low_watermark(&topic, tables.low_watermarks.log_offset(&topic))?;
         }
         Ok(())
     }

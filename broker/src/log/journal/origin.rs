@@ -70,7 +70,7 @@ impl Origin {
             // No transaction begins at the offset of a copy. Marking that offset as ended keeps the ended offsets in
             // few ranges.
             Self::ContinuesTransaction(_) if topic == name::TRANS_HALF_TOPIC => {
-                Some(Change::Ended(queue_offset..queue_offset + 1))
+                Some(Change::TransactionsEnded(queue_offset..queue_offset + 1))
             }
             _ => self.completion(),
         }
@@ -84,7 +84,7 @@ impl Origin {
                 next: offset + 1,
             }),
             Self::Timed(offset) => Some(Change::timer_done(offset)),
-            Self::EndsTransaction(first) => Some(Change::Ended(first..first + 1)),
+            Self::EndsTransaction(first) => Some(Change::TransactionsEnded(first..first + 1)),
             Self::ContinuesTransaction(_) | Self::Journal => None,
         }
     }

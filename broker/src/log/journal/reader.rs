@@ -165,9 +165,10 @@ impl<L: JournalLog> Journal<L> {
                     }
                 }
                 (RecordKind::Changes | RecordKind::SnapshotPart, _) => {}
-                (RecordKind::SnapshotEnd, TableSource::Log) => {
-                    self.tables.ended.forget_below(self.log.min_half_offset())
-                }
+                (RecordKind::SnapshotEnd, TableSource::Log) => self
+                    .tables
+                    .ended_transactions
+                    .forget_below(self.log.min_half_offset()),
                 // A new slave may have begun to copy in the middle of an old snapshot.
                 (_, TableSource::External) if header.snapshot < self.log.start() => continue,
                 (RecordKind::SnapshotEnd | RecordKind::ReplacingSnapshotEnd, _) => {

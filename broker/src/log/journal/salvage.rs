@@ -70,7 +70,7 @@ impl Journal<StoreLog> {
         }
         if may_lack_in_flight_state {
             // Otherwise a group's cursor could be past messages that are no longer known to be in flight.
-            self.tables.received.forget(None, None);
+            self.tables.in_flight.forget(None, None);
             lines.push("groups that receive go on at their oldest unacknowledged message, so they may get later ones again".to_owned());
         }
         self.set_source(state, TableSource::External);
@@ -142,7 +142,7 @@ fn subject(change: &Change) -> String {
         Change::TopicDeleted(_, topic) | Change::MessagesDeleted { topic, .. } => {
             format!("the deletion of topic {topic:?}")
         }
-        Change::Floor(topic, _) | Change::FloorLowered(topic, _) => {
+        Change::LowWatermarkRaised(topic, _) | Change::LowWatermarkLowered(topic, _) => {
             format!("the expiry or purge of messages of topic {topic:?}")
         }
         Change::Expiry(_) => "the fileReservedTime or the clock of a master".to_owned(),
@@ -174,13 +174,13 @@ fn subject(change: &Change) -> String {
         }
         Change::TimersDone { .. } => "the delivery or recall of timers".to_owned(),
         Change::Delivered { .. } => "the delivery of delayed messages".to_owned(),
-        Change::Ended(_) => "the end of transactions".to_owned(),
+        Change::TransactionsEnded(_) => "the end of transactions".to_owned(),
         Change::Archive { topic, .. } => format!("the archive's list for topic {topic:?}"),
         Change::ArchiveOwner(_) => "the owner of the archive".to_owned(),
         Change::QueueEnds { .. } => "the ends of queues".to_owned(),
         Change::TopicsVersion(_)
         | Change::CopiesFollow
-        | Change::CopiesNoted
+        | Change::CopiesRecorded
         | Change::Optional { .. } => "a note of the broker's own".to_owned(),
     }
 }

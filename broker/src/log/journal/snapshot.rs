@@ -11,7 +11,7 @@ use minimq_protocol::refusal::RefusalKind;
 use tokio::time::Instant;
 
 use crate::base::{MutexGuard, Refusal};
-use crate::state::{Change, QUEUE_ENDS};
+use crate::state::{Change, QUEUE_ENDS_GROUP};
 
 use super::log::RECORD_OVERHEAD;
 use super::record::{HEADER_LEN, RecordKind};
@@ -104,7 +104,7 @@ impl<L: JournalLog> Journal<L> {
                 .collect()
         });
         ends.chain([vec![Change::OffsetsDeleted {
-            group: QUEUE_ENDS.to_owned(),
+            group: QUEUE_ENDS_GROUP.to_owned(),
             topic: None,
         }]])
     }
@@ -150,7 +150,7 @@ impl<L: JournalLog> Writer<'_, L> {
         self.write_buffered()?;
         // A broker that loads the snapshot does not see the records before it.
         if self.state.copies_from.is_some() {
-            self.write([Change::CopiesNoted])?;
+            self.write([Change::CopiesRecorded])?;
         }
         let started_at = self.journal.log.end();
         self.state.snapshot_started_at = Some(started_at);
@@ -175,7 +175,7 @@ impl<L: JournalLog> Writer<'_, L> {
         let journal = self.journal;
         journal
             .tables
-            .ended
+            .ended_transactions
             .forget_below(journal.log.min_half_offset());
         let first = self.append_parts(journal.table_items(), &mut between_batches)?;
         // Read after the first part is appended, so that a log with that part also has every message beyond these ends.
@@ -210,7 +210,7 @@ impl<L: JournalLog> Writer<'_, L> {
 fn cost_of(change: &Change) -> usize {
     match change {
         Change::Offsets { queues, .. } | Change::QueueEnds { ends: queues, .. } => queues.len() + 4,
-        Change::Floor(_, floor) => floor.first_offsets.len() + 4,
+        Change::LowWatermarkRaised(_, floor) => floor.first_offsets.len() + 4,
         Change::Received { steps, .. } => steps.len() * 4,
         _ => ITEM_COST,
     }

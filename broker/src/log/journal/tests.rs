@@ -5,7 +5,7 @@ use minimq_protocol::body::{
 };
 use proptest::prelude::*;
 
-use crate::state::{Change, QUEUE_ENDS, Run, Step, module_changes};
+use crate::state::{Change, PendingRun, QUEUE_ENDS_GROUP, Step, module_changes};
 
 use super::memory::{Content, MemoryLog, MemoryLogState};
 use super::*;
@@ -53,9 +53,9 @@ fn one_of_each() -> Vec<Change> {
             subscription: subscription.into(),
         },
         Change::Delivered { level: 18, next: 7 },
-        Change::Ended(4..9),
+        Change::TransactionsEnded(4..9),
         Change::CopiesFollow,
-        Change::CopiesNoted,
+        Change::CopiesRecorded,
         Change::MessagesDeleted {
             topic: "Old".into(),
             below: 1,
@@ -267,12 +267,12 @@ fn any_change(random: &mut fastrand::Rng) -> Change {
     let name = format!("N{}", random.u8(..6));
     let offset = random.i64(..).rem_euclid(20);
     let group = format!("G{}", random.u8(..3));
-    let run = Run {
+    let run = PendingRun {
         len: 2,
         attempts: 1,
         key: 0,
         holder: 0,
-        taken_ms: 1,
+        delivered_ms: 1,
         due_ms: 2,
     };
     let step = |step| Change::Received {
@@ -290,7 +290,7 @@ fn any_change(random: &mut fastrand::Rng) -> Change {
             topic: name,
             queues: vec![(random.i32(0..2), offset)],
         },
-        7 | 8 => step(Step::Take(offset, run)),
+        7 | 8 => step(Step::AddPending(offset, run)),
         9 => step(Step::End(offset..offset + 3)),
         10 => Change::Lock {
             group,
@@ -360,7 +360,7 @@ fn the_ends_of_queues_are_offsets_to_a_release_that_does_not_know_them() {
     let topic = "T".to_owned();
     let ends = vec![(0, 20), (3, 1)];
     let as_offsets = Change::Offsets {
-        group: QUEUE_ENDS.into(),
+        group: QUEUE_ENDS_GROUP.into(),
         topic: topic.clone(),
         queues: ends.clone(),
     };

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use crate::base::{MutexGuard, Refusal, rank};
-use crate::state::{Change, Ended, FinishedTimers, Tables, offset_changes};
+use crate::state::{Change, EndedTransactions, FinishedTimers, Tables, offset_changes};
 
 use super::record::{HEADER_LEN, RecordHeader, RecordKind};
 use super::{Journal, JournalLog, State, TableSource};
@@ -15,7 +15,7 @@ use super::{Journal, JournalLog, State, TableSource};
 #[derive(Debug, Default)]
 pub(super) struct BufferedProgress {
     levels: BTreeMap<i32, i64>,
-    ended: Ended,
+    ended: EndedTransactions,
     timers: FinishedTimers,
 }
 
@@ -23,7 +23,7 @@ impl BufferedProgress {
     pub(super) fn apply_and_buffer(&mut self, tables: &Tables, progress: Change) {
         match &progress {
             Change::Delivered { level, next } => _ = self.levels.insert(*level, *next),
-            Change::Ended(range) => self.ended.insert(range.clone()),
+            Change::TransactionsEnded(range) => self.ended.insert(range.clone()),
             Change::TimersDone { blocks, bits } => self.timers.insert(blocks.clone(), *bits),
             other => debug_assert!(false, "{other:?} is no progress"),
         }
@@ -40,7 +40,12 @@ impl BufferedProgress {
             .iter()
             .map(|(&level, &next)| Change::Delivered { level, next });
         levels
-            .chain(self.ended.ranges().into_iter().map(Change::Ended))
+            .chain(
+                self.ended
+                    .ranges()
+                    .into_iter()
+                    .map(Change::TransactionsEnded),
+            )
             .chain(self.timers.changes())
             .collect()
     }
@@ -134,14 +139,14 @@ impl<L: JournalLog> Writer<'_, L> {
         self.ensure_initial_snapshot()?;
         let mut progress = self.state.buffered.changes();
         let has_progress = !progress.is_empty();
-        progress.extend(has_progress.then_some(Change::CopiesNoted));
+        progress.extend(has_progress.then_some(Change::CopiesRecorded));
         let commits = offsets.take_unwritten();
         let changes = commits
             .iter()
             .flat_map(|(group, topic, queues)| offset_changes(group, topic, queues, max_queues));
         // Do not apply the changes: the table has these offsets already, or newer ones.
         if let Err(refusal) = self.pack(RecordKind::Changes, changes.chain(progress), false) {
-            offsets.put_back(commits);
+            offsets.requeue_unwritten(commits);
             return Err(refusal);
         }
         if has_progress {

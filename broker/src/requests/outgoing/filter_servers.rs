@@ -22,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 use crate::base::Refusal;
 use crate::clients::FilterServerRegistry;
 use crate::consume::filters::{Evaluation, EvaluationError, FilterRunner, NO_SERVER, Purpose};
-use crate::state::Attached;
+use crate::state::ActiveAttachment;
 
 /// How long a request waits for a filter server. Stock clients give a pull 10 s or more.
 const WAIT: Duration = Duration::from_secs(3);
@@ -48,7 +48,7 @@ impl FilterRunner for ConnectedFilterServers {
 
     fn evaluate<'a>(
         &'a self,
-        attached: &'a Attached,
+        attached: &'a ActiveAttachment,
         messages: &'a [MessageView],
         purpose: Purpose,
     ) -> BoxFuture<'a, Result<Evaluation, EvaluationError>> {
@@ -123,7 +123,7 @@ impl ConnectedFilterServers {
     /// The answer of a filter server to code 31012. If one does not answer, another one is asked.
     async fn ask(
         &self,
-        attached: &Attached,
+        attached: &ActiveAttachment,
         messages: &[MessageView],
         purpose: Purpose,
     ) -> Result<Command, String> {
@@ -165,7 +165,7 @@ impl ConnectedFilterServers {
 }
 
 /// The records, as far as the filter can read them.
-fn records_for(attached: &Attached, messages: &[MessageView]) -> Vec<u8> {
+fn records_for(attached: &ActiveAttachment, messages: &[MessageView]) -> Vec<u8> {
     if !attached.ignores_bodies.load(Ordering::Relaxed) {
         let whole: Vec<_> = messages.iter().map(MessageView::raw).collect();
         return whole.concat();
@@ -183,14 +183,14 @@ fn records_for(attached: &Attached, messages: &[MessageView]) -> Vec<u8> {
 async fn ask_at(
     registry: &FilterServerRegistry,
     server: &Connection,
-    attached: &Attached,
+    attached: &ActiveAttachment,
     request: &Command,
 ) -> Result<Command, CallError> {
     let answer = server.call(request.clone(), EVALUATION_TIME).await?;
     if answer.code != response::QUERY_NOT_FOUND {
         return Ok(answer);
     }
-    let loading = attached.loading_at(server.id());
+    let loading = attached.load_lock(server.id());
     let Ok(turn) = loading.try_lock() else {
         // Another request loads it. Those that wait for that do not also wait for each other.
         drop(loading.lock().await);

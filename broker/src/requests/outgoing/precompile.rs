@@ -12,7 +12,7 @@ use minimq_protocol::internal::verdicts::{MAX_CACHED_MODULES, STILL_COMPILING};
 use minimq_remoting::Connection;
 
 use crate::clients::FilterServerRegistry;
-use crate::state::Deployed;
+use crate::state::DeployedFilterTable;
 
 use super::filter_servers::load;
 
@@ -20,7 +20,10 @@ use super::filter_servers::load;
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs on masters and slaves alike, and never returns.
-pub(crate) async fn keep_precompiling(registry: &FilterServerRegistry, deployed: &Deployed) {
+pub(crate) async fn keep_precompiling(
+    registry: &FilterServerRegistry,
+    deployed: &DeployedFilterTable,
+) {
     loop {
         tokio::time::sleep(INTERVAL).await;
         let hashes = needed_modules(deployed);
@@ -38,7 +41,7 @@ pub(crate) async fn keep_precompiling(registry: &FilterServerRegistry, deployed:
 /// The hashes of the modules that a filter server is compiling, or will compile next.
 pub(crate) fn compiling_modules(
     registry: &FilterServerRegistry,
-    deployed: &Deployed,
+    deployed: &DeployedFilterTable,
 ) -> Vec<String> {
     let mut hashes = needed_modules(deployed);
     hashes.retain(|hash| !registry.runners_lacking(slice::from_ref(hash)).is_empty());
@@ -47,7 +50,7 @@ pub(crate) fn compiling_modules(
 
 /// The hashes of the attached modules, and then of each filter's newest one, which is likely to be attached next. If a server cannot
 /// cache them all, small ones are left out, since they compile quickly.
-fn needed_modules(deployed: &Deployed) -> Vec<String> {
+fn needed_modules(deployed: &DeployedFilterTable) -> Vec<String> {
     let all_attached = deployed.all_attached();
     let attached = BTreeSet::from_iter(
         all_attached
@@ -80,7 +83,7 @@ fn needed_modules(deployed: &Deployed) -> Vec<String> {
 async fn precompile(
     registry: &FilterServerRegistry,
     server: &Connection,
-    deployed: &Deployed,
+    deployed: &DeployedFilterTable,
     hashes: &[String],
 ) {
     for hash in hashes {

@@ -159,7 +159,7 @@ impl Survey<'_> {
         let catalog = &self.asker.broker.log.tables().catalog;
         let is_retired = |name: &str| {
             catalog
-                .set(name)
+                .broker_set(name)
                 .is_some_and(|set| set.state == SetState::Retired)
         };
         sets.retain(|name, set| !set.addresses.is_empty() || !is_retired(name));
@@ -401,7 +401,7 @@ impl Asker<'_> {
         }
         let broker = self.broker.clone();
         let has_skipped = self.has_skipped(set, member, reader).await?;
-        if !has_skipped && broker.offsets.reads(&group, &topic) {
+        if !has_skipped && broker.offsets.has_offsets(&group, &topic) {
             return Ok(());
         }
         // Tools ask for a group's lag at the brokers that have its retry topic.

@@ -171,9 +171,9 @@ fn progress(broker: &Broker, group: &str, record: &MessageView) -> Consumption {
         }
     };
     let tables = broker.log.tables();
-    let received = tables.received_queue((group, topic), queue_id, |queue| {
+    let received = tables.with_in_flight_queue((group, topic), queue_id, |queue| {
         match queue.pending_at(offset) {
-            Some(run) if run.taken_ms > 0 => Consumption::InFlight,
+            Some(run) if run.delivered_ms > 0 => Consumption::InFlight,
             Some(_) => Consumption::Waiting,
             None => at_position(queue.cursor()),
         }

@@ -15,7 +15,7 @@ use crate::consume::receive::queue_ref::QueueRef;
 use crate::consume::receive::read::QueueRead;
 use crate::consume::receive::retries::origin_of;
 use crate::selector::PullFilter;
-use crate::state::{Run, Step};
+use crate::state::{PendingRun, Step};
 
 use super::{Search, Verdict};
 
@@ -75,7 +75,7 @@ impl Search<'_> {
             let last = self.outcome.delivery.selected.last();
             let is_enough = self.limits.is_in_order && last.is_some();
             if last.is_none_or(|last| last.queue != id || last.message.queue_offset() != next - 1) {
-                self.plan_step(id, Step::Pass(next));
+                self.plan_step(id, Step::Advance(next));
             }
             if is_enough || self.started.elapsed() >= TIME_SLICE {
                 self.outcome.has_more |= next < end;
@@ -157,7 +157,7 @@ impl Search<'_> {
                 || self.remaining_count() == 0
                 || self
                     .worker
-                    .with_queue(scan.id, |queue| queue.holds_back(key))
+                    .with_queue(scan.id, |queue| queue.has_pending_in_group(key))
                     == Some(true)
         };
         let due = match verdict {
@@ -170,13 +170,13 @@ impl Search<'_> {
             return self.select(scan.id, message, 0, key);
         };
         scan.untried += 1;
-        let run = Run {
+        let run = PendingRun {
             len: 1,
             key,
             due_ms: due.to_stored(),
-            ..Run::default()
+            ..PendingRun::default()
         };
-        self.plan_step(scan.id, Step::Take(message.queue_offset(), run));
+        self.plan_step(scan.id, Step::AddPending(message.queue_offset(), run));
     }
 }
 

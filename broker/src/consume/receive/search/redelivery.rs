@@ -13,7 +13,7 @@ use crate::consume::receive::due::{Due, due_retries};
 use crate::consume::receive::queue_ref::QueueRef;
 use crate::consume::receive::read::QueueRead;
 use crate::selector::PullFilter;
-use crate::state::{Run, Step};
+use crate::state::{PendingRun, Step};
 
 use super::{Search, Verdict};
 
@@ -35,7 +35,7 @@ impl Search<'_> {
             });
             let offsets = start..start + i64::from(run.len);
             if self.worker.holders.contains_key(&run.holder)
-                && now_ms - run.taken_ms < MAX_RENEWAL_AGE_MS
+                && now_ms - run.delivered_ms < MAX_RENEWAL_AGE_MS
             {
                 self.plan_step(id, run.due_at(offsets, now_ms + RENEWAL_MS));
             } else if self.remaining_count() > 0 {
@@ -48,13 +48,14 @@ impl Search<'_> {
 
     /// The due runs of a queue, each with its first offset. Returns at most as many runs as the request still needs
     /// messages.
-    fn due_runs(&self, id: QueueRef, now_ms: i64) -> Vec<(i64, Run)> {
+    fn due_runs(&self, id: QueueRef, now_ms: i64) -> Vec<(i64, PendingRun)> {
         let own_topic = self.worker.topic_hash;
         let queue_start = id
             .is_retry()
             .then(|| self.worker.readable_offsets(id).start);
         let unconfirmed = &self.worker.answers.unconfirmed;
-        let is_confirmed = |(start, _): &(i64, Run)| !unconfirmed.contains(&(id.to_wire(), *start));
+        let is_confirmed =
+            |(start, _): &(i64, PendingRun)| !unconfirmed.contains(&(id.to_wire(), *start));
         let due = self.worker.with_queue(id, |queue| {
             let Some(queue_start) = queue_start else {
                 return queue
@@ -80,7 +81,7 @@ impl Search<'_> {
         &mut self,
         id: QueueRef,
         offsets: Range<i64>,
-        run: Run,
+        run: PendingRun,
     ) -> Result<(), NoVerdict> {
         let count = self.remaining_count().min(run.len as usize);
         let Some(QueueRead { mut messages, next }) =
@@ -100,7 +101,7 @@ impl Search<'_> {
             self.make_dead_letters(id, &mut messages, run);
         }
         // A handler may have done half of its work on a message, so a newer filter must not drop it.
-        let was_delivered = run.taken_ms != 0;
+        let was_delivered = run.delivered_ms != 0;
         let verdicts = if was_delivered {
             self.with_verdicts(id, messages, vec![true; count])
         } else {
@@ -122,7 +123,12 @@ impl Search<'_> {
 
     /// Dead-letters the messages that have used up their attempts, and removes them from `messages`. Skips messages of
     /// other topics, whose consumers may still renew them.
-    fn make_dead_letters(&mut self, id: QueueRef, messages: &mut Vec<MessageView>, run: Run) {
+    fn make_dead_letters(
+        &mut self,
+        id: QueueRef,
+        messages: &mut Vec<MessageView>,
+        run: PendingRun,
+    ) {
         let worker = self.worker;
         let why = format!("it was not acknowledged in {} attempts", run.attempts);
         // A replayed dead letter starts with its old attempt count, and must still get one real attempt.

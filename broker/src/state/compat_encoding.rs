@@ -1,0 +1,117 @@
+//! Backward-compatible encoding for six newer kinds of metadata journal changes. Each is stored as a change of an older
+//! kind, under a reserved name that no real group, topic or filter can have. Earlier releases apply those harmlessly,
+//! whereas an unknown kind would make them abandon the journal.
+//!
+//! These encodings are released and must not change. Any further change that readers may ignore should be a
+//! [`Change::Optional`], once no replica can still run 0.1.4.
+
+use minimq_archive::QueueRange;
+
+use super::archive_change::ArchiveEdit;
+use super::change::Change;
+use super::dropped_topics::DroppedTopic;
+use super::expiry_terms::ExpiryEdit;
+use super::late_starts::LateStart;
+
+/// The reserved group whose offsets encode `QueueEnds`. Releases up to `5dcdc27` delete these offsets again with the
+/// snapshot's last change.
+pub(crate) const QUEUE_ENDS_GROUP: &str = "minimq.queueEnds";
+/// The reserved group whose `OffsetsDeleted` encodes a `LateStart`.
+const LATE_START_GROUP: &str = "minimq.lateStart";
+/// The reserved group whose `OffsetsDeleted` encodes a `DroppedTopic`.
+const DROPPED_TOPIC_GROUP: &str = "minimq.droppedTopic";
+/// Prefix of the filter name in a `FilterDeleted` that encodes an `ExpiryEdit`.
+const EXPIRY_PREFIX: &str = "minimq.expiry ";
+/// Suffix of the topic name in a low watermark change that encodes `ArchiveEdit::Purged`.
+const PURGED_SUFFIX: &str = ".purged";
+/// Suffix of the topic name in an `ArchiveEdit::Deleted` that encodes `Skipped` or `Regained`.
+const LOST_SUFFIX: &str = ".lost";
+
+/// The change to store instead of `change`. `None` if `change` is stored as it is.
+pub(super) fn to_compat_form(change: &Change) -> Option<Change> {
+    Some(match change {
+        Change::QueueEnds { topic, ends } => Change::Offsets {
+            group: QUEUE_ENDS_GROUP.into(),
+            topic: topic.clone(),
+            queues: ends.clone(),
+        },
+        Change::LateStart(start) => Change::OffsetsDeleted {
+            group: LATE_START_GROUP.to_owned(),
+            topic: Some(start.to_text()),
+        },
+        Change::DroppedTopic(dropped) => Change::OffsetsDeleted {
+            group: DROPPED_TOPIC_GROUP.to_owned(),
+            topic: Some(dropped.to_text()),
+        },
+        Change::Expiry(edit) => {
+            Change::FilterDeleted(format!("{EXPIRY_PREFIX}{}", edit.to_text()), 0)
+        }
+        Change::Archive { topic, edit } => match edit {
+            ArchiveEdit::Purged(watermark) => {
+                Change::LowWatermarkRaised(format!("{topic}{PURGED_SUFFIX}"), watermark.clone())
+            }
+            ArchiveEdit::Skipped(range) | ArchiveEdit::Regained(range) => {
+                let is_lost = matches!(edit, ArchiveEdit::Skipped(_));
+                let numbers = vec![
+                    is_lost.into(),
+                    range.queue_id as u64,
+                    range.offsets.start as u64,
+                    range.offsets.end as u64,
+                ];
+                Change::Archive {
+                    topic: format!("{topic}{LOST_SUFFIX}"),
+                    edit: ArchiveEdit::Deleted(numbers),
+                }
+            }
+            _ => return None,
+        },
+        _ => return None,
+    })
+}
+
+/// The change that `stored` encodes. `None` if `stored` is an ordinary change.
+pub(super) fn from_compat_form(stored: &Change) -> Option<Change> {
+    Some(match stored {
+        Change::Offsets {
+            group,
+            topic,
+            queues,
+        } if &**group == QUEUE_ENDS_GROUP => Change::QueueEnds {
+            topic: topic.clone(),
+            ends: queues.clone(),
+        },
+        Change::OffsetsDeleted { group, topic } if group == LATE_START_GROUP => {
+            Change::LateStart(LateStart::parse(topic.as_deref()?)?)
+        }
+        Change::OffsetsDeleted { group, topic } if group == DROPPED_TOPIC_GROUP => {
+            Change::DroppedTopic(DroppedTopic::parse(topic.as_deref()?)?)
+        }
+        Change::FilterDeleted(name, _) => {
+            Change::Expiry(ExpiryEdit::parse(name.strip_prefix(EXPIRY_PREFIX)?)?)
+        }
+        Change::LowWatermarkRaised(name, watermark) => Change::Archive {
+            topic: name.strip_suffix(PURGED_SUFFIX)?.to_owned(),
+            edit: ArchiveEdit::Purged(watermark.clone()),
+        },
+        Change::Archive {
+            topic,
+            edit: ArchiveEdit::Deleted(numbers),
+        } => {
+            let topic = topic.strip_suffix(LOST_SUFFIX)?.to_owned();
+            let [is_lost, queue_id, start, end] = numbers[..] else {
+                return None;
+            };
+            let range = QueueRange {
+                queue_id: queue_id as i32,
+                offsets: start as i64..end as i64,
+            };
+            let edit = if is_lost == 0 {
+                ArchiveEdit::Regained(range)
+            } else {
+                ArchiveEdit::Skipped(range)
+            };
+            Change::Archive { topic, edit }
+        }
+        _ => return None,
+    })
+}

@@ -1,0 +1,105 @@
+//! The table of the topics' low watermarks. A low watermark is a commit log offset with the matching first offset of
+//! each queue. The topic's messages below it are hidden from every reader, because they have expired or were purged.
+
+pub(crate) use minimq_archive::LowWatermark;
+
+use crate::base::{HashMap, RwLock, rank};
+
+use super::change::Change;
+
+impl Change {
+    /// The journal changes that raise a topic's low watermark, each with at most `max_queues` queues.
+    pub(crate) fn raise_low_watermark(
+        watermark: &LowWatermark,
+        topic: &str,
+        max_queues: usize,
+    ) -> Vec<Self> {
+        let parts = watermark.split(max_queues).into_iter();
+        parts
+            .map(|part| Self::LowWatermarkRaised(topic.to_owned(), part))
+            .collect()
+    }
+}
+
+/// The low watermarks of the topics that have one.
+#[derive(Debug, Default)]
+pub(crate) struct LowWatermarks(RwLock<Content, { rank::QUEUE_START }>);
+
+#[derive(Debug, Default)]
+struct Content {
+    topics: HashMap<String, LowWatermark>,
+    revision: u64,
+}
+
+impl Content {
+    fn topics_mut(&mut self) -> &mut HashMap<String, LowWatermark> {
+        self.revision += 1;
+        &mut self.topics
+    }
+}
+
+impl LowWatermarks {
+    /// Grows with each change, until the tables are replaced.
+    pub(crate) fn revision(&self) -> u64 {
+        self.0.read().revision
+    }
+
+    /// The log offset of a topic's low watermark; 0 if it has none.
+    pub(crate) fn log_offset(&self, topic: &str) -> i64 {
+        self.0
+            .read()
+            .topics
+            .get(topic)
+            .map_or(0, |watermark| watermark.below)
+    }
+
+    /// The first offset of a queue that is not below its topic's low watermark.
+    pub(crate) fn first_queue_offset(&self, topic: &str, queue_id: i32) -> i64 {
+        let all = self.0.read();
+        let watermark = all.topics.get(topic);
+        watermark.map_or(0, |watermark| watermark.first_offset(queue_id))
+    }
+
+    pub(crate) fn get(&self, topic: &str) -> Option<LowWatermark> {
+        self.0.read().topics.get(topic).cloned()
+    }
+
+    /// The topics that have a low watermark, sorted.
+    pub(crate) fn topics(&self) -> Vec<String> {
+        let mut topics: Vec<String> = self.0.read().topics.keys().cloned().collect();
+        topics.sort_unstable();
+        topics
+    }
+
+    /// Raises a topic's low watermark. The log offset 0 removes it instead.
+    pub(super) fn apply(&self, topic: String, watermark: LowWatermark) {
+        let mut all = self.0.write();
+        if watermark.below == 0 {
+            all.topics_mut().remove(&topic);
+            return;
+        }
+        all.topics_mut().entry(topic).or_default().raise(watermark);
+    }
+
+    /// Sets the low watermark of a topic and of the listed queues, which brings expired messages back.
+    pub(super) fn lower(&self, topic: String, watermark: LowWatermark) {
+        let mut all = self.0.write();
+        let current = all.topics_mut().entry(topic).or_default();
+        current.below = watermark.below;
+        current.before_ms = watermark.before_ms;
+        current.first_offsets.extend(watermark.first_offsets);
+    }
+
+    /// Clears a deleted topic's queue offsets, since its queues restart at 0. The log offset stays, or else a search by
+    /// id or key would find purged messages again.
+    pub(super) fn topic_deleted(&self, topic: &str) {
+        if let Some(watermark) = self.0.write().topics_mut().get_mut(topic) {
+            watermark.first_offsets.clear();
+        }
+    }
+
+    /// Exchanges the content with that of a table that nobody else uses.
+    pub(super) fn swap(&self, other: &Self) {
+        self.0.swap(&other.0);
+    }
+}

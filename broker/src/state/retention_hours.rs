@@ -1,0 +1,86 @@
+//! Computes a topic's retention from its `reserve.time` attribute, the broker's configuration, and the retention
+//! recorded for it in the archive table.
+//!
+//! The configuration can differ between replicas and between restarts. So it can only raise the recorded retention;
+//! lowering that takes an admin request.
+
+use minimq_protocol::body::FullTopic;
+use minimq_protocol::internal::attributes::RESERVE_TIME;
+use minimq_protocol::name;
+
+use crate::config::BrokerConfig;
+
+use super::{Tables, archive_retention_hours, requested_retention_hours};
+
+/// A topic's `reserve.time`; `None` if the topic uses the broker's retention.
+pub(crate) fn topic_retention_hours(topic: &FullTopic) -> Option<i64> {
+    RESERVE_TIME
+        .number_in(&topic.extras.attributes)
+        .filter(|hours| *hours > 0)
+}
+
+impl Tables {
+    /// The retention recorded in the archive table; 0 if the topic is not archived.
+    pub(crate) fn recorded_retention_hours(&self, topic: &str) -> i64 {
+        self.archived.look(topic, |entry| entry.hours).unwrap_or(0)
+    }
+
+    /// The retention that the topic's attributes and this configuration give it.
+    pub(crate) fn configured_retention_hours(
+        &self,
+        config: &BrokerConfig,
+        topic: &FullTopic,
+    ) -> i64 {
+        requested_retention_hours(config, topic).unwrap_or_else(|| {
+            let inherited = self.inherited_hours(config, &topic.topic_name);
+            inherited.unwrap_or(0).max(config.store.file_reserved_time)
+        })
+    }
+
+    /// The retention in effect: the longer of the configured and the recorded retention.
+    pub(crate) fn effective_retention_hours(&self, config: &BrokerConfig, topic: &str) -> i64 {
+        let configured = self
+            .topics
+            .entry(topic)
+            .map(|entry| self.configured_retention_hours(config, &entry));
+        configured
+            .unwrap_or(config.store.file_reserved_time)
+            .max(self.recorded_retention_hours(topic))
+    }
+
+    /// Names the setting that determines the effective retention, for log messages.
+    pub(crate) fn retention_source(&self, config: &BrokerConfig, topic: &str) -> &'static str {
+        let hours = self.effective_retention_hours(config, topic);
+        let topic_hours = self
+            .topics
+            .entry(topic)
+            .and_then(|entry| topic_retention_hours(&entry));
+        if topic_hours == Some(hours) {
+            RESERVE_TIME.key
+        } else if hours == config.store.file_reserved_time {
+            "fileReservedTime"
+        } else if topic_hours.is_none() && topic.starts_with(name::DLQ_PREFIX) {
+            "deadLetterReserveTime"
+        } else if topic_hours.is_none() && topic.starts_with(name::RETRY_PREFIX) {
+            "the time of the group's topics"
+        } else {
+            "an earlier reserve.time"
+        }
+    }
+
+    /// For a retry topic: the longest retention among the archived topics that its group reads.
+    fn inherited_hours(&self, config: &BrokerConfig, retry_topic: &str) -> Option<i64> {
+        let topics = self
+            .offsets
+            .topics_of(name::group_of_retry_topic(retry_topic)?);
+        let hours = |topic: &String| {
+            let requested = archive_retention_hours(config, &self.topics.entry(topic)?);
+            requested.max(Some(self.recorded_retention_hours(topic)))
+        };
+        topics
+            .iter()
+            .filter(|topic| *topic != retry_topic)
+            .filter_map(hours)
+            .max()
+    }
+}
