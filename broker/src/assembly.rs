@@ -15,7 +15,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::archive_reads::ArchiveReads;
 use crate::archiver::Archiver;
-use crate::base::{Identity, PeerTurns, Peers, SHORT_LEASE, Timings, account_of};
+use crate::base::{Identity, PeerPermits, Peers, SHORT_LEASE, Timings, account_of};
 use crate::catalog::{Catalog, KeyOverlay};
 use crate::clients::{ClientRegistry, FilterServerRegistry, PendingRequests};
 use crate::config::{BrokerConfig, WhenAlone};
@@ -274,7 +274,7 @@ pub(crate) fn assemble(parts: Parts, others: Others) -> Arc<Broker> {
         registered_filters: tables.filters.clone(),
         copies_waiting: CopiesWaiting,
         admin_permits: Arc::new(Semaphore::new(keys.admin_concurrency)),
-        peer_turns: PeerTurns::new(keys.admin_concurrency),
+        peer_turns: PeerPermits::new(keys.admin_concurrency),
         node_problems: std::sync::OnceLock::new(),
         proxy: std::sync::OnceLock::new(),
         timings,

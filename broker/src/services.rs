@@ -16,7 +16,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::archive_reads::ArchiveReads;
 use crate::archiver::Archiver;
-use crate::base::{Identity, PeerTurns, Timings};
+use crate::base::{Identity, PeerPermits, Timings};
 use crate::catalog::Catalog;
 use crate::clients::{ClientRegistry, FilterServerRegistry, Notices, PendingRequests};
 use crate::config::BrokerConfig;
@@ -138,7 +138,7 @@ pub struct Broker {
     /// Limits the number of administration requests that run at the same time.
     #[doc(hidden)]
     pub admin_permits: Arc<Semaphore>,
-    pub(crate) peer_turns: PeerTurns,
+    pub(crate) peer_turns: PeerPermits,
     pub(crate) pending_requests: Arc<PendingRequests>,
     /// Notified when settings have changed, so that intervals start again.
     #[doc(hidden)]

@@ -10,7 +10,7 @@ use tokio::time::MissedTickBehavior;
 
 use crate::archiver::RetentionHold;
 use crate::arrivals::ArrivalListener;
-use crate::base::{in_thread, runs_after};
+use crate::base::{in_thread, sleep_unless_stopping};
 use crate::lag;
 use crate::requests::access::watch_access;
 use crate::requests::outgoing::{AttachmentCheck, adopt_readers, keep_precompiling, send_notices};
@@ -150,7 +150,7 @@ async fn sample_statistics(broker: Arc<Broker>) {
 
 /// Counts the messages that groups have lost, until the broker stops.
 async fn count_losses(broker: Arc<Broker>) {
-    while runs_after(&broker.stopping, SCAN).await {
+    while sleep_unless_stopping(&broker.stopping, SCAN).await {
         let positions = broker.positions.clone();
         // It fails only if the runtime ends.
         let _ = in_thread(move || positions.count_all_deleted()).await;
@@ -158,7 +158,7 @@ async fn count_losses(broker: Arc<Broker>) {
 }
 
 async fn sample_lags(broker: Arc<Broker>) {
-    while runs_after(&broker.stopping, SCAN).await {
+    while sleep_unless_stopping(&broker.stopping, SCAN).await {
         let broker = broker.clone();
         // It fails only if the runtime ends.
         let _ = in_thread(move || lag::sample_all(&broker)).await;
@@ -167,7 +167,7 @@ async fn sample_lags(broker: Arc<Broker>) {
 
 /// Removes clients without heartbeats, old locks and the meters of removed quotas, until the broker stops.
 async fn expire_clients(broker: Arc<Broker>) {
-    while runs_after(&broker.stopping, SCAN).await {
+    while sleep_unless_stopping(&broker.stopping, SCAN).await {
         let now_ms = broker.clock.now_ms();
         broker.locking.free_expired_locks();
         broker.quotas.forget_removed();
@@ -183,7 +183,7 @@ async fn expire_clients(broker: Arc<Broker>) {
 /// The periodic scan for silent filter servers; ends when the broker stops.
 async fn expire_filter_servers(broker: Arc<Broker>) {
     let expiry = Duration::from_millis(broker.config.get().filter_server_expiry);
-    while runs_after(&broker.stopping, SCAN.min(expiry / 3)).await {
+    while sleep_unless_stopping(&broker.stopping, SCAN.min(expiry / 3)).await {
         for (connection, address) in broker.filter_servers.expire(expiry) {
             tracing::warn!(address, ?expiry, "filter server silent, forgotten");
             connection.close(CloseReason::Requested("silent for too long"));

@@ -10,7 +10,7 @@ use std::time::Duration;
 use minimq_archive::Segment;
 use tokio::time::Instant;
 
-use crate::base::{Refusal, runs_after};
+use crate::base::{Refusal, sleep_unless_stopping};
 use crate::state::{ArchiveEdit, ArchivedTopic, LowWatermark};
 
 use super::deletion::Deletions;
@@ -28,7 +28,7 @@ impl Archiver {
     pub(super) async fn run_expiry_loop(self: &Arc<Self>) {
         let mut deletions = Deletions::default();
         let mut delay = ROUND_INTERVAL;
-        while runs_after(&self.stopping, delay).await {
+        while sleep_unless_stopping(&self.stopping, delay).await {
             delay = ROUND_INTERVAL;
             if !self.is_leading() || !self.has_seen_own_marker() {
                 // Drop the cached manifests, since another master may change them.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::base::{Refusal, runs_after};
+use crate::base::{Refusal, sleep_unless_stopping};
 use crate::state::Ownership;
 
 use super::Archiver;
@@ -60,7 +60,7 @@ impl Archiver {
         let mut uploads = Uploads::default();
         let mut audit = Audit::default();
         let mut delay = ROUND_INTERVAL;
-        while runs_after(&self.stopping, delay).await {
+        while sleep_unless_stopping(&self.stopping, delay).await {
             let outcome = self.run_round(&mut uploads, &mut audit).await;
             // Transient refusals, as during a handover or a shutdown, are not archive failures.
             let failure = outcome.err().filter(|refusal| !refusal.is_transient());

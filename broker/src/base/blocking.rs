@@ -12,11 +12,11 @@ pub(crate) fn may_block<R>(work: impl FnOnce() -> R) -> R {
     }
 }
 
-/// Runs such work on another thread. An error: it has panicked, or the runtime ends.
+/// Runs blocking work on tokio's blocking pool. Fails if the work panics or the runtime shuts down.
 pub(crate) async fn in_thread<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, JoinError> {
-    // The simulation has one thread, so that a seed repeats exactly.
+    // The deterministic simulation test runs on one thread, so that a seed always gives the same run.
     #[cfg(test)]
     if super::time::SIMULATED.get().is_some() {
         return Ok(work());
@@ -24,7 +24,8 @@ pub(crate) async fn in_thread<T: Send + 'static>(
     tokio::task::spawn_blocking(work).await
 }
 
-/// Waits for a future on a thread that may block. One that is ready needs no such thread, so the simulation can run its caller.
+/// Blocks the current thread until `future` completes. A future that is already ready returns without blocking, so the
+/// single-threaded simulation test can call this too.
 pub(crate) fn block_on<T>(future: impl Future<Output = T>) -> T {
     let mut future = std::pin::pin!(future);
     let ready = future.as_mut().now_or_never();

@@ -1,4 +1,5 @@
-//! What a broker takes from its surroundings. A test passes its own to move the time, break the disk or shorten a wait.
+//! The clock, disk and timeouts that are injected into a broker. Tests replace them to control time, inject disk faults
+//! or shorten waits.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,11 +19,11 @@ pub struct Environment {
     pub clock: Clock,
     /// The disk of log, queues and index. The tables in `config/` are always on the machine's disk.
     pub disk: Arc<dyn Disk>,
-    /// An archive in place of `archiveLocation`.
+    /// Archive storage that overrides the key `archiveLocation`.
     pub archive: Option<Storage>,
-    /// The waits that no configuration key sets.
+    /// Intervals and timeouts that have no configuration key.
     pub timings: Timings,
-    /// What keeps the node in which the broker runs from being ready.
+    /// Health problems of the `minimq node` process that hosts this broker. The broker reports them with its own.
     pub(crate) node_problems: Option<watch::Receiver<ProblemList>>,
 }
 
@@ -30,36 +31,40 @@ pub struct Environment {
 #[derive(Debug, Clone, Copy)]
 #[non_exhaustive]
 pub struct Timings {
-    /// How long a client may take to answer a request that the broker passes on: one of a tool, or a reply.
+    /// Timeout for a client's answer to a request that the broker relays: an admin tool's request, or a request-reply
+    /// message.
     pub client_answer: Duration,
     /// How long master and slave may take for each step of their handshake.
     pub handshake_step: Duration,
-    /// The pause between two copies of a master's tables.
+    /// Interval at which a slave fetches its master's tables (topics, groups, offsets).
     pub table_copy: Duration,
     /// The lowest value of `registerNameServerPeriod` that has an effect.
     pub shortest_registration: Duration,
-    /// A slave does not become master within this time after an acknowledgement.
+    /// After acknowledging data to its master, a slave does not become master for this long.
     pub(crate) lease: Duration,
-    /// How long a request waits for a master that takes messages.
+    /// How long a request waits for a writable master, for example during a failover.
     pub(crate) hold: Duration,
 }
 
-/// Unless its master announces [`SHORT_LEASE`], a slave grants this one. If the master relied on a longer one, both could be master at once.
+/// The lease that a slave grants its master, unless the master announces [`SHORT_LEASE`]. If the master assumed a
+/// longer lease than the slave, both could be master at once.
 pub(crate) const LEASE: Duration = Duration::from_secs(6);
 
+/// The lease with `quickFailover`.
 pub(crate) const SHORT_LEASE: Duration = Duration::from_secs(1);
 
-/// Stock producers give up after 3 s.
+/// Default of `Timings::hold`. It is below the 3 s send timeout of RocketMQ's producers.
 const HOLD: Duration = Duration::from_millis(2_500);
 
-/// Tests change a time of their broker processes with a variable, which only a debug build reads.
-fn time_of_test(variable: &str, what: &str) -> Option<Duration> {
+/// Reads a duration in ms from an environment variable, with which tests tune broker processes. Always `None` in a
+/// release build.
+fn test_override(variable: &str, description: &str) -> Option<Duration> {
     let text = std::env::var(variable)
         .ok()
         .filter(|_| cfg!(debug_assertions))?;
     let ms = text.parse().ok()?;
     tracing::warn!(
-        "{variable} sets the {what} to {ms} ms: remove the variable unless this is a test"
+        "{variable} sets the {description} to {ms} ms: remove the variable unless this is a test"
     );
     Some(Duration::from_millis(ms))
 }
@@ -76,8 +81,8 @@ impl Default for Environment {
                 handshake_step: Duration::from_secs(5),
                 table_copy: Duration::from_secs(10),
                 shortest_registration: Duration::from_secs(10),
-                lease: time_of_test("MINIMQ_TEST_LEASE_MS", "lease").unwrap_or(LEASE),
-                hold: time_of_test("MINIMQ_TEST_HOLD_MS", "hold").unwrap_or(HOLD),
+                lease: test_override("MINIMQ_TEST_LEASE_MS", "lease").unwrap_or(LEASE),
+                hold: test_override("MINIMQ_TEST_HOLD_MS", "hold").unwrap_or(HOLD),
             },
         }
     }

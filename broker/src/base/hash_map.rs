@@ -1,9 +1,10 @@
-//! The hash map of the tables.
+//! The hash map type of the broker's state tables: the standard map, with a fixed hash seed in tests.
 
 #[cfg(not(test))]
 pub(crate) use std::collections::HashMap;
 
-/// Its order decides the bytes of a snapshot, which must be the same whenever the simulation repeats a seed.
+/// A map with a reproducible iteration order. That order determines the bytes of a snapshot of the tables, which must
+/// be identical in each run of the simulation test with the same seed.
 #[cfg(test)]
 pub(crate) type HashMap<K, V> =
     std::collections::HashMap<K, V, std::hash::BuildHasherDefault<std::hash::DefaultHasher>>;

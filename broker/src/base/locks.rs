@@ -1,10 +1,11 @@
 //! The broker's locks, and the order in which a thread may take them. Debug builds assert it.
 //!
-//! A thread that holds a lock may only wait for one of a later [`rank`]. Most locks are leaves: nothing is locked while one is held.
-//! The store appends and dispatches under locks that lie between [`rank::SLAVES`] and [`rank::ARRIVALS`], since an append may
-//! dispatch on the caller's thread.
+//! A thread that holds a lock may only wait for a lock of a higher [`rank`]. Most locks are leaves: no other lock is
+//! taken while a leaf is held. The store's own append and dispatch locks rank between [`rank::SLAVES`] and
+//! [`rank::ARRIVALS`], since an append may dispatch on the caller's thread.
 //!
-//! None of these locks is held over an `await`; their guards are not `Send`. These locks of tokio are, and so come first:
+//! No ranked lock is held across an `await`; the guards are not `Send`. The following async locks are held across an
+//! `await`, and so must be taken before any ranked lock:
 //!
 //! * a promotion by command, then a change of the role (`ha/transition.rs`);
 //! * the restore of a master's log, then the growth of a copied log (`ha/restore.rs`, `ha/master.rs`);
@@ -25,20 +26,21 @@ pub(crate) mod rank {
     pub(crate) const RECENT_LETTERS: u8 = 2;
     /// Timers are being delivered.
     pub(crate) const SCHEDULE: u8 = 3;
-    /// The right to change the tables.
+    /// The journal's writer, which serialises all changes to the state tables.
     pub(crate) const JOURNAL: u8 = 4;
     /// A file of `config/` is being written from a table.
     pub(crate) const FILE: u8 = 5;
-    /// The windows of topics with `dedup.window`. No thread needs both this and a file.
+    /// The deduplication windows. They can share a rank with `FILE`, because no thread holds both.
     pub(crate) const DEDUP: u8 = FILE;
-    /// The in-sync set, which decides what the store shows.
+    /// The in-sync set, which determines the store's high watermark.
     pub(crate) const SLAVES: u8 = 6;
-    /// What a batch of dispatched messages concerns.
+    /// The consumers to wake for the current batch of dispatched messages.
     pub(crate) const ARRIVALS: u8 = 7;
-    /// A table that looks into a leaf: into one of its own items, or into another table.
+    /// A state table that takes a leaf lock while it is locked: that of one of its entries, or of another table.
     pub(crate) const TABLE: u8 = 8;
     pub(crate) const LEAF: u8 = 9;
-    /// The tables that say where an archived queue begins. The store's reader looks at them, and may be called under any lock.
+    /// The tables with the start offsets of archived queues. They rank last because the store's reader uses them, and
+    /// may be called under any lock.
     pub(crate) const QUEUE_START: u8 = 10;
 }
 
@@ -49,13 +51,13 @@ thread_local! {
 
 fn assert_order<T>(rank: u8) {
     if cfg!(debug_assertions) {
-        let later = HELD.try_with(|held| {
+        let conflicting = HELD.try_with(|held| {
             held.borrow()
                 .iter()
                 .copied()
                 .find(|(held, _)| *held >= rank)
         });
-        if let Ok(Some((_, held))) = later {
+        if let Ok(Some((_, held))) = conflicting {
             panic!(
                 "{} is locked while {held} is held: see base/locks.rs",
                 std::any::type_name::<T>()
@@ -135,12 +137,12 @@ impl<T, const RANK: u8> Mutex<T, RANK> {
         Guard::new(self.0.lock())
     }
 
-    /// Exchanges the content with that of a lock that nobody else uses.
+    /// Swaps the contents of two locks. `other` must not be shared, since its rank is not checked.
     pub(crate) fn swap(&self, other: &Self) {
         std::mem::swap(&mut *self.lock(), &mut *other.0.lock());
     }
 
-    /// It does not wait, so it is allowed in any order.
+    /// Never blocks, so the lock order is not checked.
     pub(crate) fn try_lock(&self) -> Option<MutexGuard<'_, T, RANK>> {
         self.0.try_lock().map(Guard::new)
     }
@@ -160,7 +162,7 @@ impl<T, const RANK: u8> RwLock<T, RANK> {
         Self(parking_lot::RwLock::new(content))
     }
 
-    /// Exchanges the content with that of a lock that nobody else uses.
+    /// Swaps the contents of two locks. `other` must not be shared, since its rank is not checked.
     pub(crate) fn swap(&self, other: &Self) {
         std::mem::swap(&mut *self.write(), &mut *other.0.write());
     }

@@ -1,4 +1,5 @@
-//! What every floor of the broker may use. Nothing here knows a table, the log or a service.
+//! The broker's lowest layer: locks, errors, time and other utilities that every module may use. Nothing here depends
+//! on the state tables, the log or a service.
 
 mod blocking;
 mod environment;
@@ -7,6 +8,7 @@ mod identity;
 mod locks;
 mod names;
 mod ordered_watch;
+mod peer_permits;
 mod peers;
 mod refusal;
 mod saved_file;
@@ -14,7 +16,6 @@ mod set_lookup;
 mod spawn;
 mod start_error;
 pub(crate) mod time;
-mod turns;
 
 pub(crate) use blocking::{block_on, in_thread, may_block};
 #[cfg(test)]
@@ -27,15 +28,16 @@ pub(crate) use identity::{bracketed, name_servers_of};
 pub(crate) use locks::{Mutex, MutexGuard, RwLock, rank};
 pub(crate) use names::check_length;
 pub(crate) use ordered_watch::OrderedWatch;
+pub(crate) use peer_permits::{Peer, PeerPermits};
 pub(crate) use peers::{
-    Call, LogStream, MASTER_ID, MasterTable, PeerError, Peers, Registered, RegistrationExtras,
-    ReportAnswer, ReportExtras, Target, TopicReader, TopicReaders, account_of, client_of,
+    Call, LogStream, MASTER_ID, MasterTable, PeerError, Peers, RegistrationAnswer,
+    RegistrationExtras, ReportAnswer, ReportExtras, Target, TopicReader, TopicReaders, account_of,
+    client_of,
 };
 pub(crate) use refusal::PARTLY_DONE;
 pub use refusal::Refusal;
 pub(crate) use saved_file::{SavedFile, decode_table, read_saved};
 pub(crate) use set_lookup::{Scope, SetLookup};
-pub(crate) use spawn::{runs_after, spawn};
+pub(crate) use spawn::{sleep_unless_stopping, spawn};
 pub use start_error::StartError;
 pub(crate) use time::boot_time;
-pub(crate) use turns::{Peer, PeerTurns};

@@ -2,16 +2,16 @@
 
 use super::refusal::Refusal;
 
-/// RocketMQ's limit for the name of a group, which is its longest.
-const LONGEST_NAME: usize = minimq_protocol::name::MAX_GROUP_LEN;
+/// RocketMQ's limit for group names, the highest of its limits for names.
+const MAX_NAME_LEN: usize = minimq_protocol::name::MAX_GROUP_LEN;
 
-/// Refuses a name that is too long, without repeating it.
+/// Refuses a name that is too long. The error contains the description `what`, but not the oversized name.
 pub(crate) fn check_length(what: &str, name: &str) -> Result<(), Refusal> {
-    if name.len() <= LONGEST_NAME {
+    if name.len() <= MAX_NAME_LEN {
         return Ok(());
     }
     Err(Refusal::error(format!(
-        "{what} has at most {LONGEST_NAME} bytes, not {}: use a shorter one",
+        "{what} has at most {MAX_NAME_LEN} bytes, not {}: use a shorter one",
         name.len()
     )))
 }

@@ -1,10 +1,11 @@
-//! A value that wakes its tasks in the order in which they began to wait.
+//! A watched value that wakes waiting tasks in FIFO order.
 
 use tokio::sync::Notify;
 
 use super::Mutex;
 
-/// Tokio's `watch` wakes its tasks in a random order, so the answers to requests that wait for it would overtake each other.
+/// Like tokio's `watch`, but FIFO. `watch` wakes tasks in random order, which would reorder the answers to waiting
+/// requests.
 #[derive(Debug, Default)]
 pub(crate) struct OrderedWatch<T> {
     value: Mutex<T>,
@@ -24,10 +25,11 @@ impl<T: Copy + PartialEq> OrderedWatch<T> {
     }
 
     pub(crate) fn set(&self, value: T) {
-        self.change(|present| *present = value);
+        self.change(|current| *current = value);
     }
 
-    /// `edit` runs under a lock, so it must take no other.
+    /// Modifies the value, and wakes the waiters if it has changed. `edit` runs under a lock and must not take another
+    /// lock.
     pub(crate) fn change(&self, edit: impl FnOnce(&mut T)) {
         let mut value = self.value.lock();
         let before = *value;
@@ -37,12 +39,12 @@ impl<T: Copy + PartialEq> OrderedWatch<T> {
         }
     }
 
-    /// Returns the value as soon as it is as wanted.
-    pub(crate) async fn until(&self, is_wanted: impl Fn(T) -> bool) -> T {
+    /// Waits until the value satisfies `predicate`, and returns that value.
+    pub(crate) async fn until(&self, predicate: impl Fn(T) -> bool) -> T {
         loop {
             let changed = self.changed.notified();
             let value = self.get();
-            if is_wanted(value) {
+            if predicate(value) {
                 return value;
             }
             changed.await;

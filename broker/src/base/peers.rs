@@ -1,4 +1,5 @@
-//! What this broker asks of name servers and of other brokers. `requests/outgoing` sends the requests.
+//! The `Peers` trait: the RPCs that this broker makes to name servers and other brokers. `requests/outgoing` implements
+//! it over the network, and tests substitute their own. A broker set is a master and its slaves.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -22,7 +23,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::config::{BrokerConfig, own_account};
 
-/// Why a peer has not done what it was asked.
+/// Why an RPC to another server failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum PeerError {
     #[error(transparent)]
@@ -34,7 +35,7 @@ pub(crate) enum PeerError {
 /// The id of a master in the routes.
 pub(crate) const MASTER_ID: i64 = 0;
 
-/// A call under way. It owns what it needs, so a task of its own can wait for it.
+/// An RPC in flight. The future is `'static`, so it can be spawned.
 pub(crate) type Call<T> = BoxFuture<'static, Result<T, PeerError>>;
 
 /// The server that is called, and how long it may take.
@@ -52,25 +53,26 @@ impl<'a> Target<'a> {
 
 /// What a name server answers to a registration.
 #[derive(Default)]
-pub(crate) struct Registered {
-    /// Code and remark, if it has refused.
+pub(crate) struct RegistrationAnswer {
+    /// Response code and remark, if the name server refused the registration.
     pub(crate) refusal: Option<(i32, String)>,
-    /// Whether it accepts a registration with a single topic.
-    pub(crate) takes_parts: bool,
-    /// The address of another master that had this broker's place in the routes.
+    /// Whether the name server accepts incremental registrations, which contain a single topic.
+    pub(crate) accepts_incremental: bool,
+    /// The address of another master that this registration has replaced in the routes.
     pub(crate) replaced_master: Option<String>,
-    /// The addresses of a slave's master, for clients and for slaves.
+    /// For a slave: its master's client address and, in the next field, replication address.
     pub(crate) master_addr: Option<String>,
     pub(crate) ha_server_addr: Option<String>,
-    /// Whether it knows of a catalog of this broker's cluster.
+    /// Whether the name server knows of a catalog (the cluster-wide metadata) for this broker's cluster.
     pub(crate) has_catalog: bool,
-    /// Its wall clock.
+    /// The name server's wall clock.
     pub(crate) time_ms: Option<i64>,
     /// The keys are the topics that are ordered.
     pub(crate) ordered: Option<BTreeMap<String, String>>,
 }
 
-/// What a slave copies from a master without a journal, or from one that sends no users.
+/// A table that a slave fetches by RPC, because its master does not replicate it: the master has no metadata journal,
+/// or sends no users.
 #[derive(Clone, Copy)]
 pub(crate) enum MasterTable {
     Topics,
@@ -78,7 +80,7 @@ pub(crate) enum MasterTable {
     Offsets,
     DelayOffsets,
     Settings,
-    /// With their passwords.
+    /// The users, including their passwords.
     Users,
     Acls,
 }
@@ -92,9 +94,10 @@ pub(crate) struct TopicReader {
 /// The groups that read some topics at another broker.
 pub(crate) struct TopicReaders {
     pub(crate) visible: Vec<TopicReader>,
-    /// There may be more, which this broker's account may not see.
+    /// Whether access control may have hidden further groups from this broker's account.
     pub(crate) is_partial: bool,
-    /// A route may still name a broker as master that has restarted, perhaps without its store.
+    /// Whether a slave answered. A stale route can name a broker as master although it has restarted, perhaps without
+    /// its store.
     pub(crate) is_from_slave: bool,
 }
 
@@ -113,21 +116,23 @@ pub(crate) trait Peers: Send + Sync {
     /// Whether a name server knows of a catalog. Any name server can be asked.
     fn has_catalog(&self, server: Target<'_>, cluster: &str) -> Call<bool>;
 
-    /// The way to the catalog.
+    /// The transport through which the catalog client reaches the name servers.
     fn name_servers(&self, config: Arc<Config<BrokerConfig>>) -> Arc<dyn NameServers>;
 
+    /// Asks another broker whether it follows the catalog.
     fn catalog_standing(&self, broker: Target<'_>) -> Call<MembershipReport>;
 
+    /// Downloads the module of a deployed filter from another broker.
     fn filter_module(&self, broker: Target<'_>, version: &FilterVersionRequest<'_>) -> Call<Bytes>;
 
-    /// `master_epoch`: the epoch in which this broker was elected master.
+    /// Registers this broker and its encoded `topics` with a name server.
     fn register(
         &self,
         server: Target<'_>,
         header: &RegisterBrokerRequest<'_>,
         extras: RegistrationExtras<'_>,
         topics: Bytes,
-    ) -> Call<Registered>;
+    ) -> Call<RegistrationAnswer>;
 
     fn unregister(&self, server: Target<'_>, header: &UnRegisterBrokerRequest<'_>) -> Call<()>;
 
@@ -136,7 +141,7 @@ pub(crate) trait Peers: Send + Sync {
         &self,
         server: Target<'_>,
         header: &QueryDataVersionRequest<'_>,
-        own: DataVersion,
+        local_version: DataVersion,
     ) -> Call<bool>;
 
     /// The broker sets that a name server knows, by name.
@@ -148,14 +153,20 @@ pub(crate) trait Peers: Send + Sync {
     /// The names of the broker sets in a topic's route.
     fn sets_with_topic(&self, server: Target<'_>, topic: &str) -> Call<Vec<String>>;
 
-    /// `greets`: this broker asks for the first time, so the other may not know its set yet.
-    fn readers(&self, broker: Target<'_>, topics: &[&str], greets: bool) -> Call<TopicReaders>;
+    /// Asks another broker which groups consume `topics`. On the first contact, that broker may not know this broker's
+    /// set yet.
+    fn readers(
+        &self,
+        broker: Target<'_>,
+        topics: &[&str],
+        is_first_contact: bool,
+    ) -> Call<TopicReaders>;
 
     fn progress(&self, broker: Target<'_>, reader: &TopicReader) -> Call<ConsumeStats>;
 
     fn has_topic(&self, broker: Target<'_>, topic: &str) -> Call<bool>;
 
-    /// `None`: the answer cannot be read.
+    /// Sends a heartbeat to a name server that elects masters. Yields `None` if the answer cannot be decoded.
     fn report(
         &self,
         server: Target<'_>,
@@ -166,10 +177,10 @@ pub(crate) trait Peers: Send + Sync {
     /// Sends one step of a handover to the old master. Returns the end of its log.
     fn hand_over(&self, master: Target<'_>, step: &HandOverRequest<'_>) -> Call<i64>;
 
-    /// The figures that `mqadmin brokerStatus` shows.
+    /// The runtime stats that `mqadmin brokerStatus` shows.
     fn runtime_info(&self, broker: Target<'_>) -> Call<BTreeMap<String, String>>;
 
-    /// A table in the form of its file.
+    /// Fetches a table from the master, in the format of the table's file.
     fn table(&self, master: Target<'_>, table: MasterTable) -> Call<Bytes>;
 
     /// Connects to a master's port for slaves.
@@ -178,44 +189,45 @@ pub(crate) trait Peers: Send + Sync {
     /// Where another broker's log begins and ends.
     fn log_range(&self, broker: Target<'_>) -> Call<Range<i64>>;
 
-    /// The epoch of the last record in another broker's log, if it tells one.
+    /// The epoch of the last record in another broker's log, if that broker reports it.
     fn log_epoch(&self, broker: Target<'_>) -> Call<Option<i64>>;
 
-    /// The parts of another broker's log that it has given up.
+    /// The ranges of another broker's log that it skips as corrupt.
     fn damaged_parts(&self, broker: Target<'_>) -> Call<Vec<Range<i64>>>;
 
     /// Bytes of another broker's log.
     fn read_log(&self, broker: Target<'_>, range: Range<i64>) -> Call<Bytes>;
 }
 
-pub(crate) fn account_of(keys: &BrokerConfig) -> Option<Credentials> {
-    let (key, secret) = own_account(keys)?;
+/// The credentials with which this broker signs its requests.
+pub(crate) fn account_of(config: &BrokerConfig) -> Option<Credentials> {
+    let (key, secret) = own_account(config)?;
     Some(Credentials::new(&key, &secret))
 }
 
 /// The client with which a broker calls name servers and other brokers.
-pub(crate) fn client_of(keys: &BrokerConfig) -> Result<Client, TlsError> {
+pub(crate) fn client_of(config: &BrokerConfig) -> Result<Client, TlsError> {
     Client::new(ClientConfig {
-        signer: account_of(keys).map(|account| Arc::new(account) as _),
-        tls: keys.client_tls(),
+        signer: account_of(config).map(|account| Arc::new(account) as _),
+        tls: config.client_tls(),
         ..ClientConfig::default()
     })
 }
 
-/// The optional fields of a member's report.
+/// The optional fields of a broker's heartbeat to the electing name servers.
 #[derive(Clone, Copy)]
 pub(crate) struct ReportExtras {
     pub(crate) name_server_count: usize,
     pub(crate) cannot_write: bool,
-    /// Only with `quickFailover`.
+    /// How long this broker may go without a heartbeat before it counts as failed. Set only with `quickFailover`.
     pub(crate) allowed_silence_ms: Option<i64>,
     pub(crate) vitals: Vitals,
 }
 
-/// A name server's answer to a member's report.
+/// A name server's answer to a heartbeat.
 pub(crate) struct ReportAnswer {
     pub(crate) header: ReportMemberResponse<'static>,
-    /// Only from the leader.
+    /// Present only if the name server is the Raft leader.
     pub(crate) verdict: Option<Verdict>,
 }
 
@@ -223,8 +235,9 @@ pub(crate) struct ReportAnswer {
 #[derive(Clone, Copy)]
 pub(crate) struct RegistrationExtras<'a> {
     pub(crate) fingerprint: &'a str,
+    /// The epoch in which this broker was elected master.
     pub(crate) master_epoch: Option<i64>,
     pub(crate) master_address: Option<&'a str>,
-    pub(crate) admits_anybody: bool,
+    pub(crate) allows_anonymous: bool,
     pub(crate) access_address: Option<&'a str>,
 }

@@ -1,4 +1,5 @@
-//! A request that is refused: its response code, the reason, and the kind of the reason.
+//! `Refusal`, the error type of request handlers: a response code and a remark for the client, with conversions from
+//! other errors.
 
 use std::borrow::Cow;
 use std::fmt::Display;
@@ -14,22 +15,22 @@ use minimq_protocol::refusal::RefusalKind;
 use minimq_store::{AppendError, Shut, Store, StoreError};
 use tokio::task::JoinError;
 
-/// Begins the remark for a request that was interrupted between its steps.
+/// Prefix of the remark for a request that failed after some of its steps had taken effect.
 pub(crate) const PARTLY_DONE: &str = "only a part of the request is done, so repeat it";
 
-/// A request that is not done: answered with this code and remark.
+/// An error response to a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Refusal {
     /// Response code.
     pub code: i32,
     /// The reason.
     pub remark: Cow<'static, str>,
-    /// For refusals that depend on the state of the broker and not on the request.
+    /// A machine-readable cause. Set if the broker's state caused the refusal, and not the request's content.
     pub kind: Option<RefusalKind>,
 }
 
 impl Refusal {
-    /// With any code.
+    /// Creates a refusal with the given response code.
     pub fn new(code: i32, remark: impl Into<Cow<'static, str>>) -> Self {
         Self {
             code,
@@ -38,7 +39,7 @@ impl Refusal {
         }
     }
 
-    /// With code 1, SYSTEM_ERROR.
+    /// Creates a refusal with code 1, SYSTEM_ERROR.
     pub fn error(remark: impl Into<Cow<'static, str>>) -> Self {
         Self::new(response::SYSTEM_ERROR, remark)
     }
@@ -48,33 +49,33 @@ impl Refusal {
         Self::error(format!("the body is not a query: {error}"))
     }
 
-    /// With code 17, TOPIC_NOT_EXIST.
+    /// Creates a refusal with code 17, TOPIC_NOT_EXIST.
     pub(crate) fn no_topic(topic: &str) -> Self {
         let remark = format!("topic[{topic}] not exist");
         Self::new(response::TOPIC_NOT_EXIST, remark)
     }
 
-    /// With code 14, SERVICE_NOT_AVAILABLE, after which producers try another broker.
+    /// Creates a refusal with code 14, SERVICE_NOT_AVAILABLE, after which producers try another broker.
     pub(crate) fn unavailable(kind: RefusalKind, why: impl Display) -> Self {
         Self::new(
             response::SERVICE_NOT_AVAILABLE,
             format!("service not available now. {why}"),
         )
-        .of_kind(kind)
+        .with_kind(kind)
     }
 
-    pub(crate) fn of_kind(self, kind: RefusalKind) -> Self {
+    pub(crate) fn with_kind(self, kind: RefusalKind) -> Self {
         Self {
             kind: Some(kind),
             ..self
         }
     }
 
-    /// For a record that the store did not take.
-    pub(crate) fn of_store(store: &Store, error: &AppendError) -> Self {
+    /// Converts a failed append. The kind comes from the reason for which the store's write gate is closed.
+    pub(crate) fn from_append_error(store: &Store, error: &AppendError) -> Self {
         let kind = match (error, store.log_store().gate().shut()) {
             (AppendError::Closed, _) => RefusalKind::Stopping,
-            // Only the role changes so quickly that the gate is open again.
+            // If the gate has already reopened, a role change closed it: no other cause ends that quickly.
             (AppendError::Refused(_), Some((Shut::Slave, _)) | None) => RefusalKind::NotMaster,
             (AppendError::Refused(_), Some((Shut::FewCopies, _))) => RefusalKind::TooFewInSync,
             (AppendError::Refused(_), Some((Shut::DiskFull, _))) => RefusalKind::DiskFull,
@@ -82,15 +83,16 @@ impl Refusal {
             (AppendError::NoNextFile(_), _) => {
                 let remark =
                     format!("create mapped file failed, server is busy or broken. ({error})");
-                return Self::error(remark).of_kind(RefusalKind::DiskFull);
+                return Self::error(remark).with_kind(RefusalKind::DiskFull);
             }
             _ => return Self::new(response::MESSAGE_ILLEGAL, error.to_string()),
         };
         Self::unavailable(kind, error)
     }
 
-    /// For a request whose earlier steps have taken effect. Its kind alone would say that nothing has changed.
-    pub(crate) fn after_a_part(self) -> Self {
+    /// Marks the request as partly applied. Without this prefix, the client would assume from the kind that nothing has
+    /// changed.
+    pub(crate) fn partly_applied(self) -> Self {
         if self.remark.starts_with(PARTLY_DONE) {
             return self;
         }
@@ -100,7 +102,7 @@ impl Refusal {
         }
     }
 
-    /// Whether a change of role or a stop is the reason, and no fault.
+    /// Whether the cause is a role change or a shutdown, as opposed to a failure.
     pub(crate) fn is_transient(&self) -> bool {
         matches!(
             self.kind,

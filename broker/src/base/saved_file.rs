@@ -1,4 +1,5 @@
-//! A file of `config/` that is written whole when its content has changed, one writer at a time.
+//! Reads and writes the files in the store's `config/` folder. A file is replaced atomically, with a backup, and only
+//! when its content has changed.
 
 use std::path::{Path, PathBuf};
 
@@ -15,8 +16,8 @@ pub(crate) struct SavedFile {
     written: Mutex<Vec<u8>, { rank::FILE }>,
 }
 
-/// Decodes a whole table. At `maxTopics` or `maxOffsets` it has more keys and values than a request may have. Each of them takes at
-/// least two bytes of the text, so that length is limit enough.
+/// Decodes a state table from JSON. A table near `maxTopics` or `maxOffsets` exceeds the limit of JSON nodes for
+/// requests, so the limit is raised to half the input length: each node takes at least two bytes.
 pub(crate) fn decode_table<T: FromValue>(json: &[u8]) -> Result<T, BodyError> {
     let limits = Limits {
         nodes: Limits::LARGE.nodes.max(json.len() / 2),
@@ -25,7 +26,7 @@ pub(crate) fn decode_table<T: FromValue>(json: &[u8]) -> Result<T, BodyError> {
     decode_with(json, limits)
 }
 
-/// Reads a file, or its backup if the file is damaged. `None` if neither exists.
+/// Reads a file, or its backup if the file is corrupt or missing. `None` if neither exists.
 pub(crate) fn read_saved<V, E: std::fmt::Display>(
     path: &Path,
     parse: impl FnMut(&[u8]) -> Result<V, E>,
@@ -47,7 +48,7 @@ impl SavedFile {
         }
     }
 
-    /// See [`read`].
+    /// Reads this file with `read_saved`.
     pub(crate) fn read<V, E: std::fmt::Display>(
         &self,
         parse: impl FnMut(&[u8]) -> Result<V, E>,

@@ -1,4 +1,4 @@
-//! Asks the name servers which broker sets there are.
+//! Queries the name servers for the existing broker sets (a master and its slaves).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,10 +11,10 @@ use minimq_protocol::body::BrokerData;
 use super::{Peers, Target, name_servers_of};
 use crate::config::BrokerConfig;
 
-/// By their names.
+/// Broker sets by name.
 type Sets = BTreeMap<String, BrokerData>;
 
-/// The sets that a caller means.
+/// Which broker sets a lookup returns.
 #[derive(Clone, Copy)]
 pub(crate) enum Scope {
     OwnSet,
@@ -27,12 +27,12 @@ pub(crate) struct SetLookup<'l> {
     pub(crate) peers: &'l dyn Peers,
     pub(crate) config: &'l BrokerConfig,
     pub(crate) scope: Scope,
-    /// For each name server.
+    /// Timeout of the request to each name server.
     pub(crate) timeout: Duration,
 }
 
 impl SetLookup<'_> {
-    /// All that any name server knows, this set included. It waits for each of them.
+    /// Waits for all name servers and returns the union of their answers, including this broker's own set.
     pub(crate) async fn known_anywhere(&self) -> Sets {
         let servers = name_servers_of(self.config);
         let answers = join_all(servers.iter().map(|server| self.ask(server))).await;
@@ -44,8 +44,8 @@ impl SetLookup<'_> {
         sets
     }
 
-    /// The other sets, from the first name server that knows this one. Any other name server has just started, and may know only
-    /// some. `None`: there is no such answer.
+    /// Returns all sets but this broker's own, from the first name server that lists this broker's set. A name server
+    /// that does not list it has just started, and its list may be incomplete. `None` if no name server qualifies.
     pub(crate) async fn others(&self) -> Option<Sets> {
         let servers = name_servers_of(self.config);
         let mut answers =
@@ -61,10 +61,10 @@ impl SetLookup<'_> {
     async fn ask(&self, server: &str) -> Sets {
         let answer = self.peers.broker_sets(Target::new(server, self.timeout));
         let mut sets = answer.await.unwrap_or_default();
-        let own = &self.config.broker;
+        let local = &self.config.broker;
         sets.retain(|name, set| match self.scope {
-            Scope::OwnSet => *name == own.broker_name,
-            Scope::OwnCluster => set.cluster.as_ref() == Some(&own.broker_cluster_name),
+            Scope::OwnSet => *name == local.broker_name,
+            Scope::OwnCluster => set.cluster.as_ref() == Some(&local.broker_cluster_name),
             Scope::AllClusters => true,
         });
         sets

@@ -1,4 +1,4 @@
-//! Starts and paces tasks.
+//! Helpers for background tasks: spawning, and sleeping until shutdown.
 
 use std::time::Duration;
 
@@ -10,8 +10,11 @@ pub(crate) fn spawn(task: impl Future<Output = ()> + Send + 'static) {
     tokio::spawn(task.boxed());
 }
 
-/// Waits out a pause. Returns `false` as soon as the broker stops.
-pub(crate) async fn runs_after(stopping: &CancellationToken, pause: Duration) -> bool {
-    let sleep = tokio::time::sleep(pause);
+/// Sleeps for `duration` and returns `true`. Returns `false` as soon as the broker stops.
+pub(crate) async fn sleep_unless_stopping(
+    stopping: &CancellationToken,
+    duration: Duration,
+) -> bool {
+    let sleep = tokio::time::sleep(duration);
     stopping.run_until_cancelled(sleep).await.is_some()
 }

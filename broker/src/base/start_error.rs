@@ -11,10 +11,10 @@ pub enum StartError {
     /// The store does not open.
     #[error("cannot open the store: {0}")]
     Store(#[from] StoreError),
-    /// A file of `config/` is damaged.
+    /// A file in the store's `config/` folder is corrupt.
     #[error("{0}")]
     State(#[from] AtomicFileError),
-    /// The files of access control are not in order.
+    /// The access-control files cannot be loaded.
     #[error("access control: {0}")]
     Access(#[from] AclFileError),
     /// A socket cannot be bound.
@@ -23,7 +23,7 @@ pub enum StartError {
     /// Settings contradict each other, or the machine does not support one.
     #[error("{0}")]
     Setting(String),
-    /// Certificates.
+    /// The TLS settings or certificates are invalid.
     #[error("TLS: {0}")]
     Tls(#[from] TlsError),
 }

@@ -1,4 +1,4 @@
-//! Time that is not the wall clock.
+//! The monotonic clock, which the deterministic simulation test can override.
 
 use std::time::Duration;
 

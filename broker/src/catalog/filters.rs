@@ -156,7 +156,7 @@ impl Catalog {
             })
             .await?;
         // A deployment whose proposal has failed leaves a module without an entry.
-        may_block(|| self.filters.delete(name, version)).map_err(Refusal::after_a_part)
+        may_block(|| self.filters.delete(name, version)).map_err(Refusal::partly_applied)
     }
 
     pub(crate) async fn attach_filter(

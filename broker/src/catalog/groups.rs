@@ -151,7 +151,7 @@ impl Catalog {
         // Another request may have created the group again just now.
         work.unapplied.insert(Kind::Group.key(group));
         may_block(|| self.metadata.delete_group(group, removes_offsets))
-            .map_err(Refusal::after_a_part)
+            .map_err(Refusal::partly_applied)
     }
 
     pub(crate) async fn set_mode(

@@ -81,7 +81,7 @@ impl Catalog {
         Ok((
             remark,
             may_block(|| self.metadata.set_topics(group_topics, requester.rights()))
-                .map_err(Refusal::after_a_part)?,
+                .map_err(Refusal::partly_applied)?,
         ))
     }
 

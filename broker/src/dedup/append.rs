@@ -148,7 +148,7 @@ impl Dedup {
         self.log.refuse_changes()?;
         let gate = self.store.log_store().gate();
         gate.check_journal()
-            .map_err(|error| Refusal::of_store(&self.store, &error))
+            .map_err(|error| Refusal::from_append_error(&self.store, &error))
     }
 
     /// A topic's window, if it has all messages that this master found in its log.

@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::base::boot_time;
-use crate::base::{Mutex, Registered};
+use crate::base::{Mutex, RegistrationAnswer};
 
 use super::status::Progress;
 
@@ -123,7 +123,11 @@ impl Master {
 
     /// Reads the master's addresses from a name server's answer to a registration. Ignores an answer that still names
     /// this broker (`local_address`).
-    pub(crate) fn update_from_registration(&self, answer: &Registered, local_address: &str) {
+    pub(crate) fn update_from_registration(
+        &self,
+        answer: &RegistrationAnswer,
+        local_address: &str,
+    ) {
         let non_empty =
             |address: Option<&str>| address.filter(|a| !a.is_empty()).map(str::to_owned);
         let log = self
@@ -231,11 +235,11 @@ impl Master {
 mod tests {
     use super::*;
 
-    fn answer(log: &str, clients: &str) -> Registered {
-        Registered {
+    fn answer(log: &str, clients: &str) -> RegistrationAnswer {
+        RegistrationAnswer {
             ha_server_addr: Some(log.to_owned()),
             master_addr: Some(clients.to_owned()),
-            ..Registered::default()
+            ..RegistrationAnswer::default()
         }
     }
 
@@ -250,11 +254,11 @@ mod tests {
         let told = Master::new(None);
         assert_eq!(told.places(), None);
         assert!(*told.watch_unreachable().borrow());
-        told.update_from_registration(&Registered::default(), "own:1");
+        told.update_from_registration(&RegistrationAnswer::default(), "own:1");
         assert_eq!(told.places(), None, "they know none yet");
         told.update_from_registration(&answer("m:2", "m:1"), "own:1");
         assert_eq!(told.places(), places("m:2", "m:1"));
-        told.update_from_registration(&Registered::default(), "own:1");
+        told.update_from_registration(&RegistrationAnswer::default(), "own:1");
         assert_eq!(told.places(), places("m:2", "m:1"), "it may come back");
         assert!(!*told.watch_unreachable().borrow());
         told.set_replication_error(Some("it does not answer".to_owned()));

@@ -242,5 +242,5 @@ fn code_to_result(code: i32, required: DurabilityWait) -> Result<(), Refusal> {
     let remark = format!(
         "the master has made the change, but {reason}: the change is lost if the master is lost now"
     );
-    Err(Refusal::new(code, remark).of_kind(kind))
+    Err(Refusal::new(code, remark).with_kind(kind))
 }

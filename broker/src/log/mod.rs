@@ -133,7 +133,7 @@ impl Log {
         if self.config.get().is_slave() {
             return Err(Refusal::error(
                 "Can't modify topic or subscription group from slave broker, please execute it from master broker.",
-            ).of_kind(RefusalKind::NotMaster));
+            ).with_kind(RefusalKind::NotMaster));
         }
         Ok(())
     }
@@ -142,9 +142,10 @@ impl Log {
     /// journal.
     pub(crate) fn refuse_changes(&self) -> Result<(), Refusal> {
         match self.store.log_store().gate().shut() {
-            Some((Shut::Slave | Shut::FewCopies, why)) => {
-                Err(Refusal::of_store(&self.store, &AppendError::Refused(why)))
-            }
+            Some((Shut::Slave | Shut::FewCopies, why)) => Err(Refusal::from_append_error(
+                &self.store,
+                &AppendError::Refused(why),
+            )),
             _ => Ok(()),
         }
     }
@@ -153,7 +154,7 @@ impl Log {
     pub(crate) fn refuse_messages(&self) -> Result<(), Refusal> {
         let gate = self.store.log_store().gate();
         gate.check()
-            .map_err(|error| Refusal::of_store(&self.store, &error))
+            .map_err(|error| Refusal::from_append_error(&self.store, &error))
     }
 
     /// Whether this master may have lost the end of its log in a power cut, and has to copy it back from its slaves

@@ -20,7 +20,7 @@ pub(super) fn check_queue(topic: &TopicConfig, queue_id: i32) -> Result<(), Refu
     let why = format!(
         "topic {topic} has no writable queue {queue_id}: see `mqadmin topic describe {topic}`"
     );
-    Err(Refusal::new(response::NO_PERMISSION, why).of_kind(RefusalKind::StaleRoute))
+    Err(Refusal::new(response::NO_PERMISSION, why).with_kind(RefusalKind::StaleRoute))
 }
 
 /// An SDK knows only a limit for its bodies. It cannot know what the proxy adds to each.
@@ -34,7 +34,7 @@ pub(super) fn check_bodies(is_batch: bool, body: &[u8], limit: usize) -> Result<
     let why = format!(
         "the bodies of one send have at most {limit} bytes together (maxMessageSize of the broker)"
     );
-    Err(Refusal::new(response::MESSAGE_ILLEGAL, why).of_kind(RefusalKind::BodyTooLarge))
+    Err(Refusal::new(response::MESSAGE_ILLEGAL, why).with_kind(RefusalKind::BodyTooLarge))
 }
 
 /// Refuses a send unless each of its messages has the type of the attribute `message.type`.
@@ -66,7 +66,7 @@ pub(super) fn check_type(
         "topic {topic} takes only messages of type {wanted}, not {}: use another topic, or `mqadmin topic alter {topic} --set message.type=MIXED`",
         wrong.name()
     );
-    Err(Refusal::new(response::MESSAGE_ILLEGAL, why).of_kind(RefusalKind::WrongMessageType))
+    Err(Refusal::new(response::MESSAGE_ILLEGAL, why).with_kind(RefusalKind::WrongMessageType))
 }
 
 /// A message with the marks of several types has the last of them.

@@ -192,7 +192,7 @@ impl Exceeded {
             meter.limit(),
             self.wait_ms()
         );
-        Refusal::new(response::FLOW_CONTROL, remark).of_kind(RefusalKind::Quota)
+        Refusal::new(response::FLOW_CONTROL, remark).with_kind(RefusalKind::Quota)
     }
 }
 

@@ -28,8 +28,8 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::base::{
-    Call, Identity, PeerError, Peers, Registered, RegistrationExtras, Target, Timings, in_thread,
-    name_servers_of,
+    Call, Identity, PeerError, Peers, RegistrationAnswer, RegistrationExtras, Target, Timings,
+    in_thread, name_servers_of,
 };
 use crate::clients::FilterServerRegistry;
 use crate::config::BrokerConfig;
@@ -337,7 +337,7 @@ impl Registrar {
         } else if let Some(ordered) = &answer.ordered {
             self.apply_ordered_topics(topic.as_deref(), ordered);
         }
-        let accepts_single_topic = answer.takes_parts;
+        let accepts_single_topic = answer.accepts_incremental;
         CallOutcome::Answered {
             accepts_single_topic,
         }
@@ -407,7 +407,7 @@ impl Registrar {
         }
     }
 
-    fn register(&self, server: &str, body: Body) -> Call<Registered> {
+    fn register(&self, server: &str, body: Body) -> Call<RegistrationAnswer> {
         let identity = &self.identity;
         let address = self.identity.address_in_routes(&self.config.get());
         let header = RegisterBrokerRequest {
@@ -426,7 +426,7 @@ impl Registrar {
             fingerprint: &identity.fingerprint,
             master_epoch,
             master_address: config.store.master_address.as_deref(),
-            admits_anybody: config.admits_anybody(),
+            allows_anonymous: config.admits_anybody(),
             access_address: config
                 .server
                 .access_address

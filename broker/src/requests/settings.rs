@@ -150,7 +150,7 @@ impl SettingChange {
         let catalog = &broker.catalog;
         let after = |change| PendingResponse::after(change, answer.clone());
         // These limit the threads that wait for filter servers.
-        let turns = broker.peer_turns.of(Peer::FilterServers);
+        let turns = broker.peer_turns.semaphore(Peer::FilterServers);
         Ok(match self {
             Self::Topics { topics, sets } => {
                 let (remark, change) = catalog.set_topics(topics, sets, sender).await?;

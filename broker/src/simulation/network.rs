@@ -30,8 +30,8 @@ use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
 use tokio::runtime::Handle;
 
 use crate::base::{
-    Call, LogStream, MasterTable, PeerError, Peers, Registered, RegistrationExtras, ReportAnswer,
-    ReportExtras, Target, TopicReader, TopicReaders,
+    Call, LogStream, MasterTable, PeerError, Peers, RegistrationAnswer, RegistrationExtras,
+    ReportAnswer, ReportExtras, Target, TopicReader, TopicReaders,
 };
 use crate::config::BrokerConfig;
 use crate::log::records::read_bytes;
@@ -367,15 +367,15 @@ impl Peers for SimulatedPeers {
         _: &RegisterBrokerRequest<'_>,
         _: RegistrationExtras<'_>,
         _: Bytes,
-    ) -> Call<Registered> {
+    ) -> Call<RegistrationAnswer> {
         let master = self.scenario.first_node;
         let is_configured_slave = self.scenario.roles != Roles::Elected && self.own != master;
-        self.ask_name_servers(|network| Registered {
+        self.ask_name_servers(|network| RegistrationAnswer {
             has_catalog: network.leader.has_catalog(),
-            takes_parts: true,
+            accepts_incremental: true,
             master_addr: is_configured_slave.then(|| format!("broker:{master}")),
             ha_server_addr: is_configured_slave.then(|| format!("log:{master}")),
-            ..Registered::default()
+            ..RegistrationAnswer::default()
         })
     }
 

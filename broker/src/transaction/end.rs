@@ -104,7 +104,7 @@ fn plan(
     if config.is_slave() {
         let remark = "Message store is slave mode, so end transaction is forbidden. ";
         return Err(
-            Refusal::new(response::SLAVE_NOT_AVAILABLE, remark).of_kind(RefusalKind::NotMaster)
+            Refusal::new(response::SLAVE_NOT_AVAILABLE, remark).with_kind(RefusalKind::NotMaster)
         );
     }
     let commit = match header.commit_or_rollback {

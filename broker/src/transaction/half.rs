@@ -164,7 +164,7 @@ impl Transactions {
         let outcome = self.log.append_copies_as(room, &mut writer, &[copy])?.pop();
         outcome
             .unwrap_or(Err(AppendError::Closed))
-            .map_err(|error| Refusal::of_store(&self.store, &error))
+            .map_err(|error| Refusal::from_append_error(&self.store, &error))
     }
 
     /// Rolls back a transaction whose topic was deleted.
@@ -178,7 +178,7 @@ impl Transactions {
             return Ok(());
         }
         if let Some(Err(error)) = self.log.append_copies_as(room, &mut writer, &[op])?.first() {
-            return Err(Refusal::of_store(&self.store, error));
+            return Err(Refusal::from_append_error(&self.store, error));
         }
         drop(writer);
         ended(self, half, Ending::Rollback);

@@ -123,7 +123,7 @@ impl Waiting {
         for (PendingCopy { timer, .. }, outcome) in pending.iter().zip(&outcomes) {
             match outcome
                 .as_ref()
-                .map_err(|error| Refusal::of_store(&self.store, error))
+                .map_err(|error| Refusal::from_append_error(&self.store, error))
             {
                 Ok(_) if target == CopyTarget::Topic => self.count_delivery(level, timer, now_ms),
                 Ok(_) => {}

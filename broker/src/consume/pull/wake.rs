@@ -8,7 +8,7 @@ use minimq_protocol::code::response;
 use minimq_store::Blocking;
 use tokio::time::Instant;
 
-use crate::base::runs_after;
+use crate::base::sleep_unless_stopping;
 use crate::config::BrokerConfig;
 
 use super::Pulls;
@@ -77,7 +77,7 @@ impl Pulls {
 
     /// Answers pulls at their timeout. Ends when the broker stops.
     pub(crate) async fn answer_due_pulls(self: Arc<Self>) {
-        while runs_after(&self.stopping, TIMEOUT_CHECK_INTERVAL).await {
+        while sleep_unless_stopping(&self.stopping, TIMEOUT_CHECK_INTERVAL).await {
             let end = |topic: &str, queue_id| self.readable_end(topic, queue_id);
             let due = self.held.take_due(Instant::now(), end);
             for poll in due {

@@ -113,7 +113,7 @@ impl Replication {
                 "the master has made the change, but a failover may undo it, so repeat it later: {}",
                 cause.remark
             );
-            Refusal::new(cause.code, remark).of_kind(RefusalKind::Unconfirmed)
+            Refusal::new(cause.code, remark).with_kind(RefusalKind::Unconfirmed)
         })
     }
 

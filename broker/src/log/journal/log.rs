@@ -289,7 +289,7 @@ impl JournalLog for StoreLog {
             )
         };
         let stored = append_and_dispatch(&self.store, Author::Journal { deletes }, message);
-        let stored = stored.map_err(|error| Refusal::of_store(&self.store, &error))?;
+        let stored = stored.map_err(|error| Refusal::from_append_error(&self.store, &error))?;
         Ok(stored.physical_offset.get()..stored.end().get())
     }
 

@@ -74,7 +74,7 @@ impl<L: JournalLog> Journal<L> {
         let remark = format!(
             "a snapshot of the tables takes {needed} bytes, and the disk has room for {room}: free some space"
         );
-        Err(Refusal::error(remark).of_kind(RefusalKind::DiskFull))
+        Err(Refusal::error(remark).with_kind(RefusalKind::DiskFull))
     }
 
     fn table_items(&self) -> impl Iterator<Item = Vec<Change>> {

@@ -80,7 +80,7 @@ impl<L: JournalLog> Writer<'_, L> {
         }
         let before = self.end();
         match self.pack(RecordKind::Changes, changes, true) {
-            Err(refusal) if self.end() > before => Err(refusal.after_a_part()),
+            Err(refusal) if self.end() > before => Err(refusal.partly_applied()),
             written => written.map(drop),
         }
     }

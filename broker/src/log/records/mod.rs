@@ -89,7 +89,7 @@ pub(crate) fn illegal_message(config: &BrokerConfig) -> Refusal {
 
 /// Code and remark for a message that was not stored. The remark ends with the real cause.
 pub(crate) fn append_refusal(store: &Store, config: &BrokerConfig, error: &AppendError) -> Refusal {
-    let refusal = Refusal::of_store(store, error);
+    let refusal = Refusal::from_append_error(store, error);
     match refusal.code {
         response::MESSAGE_ILLEGAL => Refusal::new(
             refusal.code,

@@ -227,7 +227,7 @@ impl RequestContext<'_, '_> {
         let responder = self.later_audited(&request);
         let broker = self.broker.clone();
         spawn(async move {
-            let Ok(_turn) = broker.peer_turns.of(peer).acquire_owned().await else {
+            let Ok(_turn) = broker.peer_turns.semaphore(peer).acquire_owned().await else {
                 return;
             };
             let handled = work(&broker, &request).await;

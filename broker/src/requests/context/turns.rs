@@ -11,7 +11,7 @@ use crate::services::Broker;
 
 pub(super) fn turns_for(broker: &Broker, command: &Command) -> Arc<Semaphore> {
     match awaited_peer(broker, command) {
-        Some(peer) => broker.peer_turns.of(peer),
+        Some(peer) => broker.peer_turns.semaphore(peer),
         None => broker.admin_permits.clone(),
     }
 }

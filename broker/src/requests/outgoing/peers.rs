@@ -35,8 +35,8 @@ use minimq_remoting::internal::{NameServers, local_address};
 use tokio::net::TcpStream;
 
 use crate::base::{
-    Call, LogStream, MasterTable, PeerError, Peers, Registered, RegistrationExtras, ReportAnswer,
-    ReportExtras, Target, TopicReader, TopicReaders,
+    Call, LogStream, MasterTable, PeerError, Peers, RegistrationAnswer, RegistrationExtras,
+    ReportAnswer, ReportExtras, Target, TopicReader, TopicReaders,
 };
 use crate::config::BrokerConfig;
 
@@ -164,7 +164,7 @@ impl Peers for RemotePeers {
         header: &RegisterBrokerRequest<'_>,
         extras: RegistrationExtras<'_>,
         topics: Bytes,
-    ) -> Call<Registered> {
+    ) -> Call<RegistrationAnswer> {
         let mut request = Command::request_with(request::REGISTER_BROKER, header)
             .with_ext(TAKES_PARTS, "?")
             .with_ext(FINGERPRINT_FIELD, extras.fingerprint)
@@ -172,7 +172,7 @@ impl Peers for RemotePeers {
         if let Some(address) = extras.master_address {
             request.ext.push(MASTER_ADDRESS_FIELD, address);
         }
-        if extras.admits_anybody {
+        if extras.allows_anonymous {
             request.ext.push(ADMITS_ANYBODY_FIELD, "true");
         }
         if let Some(address) = extras.access_address {
@@ -186,10 +186,10 @@ impl Peers for RemotePeers {
             let header = answer
                 .header::<RegisterBrokerResponse<'_>>()
                 .unwrap_or_default();
-            Ok(Registered {
+            Ok(RegistrationAnswer {
                 refusal: (answer.code != response::SUCCESS)
                     .then(|| (answer.code, answer.remark().to_owned())),
-                takes_parts: answer.ext.get(TAKES_PARTS).is_some(),
+                accepts_incremental: answer.ext.get(TAKES_PARTS).is_some(),
                 replaced_master: answer.ext.get(REPLACED_MASTER).map(str::to_owned),
                 master_addr: header.master_addr.map(str::to_owned),
                 ha_server_addr: header.ha_server_addr.map(str::to_owned),
