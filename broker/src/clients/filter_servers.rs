@@ -1,4 +1,6 @@
-//! The table of filter servers.
+//! The registry of the filter servers that are connected to this broker. A filter server is a separate process that
+//! filters messages for consumers. A "runner" is a filter server that can run deployed filters: modules that users have
+//! uploaded to the broker.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -9,22 +11,21 @@ use tokio::time::Instant;
 
 use crate::base::{Mutex, Refusal};
 
-/// Filter servers at most.
-const LIMIT: usize = 1024;
-/// A server that has not answered runs filters only if no other one can, for this long.
-const AVOIDED: Duration = Duration::from_secs(30);
+const MAX_FILTER_SERVERS: usize = 1024;
+/// After a server fails to answer, other servers are preferred for this long.
+const FAILURE_PENALTY: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]
 struct Entry {
     connection: Connection,
     rights: Rights,
     address: String,
-    seen: Instant,
-    /// Whether it runs deployed filters.
+    last_registered: Instant,
+    /// Whether the server can run deployed filters.
     runs_deployed: bool,
-    /// When it has last failed to answer.
-    failed: Option<Instant>,
-    /// The hashes of the modules that it has compiled or refused.
+    /// When the server last failed to answer.
+    last_failure: Option<Instant>,
+    /// The hashes of the modules that the server has compiled or rejected.
     finished_modules: BTreeSet<String>,
 }
 
@@ -35,7 +36,7 @@ pub struct FilterServerRegistry {
 }
 
 impl FilterServerRegistry {
-    /// Their addresses, each once.
+    /// The addresses of all filter servers, without duplicates.
     pub fn addresses(&self) -> Vec<String> {
         let mut addresses: Vec<String> = Vec::new();
         for entry in self.entries.lock().iter() {
@@ -46,15 +47,15 @@ impl FilterServerRegistry {
         addresses
     }
 
-    /// The connections of those that run deployed filters.
+    /// The connections of the servers that run deployed filters.
     pub(crate) fn runners(&self) -> Vec<Connection> {
         let entries = self.entries.lock();
         let runners = entries.iter().filter(|entry| entry.runs_deployed);
         runners.map(|entry| entry.connection.clone()).collect()
     }
 
-    /// The connections of those whose account may no longer register.
-    pub(crate) fn without_right(&self) -> Vec<Connection> {
+    /// The connections of the servers whose account has lost the right to register.
+    pub(crate) fn unauthorized(&self) -> Vec<Connection> {
         let entries = self.entries.lock();
         let refused = entries
             .iter()
@@ -62,22 +63,27 @@ impl FilterServerRegistry {
         refused.map(|entry| entry.connection.clone()).collect()
     }
 
-    /// One of them. The same `turn` gives the same one while they all answer.
-    pub(crate) fn runner(&self, turn: usize) -> Option<Connection> {
+    /// Picks a runner, avoiding those that failed recently. The same `affinity` picks the same runner as long as none
+    /// fails.
+    pub(crate) fn runner(&self, affinity: usize) -> Option<Connection> {
         let entries = self.entries.lock();
-        let (before, from) = entries.split_at(turn.checked_rem(entries.len())?);
+        let (before, from) = entries.split_at(affinity.checked_rem(entries.len())?);
         let runners = from
             .iter()
             .chain(before)
             .filter(|entry| entry.runs_deployed);
-        let best = runners.min_by_key(|entry| entry.failed.filter(|at| at.elapsed() < AVOIDED));
+        let best = runners.min_by_key(|entry| {
+            entry
+                .last_failure
+                .filter(|at| at.elapsed() < FAILURE_PENALTY)
+        });
         Some(best?.connection.clone())
     }
 
-    pub(crate) fn has_failed(&self, connection: &Connection) {
+    pub(crate) fn record_failure(&self, connection: &Connection) {
         for entry in self.entries.lock().iter_mut() {
             if entry.connection.id() == connection.id() {
-                entry.failed = Some(Instant::now());
+                entry.last_failure = Some(Instant::now());
             }
         }
     }
@@ -98,7 +104,8 @@ impl FilterServerRegistry {
         }
     }
 
-    /// Forgets all other modules, which may drop out of the servers' caches.
+    /// Forgets the compile status of modules that are not in `hashes`, since the servers may evict them from their
+    /// caches.
     pub(crate) fn retain_modules(&self, hashes: &[String]) {
         for entry in self.entries.lock().iter_mut() {
             entry.finished_modules.retain(|hash| hashes.contains(hash));
@@ -130,27 +137,27 @@ impl FilterServerRegistry {
             .iter_mut()
             .find(|entry| entry.connection.id() == connection.id())
         {
-            entry.seen = Instant::now();
+            entry.last_registered = Instant::now();
             return Ok(false);
         }
-        if entries.len() >= LIMIT {
+        if entries.len() >= MAX_FILTER_SERVERS {
             return Err(Refusal::error(format!(
-                "{LIMIT} filter servers are registered, no more are allowed"
+                "{MAX_FILTER_SERVERS} filter servers are registered, no more are allowed"
             )));
         }
         entries.push(Entry {
             connection: connection.clone(),
             rights: rights.clone(),
             address: address.to_owned(),
-            seen: Instant::now(),
+            last_registered: Instant::now(),
             runs_deployed,
-            failed: None,
+            last_failure: None,
             finished_modules: BTreeSet::new(),
         });
         Ok(true)
     }
 
-    /// Removes the entry of a connection; its address if there was one.
+    /// Removes the server on this connection, if any, and returns its address.
     pub fn connection_closed(&self, connection: &Connection) -> Option<String> {
         let mut entries = self.entries.lock();
         let at = entries
@@ -159,10 +166,11 @@ impl FilterServerRegistry {
         Some(entries.remove(at).address)
     }
 
-    /// Removes those that have not registered for `expiry`. Their connections must be closed.
+    /// Removes the servers that have not registered for `expiry`, and returns their connections and addresses. The
+    /// caller must close the connections.
     pub(crate) fn expire(&self, expiry: Duration) -> Vec<(Connection, String)> {
         let mut entries = self.entries.lock();
-        let gone = entries.extract_if(.., |entry| entry.seen.elapsed() > expiry);
+        let gone = entries.extract_if(.., |entry| entry.last_registered.elapsed() > expiry);
         gone.map(|entry| (entry.connection, entry.address))
             .collect()
     }

@@ -1,4 +1,4 @@
-//! Limits the memory of requests that wait: `maxPendingRequestBytes`.
+//! Limits the total memory of requests that wait at the broker, such as long polls, to `maxPendingRequestBytes`.
 
 use std::sync::{Arc, Weak};
 
@@ -9,23 +9,26 @@ use crate::base::{HashMap, Mutex, Refusal};
 use crate::config::BrokerConfig;
 use crate::selector::PullFilter;
 
-/// Requests up to this size are limited by their number only. So large ones do not shut out consumers and operators.
-const SMALL: usize = 2 << 10;
+/// Requests up to this size are exempt from the byte limit, and limited only in number. So large requests cannot lock
+/// out consumers and operators.
+const MAX_EXEMPT_BYTES: usize = 2 << 10;
 
-/// A request counts until this is dropped.
+/// A guard that counts a request's bytes against the limit until it is dropped.
 #[derive(Default)]
 pub(crate) struct Admission(Option<Arc<Charge>>);
 
 #[derive(Default)]
 pub(crate) struct PendingRequests {
     bytes: ByteCount,
-    /// By the address of the selector. The requests with one text share it, so it counts once.
+    /// The bytes charged for each compiled SQL selector, keyed by its memory address. Requests with the same expression
+    /// share one selector, which is charged once.
     selectors: Mutex<HashMap<usize, Weak<Charge>>>,
 }
 
 impl PendingRequests {
+    /// Reserves `bytes` for a request, or refuses it with `SYSTEM_BUSY`.
     pub(crate) fn admit(&self, bytes: usize, config: &BrokerConfig) -> Result<Admission, Refusal> {
-        if bytes <= SMALL {
+        if bytes <= MAX_EXEMPT_BYTES {
             return Ok(Admission::default());
         }
         let limit = config.max_pending_request_bytes.0;
@@ -39,7 +42,7 @@ impl PendingRequests {
         Err(Refusal::new(response::SYSTEM_BUSY, why))
     }
 
-    /// For a request that keeps the filter which it has brought along.
+    /// Reserves the memory of a filter that came with a request and stays allocated while the request waits.
     pub(crate) fn admit_filter(
         &self,
         filter: &PullFilter,
@@ -49,7 +52,7 @@ impl PendingRequests {
             PullFilter::Tags(codes) => {
                 return self.admit(codes.capacity() * size_of::<i32>(), config);
             }
-            PullFilter::Sql(selector) if selector.bytes > SMALL => selector,
+            PullFilter::Sql(selector) if selector.bytes > MAX_EXEMPT_BYTES => selector,
             PullFilter::Sql(_) | PullFilter::All => return Ok(Admission::default()),
         };
         let address = Arc::as_ptr(selector).addr();

@@ -1,4 +1,6 @@
-//! The tables of producers and consumers. Callers pass the time and the connections in, and get back what has changed.
+//! The registry of connected producers and consumers, built from their heartbeats: group members and subscriptions. It
+//! does no I/O: callers pass in the time and the connections, and act on the changes that are returned. Maps with a
+//! `u64` key are keyed by connection id.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -21,8 +23,8 @@ use super::subscription::{ENTRY_BYTES, Subscription};
 
 /// A client without a heartbeat for this time is removed, ms.
 const EXPIRY_MS: i64 = 120_000;
-/// So many topics are named in which a member differs from its group.
-const MOST_DIFFERING: usize = 16;
+/// Maximum number of topics that are reported for a member whose subscriptions differ from its group's.
+const MAX_DIFFERING_TOPICS: usize = 16;
 
 /// One client's connection in a group.
 #[derive(Debug, Clone)]
@@ -43,9 +45,10 @@ pub struct Member {
     pub seen_ms: i64,
     /// The rights of the account that has signed that heartbeat.
     pub(crate) rights: Rights,
-    /// False for an SDK client to which its proxy has no stream.
-    pub(crate) takes_questions: bool,
-    /// The topics that it subscribes in this group.
+    /// Whether the broker can send requests to the client. False for a gRPC client to which its proxy has no open
+    /// stream.
+    pub(crate) accepts_requests: bool,
+    /// The topics to which the client subscribes in this group.
     pub(crate) topics: Arc<[MemberTopic]>,
 }
 
@@ -75,15 +78,15 @@ impl MemberTopic {
 
 impl Member {
     fn topic(&self, name: &str) -> Option<&MemberTopic> {
-        self.topics.iter().find(|own| own.name == name)
+        self.topics.iter().find(|topic| topic.name == name)
     }
 
     fn is_behind_proxy(&self) -> bool {
         self.address != self.connection.peer()
     }
 
-    /// A client of several proxies is a member through each of them. This keeps its newest entry.
-    pub(crate) fn each_once(mut members: Vec<Self>) -> Vec<Self> {
+    /// Removes duplicates. A client that uses several proxies has one entry for each; only the newest is kept.
+    pub(crate) fn deduplicated(mut members: Vec<Self>) -> Vec<Self> {
         members.sort_by(|a, b| (&a.client_id, b.seen_ms).cmp(&(&b.client_id, a.seen_ms)));
         members.dedup_by(|a, b| {
             a.client_id == b.client_id
@@ -102,10 +105,10 @@ struct ConsumerGroup {
     from_where: Option<ConsumeFromWhere>,
     subscriptions: BTreeMap<String, Arc<Subscription>>,
     members: HashMap<u64, Member>,
-    /// What the list of topics of each member counts.
+    /// The memory charged for each member's list of topics.
     topic_lists: HashMap<u64, Charge>,
     /// Topic → queue → the offset at which its member started, for queues that had no stored offset then.
-    begun: HashMap<String, BTreeMap<i32, i64>>,
+    start_offsets: HashMap<String, BTreeMap<i32, i64>>,
 }
 
 /// A consumer group as it is now.
@@ -129,12 +132,13 @@ struct Tables {
     producers: HashMap<String, HashMap<u64, Member>>,
     /// Client id → the producer that gets the replies for it.
     producer_clients: HashMap<Arc<str>, Member>,
-    /// Client id → the connection of its last request for a reply, and the reverse. A client may ask before its first heartbeat.
-    askers: HashMap<Arc<str>, Connection>,
-    asker_of: HashMap<u64, Arc<str>>,
+    /// For request-reply messaging: client id → the connection on which it sent a request, and the reverse map. Needed
+    /// because a client may send a request before its first heartbeat.
+    requesters: HashMap<Arc<str>, Connection>,
+    requester_by_connection: HashMap<u64, Arc<str>>,
     /// Connection → its groups.
     groups_of: HashMap<u64, HashMap<String, Charge>>,
-    /// What counts to `maxSubscriptionBytes`.
+    /// The memory in use, limited by `maxSubscriptionBytes`.
     bytes: ByteCount,
 }
 
@@ -143,7 +147,8 @@ struct Tables {
 pub struct Changed {
     /// Members or topics have changed, so the group must be notified.
     pub membership: bool,
-    /// The member is new or subscribes otherwise than before, and differs from another one. If the others disagree already, it may be false.
+    /// The member is new or has changed its subscriptions, and they differ from another member's. May be false if the
+    /// other members already disagree.
     pub mixed: bool,
     /// The same client id is alive on another address.
     pub duplicate_id: bool,
@@ -156,7 +161,8 @@ pub struct ClientRegistry {
 }
 
 impl ClientRegistry {
-    /// Refuses a heartbeat that would take the tables over the limit. One that adds nothing always passes.
+    /// Refuses a heartbeat that would take the registry's memory over `limit` bytes. A heartbeat that adds nothing
+    /// always passes.
     pub(crate) fn check_room(
         &self,
         data: &HeartbeatData,
@@ -165,8 +171,14 @@ impl ClientRegistry {
     ) -> Result<(), Refusal> {
         let tables = self.tables.read();
         let joined = tables.groups_of.get(&connection);
-        let producers = data.producer_data_set.iter().map(|one| &one.group_name);
-        let consumers = data.consumer_data_set.iter().map(|one| &one.group_name);
+        let producers = data
+            .producer_data_set
+            .iter()
+            .map(|producer| &producer.group_name);
+        let consumers = data
+            .consumer_data_set
+            .iter()
+            .map(|consumer| &consumer.group_name);
         let is_new = |group: &&String| {
             !group.is_empty() && joined.is_none_or(|joined| !joined.contains_key(*group))
         };
@@ -179,13 +191,13 @@ impl ClientRegistry {
             let group = tables.consumers.get(&consumer.group_name);
             let listed = group.and_then(|group| group.topic_lists.get(&connection));
             added += topic_list_bytes(consumer).saturating_sub(listed.map_or(0, Charge::bytes));
-            for wanted in &consumer.subscription_data_set {
-                added += match group.and_then(|group| group.subscriptions.get(&wanted.topic)) {
-                    Some(known) if known.data.sub_version >= wanted.sub_version => 0,
+            for requested in &consumer.subscription_data_set {
+                added += match group.and_then(|group| group.subscriptions.get(&requested.topic)) {
+                    Some(known) if known.data.sub_version >= requested.sub_version => 0,
                     Some(known) => {
-                        Subscription::bytes_for(wanted).saturating_sub(known.charge.bytes())
+                        Subscription::bytes_for(requested).saturating_sub(known.charge.bytes())
                     }
-                    None => Subscription::bytes_for(wanted),
+                    None => Subscription::bytes_for(requested),
                 };
             }
         }
@@ -197,7 +209,7 @@ impl ClientRegistry {
         )))
     }
 
-    /// One consumer group of a heartbeat.
+    /// Adds or refreshes a consumer group's member from a heartbeat, and updates the group's subscriptions.
     pub fn register_consumer(&self, data: &ConsumerData, member: Member) -> Changed {
         let mut tables = self.tables.write();
         let id = member.connection.id();
@@ -213,11 +225,11 @@ impl ClientRegistry {
             && group.members.values().any(|other| {
                 other.client_id == member.client_id && other.address.ip() != member.address.ip()
             });
-        let is_news = group
+        let topics_changed = group
             .members
             .get(&id)
             .is_none_or(|before| before.topics != member.topics);
-        changed.mixed = is_news && group.disagrees_with(&member);
+        changed.mixed = topics_changed && group.disagrees_with(&member);
         changed.membership = group.members.insert(id, member).is_none();
         group
             .topic_lists
@@ -226,27 +238,27 @@ impl ClientRegistry {
         let topics: HashSet<&String> = data
             .subscription_data_set
             .iter()
-            .map(|one| &one.topic)
+            .map(|subscription| &subscription.topic)
             .collect();
-        for wanted in &data.subscription_data_set {
-            match group.subscriptions.get(&wanted.topic) {
-                Some(known) if known.data.sub_version >= wanted.sub_version => {}
+        for requested in &data.subscription_data_set {
+            match group.subscriptions.get(&requested.topic) {
+                Some(known) if known.data.sub_version >= requested.sub_version => {}
                 known => {
                     changed.membership |= known.is_none();
-                    let subscription = Arc::new(Subscription::new(wanted.clone(), &bytes));
+                    let subscription = Arc::new(Subscription::new(requested.clone(), &bytes));
                     if subscription.filter.is_none() {
                         let why = subscription.compile().err();
                         tracing::warn!(
                             group = data.group_name,
-                            topic = wanted.topic,
-                            expression = format!("{:.200}", wanted.sub_string),
+                            topic = requested.topic,
+                            expression = format!("{:.200}", requested.sub_string),
                             why,
                             "the subscription's expression is wrong: its pulls are refused until it is mended"
                         );
                     }
                     group
                         .subscriptions
-                        .insert(wanted.topic.clone(), subscription);
+                        .insert(requested.topic.clone(), subscription);
                 }
             }
         }
@@ -257,12 +269,12 @@ impl ClientRegistry {
         changed.membership |= group.subscriptions.len() != before;
         let subscriptions = &group.subscriptions;
         group
-            .begun
+            .start_offsets
             .retain(|topic, _| subscriptions.contains_key(topic));
         changed
     }
 
-    /// One producer group of a heartbeat.
+    /// Adds or refreshes a producer group's member from a heartbeat.
     pub fn register_producer(&self, group: &str, member: Member) {
         let mut tables = self.tables.write();
         let id = member.connection.id();
@@ -298,7 +310,7 @@ impl ClientRegistry {
     /// Removes a closed connection from all groups. Returns the consumer groups that it belonged to.
     pub fn connection_closed(&self, connection: &Connection) -> Vec<String> {
         let mut tables = self.tables.write();
-        tables.forget_asker(connection.id());
+        tables.forget_requester(connection.id());
         let groups = tables
             .groups_of
             .remove(&connection.id())
@@ -317,14 +329,14 @@ impl ClientRegistry {
     pub fn expire(&self, now_ms: i64) -> Vec<Connection> {
         let mut tables = self.tables.write();
         let mut silent: Vec<(String, Connection)> = Vec::new();
-        let old = |member: &Member| now_ms - member.seen_ms > EXPIRY_MS;
+        let is_expired = |member: &Member| now_ms - member.seen_ms > EXPIRY_MS;
         let consumers = tables.consumers.iter();
         let consumers = consumers.map(|(name, group)| (name, &group.members));
         for (group, members) in tables.producers.iter().chain(consumers) {
             silent.extend(
                 members
                     .values()
-                    .filter(|m| old(m))
+                    .filter(|m| is_expired(m))
                     .map(|m| (group.clone(), m.connection.clone())),
             );
         }
@@ -346,7 +358,7 @@ impl ClientRegistry {
             model: group.model,
             from_where: group.from_where,
             subscriptions: group.subscriptions.clone(),
-            members: Member::each_once(group.members.values().cloned().collect()),
+            members: Member::deduplicated(group.members.values().cloned().collect()),
         })
     }
 
@@ -366,7 +378,7 @@ impl ClientRegistry {
         self.tables.read().consumers.contains_key(group)
     }
 
-    /// Whether a group that is online and has subscriptions has one for the topic.
+    /// Whether a group subscribes to the topic. `None` if the group is offline or has no subscriptions.
     pub fn subscribes(&self, group: &str, topic: &str) -> Option<bool> {
         let tables = self.tables.read();
         let group = tables
@@ -381,8 +393,8 @@ impl ClientRegistry {
         self.tables.read().consumers.get(group)?.from_where
     }
 
-    /// Records where a connection starts in a queue without a stored offset. Only members count, because tools also
-    /// ask.
+    /// Records the offset at which a consumer starts in a queue that has no committed offset. `member` is (group,
+    /// connection id). Non-members are ignored, because admin tools query offsets too.
     pub fn begins(&self, member: (&str, u64), topic: &str, queue_id: i32, offset: i64) {
         let mut tables = self.tables.write();
         let (group, connection) = member;
@@ -390,7 +402,7 @@ impl ClientRegistry {
             && group.members.contains_key(&connection)
             && group.subscriptions.contains_key(topic)
         {
-            let queues = group.begun.entry(topic.to_owned()).or_default();
+            let queues = group.start_offsets.entry(topic.to_owned()).or_default();
             queues.insert(queue_id, offset);
         }
     }
@@ -398,12 +410,12 @@ impl ClientRegistry {
     /// Where the present member of a queue has started, if there was no stored offset.
     pub fn begun_at(&self, group: &str, topic: &str, queue_id: i32) -> Option<i64> {
         let tables = self.tables.read();
-        let begun = &tables.consumers.get(group)?.begun;
-        begun.get(topic)?.get(&queue_id).copied()
+        let start_offsets = &tables.consumers.get(group)?.start_offsets;
+        start_offsets.get(topic)?.get(&queue_id).copied()
     }
 
-    /// Topics of which a group that is online has offsets here: what it subscribes, unless its members keep their
-    /// offsets themselves.
+    /// The topics for which an online group commits offsets to this broker: its subscribed topics. Empty for a
+    /// broadcasting group, whose members store their offsets locally.
     pub fn topics_of(&self, group: &str) -> Vec<String> {
         let tables = self.tables.read();
         let group = tables.consumers.get(group);
@@ -448,23 +460,26 @@ impl ClientRegistry {
         Some(tables.producer_clients.get(client_id)?.connection.clone())
     }
 
-    /// A client has sent a request on this connection. The first open connection keeps an id, and each has at most one.
-    pub(crate) fn asks(&self, client_id: &str, connection: &Connection) {
-        if self.asker(client_id).is_some() {
+    /// Records where to deliver the replies to a client's request-reply messages. A client id stays with its first
+    /// connection while that is open, and a connection has at most one client id.
+    pub(crate) fn register_requester(&self, client_id: &str, connection: &Connection) {
+        if self.requester_connection(client_id).is_some() {
             return;
         }
         let mut tables = self.tables.write();
         let client = Arc::<str>::from(client_id);
-        tables.forget_asker(connection.id());
-        tables.askers.insert(client.clone(), connection.clone());
-        tables.asker_of.insert(connection.id(), client);
+        tables.forget_requester(connection.id());
+        tables.requesters.insert(client.clone(), connection.clone());
+        tables
+            .requester_by_connection
+            .insert(connection.id(), client);
     }
 
     /// The open connection on which a client has sent a request.
-    pub(crate) fn asker(&self, client_id: &str) -> Option<Connection> {
+    pub(crate) fn requester_connection(&self, client_id: &str) -> Option<Connection> {
         let tables = self.tables.read();
         tables
-            .askers
+            .requesters
             .get(client_id)
             .filter(|connection| !connection.is_closed())
             .cloned()
@@ -509,7 +524,8 @@ impl ClientRegistry {
 }
 
 impl ConsumerGroup {
-    /// Any other member stands for all, so that the cost does not grow with the group. If those differ, that was noticed before.
+    /// Whether `member` subscribes differently from the rest of the group. Compares with just one other member, so that
+    /// the cost does not grow with the group. Differences among the others were detected earlier.
     fn disagrees_with(&self, member: &Member) -> bool {
         let mut members = self.members.values();
         let other = members.find(|other| other.connection.id() != member.connection.id());
@@ -541,7 +557,7 @@ impl ConsumerGroup {
                     .map(|known| MemberTopic::of(&known.data));
                 member.topic(topic) != of_group.as_ref()
             };
-            let topics = disputed.iter().filter(differs).take(MOST_DIFFERING);
+            let topics = disputed.iter().filter(differs).take(MAX_DIFFERING_TOPICS);
             let topics = Vec::from_iter(topics.map(|&topic| topic.to_owned()));
             (!topics.is_empty()).then(|| (member.client_id.to_string(), topics))
         });
@@ -556,7 +572,7 @@ fn member_bytes(group: &str) -> usize {
 fn topic_list_bytes(data: &ConsumerData) -> usize {
     let subscriptions = data.subscription_data_set.iter();
     subscriptions
-        .map(|one| size_of::<MemberTopic>() + one.topic.len())
+        .map(|subscription| size_of::<MemberTopic>() + subscription.topic.len())
         .sum()
 }
 
@@ -568,8 +584,9 @@ impl Tables {
             .or_insert_with(|| self.bytes.charge(member_bytes(group)));
     }
 
-    /// A producer group and a consumer group may have the same name, so the connection may still be in one.
-    fn note_leaving(&mut self, group: &str, connection: u64) {
+    /// Removes `group` from the connection's groups, unless the connection is still in a producer or consumer group of
+    /// that name.
+    fn release_membership(&mut self, group: &str, connection: u64) {
         let consumers = self.consumers.get(group).map(|group| &group.members);
         let mut both = consumers.into_iter().chain(self.producers.get(group));
         if !both.any(|members| members.contains_key(&connection))
@@ -589,14 +606,14 @@ impl Tables {
         }
     }
 
-    fn forget_asker(&mut self, connection: u64) {
-        if let Some(client) = self.asker_of.remove(&connection)
+    fn forget_requester(&mut self, connection: u64) {
+        if let Some(client) = self.requester_by_connection.remove(&connection)
             && self
-                .askers
+                .requesters
                 .get(&client)
                 .is_some_and(|known| known.id() == connection)
         {
-            self.askers.remove(&client);
+            self.requesters.remove(&client);
         }
     }
 
@@ -611,7 +628,7 @@ impl Tables {
             self.producers.remove(group);
         }
         self.forget_producer_client(&member.client_id, id);
-        self.note_leaving(group, id);
+        self.release_membership(group, id);
         true
     }
 
@@ -624,7 +641,7 @@ impl Tables {
         if entry.members.is_empty() {
             self.consumers.remove(group);
         }
-        self.note_leaving(group, id);
+        self.release_membership(group, id);
         removed
     }
 }

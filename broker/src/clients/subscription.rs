@@ -1,4 +1,4 @@
-//! A subscription ready for use.
+//! A consumer group's subscription to a topic, with its tag or SQL expression compiled into a filter.
 
 use std::sync::Arc;
 
@@ -12,21 +12,22 @@ use crate::config::BrokerConfig;
 use crate::selector::sql::compiled_bytes;
 use crate::selector::{PullFilter, filter_of};
 
-/// Roughly what a subscription or a member takes in the tables, beside its texts.
+/// Estimated memory of a subscription or a group member in the client registry, excluding its strings.
 pub(super) const ENTRY_BYTES: usize = 512;
 
 /// One group's subscription of one topic.
 #[derive(Debug)]
 pub struct Subscription {
-    /// As the client sent it.
+    /// The subscription as the client sent it.
     pub data: SubscriptionData,
-    /// What it lets pass; `None`: its expression does not compile.
+    /// The compiled filter. `None` if the expression does not compile.
     pub filter: Option<Arc<PullFilter>>,
+    /// Counts this subscription's memory against `maxSubscriptionBytes` until it is dropped.
     pub(super) charge: Charge,
 }
 
 impl Subscription {
-    /// Makes a client's subscription ready. Codes are computed here: some clients send wrong ones.
+    /// Compiles a client's subscription. Tag hash codes are recomputed, because some clients send wrong ones.
     pub(super) fn new(data: SubscriptionData, bytes: &ByteCount) -> Self {
         let mut this = Self {
             charge: bytes.charge(Self::bytes_for(&data)),
@@ -37,7 +38,7 @@ impl Subscription {
         this
     }
 
-    /// Roughly the memory that it takes with this data.
+    /// Estimates the memory of a compiled subscription for `data`.
     pub(super) fn bytes_for(data: &SubscriptionData) -> usize {
         let text = &data.sub_string;
         let filter = if is_tag_type(Some(&data.expression_type)) {
@@ -65,13 +66,13 @@ impl Subscription {
         )
     }
 
-    /// Whether it is one of tags.
+    /// Whether the subscription filters by tags, and not by SQL.
     pub fn is_tag(&self) -> bool {
         is_tag_type(Some(&self.data.expression_type))
     }
 }
 
-/// Filters by properties can be switched off.
+/// Refuses any expression type other than tags if `enablePropertyFilter` is off.
 pub(crate) fn check_expression_type(
     expression_type: &str,
     config: &BrokerConfig,
@@ -85,7 +86,7 @@ pub(crate) fn check_expression_type(
     }
 }
 
-/// The filter that a request brings along.
+/// Compiles a filter expression that is contained in a request.
 pub(crate) fn filter_for(
     text: &str,
     expression_type: Option<&str>,

@@ -155,7 +155,7 @@ fn visible_producers(mut members: Vec<Member>, rights: &Rights) -> Option<Vec<Me
     if !rights.allows([AccessLevel::Inspect.on_cluster()]) {
         members.retain(|member| member.rights.is_same_account(rights));
     }
-    (!members.is_empty()).then(|| Member::each_once(members))
+    (!members.is_empty()).then(|| Member::deduplicated(members))
 }
 
 /// Code 204.

@@ -88,7 +88,7 @@ pub(crate) fn heartbeat(
         library_version: library_version(request).map(Arc::from),
         seen_ms: broker.clock.now_ms(),
         rights: cx.rights.clone(),
-        takes_questions: !request.ext.contains(SDK_WITHOUT_STREAM),
+        accepts_requests: !request.ext.contains(SDK_WITHOUT_STREAM),
         topics: Arc::default(),
     };
     let is_slave = broker.config.get().is_slave();

@@ -63,7 +63,7 @@ fn end_without_right(broker: &Broker) {
             }
         }
     }
-    for connection in broker.filter_servers.without_right() {
+    for connection in broker.filter_servers.unauthorized() {
         connection.close(CloseReason::Requested(
             "its account may no longer register a filter server",
         ));

@@ -153,7 +153,7 @@ impl ConnectedFilterServers {
                     }
                     Ok(answer) => return Ok(answer),
                     Err(error) => {
-                        self.filter_servers.has_failed(&server);
+                        self.filter_servers.record_failure(&server);
                         why = format!("the filter server does not answer: {error}");
                     }
                 }

@@ -31,7 +31,7 @@ impl ConnectedProducers {
         let mut members = self.clients.producers_of(group).unwrap_or_default();
         // Any account can join a producer group.
         members.retain(|member| {
-            member.takes_questions
+            member.accepts_requests
                 && !member.connection.is_closed()
                 && member.rights.allows([AccessLevel::Send.on_topic(topic)])
         });

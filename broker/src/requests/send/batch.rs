@@ -168,6 +168,6 @@ fn register_requester(broker: &Broker, plan: &Plan<'_>, connection: &Connection)
         && let Some(client) = Properties::new(plan.header.properties.unwrap_or_default())
             .get(property::REPLY_TO_CLIENT)
     {
-        broker.clients.asks(client, connection);
+        broker.clients.register_requester(client, connection);
     }
 }

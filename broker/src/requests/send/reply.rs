@@ -131,7 +131,7 @@ impl Reply<'_> {
         let producer = clients
             .producer_client(client)
             .filter(|connection| !connection.is_closed());
-        let requester = clients.asker(client);
+        let requester = clients.requester_connection(client);
         // With access control, prefer the connection that sent the request, which needed a right. A heartbeat can claim any client id.
         let connection = if self.broker.access.is_some() {
             requester.or(producer)
