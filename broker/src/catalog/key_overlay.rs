@@ -130,7 +130,7 @@ impl KeyOverlay {
         })?;
         self.publish(&update);
         self.record_overrides(&mut overrides)
-            .and_then(|()| IgnoredKeys::release(&self.config.to_arc(), requested))
+            .and_then(|()| IgnoredKeys::stop_ignoring(&self.config.to_arc(), requested))
             .map_err(|why| {
                 Refusal::error(format!(
                     "the change lasts only until a restart, so repeat it: {why}"

@@ -1,4 +1,5 @@
-//! The keys of the archive, which keeps topics for longer than the commit log does.
+//! Configuration keys of the archive: tiered storage in a folder or in S3, which keeps a topic's messages for longer
+//! than the commit log does.
 
 use minimq_archive::Location;
 use minimq_common::config::ByteSize;
@@ -6,11 +7,11 @@ use minimq_common::config::ByteSize;
 use super::BrokerConfig;
 
 minimq_common::config_enum! {
-    /// What gives way when the disk fills up with messages that the archive has not taken.
+    /// What to do when the disk fills up with messages that are not archived yet.
     pub enum WhenDiskFull {
         /// The messages stay, and sends are refused.
         Hold = "HOLD",
-        /// The oldest of them are lost, and sends go on.
+        /// The oldest unarchived messages are deleted, and sends continue.
         Drop = "DROP",
     }
 }
@@ -56,7 +57,8 @@ impl BrokerConfig {
         self.check_time_without_archive("deadLetterReserveTime", self.archive.dead_letter_hours)
     }
 
-    /// Refuses a time that the commit log alone does not cover. `what` names the setting.
+    /// Refuses a retention time above that of the commit log (`fileReservedTime`). `what` names the setting in the
+    /// error.
     pub(crate) fn check_time_without_archive(&self, what: &str, hours: i64) -> Result<(), String> {
         let local = self.store.file_reserved_time;
         if hours <= local {

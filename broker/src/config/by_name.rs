@@ -1,4 +1,5 @@
-//! Keys by their names: their values as text, and who may change them.
+//! Access to configuration keys by name: reads and sets values as text, and decides which keys may be changed by a
+//! request or by the catalog (the cluster-wide metadata on the name servers).
 
 use minimq_common::config::{Reading, Section, UpdateError, find_key};
 
@@ -6,7 +7,8 @@ use super::BrokerConfig;
 
 /// These keys can never be changed by a request, even if configBlackList does not contain them.
 const BLACK_LIST: [&str; 3] = ["brokerConfigPath", "rocketmqHome", "configBlackList"];
-/// They can change at run time, but a machine or a set that comes later must not inherit them.
+/// Keys that can change at run time but are specific to one machine or broker set. The catalog cannot set them, since
+/// brokers that join later must not inherit them.
 const LOCAL_KEYS: [&str; 6] = [
     "remotingAccessAddr",
     "brokerIP1",
@@ -23,7 +25,7 @@ pub(super) fn is_local_key(name: &str) -> bool {
 /// The declared name of a key that a catalog can set for all brokers.
 ///
 /// # Errors
-/// Why it is no such key.
+/// The key is unknown, has no effect, cannot change at run time, or is one of `LOCAL_KEYS`.
 pub fn cluster_key(name: &str) -> Result<&'static str, String> {
     let key = find_key::<BrokerConfig>(name)
         .ok_or_else(|| UpdateError::Unknown(name.to_owned()).to_string())?;
@@ -73,7 +75,7 @@ impl BrokerConfig {
         found
     }
 
-    /// `None` if the value is wrong.
+    /// A copy of this configuration with one key changed. `None` if the value is invalid.
     pub(super) fn with_value(&self, key: &str, value: &str) -> Option<Self> {
         let mut changed = self.clone();
         changed.set(key, value, Reading::Start).ok()?;

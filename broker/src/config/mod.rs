@@ -163,13 +163,13 @@ impl WhenAlone {
     }
 }
 
-fn number(value: i64) -> u64 {
+fn non_negative(value: i64) -> u64 {
     value.max(0) as u64
 }
 
 #[doc(hidden)]
 impl BrokerConfig {
-    /// Whether a member that has this role as master is replaced within seconds.
+    /// Whether `quickFailover` applies to this broker when it is master with `role`.
     pub(crate) fn fails_over_quickly_as(&self, role: BrokerRole) -> bool {
         let keys = &self.store;
         keys.quick_failover
@@ -184,8 +184,9 @@ impl BrokerConfig {
         !keys.enable_controller_mode && keys.broker_role == BrokerRole::SyncMaster
     }
 
-    /// Whether it waits for that without a time limit, since it would take no messages alone anyway.
-    pub(crate) fn insists_on_restore(&self) -> bool {
+    /// Whether the master waits indefinitely to restore its log from a slave. It does if it could not accept messages
+    /// without a slave anyway.
+    pub(crate) fn waits_indefinitely_for_restore(&self) -> bool {
         self.restores_from_slaves() && self.store.min_in_sync_replicas > 1
     }
 
@@ -206,11 +207,12 @@ impl BrokerConfig {
                 .as_deref()
                 .unwrap_or_default(),
         );
-        config.mapped_file_size_commit_log = number(keys.mapped_file_size_commit_log);
-        config.mapped_file_size_consume_queue = number(keys.mapped_file_size_consume_queue);
+        config.mapped_file_size_commit_log = non_negative(keys.mapped_file_size_commit_log);
+        config.mapped_file_size_consume_queue = non_negative(keys.mapped_file_size_consume_queue);
         config.enable_consume_queue_ext = keys.enable_consume_queue_ext;
-        config.mapped_file_size_consume_queue_ext = number(keys.mapped_file_size_consume_queue_ext);
-        config.max_message_size = number(keys.max_message_size) as usize;
+        config.mapped_file_size_consume_queue_ext =
+            non_negative(keys.mapped_file_size_consume_queue_ext);
+        config.max_message_size = non_negative(keys.max_message_size) as usize;
         config.flush_disk_type = match keys.flush_disk_type {
             FlushDiskType::AsyncFlush => store::FlushDiskType::AsyncFlush,
             FlushDiskType::SyncFlush => store::FlushDiskType::SyncFlush,
@@ -219,21 +221,22 @@ impl BrokerConfig {
             BrokerRole::AsyncMaster | BrokerRole::SyncMaster => store::StoreRole::Master,
             BrokerRole::Slave => store::StoreRole::Slave,
         };
-        config.flush_interval_commit_log_ms = number(keys.flush_interval_commit_log);
+        config.flush_interval_commit_log_ms = non_negative(keys.flush_interval_commit_log);
         config.flush_commit_log_timed = keys.flush_commit_log_timed;
-        config.flush_commit_log_least_pages = number(keys.flush_commit_log_least_pages);
+        config.flush_commit_log_least_pages = non_negative(keys.flush_commit_log_least_pages);
         config.flush_commit_log_thorough_interval_ms =
-            number(keys.flush_commit_log_thorough_interval);
-        config.flush_interval_consume_queue_ms = number(keys.flush_interval_consume_queue);
-        config.flush_consume_queue_least_pages = number(keys.flush_consume_queue_least_pages);
+            non_negative(keys.flush_commit_log_thorough_interval);
+        config.flush_interval_consume_queue_ms = non_negative(keys.flush_interval_consume_queue);
+        config.flush_consume_queue_least_pages = non_negative(keys.flush_consume_queue_least_pages);
         config.flush_consume_queue_thorough_interval_ms =
-            number(keys.flush_consume_queue_thorough_interval);
-        config.sync_flush_timeout_ms = number(keys.sync_flush_timeout);
+            non_negative(keys.flush_consume_queue_thorough_interval);
+        config.sync_flush_timeout_ms = non_negative(keys.sync_flush_timeout);
         config.check_crc_on_recover = keys.check_crc_on_recover;
-        config.clean_resource_interval_ms = number(keys.clean_resource_interval);
-        config.delete_commit_log_files_interval_ms = number(keys.delete_commit_log_files_interval);
+        config.clean_resource_interval_ms = non_negative(keys.clean_resource_interval);
+        config.delete_commit_log_files_interval_ms =
+            non_negative(keys.delete_commit_log_files_interval);
         config.delete_consume_queue_files_interval_ms =
-            number(keys.delete_consume_queue_files_interval);
+            non_negative(keys.delete_consume_queue_files_interval);
         config.delete_when = keys.delete_when.list();
         config.disk_max_used_space_ratio =
             u8::try_from(keys.disk_max_used_space_ratio).unwrap_or(75);
@@ -241,33 +244,33 @@ impl BrokerConfig {
             u8::try_from(self.disk_space_warning_level_ratio).unwrap_or(90);
         config.disk_space_clean_forcibly_ratio =
             u8::try_from(self.disk_space_clean_forcibly_ratio).unwrap_or(85);
-        config.file_reserved_time_hours = number(keys.file_reserved_time);
+        config.file_reserved_time_hours = non_negative(keys.file_reserved_time);
         config.clean_file_forcibly_enable = keys.clean_file_forcibly_enable;
         config.max_transfer_bytes_on_message_in_memory =
-            number(keys.max_transfer_bytes_on_message_in_memory) as usize;
+            non_negative(keys.max_transfer_bytes_on_message_in_memory) as usize;
         config.max_transfer_count_on_message_in_memory =
-            number(keys.max_transfer_count_on_message_in_memory) as usize;
+            non_negative(keys.max_transfer_count_on_message_in_memory) as usize;
         config.max_transfer_bytes_on_message_in_disk =
-            number(keys.max_transfer_bytes_on_message_in_disk) as usize;
+            non_negative(keys.max_transfer_bytes_on_message_in_disk) as usize;
         config.max_transfer_count_on_message_in_disk =
-            number(keys.max_transfer_count_on_message_in_disk) as usize;
+            non_negative(keys.max_transfer_count_on_message_in_disk) as usize;
         config.access_message_in_memory_max_ratio =
             u8::try_from(keys.access_message_in_memory_max_ratio).unwrap_or(40);
         config.message_index_enable = keys.message_index_enable;
         config.message_index_safe = keys.message_index_safe;
         config.max_hash_slot_num = u32::try_from(keys.max_hash_slot_num).unwrap_or(u32::MAX);
         config.max_index_num = u32::try_from(keys.max_index_num).unwrap_or(u32::MAX);
-        config.max_msgs_num_batch = number(keys.max_msgs_num_batch) as usize;
-        config.default_query_max_num = number(keys.default_query_max_num) as usize;
+        config.max_msgs_num_batch = non_negative(keys.max_msgs_num_batch) as usize;
+        config.default_query_max_num = non_negative(keys.default_query_max_num) as usize;
         config.message_delay_level = keys.message_delay_level.clone();
         config.offset_check_in_slave = keys.offset_check_in_slave;
         config
     }
 
-    /// Refuses values that do not go together, or that nothing can be done with.
+    /// Validates the configuration: single values, and combinations of keys.
     ///
     /// # Errors
-    /// Key, value and what would be right.
+    /// A message with the key, its value and how to correct it.
     pub fn check(&self) -> Result<(), String> {
         self.bind_ip()?;
         minimq_common::tls::check(self)
@@ -303,7 +306,8 @@ impl BrokerConfig {
                 ));
             }
         }
-        // Only slaves use them. Other roles on this machine may have one in the environment, which all share.
+        // Checked only on slaves, which need the credentials. Other roles may inherit one of the two keys from an
+        // environment that all servers on the machine share.
         if self.is_slave() && self.access_key.is_some() != self.secret_key.is_some() {
             return Err("accessKey and secretKey belong together: set both, or neither".to_owned());
         }
@@ -356,12 +360,12 @@ impl BrokerConfig {
             .map_err(|_| format!("bindAddress: \"{}\" is no IP address", self.bind_address))
     }
 
-    /// TLS of its ports.
+    /// TLS settings of the broker's listening ports.
     pub(crate) fn server_tls(&self) -> ServerTls {
         ServerTls::from_keys(minimq_common::tls::values(self))
     }
 
-    /// TLS of its connections to other servers.
+    /// TLS settings of the broker's connections to other servers.
     pub(crate) fn client_tls(&self) -> ClientTls {
         let mut tls = ClientTls::of_server(minimq_common::tls::values(self));
         tls.enable |= self.server.use_tls;

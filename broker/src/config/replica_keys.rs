@@ -1,5 +1,5 @@
-//! Keys with which RocketMQ 5.x asks for copies. Here `brokerRole` and `minInSyncReplicas` decide, so each is only accepted if
-//! these two give as much.
+//! The replication keys of RocketMQ 5.x. In mini-MQ only `brokerRole` and `minInSyncReplicas` control replication, so
+//! each of these keys is accepted only if those two give at least the guarantee that it asks for.
 
 use std::net::SocketAddr;
 
@@ -51,15 +51,19 @@ impl BrokerConfig {
         }
         let keys = &self.replicas;
         let role = self.store.broker_role;
-        let counted = if keys.may_shrink {
+        let required_in_sync = if keys.may_shrink {
             1
         } else {
             keys.in_sync_replicas
         };
-        for (key, is_set, least) in [
+        for (key, is_set, min_replicas) in [
             ("allAckInSyncStateSet", keys.all_ack, 1),
             ("lockInStrictMode", keys.strict_locks, 1),
-            ("inSyncReplicas", keys.in_sync_replicas > 1, counted),
+            (
+                "inSyncReplicas",
+                keys.in_sync_replicas > 1,
+                required_in_sync,
+            ),
             ("syncMasterFlushOffsetWhenStartup", keys.restores, 2),
         ] {
             if is_set && role == BrokerRole::AsyncMaster {
@@ -67,9 +71,12 @@ impl BrokerConfig {
                     "{key} asks for copies, but an ASYNC_MASTER waits for none: set brokerRole=SYNC_MASTER"
                 ));
             }
-            if is_set && role == BrokerRole::SyncMaster && self.store.min_in_sync_replicas < least {
+            if is_set
+                && role == BrokerRole::SyncMaster
+                && self.store.min_in_sync_replicas < min_replicas
+            {
                 return Err(format!(
-                    "{key} asks for {least} copies: set minInSyncReplicas={least}"
+                    "{key} asks for {min_replicas} copies: set minInSyncReplicas={min_replicas}"
                 ));
             }
         }

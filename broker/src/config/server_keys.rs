@@ -68,8 +68,8 @@ minimq_common::config! {
 }
 
 impl BrokerConfig {
-    /// Whether it asks its clients for neither an account nor a certificate.
-    pub(crate) fn admits_anybody(&self) -> bool {
+    /// Whether clients need neither an account nor a certificate.
+    pub(crate) fn allows_anonymous(&self) -> bool {
         !self.broker.acl_enable && !self.users.authentication_enabled && !self.tls_auth_client
     }
 

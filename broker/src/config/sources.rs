@@ -1,5 +1,8 @@
-//! Puts the sources of a broker's keys in order, for `mqbroker`, `minimq` and nodes. The cluster's keys come on top when the store is
-//! open (`catalog/key_overlay.rs`).
+//! Merges the sources of a broker's configuration by precedence: presets, file, run-time changes, environment and
+//! command line. Cluster-wide keys are applied later, once the store is open (`catalog/key_overlay.rs`).
+//!
+//! "Altered" keys were changed at run time, as by `mqadmin broker alter`, and saved in the store. Releases up to 0.1.5
+//! ignore some sources, so risky values from those sources stay ignored after an upgrade.
 
 use std::path::{Path, PathBuf};
 
@@ -10,7 +13,7 @@ use super::BrokerConfig;
 use super::by_name::is_local_key;
 use super::upgrade::{self, IgnoredKeys};
 
-/// Below the store: the keys that requests have changed.
+/// The file with the altered keys, relative to the store's root.
 const ALTERED_FILE: &str = "config/broker.properties";
 
 /// The program that runs a broker.
@@ -28,7 +31,8 @@ pub enum Program {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Layer {
     Preset,
-    /// Left in the store by a run without `-c`, while changes go to the file of `-c` now.
+    /// Altered keys that a run without `-c` saved in the store. This run saves changes in the file of `-c`, which
+    /// overrides them.
     FormerlyAltered,
     File,
     Altered,
@@ -37,13 +41,14 @@ enum Layer {
     Fixed,
 }
 
+/// One `key=value` and the layer that it comes from.
 #[derive(Clone)]
 struct Assignment {
     layer: Layer,
     given: RawSetting,
 }
 
-/// All that decides the keys of a broker.
+/// All sources of a broker's configuration.
 pub struct BrokerSources<'a> {
     /// Who runs the broker.
     pub program: Program,
@@ -53,7 +58,8 @@ pub struct BrokerSources<'a> {
     pub user: Sources,
     /// The keys that no source overrides.
     pub fixed: Vec<(String, String)>,
-    /// For a key and value that the program does not take from a file or a variable: why, and what to use instead.
+    /// Lets the program reject a key and value from a file or an environment variable. Returns the reason and what to
+    /// use instead, or `None` to accept.
     pub objection: &'a dyn Fn(&str, &str) -> Option<&'static str>,
 }
 
@@ -69,7 +75,7 @@ pub enum StoreAccess {
 }
 
 impl BrokerSources<'_> {
-    /// Reads all sources. The configuration's warnings name each key that is not obeyed.
+    /// Reads and merges all sources. The result has a warning for each key that is ignored.
     ///
     /// # Errors
     /// A file cannot be read, or a value is wrong.
@@ -168,7 +174,8 @@ impl BrokerSources<'_> {
             .collect())
     }
 
-    /// Whether releases up to 0.1.5 obey an assignment too. A store may have run for years beside any other.
+    /// Whether releases up to 0.1.5 also apply this assignment. Any other assignment may have been present, without
+    /// effect, for years.
     fn is_read_by_all_releases(&self, Assignment { layer, given }: &Assignment) -> bool {
         match layer {
             Layer::Preset | Layer::CommandLine | Layer::Fixed => true,
@@ -178,7 +185,7 @@ impl BrokerSources<'_> {
         }
     }
 
-    /// The keys as all releases read them. Only these say where the store is.
+    /// The configuration from only the assignments that all releases apply. It alone determines the store's path.
     fn baseline(&self, assignments: &[Assignment]) -> Result<BrokerConfig, ConfigError> {
         let read = assignments
             .iter()
@@ -188,7 +195,7 @@ impl BrokerSources<'_> {
         ))
     }
 
-    /// Why an assignment does not count.
+    /// The reason to ignore an assignment, or `None` to apply it. On an upgrade, adds risky values to `ignored`.
     fn rejection(
         &self,
         assignment: &Assignment,
@@ -202,7 +209,7 @@ impl BrokerSources<'_> {
             return Some("it has no effect in this file: give it at the start, or remove the line");
         }
         if self.is_read_by_all_releases(assignment) {
-            // The folder of `minimq` may have become a node.
+            // A store that `minimq` created, with its list of ignored values, may now be run by `minimq node`.
             return (is_altered && ignored.contains(key, value)).then_some(upgrade::REASON);
         }
         if let Some(objection) = (self.objection)(key, value) {
@@ -236,7 +243,8 @@ fn resolve<'a>(
     Config::load_given(sources, given.collect(), warnings)
 }
 
-/// Whoever starts a broker does not see its altered keys, so the start names the losing side of a conflict with them.
+/// Finds conflicts between altered keys and other sources, and returns each overridden assignment with a warning. The
+/// operator does not see the altered keys when starting a broker.
 fn conflicts_with_altered_keys(
     assignments: &[Assignment],
 ) -> impl Iterator<Item = (RawSetting, &'static str)> {

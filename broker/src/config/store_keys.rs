@@ -222,7 +222,8 @@ minimq_common::config! {
 }
 
 impl StoreKeys {
-    /// This is computed again at each change of a key, so it has to keep a role that the broker has taken since its start.
+    /// The default of `brokerRole`. It is recomputed whenever any key changes, so it must preserve a role that the
+    /// broker has taken since startup.
     fn default_role(&self) -> BrokerRole {
         match self.broker_role {
             BrokerRole::AsyncMaster if self.enable_controller_mode => BrokerRole::SyncMaster,

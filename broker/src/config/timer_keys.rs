@@ -1,4 +1,5 @@
-//! The keys for timed messages, with the names of RocketMQ 5.x.
+//! Configuration keys for timed messages, which are delivered at a time that the producer chooses. The names are those
+//! of RocketMQ 5.x.
 
 minimq_common::config! {
     /// The keys for timed messages.

@@ -1,5 +1,6 @@
-//! Releases up to 0.1.5 ignore some sources of keys. A value that has lain there unnoticed must not cost messages at the upgrade, so
-//! the first start lists such values in the store, and they stay ignored.
+//! Keeps an upgrade from activating dangerous configuration values. Releases up to 0.1.5 ignore some configuration
+//! sources, so a forgotten value there, such as a shorter retention time, could lose messages once it takes effect. The
+//! first start after the upgrade lists such values in a file in the store, and they stay ignored.
 
 use std::path::Path;
 
@@ -11,14 +12,14 @@ use minimq_common::properties_file::{PropertiesFile, append_pair};
 use super::{BrokerConfig, FlushDiskType, WhenDiskFull};
 
 const FILE: &str = "config/ignored.properties";
-const HEAD: &str = "# Values that an earlier release ignored, and that could cost messages. Remove a line to let its value count. Keep this file.\n";
+const FILE_HEADER: &str = "# Values that an earlier release ignored, and that could cost messages. Remove a line to let its value count. Keep this file.\n";
 /// A store has this file once a broker has opened it. A store that is just restored has none.
 const LOCK_FILE: &str = "lock";
 
 pub(super) const REASON: &str = "it has no effect, because this store has run without it, and obeying it could cost messages. If you \
     want it, remove its line from config/ignored.properties in the store, or use --set";
 
-/// With another value of these keys, messages or users are looked for elsewhere, or their files are read differently.
+/// Keys that determine where messages or users are stored, or how their files are read.
 const LAYOUT_KEYS: [&str; 14] = [
     "archiveLocation",
     "authConfigPath",
@@ -36,9 +37,10 @@ const LAYOUT_KEYS: [&str; 14] = [
     "storePathCommitLog",
 ];
 
-/// Whether a value would move the store that has run with `old`, or keep its messages less long or less safely.
+/// Whether setting `key` to `value` would change the store's layout, or reduce retention or durability, compared with
+/// `old`.
 pub(super) fn endangers_messages(old: &BrokerConfig, key: &str, value: &str) -> bool {
-    // The start refuses a wrong value by name.
+    // An invalid value is not listed: startup fails with an error that names it.
     let Some(new) = old
         .with_value(key, value)
         .filter(|_| !old.has_value(key, value))
@@ -61,8 +63,8 @@ pub(super) fn endangers_messages(old: &BrokerConfig, key: &str, value: &str) -> 
 enum StoreState {
     #[default]
     New,
-    OfEarlierRelease,
-    HasList,
+    FromEarlierRelease,
+    HasIgnoreList,
 }
 
 /// The content of [`FILE`]. A key may have several values, from several sources.
@@ -76,8 +78,8 @@ impl IgnoredKeys {
     pub(super) fn open(root: &Path) -> Result<Self, ConfigError> {
         let file = Some(root.join(FILE)).filter(|path| path.exists());
         let store = match file {
-            Some(_) => StoreState::HasList,
-            None if root.join(LOCK_FILE).exists() => StoreState::OfEarlierRelease,
+            Some(_) => StoreState::HasIgnoreList,
+            None if root.join(LOCK_FILE).exists() => StoreState::FromEarlierRelease,
             None => StoreState::New,
         };
         let mut ignored = Self {
@@ -94,7 +96,7 @@ impl IgnoredKeys {
     }
 
     pub(super) fn is_upgrade(&self) -> bool {
-        self.store == StoreState::OfEarlierRelease
+        self.store == StoreState::FromEarlierRelease
     }
 
     pub(super) fn add(&mut self, key: &str, value: &str) {
@@ -110,14 +112,19 @@ impl IgnoredKeys {
     }
 
     pub(super) fn save_if_new(&self, root: &Path) {
-        if self.store != StoreState::HasList {
-            // A broker has to start on a full disk. Without the file, the next start is as careful as at an upgrade.
+        if self.store != StoreState::HasIgnoreList {
+            // Errors are ignored, because a broker must start on a full disk. Without the file, the next start is
+            // treated as an upgrade.
             let _ = self.save(root);
         }
     }
 
-    /// Takes the values off the list that a request has just set, so that they count at the next start too.
-    pub(crate) fn release(config: &BrokerConfig, requested: &PropertiesFile) -> Result<(), String> {
+    /// Stops ignoring the values that an admin request has just set explicitly, so that they also apply after a
+    /// restart.
+    pub(crate) fn stop_ignoring(
+        config: &BrokerConfig,
+        requested: &PropertiesFile,
+    ) -> Result<(), String> {
         let root = &config.store.store_path_root_dir;
         let mut ignored = Self::open(root).map_err(|error| error.to_string())?;
         let listed = ignored.pairs.len();
@@ -131,7 +138,7 @@ impl IgnoredKeys {
     }
 
     fn save(&self, root: &Path) -> Result<(), AtomicFileError> {
-        let mut text = HEAD.to_owned();
+        let mut text = FILE_HEADER.to_owned();
         for (key, value) in &self.pairs {
             append_pair(&mut text, key, value);
         }

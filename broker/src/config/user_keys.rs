@@ -13,7 +13,8 @@ use super::BrokerConfig;
 
 const INITIAL_USER: &str = "initAuthenticationUser";
 const INNER_CLIENT: &str = "innerClientAuthenticationCredentials";
-/// In the store's folder `config`, once the store has shared users with its set.
+/// Name of a file in the store's `config` folder. It exists once users have been replicated between this broker and its
+/// broker set (a master and its slaves).
 pub const USERS_REVISION_FILE: &str = "users.revision";
 
 minimq_common::config! {
@@ -58,15 +59,15 @@ impl UserKeys {
     /// Name and secret of `innerClientAuthenticationCredentials`.
     pub(crate) fn inner_account(&self) -> Result<Option<(String, String)>, String> {
         let text = self.inner_client.as_deref();
-        text.map(|text| account_in(INNER_CLIENT, text, "accessKey", "secretKey"))
+        text.map(|text| parse_account(INNER_CLIENT, text, "accessKey", "secretKey"))
             .transpose()
     }
 
-    /// The Super users that a start creates.
+    /// The Super users to create at startup.
     pub(crate) fn configured(&self) -> Result<ConfiguredUsers, String> {
         let text = self.initial_user.as_deref();
         let initial = text
-            .map(|text| account_in(INITIAL_USER, text, "username", "password"))
+            .map(|text| parse_account(INITIAL_USER, text, "username", "password"))
             .transpose()?;
         let super_user = |(name, password)| {
             let mut user = UserInfo::default();
@@ -81,7 +82,8 @@ impl UserKeys {
         })
     }
 
-    /// Another class would check users in a way that this broker does not.
+    /// Refuses Java provider and strategy classes other than Apache's own, because this broker cannot reproduce their
+    /// checks.
     fn check_classes(&self) -> Result<(), String> {
         for (check, provider, metadata, strategy) in [
             (
@@ -127,8 +129,14 @@ impl UserKeys {
     }
 }
 
-/// Reads two members of a JSON object. The error shows nothing of the text.
-fn account_in(key: &str, text: &str, name: &str, secret: &str) -> Result<(String, String), String> {
+/// Parses the JSON value of `key` and returns its members `name` and `secret`. The error does not quote the value,
+/// which contains a secret.
+fn parse_account(
+    key: &str,
+    text: &str,
+    name: &str,
+    secret: &str,
+) -> Result<(String, String), String> {
     let member = |name| {
         let object = json::read(text).ok()?;
         let value = object.members().ok()?.field(&[name], String::new).ok()?;
@@ -185,7 +193,8 @@ impl BrokerConfig {
         users_folder(self).join(USERS_FILE)
     }
 
-    /// Says which users this store has last shared with its set. It is in the store, to outlive a lost `authConfigPath`.
+    /// The file with the revision of the users that were last replicated within the broker set. It is in the store, so
+    /// it survives the loss of `authConfigPath`.
     pub(crate) fn users_revision_file(&self) -> PathBuf {
         self.store
             .store_path_root_dir
@@ -193,7 +202,7 @@ impl BrokerConfig {
             .join(USERS_REVISION_FILE)
     }
 
-    /// Whether this store has shared users with its set, and their file is gone.
+    /// Whether the users file is missing although users were replicated before.
     pub(crate) fn has_lost_users(&self) -> bool {
         self.users_revision_file().exists() && !self.users_file().exists()
     }

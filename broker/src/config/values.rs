@@ -1,11 +1,11 @@
-//! Values that keys take, and defaults that depend on the machine.
+//! Value types of the broker's configuration keys, and defaults that depend on the machine.
 
 use std::path::PathBuf;
 
 use minimq_common::config::{Reading, Value};
 
 minimq_common::config_enum! {
-    /// What the broker is in its group.
+    /// The broker's role in replication.
     pub enum BrokerRole {
         /// Answers without waiting for slaves.
         AsyncMaster = "ASYNC_MASTER",
@@ -27,11 +27,11 @@ minimq_common::config_enum! {
 }
 
 minimq_common::config_enum! {
-    /// How stock consumers get their messages.
+    /// How RocketMQ's own consumers get their messages.
     pub enum RequestMode {
-        /// Each has queues of its own.
+        /// Each consumer pulls from the queues that are assigned to it.
         Pull = "PULL",
-        /// They receive and acknowledge single messages.
+        /// Consumers receive and acknowledge individual messages.
         Pop = "POP",
     }
 }
@@ -73,7 +73,7 @@ fn hour(text: &str) -> Option<u8> {
     text.trim().parse().ok().filter(|hour| *hour < 24)
 }
 
-/// The machine's name, as RocketMQ names a broker without a key.
+/// The default of `brokerName`: the host name, as in RocketMQ.
 pub(super) fn default_broker_name() -> String {
     let name = rustix::system::uname();
     let name: String = name

@@ -178,8 +178,8 @@ impl Replication {
         // After a power cut, this master first copies the end of its log back from a slave.
         if self.log.must_restore() {
             let is_joining_slave = |member: &Member| member.store_id == join.member.store_id;
-            let restores_from_any_slave =
-                epoch_state.in_sync.is_empty() || !self.config.get().insists_on_restore();
+            let restores_from_any_slave = epoch_state.in_sync.is_empty()
+                || !self.config.get().waits_indefinitely_for_restore();
             if restores_from_any_slave || epoch_state.in_sync.iter().any(is_joining_slave) {
                 return Err(JoinError::MasterRestores);
             }

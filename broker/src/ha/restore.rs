@@ -61,7 +61,7 @@ impl Replication {
                 .get_or_init(Instant::now)
                 .elapsed()
                 >= FIRST_OFFER_TIMEOUT
-            && !self.config.get().insists_on_restore()
+            && !self.config.get().waits_indefinitely_for_restore()
             && let Ok(_restore_guard) = self.restore_offers.restoring.try_lock()
         {
             tracing::warn!(

@@ -139,7 +139,7 @@ impl Opener<'_> {
 
     /// Whether replication brings back the end of this broker's log, as it does after a power cut.
     fn replicates_end(&self) -> bool {
-        self.store_config.role == StoreRole::Slave || self.keys.insists_on_restore()
+        self.store_config.role == StoreRole::Slave || self.keys.waits_indefinitely_for_restore()
     }
 
     /// If recovery has cut off a damaged end, the set must know that this broker lacks messages.

@@ -426,7 +426,7 @@ impl Registrar {
             fingerprint: &identity.fingerprint,
             master_epoch,
             master_address: config.store.master_address.as_deref(),
-            allows_anonymous: config.admits_anybody(),
+            allows_anonymous: config.allows_anonymous(),
             access_address: config
                 .server
                 .access_address

@@ -39,7 +39,7 @@ pub(crate) fn register(cx: &RequestContext<'_, '_>, request: &Command) -> Handle
     };
     let mut answer = success(request).with_header(&answer);
     // Only our own filter servers know the field.
-    if request.ext.contains(JUDGES) && broker.config.get().admits_anybody() {
+    if request.ext.contains(JUDGES) && broker.config.get().allows_anonymous() {
         answer.ext.push(ADMITS_ANYBODY_FIELD, "true");
     }
     Ok(answer)
