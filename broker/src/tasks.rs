@@ -60,7 +60,12 @@ impl Broker {
             Box::pin(self.transactions.clone().check_transactions()),
             Box::pin(self.retention.clone().run_expiry_loop(Tier::Local)),
             Box::pin(self.retention.clone().run_expiry_loop(Tier::Archive)),
-            Box::pin(self.sends.dedup.clone().keep_windows(self.stopping.clone())),
+            Box::pin(
+                self.sends
+                    .dedup
+                    .clone()
+                    .maintain_windows(self.stopping.clone()),
+            ),
             Box::pin(watch_slaves(self.clone())),
             Box::pin(scrub_store(self.clone())),
             Box::pin(self.replication.clone().run_election_heartbeats()),

@@ -1,7 +1,10 @@
-//! Appends the messages of one read without their repeats.
+//! Appends the messages from one socket read to the commit log, skipping duplicates. Each topic with `dedup.window` has
+//! a window: an in-memory index from message hash to log offset. A hash match is verified against the stored record,
+//! the "first copy".
 //!
-//! Looking up, appending and noting happen under one lock, so two connections cannot both store a message. Nothing waits under that
-//! lock: if a record has to be read, or the log has no room, the lock is released and the step is tried again.
+//! Lookup, append and index update happen under one lock, so two connections cannot both store the same message.
+//! Nothing waits under that lock: if a record has to be read, or the log has no room, the lock is released and the step
+//! is retried.
 
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
@@ -20,57 +23,59 @@ use super::identity::Identity;
 use super::window::{Entry, Window};
 use super::windows::Windows;
 
-/// The most messages with one hash that a send is compared with. A client can make many bodies with one checksum.
-pub(super) const MOST_COMPARED: usize = 16;
+/// Maximum number of messages with the same hash that a send is compared with. A client can craft many bodies with one
+/// checksum.
+pub(super) const MAX_COMPARED: usize = 16;
 
 /// Why a message was not appended.
 #[derive(Clone, Debug)]
 pub(crate) enum Skip {
-    /// Its outcome is the place of the first copy.
+    /// The message is already stored. Its `AppendOutcome` is the position of the first copy.
     Repeat(FirstCopy),
-    /// Its outcome is an error that says nothing.
+    /// The message is refused for this reason. Its `AppendOutcome` is only a placeholder error.
     Refused(Refusal),
 }
 
-/// The messages of a read that were not appended, by their index.
+/// The messages that were not appended, by their index in the input.
 pub(crate) type Skipped = BTreeMap<usize, Skip>;
 
-/// A message that may be a repeat.
+/// A message that has to be checked for duplicates.
 struct Candidate<'m> {
     identity: Identity<'m>,
     hash: u64,
     window_ms: i64,
-    /// The index of the last message before it with its hash.
+    /// The index of the nearest earlier input message with the same hash.
     same_hash: Option<usize>,
-    /// The index of the last message before it with its identity.
-    twin: Option<usize>,
-    /// No record below this log offset is its first copy.
+    /// The index of the nearest earlier input message with the same identity.
+    duplicate_of: Option<usize>,
+    /// Records below this log offset have already been ruled out as the first copy.
     compared_below: i64,
 }
 
-/// What has to happen before the next step.
-enum Obstacle {
-    /// The window for the message with this index is not complete.
-    Incomplete(usize),
-    /// Messages, by index, have the hashes of the records at these log offsets.
-    Matches(Vec<(usize, i64)>),
+/// Why a step could not finish. The cause is resolved outside the lock.
+enum Blocked {
+    /// The window for the message with this index is still loading.
+    WindowLoading(usize),
+    /// Hash matches that must be verified against the log, as (message index, log offset).
+    HashMatches(Vec<(usize, i64)>),
     NoRoom(RoomTicket),
 }
 
-/// The messages of one read on their way into the log.
+/// The state of one call of `Dedup::append`.
 struct Appending<'a, 'm> {
     dedup: &'a Dedup,
     messages: &'a [AppendMessage<'m>],
-    /// One for each message.
+    /// Parallel to `messages`. `None` for a message that is not deduplicated.
     candidates: Vec<Option<Candidate<'m>>>,
-    /// One for each message that is done.
+    /// The outcomes of the messages that have been processed so far, in order.
     outcomes: &'a mut Vec<AppendOutcome>,
     skipped: Skipped,
 }
 
 impl Dedup {
-    /// Gives each message an outcome. `windows_ms` has the window of each message's topic. A send whose window is loading is
-    /// refused at once, so that it holds up no other: see [`Dedup::wait_for_window`].
+    /// Appends the messages that are not duplicates, and pushes an outcome for every message. `windows_ms` has the
+    /// window length of each message's topic. A send whose window is loading is refused at once, so that it delays no
+    /// other send: see [`Dedup::wait_for_window`].
     pub(crate) async fn append(
         &self,
         messages: &[AppendMessage<'_>],
@@ -87,15 +92,15 @@ impl Dedup {
         while appending.outcomes.len() < messages.len() {
             match appending.step() {
                 Ok(()) => {}
-                Err(Obstacle::Matches(matches)) => may_block(|| appending.compare(matches)),
-                Err(Obstacle::Incomplete(index)) => {
+                Err(Blocked::HashMatches(matches)) => may_block(|| appending.compare(matches)),
+                Err(Blocked::WindowLoading(index)) => {
                     if appending.ignore_removed_window(index) {
                         continue;
                     }
-                    self.rebuild.wanted.notify_one();
-                    appending.refuse_incomplete();
+                    self.rebuild.round_requested.notify_one();
+                    appending.refuse_loading_topics();
                 }
-                Err(Obstacle::NoRoom(ticket)) => {
+                Err(Blocked::NoRoom(ticket)) => {
                     if timeout(ROOM_TIMEOUT, wait_for_room(&self.store, ticket))
                         .await
                         .is_err()
@@ -124,8 +129,8 @@ impl Dedup {
                 let hash = identity.hash(&self.hasher);
                 let same_hash = last_with_hash.insert(hash, candidates.len());
                 let earlier = |index: &usize| candidates[*index].as_ref();
-                let twin = std::iter::successors(same_hash, |index| earlier(index)?.same_hash)
-                    .take(MOST_COMPARED)
+                let original = std::iter::successors(same_hash, |index| earlier(index)?.same_hash)
+                    .take(MAX_COMPARED)
                     .find(|index| {
                         earlier(index).is_some_and(|earlier| earlier.identity == identity)
                     });
@@ -134,7 +139,7 @@ impl Dedup {
                     hash,
                     window_ms,
                     same_hash,
-                    twin,
+                    duplicate_of: original,
                     compared_below: 0,
                 })
             });
@@ -143,8 +148,9 @@ impl Dedup {
         candidates
     }
 
-    /// A broker that may have been replaced must not vouch for its log. A full disk is no reason to refuse a repeat.
-    pub(super) fn check_leads(&self) -> Result<(), Refusal> {
+    /// Fails if this broker may no longer be the master, since it must then not acknowledge a duplicate from its log. A
+    /// full disk passes: a duplicate needs no space.
+    pub(super) fn check_is_master(&self) -> Result<(), Refusal> {
         self.log.refuse_changes()?;
         let gate = self.store.log_store().gate();
         gate.check_journal()
@@ -152,16 +158,20 @@ impl Dedup {
     }
 
     /// A topic's window, if it has all messages that this master found in its log.
-    pub(super) fn complete<'w>(&self, windows: &'w Windows, topic: &str) -> Option<&'w Window> {
-        let has_caught_up = windows.noted_below >= self.slaves.end_at_start();
+    pub(super) fn complete_window<'w>(
+        &self,
+        windows: &'w Windows,
+        topic: &str,
+    ) -> Option<&'w Window> {
+        let has_caught_up = windows.indexed_below >= self.slaves.end_at_start();
         windows
             .get(topic)
             .filter(|window| has_caught_up && window.is_loaded())
     }
 }
 
-/// The indexes of the messages of each send in a range: of one message, or of a batch.
-fn sends(
+/// Splits a range of message indexes into one range for each send request: a single message, or a batch.
+fn send_ranges(
     messages: &[AppendMessage<'_>],
     range: Range<usize>,
 ) -> impl Iterator<Item = Range<usize>> {
@@ -175,11 +185,12 @@ fn sends(
 }
 
 impl Appending<'_, '_> {
-    fn step(&mut self) -> Result<(), Obstacle> {
+    /// Looks up, appends and indexes the next run of sends, under the lock.
+    fn step(&mut self) -> Result<(), Blocked> {
         let run = self.next_run();
         let dedup = self.dedup;
         let mut windows = dedup.windows.lock();
-        if let Err(refusal) = dedup.check_leads() {
+        if let Err(refusal) = dedup.check_is_master() {
             self.refuse(&refusal, |_| true);
             self.outcomes
                 .resize(self.messages.len(), Err(AppendError::BatchRefused));
@@ -187,7 +198,7 @@ impl Appending<'_, '_> {
         }
         self.look_up(&windows, run.clone())?;
         let mut new = Vec::with_capacity(run.len());
-        for send in sends(self.messages, run.clone()) {
+        for send in send_ranges(self.messages, run.clone()) {
             let indexes = send.filter(|index| self.is_new(*index));
             new.extend(indexes.enumerate().map(|(number, index)| AppendMessage {
                 joins_previous: number > 0,
@@ -196,49 +207,56 @@ impl Appending<'_, '_> {
         }
         let mut stored = Vec::with_capacity(new.len());
         let appended = dedup.store.log_store().append_untold(&new, &mut stored);
-        self.note(&mut windows, run, stored);
+        self.record_outcomes(&mut windows, run, stored);
         match appended {
             Appended::All => Ok(()),
-            Appended::Waiting(ticket) => Err(Obstacle::NoRoom(ticket)),
+            Appended::Waiting(ticket) => Err(Blocked::NoRoom(ticket)),
         }
     }
 
-    fn rest(&self) -> Range<usize> {
+    fn remaining(&self) -> Range<usize> {
         self.outcomes.len()..self.messages.len()
     }
 
-    /// The twin of a message, unless that has its outcome, and so is in the window if it was stored.
-    fn pending_twin(&self, index: usize) -> Option<usize> {
-        let twin = self.candidates[index].as_ref()?.twin;
-        twin.filter(|twin| *twin >= self.outcomes.len())
+    /// The earlier input message that this message duplicates, if it has no outcome yet. Once stored, it is found
+    /// through the window.
+    fn pending_original(&self, index: usize) -> Option<usize> {
+        let original = self.candidates[index].as_ref()?.duplicate_of;
+        original.filter(|original| *original >= self.outcomes.len())
     }
 
     fn is_new(&self, index: usize) -> bool {
-        !self.skipped.contains_key(&index) && self.pending_twin(index).is_none()
+        !self.skipped.contains_key(&index) && self.pending_original(index).is_none()
     }
 
-    /// The next sends of which none repeats another. Whether a later one is a repeat depends on the fate of the earlier one. Twins
-    /// in one batch share their fate.
+    /// The longest prefix of the remaining sends in which no send duplicates another. A later duplicate has to wait for
+    /// the outcome of its original. Duplicates within one batch succeed or fail together, so they do not end the run.
     fn next_run(&self) -> Range<usize> {
-        let rest = self.rest();
-        let repeating = sends(self.messages, rest.clone()).find(|send| {
+        let rest = self.remaining();
+        let repeating = send_ranges(self.messages, rest.clone()).find(|send| {
             send.clone()
-                .filter_map(|index| self.pending_twin(index))
-                .any(|twin| twin < send.start)
+                .filter_map(|index| self.pending_original(index))
+                .any(|original| original < send.start)
         });
         rest.start..repeating.map_or(rest.end, |send| send.start)
     }
 
     /// Succeeds if nothing in the windows remains to be compared.
-    fn look_up(&self, windows: &Windows, run: Range<usize>) -> Result<(), Obstacle> {
+    fn look_up(&self, windows: &Windows, run: Range<usize>) -> Result<(), Blocked> {
         let mut searches = Vec::with_capacity(run.len());
         for index in run.filter(|index| self.is_new(*index)) {
             if let Some(candidate) = &self.candidates[index] {
-                let window = self.dedup.complete(windows, candidate.identity.topic);
-                searches.push((index, candidate, window.ok_or(Obstacle::Incomplete(index))?));
+                let window = self
+                    .dedup
+                    .complete_window(windows, candidate.identity.topic);
+                searches.push((
+                    index,
+                    candidate,
+                    window.ok_or(Blocked::WindowLoading(index))?,
+                ));
             }
         }
-        // In loops of their own, the cache misses of the searches overlap.
+        // Prefetch in separate loops, so that the cache misses of the lookups overlap.
         for (_, candidate, window) in &searches {
             std::hint::black_box(window.head(candidate.hash));
         }
@@ -251,31 +269,36 @@ impl Appending<'_, '_> {
         for (index, candidate, window) in searches {
             let unread = window
                 .find(candidate.hash)
-                .take_while(|at| *at >= candidate.compared_below);
-            matches.extend(unread.take(MOST_COMPARED).map(|at| (index, at)));
+                .take_while(|log_offset| *log_offset >= candidate.compared_below);
+            matches.extend(
+                unread
+                    .take(MAX_COMPARED)
+                    .map(|log_offset| (index, log_offset)),
+            );
         }
         if matches.is_empty() {
             Ok(())
         } else {
-            Err(Obstacle::Matches(matches))
+            Err(Blocked::HashMatches(matches))
         }
     }
 
+    /// Reads the records of the hash matches, and marks the messages that are real duplicates.
     fn compare(&mut self, matches: Vec<(usize, i64)>) {
-        for (index, at) in matches {
+        for (index, log_offset) in matches {
             let candidate = self.candidates[index].as_mut();
             let Some(candidate) = candidate.filter(|_| !self.skipped.contains_key(&index)) else {
                 continue;
             };
-            candidate.compared_below = candidate.compared_below.max(at + 1);
+            candidate.compared_below = candidate.compared_below.max(log_offset + 1);
             match self
                 .dedup
-                .compare(candidate.identity, candidate.window_ms, at)
+                .first_copy_at(candidate.identity, candidate.window_ms, log_offset)
             {
                 Ok(first) => self
                     .skipped
                     .extend(first.map(|first| (index, Skip::Repeat(first)))),
-                // Each of the topic's others could take as long to fail.
+                // Refuse all remaining sends to this topic: each of them could take as long to fail.
                 Err(refusal) => {
                     let topic = candidate.identity.topic;
                     return self.refuse(&refusal, |other| {
@@ -286,38 +309,43 @@ impl Appending<'_, '_> {
         }
     }
 
-    /// Gives outcomes to the sends that the store has dealt with, and entries to the messages that it has taken.
-    fn note(&mut self, windows: &mut Windows, run: Range<usize>, stored: Vec<AppendOutcome>) {
+    /// Records the outcomes of the sends that the store has processed, and adds the stored messages to their windows.
+    fn record_outcomes(
+        &mut self,
+        windows: &mut Windows,
+        run: Range<usize>,
+        stored: Vec<AppendOutcome>,
+    ) {
         let mut stored = stored.into_iter();
-        for send in sends(self.messages, run) {
+        for send in send_ranges(self.messages, run) {
             if stored.len() == 0 && send.clone().any(|index| self.is_new(index)) {
                 return;
             }
             for index in send.clone() {
-                let twin = self.candidates[index]
+                let original = self.candidates[index]
                     .as_ref()
-                    .and_then(|candidate| candidate.twin);
-                let twin = twin.filter(|twin| send.contains(twin));
-                if let Some(first) = twin.and_then(|twin| self.as_first_copy(twin)) {
+                    .and_then(|candidate| candidate.duplicate_of);
+                let original = original.filter(|original| send.contains(original));
+                if let Some(first) = original.and_then(|original| self.as_first_copy(original)) {
                     self.skipped.insert(index, Skip::Repeat(first));
                 }
                 let skip = self.skipped.get(&index);
-                let outcome = match (skip, twin) {
-                    (Some(Skip::Repeat(first)), _) => Ok(first.place),
+                let outcome = match (skip, original) {
+                    (Some(Skip::Repeat(first)), _) => Ok(first.position),
                     (None, None) => stored.next().unwrap_or(Err(AppendError::Closed)),
                     _ => Err(AppendError::BatchRefused),
                 };
-                if let (Ok(place), Some(candidate)) = (&outcome, &self.candidates[index]) {
+                if let (Ok(position), Some(candidate)) = (&outcome, &self.candidates[index]) {
                     let topic = candidate.identity.topic;
                     if skip.is_none() {
-                        let at = place.physical_offset.get();
+                        let log_offset = position.physical_offset.get();
                         windows.push_newest(
                             topic,
-                            Entry::new(candidate.hash, at, place.store_timestamp),
+                            Entry::new(candidate.hash, log_offset, position.store_timestamp),
                         );
-                        windows.noted_below = place.end().get();
+                        windows.indexed_below = position.end().get();
                     } else if let Some(window) = windows.get_mut(topic) {
-                        window.repeats += 1;
+                        window.duplicates += 1;
                     }
                 }
                 self.outcomes.push(outcome);
@@ -325,16 +353,17 @@ impl Appending<'_, '_> {
         }
     }
 
-    /// Where a message with an outcome is stored, if it is.
+    /// The stored copy of an already processed message. `None` if the message failed.
     fn as_first_copy(&self, index: usize) -> Option<FirstCopy> {
-        let place = *self.outcomes[index].as_ref().ok()?;
+        let position = *self.outcomes[index].as_ref().ok()?;
         Some(match self.skipped.get(&index) {
             Some(Skip::Repeat(first)) => first.clone(),
-            _ => self.dedup.first_copy(&self.messages[index], place),
+            _ => self.dedup.first_copy(&self.messages[index], position),
         })
     }
 
-    /// Returns whether the topic of a message has lost its attribute since the send was planned.
+    /// Stops deduplicating a message's topic if its `dedup.window` was removed since the send was validated. Returns
+    /// whether it was.
     fn ignore_removed_window(&mut self, index: usize) -> bool {
         let Some(topic) = self.candidates[index]
             .as_ref()
@@ -351,7 +380,7 @@ impl Appending<'_, '_> {
         is_removed
     }
 
-    fn refuse_incomplete(&mut self) {
+    fn refuse_loading_topics(&mut self) {
         let dedup = self.dedup;
         let why = "The broker is reading the topic's recent messages, to recognise repeats (dedup.window): try again";
         let windows = dedup.windows.lock();
@@ -359,18 +388,20 @@ impl Appending<'_, '_> {
             &Refusal::unavailable(RefusalKind::ReadingLog, why),
             |candidate| {
                 candidate.is_some_and(|candidate| {
-                    dedup.complete(&windows, candidate.identity.topic).is_none()
+                    dedup
+                        .complete_window(&windows, candidate.identity.topic)
+                        .is_none()
                 })
             },
         );
     }
 
-    /// Refuses each remaining send as a whole, if any of its messages is concerned.
-    fn refuse(&mut self, refusal: &Refusal, is_concerned: impl Fn(Option<&Candidate<'_>>) -> bool) {
-        for send in sends(self.messages, self.rest()) {
+    /// Refuses each remaining send as a whole if `is_affected` holds for any of its messages.
+    fn refuse(&mut self, refusal: &Refusal, is_affected: impl Fn(Option<&Candidate<'_>>) -> bool) {
+        for send in send_ranges(self.messages, self.remaining()) {
             if send
                 .clone()
-                .any(|index| is_concerned(self.candidates[index].as_ref()))
+                .any(|index| is_affected(self.candidates[index].as_ref()))
             {
                 self.skipped
                     .extend(send.map(|index| (index, Skip::Refused(refusal.clone()))));

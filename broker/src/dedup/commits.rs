@@ -1,5 +1,7 @@
-//! Transactions with one message deliver it once. Each has a half message of its own, since the rollback of a shared one would
-//! swallow the other's commit. The first commit stores the message, and ends the others.
+//! Deduplicates transactional messages at commit time. If a producer retries a transactional send, each attempt stores
+//! its own half (prepared) message: with a shared one, the rollback of one attempt would cancel the commit of another.
+//! The first commit stores the message and ends the duplicate transactions. They are found through the topic's window,
+//! an in-memory index from message hash to log offset.
 
 use minimq_protocol::message::MessageView;
 use minimq_protocol::name::TRANS_HALF_TOPIC;
@@ -9,11 +11,12 @@ use crate::base::may_block;
 use crate::transaction::{Repeats, Twins};
 
 use super::Dedup;
-use super::append::MOST_COMPARED;
+use super::append::MAX_COMPARED;
 use super::identity::{Identity, as_appended};
 use super::window::Entry;
 
-/// A producer may commit the copy that a check has made.
+/// The deduplication identity of a half message. A transaction check stores a copy of the half message, which the
+/// producer may commit. Clearing the offset that marks a copy gives it the original's identity.
 fn identity_of(half: &MessageView) -> Option<Identity<'_>> {
     Identity::of(&AppendMessage {
         prepared_transaction_offset: 0,
@@ -27,33 +30,39 @@ impl Repeats for Dedup {
         let identity = identity_of(half)?;
         let hash = identity.hash(&self.hasher);
         let mut matches = Vec::new();
-        // A commit does not wait for the window, since stock producers would not see a refusal.
+        // A commit does not wait for the window to load, since RocketMQ's producers would not see a refusal.
         if let Some(window) = self
             .windows
             .lock()
             .get(topic)
             .filter(|window| window.is_loaded())
         {
-            let others = window.find(hash).filter(|at| *at != half.physical_offset());
-            matches.extend(others.take(MOST_COMPARED));
+            let others = window
+                .find(hash)
+                .filter(|log_offset| *log_offset != half.physical_offset());
+            matches.extend(others.take(MAX_COMPARED));
         }
-        let mut twins = Twins::default();
-        for at in matches {
-            match may_block(|| self.same_message_at(identity, at)) {
-                Some(record) if record.topic() == TRANS_HALF_TOPIC => twins.halves.push(record),
-                Some(record) => twins.has_committed |= self.counts(&record, window_ms),
+        let mut duplicates = Twins::default();
+        for log_offset in matches {
+            match may_block(|| self.same_message_at(identity, log_offset)) {
+                Some(record) if record.topic() == TRANS_HALF_TOPIC => {
+                    duplicates.halves.push(record)
+                }
+                Some(record) => {
+                    duplicates.has_committed |= self.can_be_first_copy(&record, window_ms)
+                }
                 None => {}
             }
         }
-        Some(twins)
+        Some(duplicates)
     }
 
-    fn note_commit(&self, half: &MessageView, place: &AppendResult) {
+    fn note_commit(&self, half: &MessageView, position: &AppendResult) {
         if let Some(identity) = identity_of(half) {
             let entry = Entry::new(
                 identity.hash(&self.hasher),
-                place.physical_offset.get(),
-                place.store_timestamp,
+                position.physical_offset.get(),
+                position.store_timestamp,
             );
             self.windows.lock().push_newest(identity.topic, entry);
         }

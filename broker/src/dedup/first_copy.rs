@@ -1,4 +1,5 @@
-//! Decides by a stored record whether a send is a repeat. Only a record that consumers get, or have got, makes it one.
+//! Verifies a deduplication hash match: reads the stored record and decides whether it is the first copy of the message
+//! being sent. Only a record that consumers will get, or have got, makes a send a duplicate.
 
 use minimq_protocol::message::MessageView;
 use minimq_protocol::message_id::OffsetId;
@@ -15,12 +16,12 @@ use crate::transaction::real_queue;
 use super::Dedup;
 use super::identity::{Identity, WAITING_TOPICS, as_appended, is_commit};
 
-/// What the first send of a message was answered with.
+/// The result of the first send of a message. A duplicate send is answered with the same values.
 #[derive(Clone, Debug)]
 pub(crate) struct FirstCopy {
-    /// The answer waits until this is durable.
-    pub(crate) place: AppendResult,
-    /// It names the master that stored it, which may have been another one.
+    /// The record's position in the log. The answer waits until the record is durable.
+    pub(crate) position: AppendResult,
+    /// The message id. It contains the address of the master that stored the record, which may be a former master.
     pub(crate) id: OffsetId,
     pub(crate) queue_id: i32,
     pub(crate) unique_key: String,
@@ -28,17 +29,22 @@ pub(crate) struct FirstCopy {
 }
 
 impl Dedup {
-    pub(super) fn first_copy(&self, message: &AppendMessage<'_>, place: AppendResult) -> FirstCopy {
+    pub(super) fn first_copy(
+        &self,
+        message: &AppendMessage<'_>,
+        position: AppendResult,
+    ) -> FirstCopy {
         let properties = Properties::from_bytes(message.properties);
-        let waits_for = real_queue(properties).filter(|_| WAITING_TOPICS.contains(&message.topic));
-        let (topic, queue_id) = waits_for.unwrap_or((message.topic, message.queue_id));
+        let destination =
+            real_queue(properties).filter(|_| WAITING_TOPICS.contains(&message.topic));
+        let (topic, queue_id) = destination.unwrap_or((message.topic, message.queue_id));
         let due_ms = stored_due_ms(properties).filter(|_| message.topic == TIMER_TOPIC);
         let broker_name = &self.waiting.identity.name;
         FirstCopy {
-            place,
+            position,
             id: OffsetId {
                 host: message.store_host,
-                physical_offset: place.physical_offset.get(),
+                physical_offset: position.physical_offset.get(),
             },
             queue_id,
             unique_key: properties
@@ -50,17 +56,18 @@ impl Dedup {
         }
     }
 
-    /// The record at `at`, if it is the first copy of a message. May wait for the disk and for the index.
-    pub(super) fn compare(
+    /// The record at `log_offset`, if it is the first copy of the message with `identity`. May block on the disk and on
+    /// the key index.
+    pub(super) fn first_copy_at(
         &self,
         identity: Identity<'_>,
         window_ms: i64,
-        at: i64,
+        log_offset: i64,
     ) -> Result<Option<FirstCopy>, Refusal> {
-        let Some(record) = self.same_message_at(identity, at) else {
+        let Some(record) = self.same_message_at(identity, log_offset) else {
             return Ok(None);
         };
-        if !self.counts(&record, window_ms) || self.is_taken_back(&record, identity)? {
+        if !self.can_be_first_copy(&record, window_ms) || self.may_be_recalled(&record, identity)? {
             return Ok(None);
         }
         let first = as_appended(&record);
@@ -72,7 +79,7 @@ impl Dedup {
         Ok(half
             .filter(|half| half.topic() == TRANS_HALF_TOPIC)
             .map(|half| FirstCopy {
-                place: AppendResult {
+                position: AppendResult {
                     queue_offset: QueueOffset(half.queue_offset()),
                     ..append_result_of(&record)
                 },
@@ -80,36 +87,48 @@ impl Dedup {
             }))
     }
 
-    /// The record at `at`, if it has this identity and its topic has not been deleted since.
-    pub(super) fn same_message_at(&self, identity: Identity<'_>, at: i64) -> Option<MessageView> {
-        self.record_at(at).filter(|record| {
+    /// The record at `log_offset`, if it has this identity and its topic has not been deleted since.
+    pub(super) fn same_message_at(
+        &self,
+        identity: Identity<'_>,
+        log_offset: i64,
+    ) -> Option<MessageView> {
+        self.record_at(log_offset).filter(|record| {
             Identity::of(&as_appended(record)) == Some(identity)
-                && !self.store.is_deleted(identity.topic, PhysicalOffset(at))
+                && !self
+                    .store
+                    .is_deleted(identity.topic, PhysicalOffset(log_offset))
         })
     }
 
-    /// A record that cannot be read proves nothing, and consumers may not get it either.
-    fn record_at(&self, at: i64) -> Option<MessageView> {
-        if at < self.store.log().min_offset().get() {
+    /// `None` if the record is deleted or unreadable. The send is then stored again, since consumers may not get that
+    /// record either.
+    fn record_at(&self, log_offset: i64) -> Option<MessageView> {
+        if log_offset < self.store.log().min_offset().get() {
             return None;
         }
-        message_at(&self.store, at).ok()?
+        message_at(&self.store, log_offset).ok()?
     }
 
-    /// Whether a record can be a first copy. A half message cannot: its rollback may be on the way.
-    pub(super) fn counts(&self, record: &MessageView, window_ms: i64) -> bool {
+    /// Whether a record is within the window and still retained. A half (uncommitted) message never qualifies, because
+    /// it may yet be rolled back.
+    pub(super) fn can_be_first_copy(&self, record: &MessageView, window_ms: i64) -> bool {
         record.topic() != TRANS_HALF_TOPIC
             && self.clock.now_ms() - record.store_timestamp() <= window_ms
             && !self.log.is_gone(record)
     }
 
     /// Whether a message was recalled, or may have been.
-    fn is_taken_back(&self, record: &MessageView, identity: Identity<'_>) -> Result<bool, Refusal> {
+    fn may_be_recalled(
+        &self,
+        record: &MessageView,
+        identity: Identity<'_>,
+    ) -> Result<bool, Refusal> {
         if record.topic() != TIMER_TOPIC {
             return Ok(false);
         }
         match self.waiting.is_recalled(record, identity.topic) {
-            // The slaves or the index lag, so the producer's next attempt can be judged.
+            // The slaves or the index lag. Refuse for now: the producer's retry can be decided.
             Err(refusal) if refusal.kind == Some(RefusalKind::TooFewInSync) => Err(refusal),
             recalled => Ok(recalled.unwrap_or(true)),
         }

@@ -1,4 +1,5 @@
-//! When two messages are the same. A send and the record that is stored for it have the same identity.
+//! Defines when deduplication treats two messages as the same: they have the same topic, and either the same `DEDUP_ID`
+//! property or the same unique key and content. A send and its stored record have the same identity.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, Hasher, RandomState};
@@ -18,9 +19,11 @@ use crate::transaction::BEGUN_MS;
 
 /// The property that tells apart the messages of a batch that has one id for all of them.
 pub(crate) const BATCH_INDEX: &str = "DEDUP_BATCH_INDEX";
-/// A message in one of these counts for the topic that it waits for.
+/// System topics that hold delayed, timed and uncommitted messages. Such a message is deduplicated under its
+/// destination topic.
 pub(super) const WAITING_TOPICS: [&str; 3] = [SCHEDULE_TOPIC, TIMER_TOPIC, TRANS_HALF_TOPIC];
-/// These, and the marks of a timer, tell how a message has travelled. They can differ between two attempts of one send.
+/// Properties that clients, proxies and brokers add in transit. Like the timer properties, they can differ between
+/// attempts of one send, and are not compared.
 const TRANSPORT_PROPERTIES: [&str; 8] = [
     property::WAIT,
     property::CLUSTER,
@@ -34,9 +37,9 @@ const TRANSPORT_PROPERTIES: [&str; 8] = [
 /// The proxy stores the time of an SDK's attempt under this name.
 const SDK_BORN_TIMESTAMP: &str = "BORN_TIMESTAMP";
 
-/// Whether a received message that is sent on can be a repeat. Without one of these, a consumer that postpones a message twice
-/// may send the same bytes twice.
-pub(crate) fn can_judge_received(sent: Properties<'_>) -> bool {
+/// Whether a message that a consumer received and sends again can be deduplicated. Without one of these two properties,
+/// a consumer that postpones a message twice may send identical bytes on purpose.
+pub(crate) fn can_deduplicate_resent(sent: Properties<'_>) -> bool {
     sent.get(DEDUP_ID).is_some() || sent.get(property::CONSUME_START_TIME).is_some()
 }
 
@@ -60,7 +63,8 @@ pub(crate) fn needs_batch_index(shared: Properties<'_>, body: &[u8]) -> bool {
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Identity<'m> {
     pub(super) topic: &'m str,
-    /// A half message, or the message of its commit. It repeats no other kind, since its sender needs the offsets of a half message.
+    /// True for a half (prepared) message and for its committed copy. Such a message never duplicates a plain one,
+    /// since its sender needs the offsets of a half message.
     pub(super) is_transactional: bool,
     id: &'m [u8],
     batch_index: &'m [u8],
@@ -73,12 +77,12 @@ pub(super) struct Identity<'m> {
 struct Content<'m> {
     body: &'m [u8],
     flag: i32,
-    /// Its own text, and that of its batch.
+    /// The encoded properties of the message, and those shared by its batch.
     properties: [&'m [u8]; 2],
 }
 
 impl Content<'_> {
-    /// By name, since clients write them in the order of a hash table.
+    /// The application's properties, sorted by name, since clients encode them in arbitrary order.
     fn compared_properties(&self) -> BTreeMap<&[u8], &[u8]> {
         let texts = self.properties.into_iter().map(Properties::from_bytes);
         let mut properties: BTreeMap<_, _> = texts
@@ -101,8 +105,8 @@ impl PartialEq for Content<'_> {
 }
 
 impl<'m> Identity<'m> {
-    /// `None` for a message that is never a repeat: one without an id, a copy that the broker has made, or one that a consumer has
-    /// failed on and that is sent on with its properties.
+    /// `None` for a message that is never deduplicated: a message without an id, a copy made by the broker, or a
+    /// consumer's retry.
     pub(super) fn of(message: &AppendMessage<'m>) -> Option<Self> {
         let is_in_queue =
             [TRANSACTION_NONE, TRANSACTION_COMMIT].contains(&transaction(message.sys_flag));
@@ -148,7 +152,7 @@ impl<'m> Identity<'m> {
         })
     }
 
-    /// Leaves out the properties, which few messages with one key and body differ in.
+    /// The hash omits the properties: messages with the same key and body rarely differ in them.
     pub(super) fn hash(&self, hasher: &RandomState) -> u64 {
         let mut hasher = hasher.build_hasher();
         hasher.write(self.id);
@@ -159,7 +163,7 @@ impl<'m> Identity<'m> {
     }
 }
 
-/// The message that was appended for a record.
+/// Reconstructs the `AppendMessage` from which a stored record was written.
 pub(super) fn as_appended<B: AsRef<[u8]>>(record: &MessageView<B>) -> AppendMessage<'_> {
     AppendMessage {
         prepared_transaction_offset: record.prepared_transaction_offset(),

@@ -1,4 +1,5 @@
-//! Reads the messages of new windows from their queues, a chunk at a time.
+//! Loads new deduplication windows from the consume queues, newest message first and a chunk at a time. A window is the
+//! in-memory index of a topic's recent messages, from hash to log offset.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,28 +10,31 @@ use super::Dedup;
 use super::identity::{Identity, WAITING_TOPICS, as_appended};
 use super::newest_first::NewestFirst;
 
-/// The reading of one topic's queues, or of those in which the messages of all topics wait.
-pub(super) struct Load {
+/// A backward scan in progress: of one topic's queues, or of the system queues that hold the delayed, timed and
+/// uncommitted messages of all topics.
+pub(super) struct WindowLoad {
     queues: NewestFirst,
-    /// The topics that still need it, each with the time at which its window begins.
-    begins_ms: BTreeMap<String, i64>,
-    /// The windows have the records from this log offset on.
-    below: i64,
+    /// The topics that still need this scan, each with the start time of its window.
+    window_starts_ms: BTreeMap<String, i64>,
+    /// Only records below this log offset are loaded. The windows already have the later ones.
+    end_offset: i64,
 }
 
 impl Dedup {
-    pub(super) fn begin_loads(&self, topics: &BTreeSet<String>) -> Vec<Load> {
+    /// Indexes the undispatched tail of the log for `topics`, and returns the scans that load the rest.
+    pub(super) fn start_loads(&self, topics: &BTreeSet<String>) -> Vec<WindowLoad> {
         let now_ms = self.clock.now_ms();
         let windows = self.windows.lock();
-        let end = windows.noted_below;
-        let begins_ms: BTreeMap<String, i64> = topics
+        let end = windows.indexed_below;
+        let window_starts_ms: BTreeMap<String, i64> = topics
             .iter()
             .filter_map(|topic| Some((topic.clone(), now_ms - windows.get(topic)?.length_ms)))
             .collect();
         drop(windows);
-        // What slaves have not confirmed is in no queue yet, and is the most likely to be sent again.
-        let below = self.store.dispatcher().position().get().min(end);
-        let scanned = self.scan(below..end, |identity, record| {
+        // Records that the slaves have not confirmed are in no consume queue yet, and are the most likely to be sent
+        // again.
+        let end_offset = self.store.dispatcher().position().get().min(end);
+        let scanned = self.scan(end_offset..end, |identity, record| {
             if topics.contains(identity.topic) {
                 self.windows
                     .lock()
@@ -38,68 +42,69 @@ impl Dedup {
             }
         });
         if let Err(error) = scanned {
-            self.note_gap(topics, &error);
+            self.record_gap(topics, &error);
         }
         let mut loads = Vec::new();
-        let mut begin = |sources: &[&str], begins_ms: BTreeMap<String, i64>| {
+        let mut start_load = |sources: &[&str], window_starts_ms: BTreeMap<String, i64>| {
             let queues = sources
                 .iter()
                 .flat_map(|topic| self.store.queues().of_topic(topic));
             match NewestFirst::new(&self.store, queues) {
-                Ok(queues) => loads.push(Load {
+                Ok(queues) => loads.push(WindowLoad {
                     queues,
-                    begins_ms,
-                    below,
+                    window_starts_ms,
+                    end_offset,
                 }),
-                Err(error) => self.note_gap(begins_ms.keys(), &error),
+                Err(error) => self.record_gap(window_starts_ms.keys(), &error),
             }
         };
-        for (topic, begin_ms) in &begins_ms {
-            begin(&[topic], [(topic.clone(), *begin_ms)].into());
+        for (topic, start_ms) in &window_starts_ms {
+            start_load(&[topic], [(topic.clone(), *start_ms)].into());
         }
-        begin(&WAITING_TOPICS, begins_ms);
+        start_load(&WAITING_TOPICS, window_starts_ms);
         loads
     }
 
     pub(super) fn finish_loading(&self, topic: &str) {
-        let mut log_begins_ms = 0;
+        let mut log_start_ms = 0;
         if self.store.log().min_offset().get() > 0 {
             match self.store.reader().earliest_time_of_all() {
-                Ok(time_ms) => log_begins_ms = time_ms.unwrap_or(0),
-                Err(error) => self.note_gap([topic], &error),
+                Ok(time_ms) => log_start_ms = time_ms.unwrap_or(0),
+                Err(error) => self.record_gap([topic], &error),
             }
         }
         if let Some(window) = self.windows.lock().get_mut(topic) {
-            window.lacks_until(log_begins_ms);
+            window.mark_incomplete_until(log_start_ms);
             window.finish_loading();
         }
     }
 }
 
-impl Load {
+impl WindowLoad {
     pub(super) fn topics(&self) -> impl Iterator<Item = &String> {
-        self.begins_ms.keys()
+        self.window_starts_ms.keys()
     }
 
-    /// Returns whether there is more to read.
+    /// Reads one chunk. Returns whether there is more to read.
     pub(super) fn advance(&mut self, dedup: &Dedup) -> bool {
         let windows = dedup.windows.lock();
-        self.begins_ms
+        self.window_starts_ms
             .retain(|topic, _| windows.get(topic).is_some());
         drop(windows);
         if let Err(error) = self.read_chunk(dedup) {
-            dedup.note_gap(self.topics(), &error);
+            dedup.record_gap(self.topics(), &error);
             return false;
         }
-        !self.begins_ms.is_empty() && !self.queues.is_at_end()
+        !self.window_starts_ms.is_empty() && !self.queues.is_at_end()
     }
 
     fn read_chunk(&mut self, dedup: &Dedup) -> Result<(), StoreError> {
-        let earliest_ms = self.begins_ms.values().copied().min();
+        let earliest_ms = self.window_starts_ms.values().copied().min();
         let mut newest_ms = None;
         for (record, queue) in self.queues.next_chunk(&dedup.store)? {
             let record = MessageView::parse(record).ok();
-            let Some(record) = record.filter(|record| record.physical_offset() < self.below) else {
+            let Some(record) = record.filter(|record| record.physical_offset() < self.end_offset)
+            else {
                 continue;
             };
             let stored_ms = Some(record.store_timestamp());
@@ -109,26 +114,29 @@ impl Load {
             }
             self.add(dedup, &record);
         }
-        // A short window does not wait for the rest of a long one.
+        // Finish the topics whose window start the scan has passed, so that a short window does not wait for a long
+        // one.
         if let Some(newest_ms) = newest_ms {
-            self.begins_ms.retain(|_, begin_ms| *begin_ms <= newest_ms);
+            self.window_starts_ms
+                .retain(|_, start_ms| *start_ms <= newest_ms);
         }
         Ok(())
     }
 
     fn add(&mut self, dedup: &Dedup, record: &MessageView) {
         if let Some(identity) = Identity::of(&as_appended(record))
-            && let Some(begin_ms) = self.begins_ms.get(identity.topic)
+            && let Some(start_ms) = self.window_starts_ms.get(identity.topic)
         {
             let entry = dedup.entry_of(identity, record);
             let mut windows = dedup.windows.lock();
-            if record.store_timestamp() >= *begin_ms {
+            if record.store_timestamp() >= *start_ms {
                 if !windows.push_oldest(identity.topic, entry) {
-                    self.begins_ms.remove(identity.topic);
+                    self.window_starts_ms.remove(identity.topic);
                 }
             } else if let Some(window) = windows.get_mut(identity.topic) {
-                // It is missed if the window is made longer.
-                window.lacks_until(record.store_timestamp());
+                // The record is older than the window. Record that it is not covered, in case the window is extended
+                // later.
+                window.mark_incomplete_until(record.store_timestamp());
             }
         }
     }

@@ -1,15 +1,16 @@
-//! Stores a repeated send once, on topics with the attribute `dedup.window`.
+//! Deduplicates sends on topics with the attribute `dedup.window`.
 //!
-//! The log is the only authority. Memory holds just a hash and a log offset for each message, noted after its append has succeeded.
-//! A send is a repeat only if the record at that offset is the same message, and its answer waits until that record is durable.
-//! So nothing is written to the journal, and a lost entry can cause a double but never a loss.
+//! The commit log is the source of truth. Each topic has a window: an in-memory index with the hash and log offset of
+//! each recent message, added after its append has succeeded. A send is a duplicate only if the record at that offset
+//! is the same message, and its answer waits until that record is durable. So the index is never persisted, and a lost
+//! entry can cause a duplicate but never a lost message.
 //!
 //! | module | what |
 //! |---|---|
 //! | `identity` | when two messages are the same |
 //! | `window`, `windows` | the entries of one topic, and of all within the limit of memory |
-//! | `first_copy` | whether a stored record makes a send a repeat |
-//! | `append` | looks up, appends and notes messages in one step |
+//! | `first_copy` | whether a stored record makes a send a duplicate |
+//! | `append` | looks up, appends and indexes messages in one step |
 //! | `commits` | finds the transactions that have the same message |
 //! | `rebuild`, `load`, `newest_first` | fill the windows from the log: on a slave, after a start, and for a new attribute |
 
@@ -38,7 +39,7 @@ use crate::state::topic_retention_hours;
 use crate::waiting::Waiting;
 
 pub(crate) use append::{Skip, Skipped};
-pub(crate) use identity::{BATCH_INDEX, can_judge_received, needs_batch_index};
+pub(crate) use identity::{BATCH_INDEX, can_deduplicate_resent, needs_batch_index};
 
 /// Recognises repeated sends.
 pub(crate) struct Dedup {
@@ -47,22 +48,22 @@ pub(crate) struct Dedup {
     pub(crate) log: Arc<Log>,
     pub(crate) slaves: Arc<Slaves>,
     pub(crate) waiting: Arc<Waiting>,
-    /// It has a random key, so that clients cannot choose ids that share a bucket.
+    /// Randomly keyed, so that clients cannot choose ids that share a bucket.
     pub(crate) hasher: RandomState,
     pub(crate) windows: Mutex<windows::Windows, { rank::DEDUP }>,
     pub(crate) rebuild: rebuild::Rebuild,
 }
 
 /// The state of one topic's window.
-pub(crate) struct WindowFigures {
+pub(crate) struct WindowStats {
     pub(crate) topic: String,
-    /// The attribute.
-    pub(crate) wanted_s: i64,
-    /// A repeat of any message that is younger than this is recognised.
-    pub(crate) held_s: i64,
+    /// The value of `dedup.window`, in seconds.
+    pub(crate) configured_s: i64,
+    /// The time that the window really covers: duplicates of all younger messages are detected.
+    pub(crate) covered_s: i64,
     pub(crate) is_loaded: bool,
-    /// Since the start of this broker.
-    pub(crate) repeats: u64,
+    /// The number of duplicates detected since this broker started.
+    pub(crate) duplicates: u64,
 }
 
 /// The length of a topic's window, if it has one.
@@ -80,21 +81,22 @@ impl Dedup {
         topics.with_entry(topic, |topic| window_ms(&topic.extras))?
     }
 
-    pub(crate) fn figures(&self) -> Vec<WindowFigures> {
+    pub(crate) fn stats(&self) -> Vec<WindowStats> {
         let now_ms = self.clock.now_ms();
         let windows = self.windows.lock();
-        let figures = windows.iter().map(|(topic, window)| WindowFigures {
+        let stats = windows.iter().map(|(topic, window)| WindowStats {
             topic: topic.to_owned(),
-            wanted_s: window.length_ms / 1000,
-            held_s: (window.held_ms(now_ms) / 1000).min(self.kept_s(topic)),
+            configured_s: window.length_ms / 1000,
+            covered_s: (window.covered_ms(now_ms) / 1000).min(self.retention_s(topic)),
             is_loaded: window.is_loaded(),
-            repeats: window.repeats,
+            duplicates: window.duplicates,
         });
-        figures.collect()
+        stats.collect()
     }
 
-    /// A message that has expired makes no send a repeat.
-    fn kept_s(&self, topic: &str) -> i64 {
+    /// The topic's own retention time, or `i64::MAX`. It caps the window, because a send is never a duplicate of an
+    /// expired message.
+    fn retention_s(&self, topic: &str) -> i64 {
         let hours = self
             .log
             .tables()

@@ -1,5 +1,6 @@
-//! Merges consume queues from their ends. So loading a window reads only the records of its topic, however much else the log has,
-//! and can stop when the memory is full.
+//! A k-way merge that reads the records of several consume queues, newest first. It loads a topic's deduplication
+//! window (the index of its recent messages) without scanning the whole log, and can stop when the window's memory is
+//! full.
 
 use std::collections::BinaryHeap;
 use std::sync::Arc;
@@ -17,44 +18,45 @@ const CHUNK_BYTES: usize = 4 << 20;
 
 /// Where a record is, in the log and in its queue.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Place {
-    at: PhysicalOffset,
+struct RecordLocation {
+    log_offset: PhysicalOffset,
     len: usize,
-    offset: i64,
+    queue_offset: i64,
 }
 
-/// The records of some queues, against the order of the log.
+/// The records of several queues, in descending order of log offset.
 pub(super) struct NewestFirst {
     cursors: Vec<Cursor>,
-    /// The next place of each queue, with the queue's index.
-    heads: BinaryHeap<(Place, usize)>,
+    /// The next record of each queue, with the queue's index in `cursors`.
+    heads: BinaryHeap<(RecordLocation, usize)>,
 }
 
 struct Cursor {
     queue: Arc<ConsumeQueue>,
     /// The entries from this queue offset on have been read.
     read_from: i64,
-    /// Those that are not used yet, the newest last.
-    places: Vec<Place>,
+    /// Entries that have been read but not returned yet, the newest last.
+    locations: Vec<RecordLocation>,
     is_closed: bool,
 }
 
 impl Cursor {
-    fn next(&mut self, store: &Store) -> Result<Option<Place>, StoreError> {
-        while self.places.is_empty() && self.read_from > self.queue.min_offset() {
+    fn next(&mut self, store: &Store) -> Result<Option<RecordLocation>, StoreError> {
+        while self.locations.is_empty() && self.read_from > self.queue.min_offset() {
             let end = self.read_from;
             self.read_from = self.queue.min_offset().max(end - ENTRIES_AT_ONCE);
             let entries = store.reader().entries(&self.queue, self.read_from..end)?;
-            let of_messages = (self.read_from..)
+            let message_entries = (self.read_from..)
                 .zip(entries)
                 .filter(|(_, entry)| !entry.is_filler());
-            self.places.extend(of_messages.map(|(offset, entry)| Place {
-                at: PhysicalOffset(entry.physical_offset),
-                len: entry.size as usize,
-                offset,
-            }));
+            self.locations
+                .extend(message_entries.map(|(queue_offset, entry)| RecordLocation {
+                    log_offset: PhysicalOffset(entry.physical_offset),
+                    len: entry.size as usize,
+                    queue_offset,
+                }));
         }
-        Ok(self.places.pop())
+        Ok(self.locations.pop())
     }
 }
 
@@ -69,49 +71,53 @@ impl NewestFirst {
             let mut cursor = Cursor {
                 read_from: queue.max_offset(),
                 queue,
-                places: Vec::new(),
+                locations: Vec::new(),
                 is_closed: false,
             };
-            heads.extend(cursor.next(store)?.map(|place| (place, index)));
+            heads.extend(cursor.next(store)?.map(|location| (location, index)));
             cursors.push(cursor);
         }
         Ok(Self { cursors, heads })
     }
 
-    /// The next sound records, each with the index of its queue.
+    /// The next intact records, each with the index of its queue.
     pub(super) fn next_chunk(&mut self, store: &Store) -> Result<Vec<(Bytes, usize)>, StoreError> {
-        let chunk = self.next_places(store)?;
-        // In the order of the log, neighbours take one read.
-        let places: Vec<_> = chunk
+        let chunk = self.next_locations(store)?;
+        // Read in ascending log order, so that adjacent records share one read.
+        let locations: Vec<_> = chunk
             .iter()
             .rev()
-            .map(|(place, _)| (place.at, place.len))
+            .map(|(location, _)| (location.log_offset, location.len))
             .collect();
-        let found = sound_records(store, &places)?.into_iter().rev();
-        let records = found.zip(chunk).filter_map(|(found, (place, index))| {
-            let record =
-                store
-                    .reader()
-                    .checked_record(&self.cursors[index].queue, place.offset, found);
-            // Sends wait for the window, so it does without a record that waits for its repair.
+        let found = sound_records(store, &locations)?.into_iter().rev();
+        let records = found.zip(chunk).filter_map(|(found, (location, index))| {
+            let record = store.reader().checked_record(
+                &self.cursors[index].queue,
+                location.queue_offset,
+                found,
+            );
+            // Skip a corrupt record instead of waiting for its repair, because sends are waiting for the window.
             Some((record.ok()??, index))
         });
         Ok(records.collect())
     }
 
-    fn next_places(&mut self, store: &Store) -> Result<Vec<(Place, usize)>, StoreError> {
+    fn next_locations(
+        &mut self,
+        store: &Store,
+    ) -> Result<Vec<(RecordLocation, usize)>, StoreError> {
         let mut chunk = Vec::new();
         let mut bytes = 0;
         while chunk.len() < CHUNK_RECORDS
             && bytes < CHUNK_BYTES
-            && let Some((place, index)) = self.heads.pop()
+            && let Some((location, index)) = self.heads.pop()
         {
             let cursor = &mut self.cursors[index];
             if !cursor.is_closed {
-                bytes += place.len;
-                chunk.push((place, index));
+                bytes += location.len;
+                chunk.push((location, index));
                 self.heads
-                    .extend(cursor.next(store)?.map(|place| (place, index)));
+                    .extend(cursor.next(store)?.map(|location| (location, index)));
             }
         }
         Ok(chunk)

@@ -1,5 +1,9 @@
-//! Fills the windows with the messages that this process has not taken from producers itself. A slave follows its log all the time,
-//! so little is left to read when it becomes master. A log is cut only at a start, so no entry outlives its record that way.
+//! The background task that maintains the deduplication windows, the in-memory indexes of each topic's recent messages.
+//! It expires old entries, and indexes the messages that did not pass through this process's send path: those stored
+//! earlier or replicated.
+//!
+//! A slave indexes its log continuously, so little is left to read when it becomes master. The log is truncated only at
+//! startup, so truncation leaves no stale entries.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -17,19 +21,20 @@ use crate::base::{Mutex, in_thread};
 use crate::log::records::scan_skipping_corruption;
 
 use super::identity::{Identity, as_appended};
-use super::load::Load;
+use super::load::WindowLoad;
 use super::window::Entry;
 use super::{Dedup, window_ms};
 
 const TICK: Duration = Duration::from_millis(250);
-/// Sends wait only during this first part of a load. Stock producers give up after 3 s, and may have another broker to try.
-const LONGEST_WAIT: Duration = Duration::from_secs(2);
+/// Sends wait for a window only this long after its load has started. RocketMQ's producers time out after 3 s, and may
+/// have another broker to try.
+const MAX_LOAD_WAIT: Duration = Duration::from_secs(2);
 
-/// What sends and the task that reads the log know of each other.
+/// State shared between sends and the background task.
 #[derive(Default)]
 pub(crate) struct Rebuild {
-    /// A send waits for a round.
-    pub(super) wanted: Notify,
+    /// Notified by a send that needs a window, to start the task's next round at once.
+    pub(super) round_requested: Notify,
     /// A round has ended.
     done: Notify,
     /// The topics whose windows are loading, each with the time at which that began.
@@ -43,15 +48,16 @@ impl Rebuild {
 }
 
 impl Dedup {
-    /// Whether sends to a topic cannot be judged yet.
+    /// Whether the topic's window is incomplete, so that sends cannot be checked for duplicates yet.
     pub(crate) fn is_loading(&self, topic: &str) -> bool {
-        self.window_ms_of(topic).is_some() && self.complete(&self.windows.lock(), topic).is_none()
+        self.window_ms_of(topic).is_some()
+            && self.complete_window(&self.windows.lock(), topic).is_none()
     }
 
     /// Returns when a topic's window is loaded, or a send has waited long enough for that.
     pub(crate) async fn wait_for_window(&self, topic: &str) {
-        let begun = self.rebuild.loading.lock().get(topic).copied();
-        let deadline = begun.unwrap_or_else(Instant::now) + LONGEST_WAIT;
+        let started = self.rebuild.loading.lock().get(topic).copied();
+        let deadline = started.unwrap_or_else(Instant::now) + MAX_LOAD_WAIT;
         while Instant::now() < deadline {
             let done = self.rebuild.done.notified();
             if !self.is_loading(topic) || timeout_at(deadline, done).await.is_err() {
@@ -61,7 +67,7 @@ impl Dedup {
     }
 
     /// Keeps the windows in step with the topics, the log and the time, until the broker stops.
-    pub(crate) async fn keep_windows(self: Arc<Self>, stopping: CancellationToken) {
+    pub(crate) async fn maintain_windows(self: Arc<Self>, stopping: CancellationToken) {
         let mut known_version = None;
         let mut loads = Vec::new();
         loop {
@@ -71,7 +77,7 @@ impl Dedup {
                 let dedup = self.clone();
                 let round = in_thread(move || dedup.round(has_changed, loads)).await;
                 loads = round.unwrap_or_else(|error| {
-                    self.note_gap(self.rebuild.loading_topics(), &error);
+                    self.record_gap(self.rebuild.loading_topics(), &error);
                     Vec::new()
                 });
                 self.rebuild.done.notify_waiters();
@@ -79,7 +85,7 @@ impl Dedup {
             tokio::select! {
                 biased;
                 () = stopping.cancelled() => return,
-                () = self.rebuild.wanted.notified() => known_version = None,
+                () = self.rebuild.round_requested.notified() => known_version = None,
                 () = std::future::ready(()), if !loads.is_empty() => {}
                 () = sleep(TICK) => {}
             }
@@ -87,7 +93,7 @@ impl Dedup {
     }
 
     /// Each load reads one chunk in a round, so a small window does not wait for a large one. Returns the loads that go on.
-    fn round(&self, have_topics_changed: bool, mut loads: Vec<Load>) -> Vec<Load> {
+    fn round(&self, have_topics_changed: bool, mut loads: Vec<WindowLoad>) -> Vec<WindowLoad> {
         if have_topics_changed {
             let topics = &self.log.tables().topics;
             let names = topics.names_with(|extras| window_ms(extras).is_some());
@@ -113,13 +119,13 @@ impl Dedup {
         let new = BTreeSet::from_iter(new);
         self.follow_log(&new);
         if !new.is_empty() {
-            let begun = new.iter().map(|topic| (topic.clone(), Instant::now()));
-            self.rebuild.loading.lock().extend(begun);
-            loads.extend(self.begin_loads(&new));
+            let started = new.iter().map(|topic| (topic.clone(), Instant::now()));
+            self.rebuild.loading.lock().extend(started);
+            loads.extend(self.start_loads(&new));
         }
         loads.retain_mut(|load| load.advance(self));
         let mut finished = self.rebuild.loading_topics();
-        for topic in loads.iter().flat_map(Load::topics) {
+        for topic in loads.iter().flat_map(WindowLoad::topics) {
             finished.remove(topic);
         }
         for topic in finished {
@@ -132,23 +138,23 @@ impl Dedup {
     /// Brings all but the `new` windows to the end of the log.
     fn follow_log(&self, new: &BTreeSet<String>) {
         let end = self.log.end();
-        let leads = self.check_leads().is_ok() && !self.log.must_restore();
+        let is_master = self.check_is_master().is_ok() && !self.log.must_restore();
         let windows = self.windows.lock();
-        let from = windows.noted_below;
-        let has_followers = windows.iter().any(|(topic, _)| !new.contains(topic));
+        let from = windows.indexed_below;
+        let has_existing_windows = windows.iter().any(|(topic, _)| !new.contains(topic));
         drop(windows);
-        let is_noted_by_sends = leads && from >= self.slaves.end_at_start();
-        if has_followers && !is_noted_by_sends {
+        let is_indexed_by_sends = is_master && from >= self.slaves.end_at_start();
+        if has_existing_windows && !is_indexed_by_sends {
             let scanned = self.scan(from..end, |identity, record| {
-                let at = record.physical_offset();
+                let log_offset = record.physical_offset();
                 let mut windows = self.windows.lock();
-                // Sends may have begun to note their messages meanwhile.
-                if at >= windows.noted_below
+                // The send path may have started to index its own messages meanwhile.
+                if log_offset >= windows.indexed_below
                     && windows.get(identity.topic).is_some()
                     && !new.contains(identity.topic)
                 {
                     windows.push_newest(identity.topic, self.entry_of(identity, record));
-                    windows.noted_below = at + record.size() as i64;
+                    windows.indexed_below = log_offset + record.size() as i64;
                 }
             });
             if let Err(error) = scanned {
@@ -156,15 +162,15 @@ impl Dedup {
                     .windows
                     .lock()
                     .topics_where(|topic, _| !new.contains(topic));
-                self.note_gap(topics, &error);
+                self.record_gap(topics, &error);
             }
         }
         let mut windows = self.windows.lock();
-        windows.noted_below = windows.noted_below.max(end);
+        windows.indexed_below = windows.indexed_below.max(end);
     }
 
-    /// These windows do without the messages that could not be read, and report that they are short.
-    pub(super) fn note_gap(
+    /// Logs a read error, and marks the windows of `topics` as incomplete up to now.
+    pub(super) fn record_gap(
         &self,
         topics: impl IntoIterator<Item = impl AsRef<str>>,
         error: &dyn Display,
@@ -174,7 +180,7 @@ impl Dedup {
             let topic = topic.as_ref();
             tracing::warn!(topic, %error, "recent messages cannot be read, so their repeats are stored again (dedup.window)");
             if let Some(window) = self.windows.lock().get_mut(topic) {
-                window.lacks_until(now_ms);
+                window.mark_incomplete_until(now_ms);
             }
         }
     }

@@ -1,29 +1,30 @@
-//! The recent messages of one topic: a ring of entries in the order of the log, and a hash table that leads into it.
+//! A deduplication window: the index of one topic's recent messages, from message hash to log offset. It is a ring
+//! buffer of entries in log order, plus a chained hash table.
 //!
-//! Entries are numbered. A bucket has the number of its newest entry, and each entry that of the one before it. A chain ends at a
-//! number that has left the ring, so forgetting an entry does not touch the table.
+//! Entries have sequence numbers. A bucket holds the number of its newest entry, and each entry holds the number of the
+//! previous entry in its bucket. A chain ends at a number that has left the ring, so evicting an entry does not touch
+//! the table.
 
 use std::collections::VecDeque;
 
-/// The memory for each message that a window has room for.
+/// Bytes for each unit of capacity: an entry and a bucket.
 pub(super) const SLOT_BYTES: usize = size_of::<Entry>() + size_of::<u32>();
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Entry {
     hash: u64,
-    /// The log offset of the record.
-    at: i64,
-    /// Its store time, rounded up to seconds.
+    log_offset: i64,
+    /// The record's store time, rounded up to seconds.
     stored_s: u32,
     /// The number of the entry before it in its bucket.
     previous: u32,
 }
 
 impl Entry {
-    pub(super) fn new(hash: u64, at: i64, stored_ms: i64) -> Self {
+    pub(super) fn new(hash: u64, log_offset: i64, stored_ms: i64) -> Self {
         Self {
             hash,
-            at,
+            log_offset,
             stored_s: u32::try_from(stored_ms / 1000 + 1).unwrap_or(u32::MAX),
             previous: 0,
         }
@@ -37,11 +38,11 @@ impl Entry {
 #[derive(Debug, Default)]
 pub(super) struct Window {
     pub(super) length_ms: i64,
-    pub(super) repeats: u64,
+    pub(super) duplicates: u64,
     entries: VecDeque<Entry>,
     /// The number of the oldest entry. Numbers wrap around.
     first: u32,
-    /// One for each entry that there is room for: none, or a power of two.
+    /// The number of the newest entry in each bucket. The length is the window's capacity: zero or a power of two.
     buckets: Vec<u32>,
     /// Every message that was stored after this time has an entry.
     complete_since_ms: i64,
@@ -61,13 +62,13 @@ impl Window {
         self.len() >= self.capacity()
     }
 
-    /// Whether it has the messages that were in the log when it was made.
+    /// Whether the messages that were already in the log when the window was created have been loaded.
     pub(super) fn is_loaded(&self) -> bool {
         self.is_loaded
     }
 
-    /// How much of its length it really covers.
-    pub(super) fn held_ms(&self, now_ms: i64) -> i64 {
+    /// How far back from now every message has an entry, at most `length_ms`.
+    pub(super) fn covered_ms(&self, now_ms: i64) -> i64 {
         if self.is_loaded {
             (now_ms - self.complete_since_ms).min(self.length_ms).max(0)
         } else {
@@ -84,7 +85,8 @@ impl Window {
         self.index_of(*self.buckets.get(self.bucket_of(hash))?, self.len())
     }
 
-    /// An old number may have come round again. Chains only lead downwards, so they end all the same.
+    /// Converts a sequence number to a ring index, which must be less than `below`. A stale number can look valid after
+    /// a wraparound, but chains still terminate, because their indexes strictly decrease.
     fn index_of(&self, number: u32, below: usize) -> Option<usize> {
         Some(number.wrapping_sub(self.first) as usize).filter(|index| *index < below)
     }
@@ -106,25 +108,26 @@ impl Window {
         })
         .map(|index| &self.entries[index])
         .filter(move |entry| entry.hash == hash)
-        .map(|entry| entry.at)
+        .map(|entry| entry.log_offset)
     }
 
-    /// A full window forgets its oldest entry for this one.
+    /// Adds the newest entry. A full window evicts its oldest entry first.
     pub(super) fn push_newest(&mut self, entry: Entry) {
         if self.capacity() == 0 {
-            return self.lacks_until(entry.stored_ms());
+            return self.mark_incomplete_until(entry.stored_ms());
         }
         if self.is_full() {
-            self.forget_oldest();
+            self.evict_oldest();
         }
         self.entries.push_back(entry);
         self.link(self.len() - 1);
     }
 
-    /// Returns whether there was room. The entry is found after [`Window::finish_loading`].
+    /// Adds an older entry during loading. Returns whether there was room. Lookups find the entry only after
+    /// [`Window::finish_loading`].
     pub(super) fn push_oldest(&mut self, entry: Entry) -> bool {
         if self.is_full() {
-            self.lacks_until(entry.stored_ms());
+            self.mark_incomplete_until(entry.stored_ms());
             return false;
         }
         self.entries.push_front(entry);
@@ -132,16 +135,23 @@ impl Window {
     }
 
     pub(super) fn finish_loading(&mut self) {
-        // The topic's own queues and those of waiting messages are read side by side.
-        if !self.entries.iter().is_sorted_by_key(|entry| entry.at) {
-            self.entries.make_contiguous().sort_by_key(|entry| entry.at);
+        // Entries can be out of order: the topic's queues and the system queues of delayed, timed and half messages are
+        // loaded in alternation.
+        if !self
+            .entries
+            .iter()
+            .is_sorted_by_key(|entry| entry.log_offset)
+        {
+            self.entries
+                .make_contiguous()
+                .sort_by_key(|entry| entry.log_offset);
         }
         self.resize(self.capacity());
         self.is_loaded = true;
     }
 
-    /// Messages up to this time may have no entry.
-    pub(super) fn lacks_until(&mut self, time_ms: i64) {
+    /// Records that messages stored up to `time_ms` may have no entry.
+    pub(super) fn mark_incomplete_until(&mut self, time_ms: i64) {
         self.complete_since_ms = self.complete_since_ms.max(time_ms);
     }
 
@@ -151,16 +161,16 @@ impl Window {
         while self
             .entries
             .front()
-            .is_some_and(|entry| entry.stored_ms() <= oldest_ms || entry.at < log_start)
+            .is_some_and(|entry| entry.stored_ms() <= oldest_ms || entry.log_offset < log_start)
         {
-            self.forget_oldest();
+            self.evict_oldest();
         }
     }
 
     /// Keeps the newest entries that fit.
     pub(super) fn resize(&mut self, capacity: usize) {
         while self.len() > capacity {
-            self.forget_oldest();
+            self.evict_oldest();
         }
         self.entries.shrink_to(capacity);
         self.entries.reserve_exact(capacity - self.len());
@@ -176,10 +186,10 @@ impl Window {
         self.entries[index].previous = std::mem::replace(&mut self.buckets[bucket], number);
     }
 
-    fn forget_oldest(&mut self) {
+    fn evict_oldest(&mut self) {
         if let Some(oldest) = self.entries.pop_front() {
             self.first = self.first.wrapping_add(1);
-            self.lacks_until(oldest.stored_ms());
+            self.mark_incomplete_until(oldest.stored_ms());
         }
     }
 }
@@ -196,17 +206,22 @@ mod tests {
             ..Window::default()
         };
         let mut list = Vec::new();
-        for at in 0..3000 {
-            if at % 100 == 50 {
+        for log_offset in 0..3000 {
+            if log_offset % 100 == 50 {
                 window.resize(1 << rng.u8(..7));
             }
             let hash = rng.u64(..100);
-            window.push_newest(Entry::new(hash, at, 0));
-            list.insert(0, (hash, at));
+            window.push_newest(Entry::new(hash, log_offset, 0));
+            list.insert(0, (hash, log_offset));
             list.truncate(window.capacity());
             let wanted = rng.u64(..100);
             let listed = list.iter().filter(|(hash, _)| *hash == wanted);
-            assert!(window.find(wanted).eq(listed.map(|(_, at)| *at)), "at {at}");
+            assert!(
+                window
+                    .find(wanted)
+                    .eq(listed.map(|(_, log_offset)| *log_offset)),
+                "at {log_offset}"
+            );
         }
     }
 }

@@ -1,21 +1,22 @@
-//! The windows of all topics, which share `maxDedupBytes`. At that limit the largest window gives way, so a busy topic does not
-//! shorten the window of a quiet one.
+//! The deduplication windows of all topics. A window is the in-memory index of a topic's recent messages. All windows
+//! share `maxDedupBytes`. At that limit the largest window is halved, so a busy topic does not shorten the window of a
+//! quiet one.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::window::{Entry, SLOT_BYTES, Window};
 
-const LEAST_CAPACITY: usize = 16;
+const MIN_CAPACITY: usize = 16;
 
 #[derive(Debug, Default)]
 pub(crate) struct Windows {
     /// The windows have the messages below this log offset, or are loading them.
-    pub(super) noted_below: i64,
+    pub(super) indexed_below: i64,
     by_topic: BTreeMap<String, Window>,
     by_capacity: BTreeSet<(usize, String)>,
     /// The sum of all capacities, and its limit.
     slots: usize,
-    most_slots: usize,
+    max_slots: usize,
 }
 
 impl Windows {
@@ -54,8 +55,8 @@ impl Windows {
     }
 
     pub(super) fn set_limit(&mut self, bytes: usize) {
-        self.most_slots = bytes / SLOT_BYTES;
-        while self.slots > self.most_slots && self.halve_largest(0) {}
+        self.max_slots = bytes / SLOT_BYTES;
+        while self.slots > self.max_slots && self.halve_largest(0) {}
     }
 
     /// Forgets old messages, and frees the memory of windows that are mostly empty.
@@ -64,7 +65,7 @@ impl Windows {
             window.expire(now_ms, log_start);
         }
         let is_sparse =
-            |_: &str, window: &Window| window.capacity() > LEAST_CAPACITY.max(4 * window.len());
+            |_: &str, window: &Window| window.capacity() > MIN_CAPACITY.max(4 * window.len());
         for topic in self.topics_where(is_sparse) {
             self.resize(&topic, |capacity| capacity / 2);
         }
@@ -82,20 +83,21 @@ impl Windows {
             .is_some_and(|window| window.push_oldest(entry))
     }
 
-    /// The window stays full if the limit is reached and no other one is much larger.
+    /// Returns the topic's window, after doubling its capacity if it is full. It stays full if the memory limit is
+    /// reached and no other window is more than twice as large.
     fn grown_if_full(&mut self, topic: &str) -> Option<&mut Window> {
         let window = self.get(topic)?;
         if window.is_full() {
-            let wanted = LEAST_CAPACITY.max(2 * window.capacity());
-            let fits = self.slots + wanted - window.capacity() <= self.most_slots;
-            if fits || self.halve_largest(wanted) {
-                self.resize(topic, |_| wanted);
+            let new_capacity = MIN_CAPACITY.max(2 * window.capacity());
+            let fits = self.slots + new_capacity - window.capacity() <= self.max_slots;
+            if fits || self.halve_largest(new_capacity) {
+                self.resize(topic, |_| new_capacity);
             }
         }
         self.get_mut(topic)
     }
 
-    /// Does nothing and returns false unless some capacity is `above` this.
+    /// Halves the largest window if its capacity exceeds `above`. Returns whether it did.
     fn halve_largest(&mut self, above: usize) -> bool {
         let largest = self
             .by_capacity
@@ -122,8 +124,10 @@ impl Windows {
         }
     }
 
-    pub(super) fn topics_where(&self, holds: impl Fn(&str, &Window) -> bool) -> Vec<String> {
-        let chosen = self.iter().filter(|(topic, window)| holds(topic, window));
+    pub(super) fn topics_where(&self, predicate: impl Fn(&str, &Window) -> bool) -> Vec<String> {
+        let chosen = self
+            .iter()
+            .filter(|(topic, window)| predicate(topic, window));
         chosen.map(|(topic, _)| topic.to_owned()).collect()
     }
 }

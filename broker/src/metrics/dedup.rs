@@ -10,13 +10,13 @@ use super::count;
 
 pub(super) fn figures(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
     let dedup = &broker.sends.dedup;
-    let windows = dedup.figures();
+    let windows = dedup.stats();
     let mut family = series.family(
         "minimq_dedup_window_seconds",
         "Age up to which a repeat of any message is recognised",
     )?;
     for window in &windows {
-        family.add([("topic", &window.topic)], window.held_s)?;
+        family.add([("topic", &window.topic)], window.covered_s)?;
     }
     drop(family);
     let mut family = series.family(
@@ -24,7 +24,7 @@ pub(super) fn figures(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
         "The attribute dedup.window",
     )?;
     for window in &windows {
-        family.add([("topic", &window.topic)], window.wanted_s)?;
+        family.add([("topic", &window.topic)], window.configured_s)?;
     }
     drop(family);
     let mut family = series.family(
@@ -32,7 +32,7 @@ pub(super) fn figures(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
         "Messages that were sent again, and not stored again",
     )?;
     for window in &windows {
-        family.add([("topic", &window.topic)], window.repeats)?;
+        family.add([("topic", &window.topic)], window.duplicates)?;
     }
     drop(family);
     series.one(

@@ -339,7 +339,7 @@ impl Planner<'_> {
         // Only a message that was received names a cluster.
         if found.has_replaced {
             plan.dedup_window_ms
-                .take_if(|_| !dedup::can_judge_received(Properties::from_bytes(text)));
+                .take_if(|_| !dedup::can_deduplicate_resent(Properties::from_bytes(text)));
         }
         let mut without_priority = Vec::new();
         // A retry or a dead letter keeps its priority, and has the queues of its group.

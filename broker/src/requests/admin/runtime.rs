@@ -83,9 +83,9 @@ impl Table {
                 self.put(IS_LONE_NODE, true);
             }
         }
-        for window in broker.sends.dedup.figures() {
-            if window.is_loaded && window.held_s < window.wanted_s {
-                self.put(format!("{SHORT_WINDOW}{}", window.topic), window.held_s);
+        for window in broker.sends.dedup.stats() {
+            if window.is_loaded && window.covered_s < window.configured_s {
+                self.put(format!("{SHORT_WINDOW}{}", window.topic), window.covered_s);
             }
         }
         for (group, count) in broker.transactions.unasked.lock().counts() {
