@@ -11,7 +11,7 @@ use minimq_store::{Store, StoreConfig, StoreRole, internal};
 use tokio::runtime::Handle;
 
 use crate::archiver::{Inventory, open_storage};
-use crate::assembly::{Others, Parts, assemble};
+use crate::assembly::{Parts, RemoteOverrides, assemble};
 use crate::base::{Environment, Refusal, StartError, client_of};
 use crate::config::{BrokerConfig, BrokerRole};
 use crate::ha::RoleFiles;
@@ -121,10 +121,10 @@ fn standalone_master(
             .map_err(|error| StartError::Setting(format!("messageDelayLevel: {error}")))?,
         opened: opener.open()?,
         access: None,
-        archive_place: Some(storage),
+        archive_storage: Some(storage),
         config,
         role_files,
         client,
     };
-    Ok(assemble(parts, Others::default()))
+    Ok(assemble(parts, RemoteOverrides::default()))
 }

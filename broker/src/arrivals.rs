@@ -1,4 +1,5 @@
-//! Tells those who wait for new messages: held pulls, groups that receive, and the thread that delivers delayed messages.
+//! Wakes whatever waits for new messages when the store dispatches them: long polls (`broker.held`), groups in receive
+//! (pop) mode, and the thread that delivers delayed messages.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
@@ -13,14 +14,16 @@ use crate::consume::pull::{LongPoll, SqlArrival};
 use crate::consume::receive::origin_in;
 use crate::services::Broker;
 
-/// What one batch of new messages concerns: pulls to answer, and messages whose properties SQL filters still have to check.
+/// The wake-ups collected during one batch of dispatched messages. They are performed at the end of the batch.
 #[derive(Default)]
-struct Ready {
+struct Wakeups {
+    /// Long polls to run again.
     pulls: Vec<LongPoll>,
+    /// Messages whose properties must still be matched against the SQL filters of long polls.
     arrivals: Vec<SqlArrival>,
-    /// Topics for which groups may wait to receive.
+    /// Topics with new messages, for groups in receive mode.
     topics: BTreeSet<Box<str>>,
-    /// Retry topics, each with the first topic of a new message.
+    /// New messages in retry topics, as (retry topic, the message's original topic).
     retries: BTreeSet<(Box<str>, Box<str>)>,
 }
 
@@ -28,16 +31,16 @@ struct Ready {
 pub(crate) struct ArrivalListener {
     broker: Weak<Broker>,
     runtime: Handle,
-    ready: Mutex<Ready, { rank::ARRIVALS }>,
+    wakeups: Mutex<Wakeups, { rank::ARRIVALS }>,
 }
 
 impl ArrivalListener {
-    /// Answers the held pulls of `broker` in tasks of `runtime`.
+    /// Creates a listener that answers the long polls of `broker` in tasks on `runtime`.
     pub(crate) fn new(broker: &Arc<Broker>, runtime: Handle) -> Self {
         Self {
             broker: Arc::downgrade(broker),
             runtime,
-            ready: Mutex::default(),
+            wakeups: Mutex::default(),
         }
     }
 }
@@ -73,28 +76,30 @@ impl DispatchListener for ArrivalListener {
             return;
         };
         if broker.receives.workers.has_waiters() && message.topic != name::JOURNAL_TOPIC {
-            let mut ready = self.ready.lock();
+            let mut wakeups = self.wakeups.lock();
             if let Some(origin) =
                 origin_in(message.topic, Properties::from_bytes(message.properties))
             {
-                ready.retries.insert((message.topic.into(), origin.into()));
-            } else if !ready.topics.contains(message.topic) {
-                ready.topics.insert(message.topic.into());
+                wakeups
+                    .retries
+                    .insert((message.topic.into(), origin.into()));
+            } else if !wakeups.topics.contains(message.topic) {
+                wakeups.topics.insert(message.topic.into());
             }
         }
         if broker.held.is_empty() {
             return;
         }
-        let mut ready = self.ready.lock();
-        let selectors = broker.held.arrived(
+        let mut wakeups = self.wakeups.lock();
+        let has_sql_waiters = broker.held.arrived(
             message.topic,
             message.queue_id,
             message.new_max_offset.get(),
             message.tags_code,
-            &mut ready.pulls,
+            &mut wakeups.pulls,
         );
-        if selectors {
-            ready.arrivals.push(SqlArrival {
+        if has_sql_waiters {
+            wakeups.arrivals.push(SqlArrival {
                 topic: message.topic.into(),
                 queue_id: message.queue_id,
                 properties: message.properties.to_vec(),
@@ -103,28 +108,28 @@ impl DispatchListener for ArrivalListener {
     }
 
     fn batch_end(&self) {
-        let ready = std::mem::take(&mut *self.ready.lock());
-        let is_for_pulls = !ready.pulls.is_empty() || !ready.arrivals.is_empty();
-        let is_for_receives = !ready.topics.is_empty() || !ready.retries.is_empty();
+        let wakeups = std::mem::take(&mut *self.wakeups.lock());
+        let is_for_pulls = !wakeups.pulls.is_empty() || !wakeups.arrivals.is_empty();
+        let is_for_receives = !wakeups.topics.is_empty() || !wakeups.retries.is_empty();
         let broker = (is_for_pulls || is_for_receives).then(|| self.broker.upgrade());
         let Some(broker) = broker.flatten() else {
             return;
         };
-        for topic in &ready.topics {
+        for topic in &wakeups.topics {
             broker.receives.workers.arrived(topic, None);
         }
-        for (topic, origin) in &ready.retries {
+        for (topic, origin) in &wakeups.retries {
             broker.receives.workers.arrived(topic, Some(origin));
         }
         if !is_for_pulls {
             return;
         }
         self.runtime.spawn(async move {
-            let Ready {
+            let Wakeups {
                 mut pulls,
                 arrivals,
                 ..
-            } = ready;
+            } = wakeups;
             for arrival in &arrivals {
                 broker.held.arrived_for_selectors(arrival, &mut pulls);
             }

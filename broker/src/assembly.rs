@@ -1,4 +1,5 @@
-//! Builds a broker from the bottom up, and gives each service the parts that it uses. It opens no socket and starts no task.
+//! Dependency wiring: constructs the broker's services from the lowest layer up, and passes each the services that it
+//! uses. It opens no socket and starts no task.
 
 use std::sync::Arc;
 
@@ -54,18 +55,20 @@ pub(crate) struct Parts {
     pub(crate) role_files: RoleFiles,
     pub(crate) access: Option<Arc<AccessControl>>,
     pub(crate) client: Client,
-    pub(crate) archive_place: Option<Storage>,
+    pub(crate) archive_storage: Option<Storage>,
 }
 
-/// The other programs that a broker asks. One that is not given is reached over the network.
+/// Replacements for the broker's interfaces to other processes, for tests. `None` selects the real network
+/// implementation.
 #[derive(Default)]
-pub(crate) struct Others {
+pub(crate) struct RemoteOverrides {
     pub(crate) peers: Option<Arc<dyn Peers>>,
     pub(crate) producers: Option<Arc<dyn Producers>>,
     pub(crate) filter_runner: Option<Arc<dyn FilterRunner>>,
 }
 
-/// Makes a service. It gets a clone of each variable that it `uses`, and the default of each field that `starts_empty`.
+/// Builds a service struct in an `Arc`. Each field in `uses` is cloned from the local variable of the same name, and
+/// each field in `starts_empty` gets its default.
 macro_rules! service {
     ($name:ident { uses [$($part:ident),*], starts_empty [$($empty:ident),*], $($fields:tt)* }) => {
         service!($name { uses [$($part),*], $($empty: Default::default(),)* $($fields)* })
@@ -75,7 +78,7 @@ macro_rules! service {
     };
 }
 
-pub(crate) fn assemble(parts: Parts, others: Others) -> Arc<Broker> {
+pub(crate) fn assemble(parts: Parts, overrides: RemoteOverrides) -> Arc<Broker> {
     let Parts {
         config,
         identity,
@@ -87,7 +90,7 @@ pub(crate) fn assemble(parts: Parts, others: Others) -> Arc<Broker> {
         role_files,
         access,
         client,
-        archive_place,
+        archive_storage,
     } = parts;
     let config = Arc::new(config);
     let settings_changed = Arc::new(Notify::new());
@@ -150,22 +153,22 @@ pub(crate) fn assemble(parts: Parts, others: Others) -> Arc<Broker> {
     let pending_requests = Arc::new(PendingRequests::default());
     let old_reads = Arc::new(OldReads::default());
 
-    let peers = others
+    let peers = overrides
         .peers
         .unwrap_or_else(|| Arc::new(RemotePeers(client.clone())));
-    let producers = others.producers.unwrap_or_else(|| {
+    let producers = overrides.producers.unwrap_or_else(|| {
         service!(ConnectedProducers {
             uses [identity, clients, asker],
         })
     });
-    let runner = others.filter_runner.unwrap_or_else(|| {
+    let runner = overrides.filter_runner.unwrap_or_else(|| {
         service!(ConnectedFilterServers {
             uses [filter_servers, stopping],
         })
     });
 
     let archive_reads = Arc::new(ArchiveReads::new(
-        archive_place.clone(),
+        archive_storage.clone(),
         &keys,
         Arc::downgrade(&store),
         tables,
@@ -175,7 +178,7 @@ pub(crate) fn assemble(parts: Parts, others: Others) -> Arc<Broker> {
     let metadata = service!(Metadata {
         uses [config, identity, clock, log, topics, groups, stats, registration],
         starts_empty [lacks_system_items, group_deleted_ms, inherited_end],
-        has_archive: archive_place.is_some(),
+        has_archive: archive_storage.is_some(),
     });
     let waiting = service!(Waiting {
         uses [config, identity, clock, store, log, topics, delay, delay_levels, stats, metadata,
@@ -234,7 +237,7 @@ pub(crate) fn assemble(parts: Parts, others: Others) -> Arc<Broker> {
     let archiver = service!(Archiver {
         uses [config, clock, store, log, archived, stopping],
         starts_empty [write_lock, manifests, state],
-        storage: archive_place,
+        storage: archive_storage,
         reads: archive_reads.clone(),
     });
     let replication = service!(Replication {

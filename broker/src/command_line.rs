@@ -68,11 +68,11 @@ struct Arguments {
     broker_file: Option<PathBuf>,
 }
 
-/// A proxy inside the broker's process: its figures, and what stops it.
+/// A proxy inside the broker's process: its metrics and health, and a future that stops it.
 #[doc(hidden)]
 pub type InnerProxy = (Arc<dyn Monitored>, Pin<Box<dyn Future<Output = ()> + Send>>);
 
-/// Both take the keys of a broker, and the file of `-pc`.
+/// `Check` and `Start` take the broker's configuration and the proxy's JSON file (`-pc`, `--proxyConfigPath`).
 type Check = fn(&Config<BrokerConfig>, Option<&Path>) -> Result<(), String>;
 type Start = fn(&Config<BrokerConfig>, Option<&Path>, &LocalBrokers) -> Result<InnerProxy, String>;
 
@@ -80,11 +80,11 @@ type Start = fn(&Config<BrokerConfig>, Option<&Path>, &LocalBrokers) -> Result<I
 #[doc(hidden)]
 #[derive(Clone, Copy)]
 pub struct StartProxy {
-    /// The broker's file, if the file of `-pc` names one.
+    /// Returns the broker's configuration file, if the proxy's JSON file names one.
     pub broker_file: fn(Option<&Path>) -> Result<Option<PathBuf>, String>,
-    /// For `-t`.
+    /// Validates the proxy's configuration, for `--test`.
     pub check: Check,
-    /// Binds its port.
+    /// Starts the proxy and binds its port.
     pub start: Start,
 }
 
@@ -153,10 +153,10 @@ fn start(arguments: &Arguments, proxy: Option<StartProxy>) -> Result<(), String>
         print!("{}", help::list());
         return Ok(());
     }
-    let begin = Instant::now();
+    let started = Instant::now();
     let config = load(&arguments.options, StoreAccess::Read)?;
     if arguments.options.print || arguments.options.print_important {
-        // The store stays untouched, so a role that it remembers does not count.
+        // Printing does not open the store, so defaults follow the configured role and not a role saved in the store.
         let keys = config.to_arc();
         Role::derive_defaults(&config, keys.fails_over_quickly_as(keys.store.broker_role));
     }
@@ -196,7 +196,8 @@ fn start(arguments: &Arguments, proxy: Option<StartProxy>) -> Result<(), String>
     if arguments.restore_archive {
         return restore(config);
     }
-    // Without a file, changed keys go into the store. A store of DLedger has to stay untouched.
+    // Without a configuration file, run-time changes are saved in the store, so reload with write access. A store of
+    // RocketMQ's DLedger mode is unsupported and must not be modified.
     let config = match arguments.options.config_file.is_none()
         && start_check::refuse_dledger(&config.get()).is_ok()
     {
@@ -215,36 +216,44 @@ fn start(arguments: &Arguments, proxy: Option<StartProxy>) -> Result<(), String>
             .on_signals()
             .map_err(|error| format!("cannot listen for signals: {error}"))?;
         let local = LocalBrokers::default();
-        let (figures, shutdown) = match proxy {
+        let (proxy_monitor, shutdown) = match proxy {
             Some(proxy) => {
-                let (figures, stop) = (proxy.start)(&config, json_file, &local)?;
-                (Some(figures), after_proxy(shutdown, stop))
+                let (proxy_monitor, stop) = (proxy.start)(&config, json_file, &local)?;
+                (Some(proxy_monitor), after_proxy(shutdown, stop))
             }
             None => (None, shutdown),
         };
-        let mut port = serve(config, begin, 0, &local, (&shutdown, &figures)).await?;
+        let mut port = serve(config, started, 0, &local, (&shutdown, &proxy_monitor)).await?;
         while !shutdown.is_requested() {
             let config = load(&arguments.options, StoreAccess::Read)?;
-            port = serve(config, Instant::now(), port, &local, (&shutdown, &figures)).await?;
+            port = serve(
+                config,
+                Instant::now(),
+                port,
+                &local,
+                (&shutdown, &proxy_monitor),
+            )
+            .await?;
         }
         Ok(())
     })
 }
 
-/// The broker's shutdown. It follows that of its proxy, which needs the broker for its last calls.
+/// Returns the broker's shutdown signal, which fires after the proxy has stopped. The proxy needs the broker to finish
+/// its last calls.
 fn after_proxy(
     signalled: Shutdown,
     stop_proxy: impl Future<Output = ()> + Send + 'static,
 ) -> Shutdown {
     let shutdown = Shutdown::new();
-    let of_broker = shutdown.clone();
+    let broker_shutdown = shutdown.clone();
     tokio::spawn(async move {
         let reason = signalled.requested().await;
         tracing::info!(reason, "stopping the proxy");
         stop_proxy.await;
         shutdown.request(reason);
     });
-    of_broker
+    broker_shutdown
 }
 
 fn repair(keys: Arc<BrokerConfig>) -> Result<(), String> {
@@ -275,7 +284,7 @@ fn restore(config: Config<BrokerConfig>) -> Result<(), String> {
 /// broker keeps its address.
 async fn serve(
     config: Config<BrokerConfig>,
-    begin: Instant,
+    started: Instant,
     port: u16,
     local: &LocalBrokers,
     (shutdown, proxy): (&Shutdown, &Option<Arc<dyn Monitored>>),
@@ -287,15 +296,15 @@ async fn serve(
     let broker = &running.broker;
     broker.proxy.get_or_init(|| proxy.clone());
     let name_servers = broker.name_servers();
-    let known = match name_servers.as_slice() {
+    let name_server_text = match name_servers.as_slice() {
         [] => String::new(),
         servers => format!(" and name server is {}", servers.join(";")),
     };
     ready::announce(format_args!(
-        "The broker[{}, {}] boot success. serializeType=JSON{known} (ready in {} ms)",
+        "The broker[{}, {}] boot success. serializeType=JSON{name_server_text} (ready in {} ms)",
         broker.identity.name,
         broker.identity.address,
-        begin.elapsed().as_millis()
+        started.elapsed().as_millis()
     ));
     if proxy.is_some() {
         ready::announce(PROXY_STARTED);

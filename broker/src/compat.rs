@@ -1,4 +1,5 @@
-//! The names under which releases have offered the broker's parts. They stay so that programs written against a release compile.
+//! Backward compatibility: methods and module paths that earlier releases made public. They forward to the current
+//! code, so that programs written against those releases still compile.
 
 use std::sync::Arc;
 
@@ -30,7 +31,8 @@ impl Broker {
         self.log.refuse_on_slave()
     }
 
-    /// Moves the limit of retention, and says whether the journal's next tick has nothing to do.
+    /// Advances the offset up to which the log may be deleted, and returns whether the metadata journal has no periodic
+    /// work to do.
     pub fn is_journal_idle(&self) -> bool {
         self.waiting.advance_retention();
         !self.has_journal_work()
@@ -46,7 +48,7 @@ impl Broker {
         self.positions.known_position(group, topic, queue_id)
     }
 
-    /// Where the next pull of a group starts that has consumed a queue up to `consumed`.
+    /// The offset of a group's next pull, given that it has consumed the queue up to `consumed`.
     pub fn pulled(&self, group: &str, topic: &str, queue_id: i32, consumed: i64) -> i64 {
         self.positions
             .next_pull_offset(group, topic, queue_id, consumed)

@@ -1,4 +1,6 @@
-//! Whether this broker can do its job. `/readyz`, the metrics, `mqadmin` and the console all get the answer from here.
+//! The broker's health check, used by `/readyz`, the metrics, `mqadmin` and the console. Each problem has an impact:
+//! `NotReady` fails the readiness probe, while `Degraded` and `Warning` are only reported. "Members" are the master and
+//! slaves of this broker's set.
 
 use std::sync::atomic::Ordering;
 
@@ -16,7 +18,7 @@ use crate::ha::{MachineFault, duplicate_master_message};
 use crate::services::Broker;
 
 impl Broker {
-    /// All that is wrong with this broker.
+    /// Collects all current problems of this broker.
     pub(crate) fn check_health(&self) -> ProblemList {
         let mut problems = ProblemList::default();
         // The other checks would wait for the disk too.
@@ -28,37 +30,42 @@ impl Broker {
             problems.add(NotReady, Kind::Server, Some("the broker is stopping"));
             return problems;
         }
-        let damage = self.log.refuse_while_corrupt().err();
-        problems.add(NotReady, Kind::Store, damage.map(|refusal| refusal.remark));
+        let corruption = self.log.refuse_while_corrupt().err();
+        problems.add(
+            NotReady,
+            Kind::Store,
+            corruption.map(|refusal| refusal.remark),
+        );
         problems.add(
             NotReady,
             Kind::Access,
             self.replication.missing_users_problem(),
         );
-        // The cleaner's last look at the disks can be 10 s old.
+        // Refresh the disk usage: the cleaner's last check can be 10 s old.
         self.store.cleaner().check_disks();
-        problems.extend(self.why_no_messages());
+        problems.extend(self.write_problem());
         problems.add(NotReady, Kind::Replication, self.replication.lag_problem());
 
-        let works = problems.problems.is_empty();
-        self.has_worked.fetch_or(works, Ordering::Relaxed);
-        // A broker that waits for the other members has to stay ready, whatever else follows from their absence.
-        let waits_for_others = !works && problems.is_ready();
+        let is_healthy = problems.problems.is_empty();
+        self.has_worked.fetch_or(is_healthy, Ordering::Relaxed);
+        // A broker that waits for the other members to start must stay ready, even if their absence causes further
+        // problems.
+        let waits_for_others = !is_healthy && problems.is_ready();
         self.check_essential_parts(
             &mut problems,
             if waits_for_others { Degraded } else { NotReady },
         );
         let sickness = self.replication.machine_fault();
         problems.extend(sickness.map(|sickness| self.replication.describe_fault(sickness)));
-        if let Some(of_node) = self.node_problems.get() {
-            problems.extend(of_node.borrow().problems.clone());
+        if let Some(node_problems) = self.node_problems.get() {
+            problems.extend(node_problems.borrow().problems.clone());
         }
-        self.check_other_parts(&mut problems);
+        self.check_nonessential_parts(&mut problems);
         self.check_risks(&mut problems);
         problems
     }
 
-    /// The entries of the runtime table for this broker's row among the nodes. None waits for the disk.
+    /// The runtime stats that tools show for this broker in their list of nodes. Does no disk I/O.
     pub(crate) fn node_fields(&self) -> Vec<(&'static str, String)> {
         let mut fields = Vec::new();
         if let Some(deployment) = self.role.deployment() {
@@ -72,7 +79,7 @@ impl Broker {
 
     fn check_essential_parts(&self, problems: &mut ProblemList, impact: Impact) {
         let config = self.config.to_arc();
-        let rival = self
+        let duplicate_broker = self
             .role
             .duplicate_master
             .lock()
@@ -87,7 +94,7 @@ impl Broker {
             (Kind::Store, self.log.journal_problem()),
             (Kind::Catalog, self.catalog.why_closed()),
             (Kind::Timers, self.waiting.state.problem()),
-            (Kind::Replication, rival),
+            (Kind::Replication, duplicate_broker),
             (Kind::Access, unreadable),
             (Kind::Access, access),
             (Kind::Tls, minimq_common::tls::trouble(&*config)),
@@ -97,12 +104,12 @@ impl Broker {
         }
     }
 
-    /// The parts without which most clients are served all the same.
-    fn check_other_parts(&self, problems: &mut ProblemList) {
+    /// Checks the components whose failure affects only some clients.
+    fn check_nonessential_parts(&self, problems: &mut ProblemList) {
         let losses = log_losses(&self.store);
         let unreadable_part = self.replication.repair_problem.lock().clone();
         for (kind, reason) in [
-            // Only the readers of the damaged records wait.
+            // Only consumers of the corrupt records are blocked.
             (Kind::Store, unreadable_part),
             (Kind::Store, self.scrub.error()),
             (Kind::Access, self.replication.unsaved_users_problem()),
@@ -142,8 +149,8 @@ impl Broker {
         problems.extend(security_warnings(self.access.as_deref(), &tls));
     }
 
-    /// Why this broker takes no messages: from producers, or as a slave from its master.
-    pub(crate) fn why_no_messages(&self) -> Option<Problem> {
+    /// Why this broker cannot store messages: from producers or, on a slave, from its master. `None` if it can.
+    pub(crate) fn write_problem(&self) -> Option<Problem> {
         let config = self.config.get();
         let gate = self.store.log_store().gate();
         let effect = if config.is_slave() {
@@ -162,7 +169,7 @@ impl Broker {
             return match gate.check_replica() {
                 Err(AppendError::Refused(why)) => refused(NotReady, &why),
                 Err(error) => refused(NotReady, &error),
-                Ok(()) => self.why_no_copy(),
+                Ok(()) => self.replication_problem(),
             };
         }
         if let Err(error) = gate.check() {
@@ -176,27 +183,29 @@ impl Broker {
             return refused(NotReady, &why);
         }
         let permission = config.broker.broker_permission;
-        let opens = config.broker.start_accept_send_request_time_stamp;
+        let accepts_from_ms = config.broker.start_accept_send_request_time_stamp;
         if !perm::is_writable(permission) {
             let why =
                 format!("routes say that the broker is read-only (brokerPermission={permission})");
             return refused(NotReady, &why);
         }
-        (self.clock.now_ms() < opens).then(|| {
-            let reason =
-                format!("sends are refused before {opens} (startAcceptSendRequestTimeStamp)");
+        (self.clock.now_ms() < accepts_from_ms).then(|| {
+            let reason = format!(
+                "sends are refused before {accepts_from_ms} (startAcceptSendRequestTimeStamp)"
+            );
             Problem::new(NotReady, Kind::Sends, reason)
         })
     }
 
-    fn why_no_copy(&self) -> Option<Problem> {
+    /// Why this slave is not replicating from a master. `None` if it is.
+    fn replication_problem(&self) -> Option<Problem> {
         if self.role.is_known() {
             return self.master.replication_problem();
         }
         if let Some(reason) = self.role.election_problem.lock().clone() {
             return Some(Problem::new(NotReady, Kind::Elections, reason));
         }
-        // A new set needs its broker 0, and no other one.
+        // The first election of a new set needs only broker 0, so absent members are no excuse.
         let epochs = self.store.log_store().epochs();
         let is_new = epochs.is_none_or(|part| part.newest_seen == 0);
         let impact = if is_new {
@@ -208,7 +217,8 @@ impl Broker {
         Some(Problem::new(impact, Kind::Elections, reason))
     }
 
-    /// Members may be started one at a time, each when the one before is ready. So lacking the others does not make it unready.
+    /// Absent members make a broker unready only after it has been healthy once. Members may be started one at a time,
+    /// each when the previous one is ready.
     fn impact_of_absent_members(&self) -> Impact {
         if self.has_worked.load(Ordering::Relaxed) {
             NotReady
@@ -217,9 +227,9 @@ impl Broker {
         }
     }
 
-    /// To be called from time to time.
-    pub(crate) fn note_health(&self) {
-        if !self.has_worked.load(Ordering::Relaxed) && self.why_no_messages().is_none() {
+    /// Sets `has_worked` once the broker can store messages. Called periodically.
+    pub(crate) fn update_has_worked(&self) {
+        if !self.has_worked.load(Ordering::Relaxed) && self.write_problem().is_none() {
             self.has_worked.store(true, Ordering::Relaxed);
         }
     }

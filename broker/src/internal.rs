@@ -1,4 +1,5 @@
-//! What `mqadmin` and `minimq` need of the broker. No promise covers it.
+//! Broker internals that `mqadmin` and `minimq` use. They are not part of the stable API. The catalog is the
+//! cluster-wide metadata on the name servers.
 
 use std::sync::Arc;
 
@@ -24,7 +25,7 @@ pub use crate::local_brokers::LocalBrokers;
 pub use crate::log::journal::JournalCheck;
 pub use crate::opening::repair_journal;
 
-/// Returns when a broker no longer holds requests in order to catch up with a catalog.
+/// Waits until the broker has stopped delaying requests to catch up with the catalog.
 pub async fn until_caught_up(running: &Running) {
     let catch_up = &running.broker.log.catch_up;
     catch_up
@@ -32,7 +33,7 @@ pub async fn until_caught_up(running: &Running) {
         .await;
 }
 
-/// Starts the broker of a node. Its health includes these problems and those of the proxy.
+/// Starts the broker inside `minimq node`. The broker's health then includes `problems` and the problems of `proxy`.
 ///
 /// # Errors
 /// As [`Broker::start`].
@@ -50,36 +51,37 @@ pub async fn start_in_node(
     Ok(running)
 }
 
-/// Tells a broker in which `minimq` it runs.
+/// Records the kind of `minimq` deployment that hosts the broker.
 pub fn declare_deployment(running: &Running, deployment: Deployment) {
     running.broker.role.declare_deployment(deployment);
 }
 
-/// All that is wrong with a broker.
+/// All current health problems of the broker.
 pub fn health(running: &Running) -> ProblemList {
     running.broker.check_health()
 }
 
-/// How a member of an elected set stands in its set and its cluster.
+/// The status of a broker in its cluster and in its broker set (a master and its slaves), where the name servers elect
+/// the master.
 #[derive(Clone, Copy, Debug)]
 pub struct Membership {
-    /// It is the master, or knows the master.
+    /// The broker is the master, or knows the master.
     pub has_role: bool,
-    /// It is the master.
+    /// The broker is the master.
     pub is_master: bool,
-    /// The name servers count it as in sync.
+    /// The name servers count the broker as in sync.
     pub is_in_sync: bool,
-    /// Its health names a problem of its disk or its network.
+    /// The broker has detected a problem with its disk or its network.
     pub is_sick: bool,
-    /// How many members they count as in sync.
+    /// The number of members that the name servers count as in sync.
     pub in_sync: usize,
     /// `minInSyncReplicas`.
     pub required: usize,
-    /// Whether it follows the catalog.
+    /// Whether the broker follows the catalog.
     pub standing: CatalogMembership,
-    /// It is the master, and follows a catalog that has never had a user.
+    /// The broker is the master, and follows a catalog that has never had a user.
     pub catalog_has_had_no_user: bool,
-    /// Its users come from a catalog.
+    /// The broker's users come from a catalog.
     pub has_users_of_catalog: bool,
 }
 

@@ -1,6 +1,7 @@
 //! The mini-MQ broker as a library.
 //!
-//! It is built in floors, and a module imports only those below it. `docs/internals/architecture.md` has the picture. From the bottom:
+//! The crate is built in layers, and a module imports only from the layers below it. `docs/internals/architecture.md`
+//! has a diagram. From the bottom:
 //!
 //! 0. `base`, `config`, `statistics`, `selector` and `state`, which has the tables;
 //! 1. `log`, through which every change goes;

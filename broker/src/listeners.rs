@@ -25,7 +25,8 @@ pub(crate) struct Listeners {
 }
 
 impl Listeners {
-    /// Which addresses to bind; a free main port is looked for here, `port` first.
+    /// Chooses the addresses to listen on: `listenPort` and RocketMQ's VIP port, 2 below it. With `listenPort=0`,
+    /// reserves one free port instead, preferring `port`.
     pub(crate) fn bind(keys: &BrokerConfig, port: u16) -> Result<Self, StartError> {
         let ip = keys.bind_ip().map_err(StartError::Setting)?;
         let main = SocketAddr::new(ip, keys.server.listen_port);
@@ -60,13 +61,13 @@ impl Listeners {
         let idle = u64::try_from(keys.server.server_channel_max_idle_time_seconds).unwrap_or(120);
         let mut config = ServerConfig::new(self.addrs[0]);
         config.addrs = self.addrs;
-        let usual = Limits::default();
+        let defaults = Limits::default();
         config.limits = Limits {
-            begun_bytes_all: memory::at_most(usual.begun_bytes_all, 4),
-            outbox_bytes_all: memory::at_most(usual.outbox_bytes_all, 4),
+            begun_bytes_all: memory::at_most(defaults.begun_bytes_all, 4),
+            outbox_bytes_all: memory::at_most(defaults.outbox_bytes_all, 4),
             connections: keys.max_connections,
             idle: Duration::from_secs(idle.max(1)),
-            ..usual
+            ..defaults
         };
         config.tls = keys.server_tls();
         let server = Server::bind(config, Arc::new(BrokerService::new(broker.clone())))
@@ -78,6 +79,7 @@ impl Listeners {
     }
 }
 
+/// Determines the names and addresses that the broker advertises.
 pub(crate) async fn identity(
     keys: &BrokerConfig,
     port: u16,
@@ -116,8 +118,9 @@ pub(crate) async fn identity(
     })
 }
 
-/// Stands for this folder on this machine. Unlike a stored id, it differs in a copy of the store. Unlike a random one, it survives a
-/// restart, so clients return even while the name servers are down. If it changes, clients ask them again.
+/// A hash that identifies this store folder on this machine, by which clients recognise the broker. Unlike a stored id,
+/// it differs in a copy of the store. Unlike a random id, it survives a restart, so clients can reconnect even while
+/// the name servers are down. If it changes, clients query the name servers again.
 fn fingerprint(store: &Path) -> String {
     let mut hasher = DefaultHasher::new();
     rustix::system::uname().nodename().hash(&mut hasher);

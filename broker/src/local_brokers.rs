@@ -1,5 +1,5 @@
-//! How a process reaches its own brokers, whose advertised addresses may work only from outside. A proxy uses pipes, and the other parts
-//! dial the listening sockets.
+//! Lets components connect to brokers in the same process, whose advertised addresses may be reachable only from
+//! outside. A proxy connects through in-memory pipes. Other components are redirected to the listening sockets.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use crate::base::{Identity, Mutex};
 use crate::config::BrokerConfig;
 use crate::start::Running;
 
-/// The brokers of one process. One that has stopped refuses connections until it is added again.
+/// The brokers in this process. A stopped broker refuses connections until it is added again.
 #[derive(Default)]
 pub struct LocalBrokers(Arc<Mutex<Vec<Entry>>>);
 
@@ -21,6 +21,7 @@ struct Entry {
     config: Arc<Config<BrokerConfig>>,
     listener: PipeListener,
     source_ip: IpAddr,
+    /// Keeps the redirections of `register_ports` alive.
     _ports: Vec<Arc<LocalServer>>,
 }
 
@@ -39,7 +40,8 @@ impl LocalBrokers {
         });
     }
 
-    /// Knows each broker by the address that it has in routes now. Routes thus still decide which member of a set is asked.
+    /// Returns a dialer that opens a pipe if the address is the one that a local broker currently advertises. So routes
+    /// still decide whether a master or a slave is contacted.
     pub fn dialer(&self) -> Dialer {
         let entries = self.0.clone();
         Arc::new(move |address| {
@@ -54,7 +56,7 @@ impl LocalBrokers {
     }
 }
 
-/// Registers the port for clients, and the one for slaves.
+/// Redirects this process's connections for the advertised client and replication addresses to the listening sockets.
 fn register_ports(running: &Running) -> Vec<Arc<LocalServer>> {
     let (broker, listening) = (&running.broker, running.local_addr());
     let (identity, config) = (broker.identity.clone(), broker.config.clone());
@@ -78,7 +80,8 @@ fn register_ports(running: &Running) -> Vec<Arc<LocalServer>> {
     ports
 }
 
-/// Where a socket of this machine would come from, so that `trustedProxies` means the same for an inner proxy and a separate one.
+/// The source address to report for a pipe: the one that a TCP connection from this machine would have. So
+/// `trustedProxies` treats an in-process proxy like a separate one.
 fn source_ip(advertised: IpAddr) -> IpAddr {
     let is_ipv4_loopback = advertised.is_ipv4() && advertised.is_loopback();
     if !is_ipv4_loopback && reserve(SocketAddr::new(advertised, 0)).is_ok() {

@@ -12,7 +12,7 @@ use minimq_remoting::tls::Acceptor;
 use minimq_remoting::{Latencies, ServerHandle};
 use minimq_store::{RecoveryProgress, StoreError};
 
-use crate::assembly::{Others, Parts, assemble};
+use crate::assembly::{Parts, RemoteOverrides, assemble};
 use crate::base::{Environment, StartError, client_of};
 use crate::config::BrokerConfig;
 use crate::ha::{Role, RoleFiles};
@@ -153,9 +153,9 @@ impl Broker {
             opened,
             role_files,
             access,
-            archive_place,
+            archive_storage: archive_place,
         };
-        let broker = assemble(parts, Others::default());
+        let broker = assemble(parts, RemoteOverrides::default());
         if let Some(problems) = node_problems {
             broker.node_problems.get_or_init(|| problems);
         }

@@ -211,7 +211,7 @@ async fn watch_slaves(broker: Arc<Broker>) {
         }
         broker.slaves.refresh(&broker.config.get());
         broker.replication.report_in_sync_change();
-        broker.note_health();
+        broker.update_has_worked();
         if std::mem::replace(&mut hides, broker.store.hides_messages()) && !hides {
             broker.pulls.release_pulls();
         }

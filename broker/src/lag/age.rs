@@ -1,4 +1,5 @@
-//! Finds the age of the oldest message that waits for a group. This reads files, so the work is limited.
+//! Finds the age of a consumer group's oldest unconsumed message in a topic. This reads from disk, so the time and the
+//! number of queues are limited.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -14,13 +15,14 @@ use crate::selector::PullFilter;
 use crate::selector::stored_bits::PullMatcher;
 use crate::services::Broker;
 
-/// After this time, the ages of the smaller lags stay unknown.
+/// Time budget of `read_ages`. The largest lags are read first, so the ages of smaller lags may stay unknown.
 const TIMEOUT: Duration = Duration::from_millis(800);
 /// With more lagging queues than this, only those with the largest lag are read for each group and topic.
 const MAX_QUEUES_READ: usize = 10_000;
-/// How long one queue is searched for a message that the subscription keeps.
+/// How long one queue is searched for a message that matches the subscription.
 const SCAN_TIMEOUT: Duration = Duration::from_millis(50);
 
+/// Fills in `age_ms` of the measurements that have a lag.
 pub(crate) fn read_ages(broker: &Broker, measurements: &mut [Measurement<'_>]) {
     let deadline = Instant::now() + TIMEOUT;
     let mut lagging = Vec::from_iter(measurements.iter_mut().filter(|lag| lag.messages > 0));
@@ -39,20 +41,21 @@ pub(crate) fn read_ages(broker: &Broker, measurements: &mut [Measurement<'_>]) {
 
 fn age_ms(broker: &Broker, lag: &Measurement<'_>, deadline: Instant) -> Option<i64> {
     let ages = Vec::from_iter(lag.backlogs.iter().map(|backlog| {
-        let offset = (Instant::now() < deadline).then(|| first_kept(broker, lag, backlog))?;
+        let offset =
+            (Instant::now() < deadline).then(|| first_matching_offset(broker, lag, backlog))?;
         if offset >= backlog.end {
             return Some(0);
         }
         let stored_ms = store_time(broker, &lag.topic, backlog.queue_id, offset)?;
         Some(broker.clock.now_ms().saturating_sub(stored_ms).max(1))
     }));
-    // An age of 0 says that nothing waits, which has to be known of every queue.
+    // An age of 0 means that no message is waiting. Report it only if every queue could be read.
     let oldest = ages.iter().flatten().copied().max();
     oldest.filter(|age| *age > 0 || !ages.contains(&None))
 }
 
 /// The offset of the first unfinished message that the group's filters are not known to drop.
-fn first_kept(broker: &Broker, lag: &Measurement<'_>, backlog: &Backlog) -> i64 {
+fn first_matching_offset(broker: &Broker, lag: &Measurement<'_>, backlog: &Backlog) -> i64 {
     let (topic, queue_id) = (lag.topic.as_str(), backlog.queue_id);
     let skip_dropped = |offset| {
         broker
@@ -92,7 +95,8 @@ fn first_kept(broker: &Broker, lag: &Measurement<'_>, backlog: &Backlog) -> i64 
     offset
 }
 
-/// Tries the record's header first, because a checked read takes the whole record.
+/// The store time of a message. Tries the record's header first, because a read that verifies the checksum loads the
+/// whole record.
 fn store_time(broker: &Broker, topic: &str, queue_id: i32, offset: i64) -> Option<i64> {
     let store = &broker.store;
     let queue = store.queues().get(topic, queue_id);

@@ -22,35 +22,39 @@ pub(crate) fn topics_of(broker: &Broker, group: &str) -> BTreeSet<String> {
     topics
 }
 
-/// Whether the members of a group subscribe other topics now. Those that receive need not name the retry topic.
-pub(crate) fn has_left(broker: &Broker, group: &str, topic: &str) -> bool {
+/// Whether the group is online but no longer subscribes to `topic`. A retry topic with unfinished messages still counts
+/// as subscribed, since consumers in receive (pop) mode need not name it.
+pub(crate) fn has_unsubscribed(broker: &Broker, group: &str, topic: &str) -> bool {
     broker.clients.subscribes(group, topic) == Some(false)
         && broker.receives.unfinished_retry_topic(group).as_deref() != Some(topic)
 }
 
-/// Whether a topic is listed only because the group has no members now.
+/// Whether the group had stopped subscribing to `topic`, and has no members now that could show this.
 pub(crate) fn was_dropped(broker: &Broker, group: &str, topic: &str) -> bool {
     broker.clients.subscribes(group, topic).is_none() && broker.positions.has_dropped(group, topic)
 }
 
-/// A group in all queues of a topic.
+/// The lag of one consumer group, summed over all queues of a topic.
 pub(crate) struct Measurement<'g> {
     pub(crate) group: &'g str,
     pub(crate) topic: String,
     pub(crate) queues: i32,
+    /// The lag, in messages.
     pub(crate) messages: i64,
+    /// Recent arrival and consumption, from the lag history.
     pub(crate) flow: Option<Flow>,
     /// The age of the oldest waiting message, once [`read_ages`] has found it.
     pub(crate) age_ms: Option<i64>,
-    /// Of the queues with a lag.
+    /// The backlog of each queue that has a lag.
     backlogs: Vec<Backlog>,
     filter: Option<Arc<PullFilter>>,
 }
 
 impl<'g> Measurement<'g> {
-    /// Also adds to the history. `None` if the topic is gone, or the members have left it.
+    /// Measures the lag and adds a sample to the lag history. `None` if the topic is deleted or the group has
+    /// unsubscribed.
     pub(crate) fn take(broker: &Broker, group: &'g str, topic: String) -> Option<Self> {
-        if !broker.topics.contains(&topic) || has_left(broker, group, &topic) {
+        if !broker.topics.contains(&topic) || has_unsubscribed(broker, group, &topic) {
             return None;
         }
         let queues = broker.topics.queue_count(&topic).min(MAX_QUEUES);

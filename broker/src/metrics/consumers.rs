@@ -165,7 +165,7 @@ fn losses(losses: &Losses, series: &mut Series<'_>) -> fmt::Result {
 
 pub(super) fn figures(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
     // The master reports the same lag, and dashboards add up the series of all brokers.
-    if broker.config.get().is_slave() && broker.why_no_messages().is_none() {
+    if broker.config.get().is_slave() && broker.write_problem().is_none() {
         return Ok(());
     }
     losses(&broker.positions.losses, series)?;

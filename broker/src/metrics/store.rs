@@ -37,7 +37,7 @@ pub(super) fn figures(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
         let name = "rocketmq_storage_message_reserve_time_milliseconds";
         gauge(name, "Age of the oldest message", age)?;
     }
-    let takes = i64::from(broker.why_no_messages().is_none());
+    let takes = i64::from(broker.write_problem().is_none());
     let help = "1 while messages are taken, of producers or of the master; /readyz says why not";
     gauge("minimq_storage_writable", help, takes)?;
 

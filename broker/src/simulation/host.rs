@@ -17,7 +17,7 @@ use tokio::runtime::Runtime;
 use tokio::time::Instant;
 
 use crate::archiver::open_storage;
-use crate::assembly::{Others, Parts, assemble};
+use crate::assembly::{Parts, RemoteOverrides, assemble};
 use crate::base::{Environment, Identity};
 use crate::config::BrokerConfig;
 use crate::ha::{Role, RoleFiles};
@@ -321,12 +321,12 @@ impl Host {
             started_ms: self.clock.now_ms(),
             delay_levels: DelayLevels::parse(&keys.store.message_delay_level).unwrap(),
             access: access::open(&keys, self.clock.clone()).unwrap(),
-            archive_place: open_storage(&keys, &environment).unwrap(),
+            archive_storage: open_storage(&keys, &environment).unwrap(),
             client: peers.remote.0.clone(),
             config,
             role_files,
         };
-        let others = Others {
+        let others = RemoteOverrides {
             peers: Some(peers),
             producers: Some(Arc::new(SimulatedProducers(self.model.clone()))),
             filter_runner: Some(Arc::new(SimulatedFilterServer(self.model.clone()))),

@@ -17,7 +17,7 @@ use minimq_protocol::internal::WITHOUT_DROPPED_FIELD;
 
 use crate::base::Refusal;
 use crate::consume::positions::GroupQueue;
-use crate::lag::{has_left, topics_of, was_dropped};
+use crate::lag::{has_unsubscribed, topics_of, was_dropped};
 use crate::services::Broker;
 use crate::state::MAX_QUEUES;
 
@@ -90,7 +90,7 @@ pub(crate) fn consume_stats(broker: &Arc<Broker>, request: &Command, rights: &Ri
         let is_left_out =
             request.ext.contains(WITHOUT_DROPPED_FIELD) && was_dropped(broker, group, &topic);
         if is_left_out
-            || has_left(broker, group, &topic)
+            || has_unsubscribed(broker, group, &topic)
             || !rights.sees_group_in_topic(group, &topic)
         {
             continue;
@@ -146,7 +146,7 @@ pub(crate) fn stats_of_all_groups(
             let Some(settings) = broker.topics.get(&topic) else {
                 continue;
             };
-            let other = has_left(broker, &group, &topic);
+            let other = has_unsubscribed(broker, &group, &topic);
             if (header.is_order && !settings.order) || other || !rights.sees_topic(&topic) {
                 continue;
             }
