@@ -89,7 +89,7 @@ impl Broker {
         let unreadable = (!perm::is_readable(permission))
             .then(|| format!("consumers are refused (brokerPermission={permission})"));
         let access = self.access.as_ref().and_then(|access| access.trouble());
-        let registration = self.registration.trouble(&name_servers_of(&config));
+        let registration = self.registration.problem(&name_servers_of(&config));
         for (kind, reason) in [
             (Kind::Store, self.log.journal_problem()),
             (Kind::Catalog, self.catalog.why_closed()),

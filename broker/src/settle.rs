@@ -32,7 +32,7 @@ impl Broker {
             })
             .await;
             self.dispatched_and_indexed().await;
-            self.registration.all_told().await;
+            self.registration.wait_until_registered().await;
         };
         self.stopping.run_until_cancelled(work).await;
     }

@@ -202,7 +202,7 @@ impl Broker {
         }
         broker.registrar.wait_for_first_registration().await;
         // Until the other sets have answered, a new group would start at the first message.
-        let told = broker.registration.told.get();
+        let told = broker.registration.registered.get();
         broker.positions.new_sets.wait_for_discovery(told).await;
         if let (Some(monitoring), Some(latencies)) = (&monitoring, latencies) {
             monitoring.show(Served::new(&broker, latencies));

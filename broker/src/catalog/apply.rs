@@ -10,7 +10,7 @@ use minimq_protocol::internal::catalog::content::Content;
 use minimq_protocol::internal::catalog::setting::Kind;
 
 use crate::base::Refusal;
-use crate::metadata::Shortening;
+use crate::metadata::RetentionReduction;
 use crate::state::{CatalogCopyEdit, Change};
 
 use super::kinds::{JOURNALLED, is_journalled, is_stored_when_applied};
@@ -26,7 +26,7 @@ pub(super) struct Batch<'a> {
     pub(super) unplaced: &'a mut BTreeSet<String>,
     pub(super) added_topics: usize,
     pub(super) added_groups: usize,
-    pub(super) shortenings: Vec<Shortening>,
+    pub(super) shortenings: Vec<RetentionReduction>,
     /// An operator has set `fileReservedTime`.
     pub(super) sets_log_retention: bool,
     changes: Vec<Change>,
@@ -192,7 +192,7 @@ impl Catalog {
         }
         written?;
         self.metadata
-            .finish_shortenings(&mut writer, &batch.shortenings)?;
+            .finish_reductions(&mut writer, &batch.shortenings)?;
         drop(writer);
         if batch.sets_log_retention {
             self.log.on_retention_set_by_request();

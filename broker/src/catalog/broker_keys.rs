@@ -78,8 +78,8 @@ impl Catalog {
         if let Some(entry) = entry {
             let mut requested = PropertiesFile::default();
             requested.set(key, &entry.value);
-            let shortenings = self.metadata.shortenings_by_settings(&requested);
-            for change in self.metadata.lowered_listings(&after, &shortenings) {
+            let shortenings = self.metadata.reductions_by_settings(&requested);
+            for change in self.metadata.archive_reductions(&after, &shortenings) {
                 batch.push(change);
             }
             batch.sets_log_retention |= key == "fileReservedTime";

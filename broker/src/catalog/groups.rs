@@ -50,7 +50,7 @@ impl Catalog {
             } else {
                 self.warn_if_edited(Kind::Group, name, batch);
             }
-            if let Some(retries) = self.metadata.with_more_queues(&group) {
+            if let Some(retries) = self.metadata.expanded_retry_topic(&group) {
                 batch.set_topic(self.metadata.topics.with_current_extras(retries));
             }
             tracing::info!(group = name, "consumer group set by the catalog");

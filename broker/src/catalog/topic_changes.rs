@@ -15,7 +15,7 @@ use minimq_protocol::internal::catalog::setting::Kind;
 
 use crate::base::{Refusal, Target, may_block, name_servers_of};
 use crate::log::PendingChange;
-use crate::metadata::{Shortening, change_attributes, changes_time};
+use crate::metadata::{RetentionReduction, change_attributes, changes_retention};
 use crate::state::topic_retention_hours;
 
 use super::groups::remove_modes;
@@ -93,7 +93,11 @@ impl Catalog {
         let mut routed = BTreeSet::new();
         for topic in topics {
             let name = &topic.topic_name;
-            let sets_retention = topic.extras.attributes.as_ref().is_some_and(changes_time);
+            let sets_retention = topic
+                .extras
+                .attributes
+                .as_ref()
+                .is_some_and(changes_retention);
             if !sets_retention
                 || self.local_copy().contains(Kind::Topic, name)
                 || rights.allows([AccessLevel::Delete.on_topic(name)])
@@ -144,7 +148,7 @@ impl Catalog {
         };
         let mut after = before.clone();
         change_attributes(&mut after, &changes)?;
-        if changes_time(&changes) {
+        if changes_retention(&changes) {
             let (config, tables) = (self.config.to_arc(), self.log.tables());
             self.metadata
                 .check_reserve_time(&config, &after)
@@ -155,7 +159,7 @@ impl Catalog {
                 .max(tables.recorded_retention_hours(name));
             let new_hours = tables.configured_retention_hours(&config, &after);
             if exists && new_hours < old_hours {
-                Shortening {
+                RetentionReduction {
                     topic: name.clone(),
                     old_hours,
                     new_hours,

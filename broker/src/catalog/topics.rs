@@ -145,7 +145,7 @@ impl Catalog {
             }
             batch
                 .shortenings
-                .extend(self.metadata.shortening_by_attribute(&topic));
+                .extend(self.metadata.reduction_by_attribute(&topic));
         }
         let Placement { read, write, perm } = Placement::of(&topic);
         let action = if existing.is_none() {

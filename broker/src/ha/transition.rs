@@ -438,7 +438,7 @@ impl Replication {
         .await;
         self.role.is_known.send_replace(true);
         self.tasks.spawn(self.clone().notify_replaced_master());
-        self.registration.soon_told(&self.stopping).await;
+        self.registration.wait_briefly(&self.stopping).await;
         tracing::warn!(
             "this broker is master now ({}), its log goes on at {log_end}",
             role.text()

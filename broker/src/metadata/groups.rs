@@ -16,7 +16,8 @@ use super::Metadata;
 use super::new_groups::check_new_name;
 
 impl Metadata {
-    /// Checks all groups before it sets the first. Also returns whether a retry topic has changed.
+    /// Creates or updates groups, after validating all of them. Returns the change to wait for, and whether a retry
+    /// topic has changed.
     pub(crate) fn set_groups(
         &self,
         mut groups: Vec<FullGroup>,
@@ -38,7 +39,7 @@ impl Metadata {
         let mut topics_version = self.topics.version();
         let mut topics: Vec<TopicConfig> = groups
             .iter()
-            .filter_map(|group| self.with_more_queues(group))
+            .filter_map(|group| self.expanded_retry_topic(group))
             .collect();
         // If a list names a group twice, its retry topic keeps the higher number of queues.
         topics.sort_by_key(|topic| (topic.read_queue_nums, topic.write_queue_nums));
@@ -51,7 +52,7 @@ impl Metadata {
             topics_version = topics_version.next(now_ms);
             Change::Topic(topics_version, self.topics.with_current_extras(topic))
         });
-        // A long list takes several records, and the first ones may be written.
+        // A long list spans several journal records, so a failed write may still have changed some topics.
         let written = writer.write(group_changes.chain(topic_changes));
         if changes_topic {
             self.registration.changed();
@@ -63,7 +64,7 @@ impl Metadata {
         Ok((durability.until(writer.end()), changes_topic))
     }
 
-    /// Checks the names and the number of those that this broker lacks.
+    /// Validates the names of the groups that do not exist yet, and checks them against `maxGroups`.
     pub(crate) fn check_new_groups(&self, groups: &[FullGroup]) -> Result<(), Refusal> {
         let names = groups.iter().map(|group| &*group.group_name);
         let added: HashSet<&str> = names.filter(|name| !self.groups.contains(name)).collect();
@@ -91,7 +92,10 @@ impl Metadata {
 
     /// The group's retry topic with as many queues as the group's setting says, if it exists and has fewer. Queues are never removed,
     /// because they may contain messages.
-    pub(crate) fn with_more_queues(&self, group: &SubscriptionGroupConfig) -> Option<TopicConfig> {
+    pub(crate) fn expanded_retry_topic(
+        &self,
+        group: &SubscriptionGroupConfig,
+    ) -> Option<TopicConfig> {
         let known = self.topics.get(&name::retry_topic(&group.group_name))?;
         let queues = group.retry_queue_nums;
         (known.read_queue_nums.min(known.write_queue_nums) < queues).then(|| TopicConfig {
@@ -114,15 +118,15 @@ impl Metadata {
         let version = self.groups.version().next(self.clock.now_ms());
         self.group_deleted_ms
             .store(self.clock.now_ms(), Ordering::SeqCst);
-        let was_there = self.groups.contains(group);
-        let settings = was_there.then(|| Change::GroupDeleted(version, group.to_owned()));
+        let existed = self.groups.contains(group);
+        let settings = existed.then(|| Change::GroupDeleted(version, group.to_owned()));
 
         let offsets = removes_offsets.then(|| Change::OffsetsDeleted {
             group: group.to_owned(),
             topic: None,
         });
         writer.write(settings.into_iter().chain(offsets))?;
-        if was_there {
+        if existed {
             tracing::info!(group, "consumer group deleted");
         }
         if self.config.get().broker.auto_delete_unused_stats {

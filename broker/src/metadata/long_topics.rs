@@ -1,4 +1,6 @@
-//! Topics that are kept for longer than the commit log. They need an archive.
+//! Topics whose retention (`reserve.time`) is longer than that of the commit log, and which therefore need the archive
+//! (tiered storage). A replicated table lists these topics with their retention in hours, so that master and slaves
+//! keep their log files until the messages are archived.
 
 use minimq_protocol::body::FullTopic;
 use minimq_protocol::internal::attributes::RESERVE_TIME;
@@ -10,16 +12,23 @@ use crate::state::{ArchiveEdit, Change, topic_retention_hours};
 use super::Metadata;
 
 impl Metadata {
-    /// For a request that sets or removes a topic's `reserve.time`: the change that tells all members whether to hold their logs.
+    /// For a request that sets or removes a topic's `reserve.time`: validates it, and returns the update of the archive
+    /// table, if one is needed.
     pub(crate) fn archive_change(&self, topic: &FullTopic) -> Result<Option<Change>, String> {
         let config = self.config.to_arc();
         self.check_reserve_time(&config, topic)?;
         let hours = self.log.tables().configured_retention_hours(&config, topic);
-        Ok(self.listing(&config, &topic.topic_name, hours))
+        Ok(self.archive_retention_change(&config, &topic.topic_name, hours))
     }
 
-    /// The change that gives a topic this time in the archive's list, unless it has it.
-    pub(super) fn listing(&self, config: &BrokerConfig, topic: &str, hours: i64) -> Option<Change> {
+    /// The change that sets a topic's retention in the archive table, or to 0 if the commit log covers it. `None` if
+    /// the table already has that value.
+    pub(super) fn archive_retention_change(
+        &self,
+        config: &BrokerConfig,
+        topic: &str,
+        hours: i64,
+    ) -> Option<Change> {
         let hours = if hours > config.store.file_reserved_time {
             hours
         } else {
@@ -31,14 +40,15 @@ impl Metadata {
         })
     }
 
-    /// Gives a retry topic at least the time of a topic whose message it gets. The group may have no offset that names that topic.
+    /// Raises the archive retention of a retry topic to that of `origin`, the topic of a message being retried. This is
+    /// done for each retry, because the group may have no offset that links it to `origin`.
     pub(crate) fn keep_retries_of(&self, origin: &str, retry_topic: &str) -> Result<(), Refusal> {
         let tables = self.log.tables();
         let change = || {
             let hours = tables.recorded_retention_hours(origin);
-            let is_due = hours > tables.recorded_retention_hours(retry_topic)
+            let must_raise = hours > tables.recorded_retention_hours(retry_topic)
                 && topic_retention_hours(&self.topics.entry(retry_topic)?).is_none();
-            is_due.then(|| Change::Archive {
+            must_raise.then(|| Change::Archive {
                 topic: retry_topic.to_owned(),
                 edit: ArchiveEdit::RetentionHours(hours),
             })
@@ -50,7 +60,7 @@ impl Metadata {
         Ok(())
     }
 
-    /// Refuses settings with which some topic could not be kept for its time.
+    /// Refuses a configuration under which some topic's retention could not be met.
     pub(crate) fn check_reserve_times(&self, config: &BrokerConfig) -> Result<(), String> {
         self.topics
             .entries()
@@ -59,7 +69,7 @@ impl Metadata {
             .try_for_each(|topic| self.check_reserve_time(config, topic))
     }
 
-    /// Refuses changed keys with which topics or dead letters would not be kept for their time.
+    /// Refuses a configuration change under which the retention of topics or dead letters could not be met.
     pub(crate) fn check_retention_keys(&self, changed: &BrokerConfig) -> Result<(), String> {
         if changed.store.file_reserved_time < self.config.get().store.file_reserved_time {
             self.check_reserve_times(changed)?;

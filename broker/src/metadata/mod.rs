@@ -8,7 +8,7 @@ mod new_topics;
 mod permissions;
 mod queue_choice;
 mod registration;
-mod shorter_times;
+mod retention_reduction;
 mod topics;
 
 use std::sync::Arc;
@@ -27,8 +27,8 @@ use crate::statistics::Stats;
 pub use new_topics::Wanted;
 pub(crate) use new_topics::retry_topic_flag;
 pub(crate) use permissions::FAQ;
-pub(crate) use registration::{PATIENCE, Registration};
-pub(crate) use shorter_times::{Shortening, changes_time};
+pub(crate) use registration::{REGISTRATION_WAIT, Registration};
+pub(crate) use retention_reduction::{RetentionReduction, changes_retention};
 pub(crate) use topics::change_attributes;
 
 /// The topics and groups of a broker.
@@ -42,9 +42,10 @@ pub(crate) struct Metadata {
     pub(crate) stats: Arc<Stats>,
     pub(crate) registration: Arc<Registration>,
     pub(crate) has_archive: bool,
-    /// This broker has become master, and has not added the topics and groups of its configuration yet.
+    /// True from when this broker becomes master until it has created the system topics and groups.
     pub(crate) lacks_system_items: AtomicBool,
-    /// Where the log of a master without a journal ended, if this broker has replaced one.
+    /// If this broker took over from a master that had no metadata journal, such as RocketMQ: the end offset of that
+    /// master's log.
     pub(crate) inherited_end: AtomicI64,
     /// When a request has last deleted a group, ms since 1970.
     pub(crate) group_deleted_ms: AtomicI64,

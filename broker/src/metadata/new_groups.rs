@@ -13,31 +13,33 @@ use crate::state::Change;
 use super::Metadata;
 
 impl Metadata {
-    /// The group. Created with default settings if it does not exist and may be created. `None`: see `Metadata::no_group`.
+    /// Returns the group, creating it with default settings if that is allowed. After `None`, `Metadata::no_group`
+    /// builds the refusal.
     pub(crate) fn group_or_create(&self, group: &str) -> Option<Arc<SubscriptionGroupConfig>> {
         if let Some(known) = self.groups.get(group) {
             return Some(known);
         }
-        if group.is_empty() || !self.makes_groups(group) || check_new_name(group).is_err() {
+        if group.is_empty() || !self.may_auto_create_group(group) || check_new_name(group).is_err()
+        {
             return None;
         }
-        let made = Arc::new(SubscriptionGroupConfig::new(group));
-        // A group consumes also where it cannot be recorded: on a slave, or while too few are in sync.
+        let created = Arc::new(SubscriptionGroupConfig::new(group));
+        // The group may consume even if it cannot be persisted: on a slave, or while too few replicas are in sync.
         if self.config.get().is_slave() {
-            return Some(made);
+            return Some(created);
         }
         let Ok(mut writer) = self.log.writer() else {
-            return Some(made);
+            return Some(created);
         };
         if let Some(known) = self.groups.get(group) {
             return Some(known);
         }
-        match self.add_group(&mut writer, (*made).clone().into()) {
+        match self.add_group(&mut writer, (*created).clone().into()) {
             Ok(()) => tracing::info!(group, "consumer group created"),
             Err(refusal) if refusal.kind.is_none() => return None,
             Err(_) => {}
         }
-        Some(made)
+        Some(created)
     }
 
     /// Refuses a group that does not exist, without creating it.
@@ -48,7 +50,7 @@ impl Metadata {
         Err(self.group_missing(group))
     }
 
-    /// Refuses so many more groups if they would be over the limit.
+    /// Fails if `added` more groups would exceed `maxGroups`.
     pub(crate) fn check_room_for_groups(&self, added: usize) -> Result<(), Refusal> {
         let count = self.groups.len();
         let limit = self.config.get().max_groups;
@@ -56,7 +58,7 @@ impl Metadata {
             return Ok(());
         }
         Err(Refusal::error(if count >= limit {
-            too_many(limit)
+            group_limit_remark(limit)
         } else {
             format!(
                 "the broker has {count} groups, and {added} more would be over {limit} (maxGroups)"
@@ -76,19 +78,19 @@ impl Metadata {
         )])
     }
 
-    fn makes_groups(&self, group: &str) -> bool {
+    fn may_auto_create_group(&self, group: &str) -> bool {
         self.config.get().broker.auto_create_subscription_group || name::is_system_group(group)
     }
 
-    /// The refusal for a group that [`Metadata::group_or_create`] does not give: with the remark `missing`, unless the
-    /// name or the limit of groups is the reason.
+    /// The refusal for a group for which [`Metadata::group_or_create`] returned `None`. Its remark is `missing`, unless
+    /// the cause is an invalid name or `maxGroups`.
     pub(crate) fn no_group(&self, group: &str, missing: String) -> Refusal {
         if let Err(why) = check_new_name(group) {
             return Refusal::new(response::SUBSCRIPTION_GROUP_NOT_EXIST, why);
         }
         let limit = self.config.get().max_groups;
-        let remark = if self.makes_groups(group) && self.groups.len() >= limit {
-            too_many(limit)
+        let remark = if self.may_auto_create_group(group) && self.groups.len() >= limit {
+            group_limit_remark(limit)
         } else {
             missing
         };
@@ -96,21 +98,20 @@ impl Metadata {
     }
 }
 
-/// Why there is no other group.
-fn too_many(limit: usize) -> String {
+fn group_limit_remark(limit: usize) -> String {
     format!("the broker has {limit} groups, no more are allowed (maxGroups)")
 }
 
-/// Refuses the name of a new group that could have no retries. Groups that the broker has already keep their names.
+/// Refuses a new group whose name would make an invalid retry topic. Existing groups are not checked.
 pub(super) fn check_new_name(group: &str) -> Result<(), String> {
     let len = group.len();
-    let most = name::MAX_TOPIC_LEN - name::RETRY_PREFIX.len();
-    if len > most {
+    let max_len = name::MAX_TOPIC_LEN - name::RETRY_PREFIX.len();
+    if len > max_len {
         return Err(format!(
-            "the name of a group has at most {most} bytes, not {len}, because it is part of the name of its retry topic: use a shorter one"
+            "the name of a group has at most {max_len} bytes, not {len}, because it is part of the name of its retry topic: use a shorter one"
         ));
     }
-    // Records cannot have these in their topic or in the value of a property.
+    // The record format allows these bytes neither in a topic nor in a property value.
     if group.contains(['\0', '\u{1}', '\u{2}']) {
         return Err("the name of a group must not have the bytes 0, 1 or 2".to_owned());
     }

@@ -20,14 +20,14 @@ const UNIT: i32 = 1;
 /// Bit of `topicSysFlag`: has a unit subscription.
 const UNIT_SUBSCRIPTION: i32 = 2;
 
-/// The data in a send about a topic that may have to be created.
+/// The fields of a send request from which its topic is created if it does not exist.
 #[derive(Debug, Clone, Copy)]
 pub struct Wanted<'a> {
     /// The topic.
     pub topic: &'a str,
     /// Template, normally `TBW102`.
     pub default_topic: &'a str,
-    /// Queues wanted.
+    /// The requested number of queues.
     pub queues: i32,
     /// Unit mode.
     pub unit_mode: bool,
@@ -38,48 +38,51 @@ impl Metadata {
     ///
     /// # Errors
     /// The topic may not be created, or the limit of topics is reached.
-    pub(crate) fn topic_for_send(&self, wanted: Wanted<'_>) -> Result<Arc<TopicConfig>, Refusal> {
-        if let Some(topic) = self.topics.get(wanted.topic) {
+    pub(crate) fn topic_for_send(
+        &self,
+        requested: Wanted<'_>,
+    ) -> Result<Arc<TopicConfig>, Refusal> {
+        if let Some(topic) = self.topics.get(requested.topic) {
             return Ok(topic);
         }
-        if let Some(topic) = self.topic_from_template(wanted) {
+        if let Some(topic) = self.topic_from_template(requested) {
             return self.add_topic(topic);
         }
-        if wanted.topic.starts_with(name::RETRY_PREFIX) {
-            let flag = retry_topic_flag(wanted.unit_mode);
-            return self.topic_or_create(wanted.topic, 1, perm::READ | perm::WRITE, flag);
+        if requested.topic.starts_with(name::RETRY_PREFIX) {
+            let flag = retry_topic_flag(requested.unit_mode);
+            return self.topic_or_create(requested.topic, 1, perm::READ | perm::WRITE, flag);
         }
         let remark = format!(
             "topic[{}] not exist, apply first please!\nSee http://rocketmq.apache.org/docs/faq/ for further details.",
-            wanted.topic
+            requested.topic
         );
         Err(Refusal::new(response::TOPIC_NOT_EXIST, remark))
     }
 
-    fn topic_from_template(&self, wanted: Wanted<'_>) -> Option<TopicConfig> {
+    fn topic_from_template(&self, requested: Wanted<'_>) -> Option<TopicConfig> {
         let config = self.config.get();
-        let template = self.topics.get(wanted.default_topic)?;
-        let switched_off = wanted.default_topic == name::AUTO_CREATE_TOPIC
+        let template = self.topics.get(requested.default_topic)?;
+        let switched_off = requested.default_topic == name::AUTO_CREATE_TOPIC
             && !config.broker.auto_create_topic_enable;
         if switched_off || !perm::is_inherited(template.perm) {
             return None;
         }
-        let queues = wanted.queues.min(template.write_queue_nums).max(0);
+        let queues = requested.queues.min(template.write_queue_nums).max(0);
         Some(TopicConfig {
             read_queue_nums: queues,
             write_queue_nums: queues,
             perm: template.perm & !perm::INHERIT,
             topic_filter_type: template.topic_filter_type,
-            topic_sys_flag: match wanted.unit_mode {
-                true if !wanted.topic.starts_with(name::RETRY_PREFIX) => UNIT,
+            topic_sys_flag: match requested.unit_mode {
+                true if !requested.topic.starts_with(name::RETRY_PREFIX) => UNIT,
                 unit_mode => retry_topic_flag(unit_mode),
             },
-            ..TopicConfig::new(wanted.topic)
+            ..TopicConfig::new(requested.topic)
         })
     }
 
-    /// The topic. Created with these settings if it does not exist. Its record precedes its first message in the log, so
-    /// no message outlives it.
+    /// Returns the topic, creating it with these settings if it does not exist. The record of the creation precedes the
+    /// topic's first message in the log, so a crash cannot keep a message and lose its topic.
     ///
     /// # Errors
     /// The limit of topics is reached.
@@ -109,7 +112,7 @@ impl Metadata {
         if let Some(known) = self.topics.get(&topic.topic_name) {
             return Ok(known);
         }
-        let listed = self.as_listed(topic.into())?;
+        let listed = self.apply_catalog_entry(topic.into())?;
         self.check_room_for_topics(1)?;
         let version = self.topics.version().next(self.clock.now_ms());
         let topic = listed.base.clone();
@@ -119,8 +122,9 @@ impl Metadata {
         Ok(topic)
     }
 
-    /// If the cluster's catalog has a topic, first use creates it only for retries or dead letters, and with its attributes.
-    fn as_listed(&self, mut topic: FullTopic) -> Result<FullTopic, Refusal> {
+    /// Applies the catalog (the cluster-wide metadata) to a topic that is being auto-created. If the catalog lists the
+    /// topic, creation is refused, except for a retry or dead-letter topic, which gets the catalog's attributes.
+    fn apply_catalog_entry(&self, mut topic: FullTopic) -> Result<FullTopic, Refusal> {
         let name = &topic.topic_name;
         let Some(entry) = self.log.tables().catalog.entry(&Kind::Topic.key(name)) else {
             return Ok(topic);
@@ -133,7 +137,7 @@ impl Metadata {
             return Err(Refusal::new(response::TOPIC_NOT_EXIST, remark));
         }
         let entry: TopicEntry = entry.decode().unwrap_or_default();
-        // The entry is pending for what is left out.
+        // Attributes that this broker cannot apply are skipped here. They leave the catalog entry reported as pending.
         let _ = self.take_attributes(&mut topic, entry.attributes);
         Ok(topic)
     }

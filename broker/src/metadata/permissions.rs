@@ -1,4 +1,5 @@
-//! Whether a group may consume.
+//! Validates a consumer's request against the settings of broker, group and topic: read permission, paused groups,
+//! queue ids and name lengths. Account-based access control is separate.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -15,8 +16,9 @@ use super::Metadata;
 pub(crate) const FAQ: &str = "\nSee http://rocketmq.apache.org/docs/faq/ for further details.";
 
 impl Metadata {
-    /// Whether the group may consume from this queue of the topic now; its settings if so.
-    pub(crate) fn permitted(
+    /// Checks that the group may consume from this queue now, and returns the group's settings. May auto-create the
+    /// group.
+    pub(crate) fn check_consume_allowed(
         &self,
         config: &BrokerConfig,
         (group, topic, queue_id): (&str, &str, i32),
@@ -60,7 +62,7 @@ impl Metadata {
         Ok(settings)
     }
 
-    /// Refuses a name that no group can get. A group that the store has with such a name keeps it.
+    /// Refuses a group name that is too long, unless the group already exists.
     pub(crate) fn check_group_length(&self, group: &str) -> Result<(), Refusal> {
         if group.len() <= name::MAX_GROUP_LEN || self.groups.contains(group) {
             return Ok(());
@@ -68,7 +70,8 @@ impl Metadata {
         Err(self.no_group(group, String::new()))
     }
 
-    /// The same for a topic. Stock consumers name the retry topic of their group, however long that name is.
+    /// Refuses a topic name that is too long. A retry topic is checked by its group's name, because RocketMQ's
+    /// consumers subscribe to it whatever its length.
     pub(crate) fn check_topic_length(&self, topic: &str) -> Result<(), Refusal> {
         match topic.strip_prefix(name::RETRY_PREFIX) {
             Some(group) => self.check_group_length(group),

@@ -1,4 +1,5 @@
-//! Chooses the queue of a message if its sender did not. It is always one that consumers read.
+//! Chooses a readable queue for a message whose sender chose none, or whose queue was removed while the message was
+//! delayed.
 
 use std::sync::atomic::Ordering;
 
@@ -12,18 +13,19 @@ use super::Metadata;
 impl Metadata {
     /// Chooses a queue for a message without a queue id.
     pub(crate) fn any_queue(&self, topic: &TopicConfig) -> i32 {
-        read_queue(topic, fastrand::i32(0..topic.write_queue_nums.max(1)))
+        readable_queue(topic, fastrand::i32(0..topic.write_queue_nums.max(1)))
     }
 
     /// The queue of a message that was delayed or part of a transaction: the one chosen when it was sent or, if the topic
     /// no longer has that queue, another.
     pub(crate) fn queue_now(&self, topic: &str, chosen: i32) -> i32 {
         let known = self.topics.get(topic);
-        known.map_or(chosen, |topic| read_queue(&topic, chosen))
+        known.map_or(chosen, |topic| readable_queue(&topic, chosen))
     }
 
-    /// Creates the entry of the topic for which a delayed or half message waits, if a master without a journal took the message.
-    /// That master may have been lost before its slaves copied the entry. Without it, consumers would not find the message.
+    /// Recreates the missing destination topic of a delayed or half message that was stored by a former master without
+    /// a metadata journal. Slaves copy such a master's topics only periodically, so the topic may have been lost in the
+    /// failover. Consumers would then not find the message.
     pub(crate) fn keep_topic_of_lost_master(
         &self,
         waiting: &MessageView,
@@ -35,9 +37,12 @@ impl Metadata {
         {
             return;
         }
-        let usual = self.config.get().broker.default_topic_queue_nums;
-        let usual = i32::try_from(usual).unwrap_or(MAX_QUEUES);
-        let queues = queue_id.saturating_add(1).max(usual).clamp(1, MAX_QUEUES);
+        let default_queues = self.config.get().broker.default_topic_queue_nums;
+        let default_queues = i32::try_from(default_queues).unwrap_or(MAX_QUEUES);
+        let queues = queue_id
+            .saturating_add(1)
+            .max(default_queues)
+            .clamp(1, MAX_QUEUES);
         let topic = TopicConfig {
             read_queue_nums: queues,
             write_queue_nums: queues,
@@ -48,7 +53,8 @@ impl Metadata {
     }
 }
 
-fn read_queue(topic: &TopicConfig, chosen: i32) -> i32 {
+/// Returns `chosen` if consumers read that queue, and otherwise maps it to a queue that they read.
+fn readable_queue(topic: &TopicConfig, chosen: i32) -> i32 {
     let read = topic.read_queue_nums;
     let written = topic.write_queue_nums;
     if read <= 0 || (0..read).contains(&chosen) {
@@ -71,7 +77,7 @@ mod tests {
                 write_queue_nums: write,
                 ..TopicConfig::new("T")
             };
-            read_queue(&topic, chosen)
+            readable_queue(&topic, chosen)
         };
         assert_eq!([0, 3, 4, 7].map(|chosen| queue(4, 8, chosen)), [0, 3, 0, 3]);
         // Half way to two queues.

@@ -1,4 +1,5 @@
-//! Changes that the name servers do not know yet.
+//! Tracks which changes of topics and filter servers have been registered with the name servers. Request handlers
+//! record changes here, and can wait for their registration. A background task sends the registrations.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -10,34 +11,35 @@ use tokio_util::sync::CancellationToken;
 
 use crate::base::{Mutex, OrderedWatch};
 
-/// How long a change waits for the answer of a name server.
-pub(crate) const PATIENCE: Duration = Duration::from_millis(300);
+/// How long a request waits for its change to be registered.
+pub(crate) const REGISTRATION_WAIT: Duration = Duration::from_millis(300);
 
-/// A name server that lacks more changes gets the whole table.
-const MOST_PARTS: usize = 64;
+/// Maximum number of changes that are registered incrementally. A name server that is further behind gets the whole
+/// topic table.
+const MAX_INCREMENTAL_CHANGES: usize = 64;
 
 /// Counts changes, and records which of them the name servers know.
 #[derive(Debug, Default)]
 pub struct Registration {
     pub(crate) changed: Notify,
-    pub(crate) news: Mutex<News>,
+    pub(crate) recent: Mutex<RecentChanges>,
     /// Number of the last change that the name servers know.
-    pub(crate) told: OrderedWatch<u64>,
-    /// For each name server, why it did not take the last registration; `None` if it did.
+    pub(crate) registered: OrderedWatch<u64>,
+    /// For each name server, why the last registration failed; `None` if it succeeded.
     refusals: Mutex<HashMap<String, Option<String>>>,
 }
 
 /// The last changes.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct News {
+pub(crate) struct RecentChanges {
     /// Changes so far.
     pub(crate) changes: u64,
-    /// The topics of the last changes, as long as each of these created or changed one topic.
+    /// The topic of each recent change. Cleared by any change that does not concern exactly one topic.
     topics: VecDeque<Arc<TopicConfig>>,
 }
 
-impl News {
-    /// The topics of the last `count` changes; `None` if more has changed than these.
+impl RecentChanges {
+    /// The topics of the last `count` changes. `None` if they are not all known, so that a full registration is needed.
     pub(crate) fn last(&self, count: u64) -> Option<Vec<Arc<TopicConfig>>> {
         let first = self.topics.len().checked_sub(count as usize)?;
         Some(self.topics.range(first..).cloned().collect())
@@ -56,24 +58,24 @@ impl Registration {
     }
 
     fn add(&self, topic: Option<Arc<TopicConfig>>) {
-        let mut news = self.news.lock();
-        news.changes += 1;
+        let mut recent = self.recent.lock();
+        recent.changes += 1;
         match topic {
-            Some(topic) => news.topics.push_back(topic),
-            None => news.topics.clear(),
+            Some(topic) => recent.topics.push_back(topic),
+            None => recent.topics.clear(),
         }
-        if news.topics.len() > MOST_PARTS {
-            news.topics.pop_front();
+        if recent.topics.len() > MAX_INCREMENTAL_CHANGES {
+            recent.topics.pop_front();
         }
         self.changed.notify_one();
     }
 
-    pub(crate) fn note(&self, server: &str, refusal: Option<String>) {
+    pub(crate) fn record_result(&self, server: &str, refusal: Option<String>) {
         self.refusals.lock().insert(server.to_owned(), refusal);
     }
 
-    /// Why none of these name servers knows this broker.
-    pub(crate) fn trouble(&self, servers: &[String]) -> Option<String> {
+    /// Why this broker is registered with none of `servers`. `None` if any has accepted it, or the list is empty.
+    pub(crate) fn problem(&self, servers: &[String]) -> Option<String> {
         let refusals = self.refusals.lock();
         let why = |server: &String| match refusals.get(server) {
             Some(refusal) => Some(format!("{server}: {}", refusal.as_ref()?)),
@@ -89,26 +91,28 @@ impl Registration {
     }
 
     /// Returns when the name servers that answer know all changes so far.
-    pub(crate) async fn all_told(&self) {
-        let wanted = self.changes();
-        self.told.until(|told| told >= wanted).await;
+    pub(crate) async fn wait_until_registered(&self) {
+        let target = self.changes();
+        self.registered
+            .until(|registered| registered >= target)
+            .await;
     }
 
     /// Waits a short time until the reachable name servers know all changes so far. So a client that has created a topic finds it in
     /// the next route, as with 4.9.8, which registers before it answers.
-    pub(crate) async fn soon_told(&self, stopping: &CancellationToken) {
-        self.told_within(PATIENCE, stopping).await;
+    pub(crate) async fn wait_briefly(&self, stopping: &CancellationToken) {
+        self.wait_with_timeout(REGISTRATION_WAIT, stopping).await;
     }
 
-    pub(crate) async fn told_within(&self, patience: Duration, stopping: &CancellationToken) {
+    pub(crate) async fn wait_with_timeout(&self, timeout: Duration, stopping: &CancellationToken) {
         stopping
-            .run_until_cancelled(tokio::time::timeout(patience, self.all_told()))
+            .run_until_cancelled(tokio::time::timeout(timeout, self.wait_until_registered()))
             .await;
     }
 
     /// How many changes there were so far.
     pub fn changes(&self) -> u64 {
-        self.news.lock().changes
+        self.recent.lock().changes
     }
 }
 
@@ -120,7 +124,7 @@ mod tests {
     fn topics_that_changed_together_are_told_alone_until_anything_else_changes() {
         let registration = Registration::default();
         let last = |count| {
-            let topics = registration.news.lock().last(count)?;
+            let topics = registration.recent.lock().last(count)?;
             Some(
                 topics
                     .iter()
@@ -132,7 +136,7 @@ mod tests {
             registration.topic_changed(&TopicConfig::new(number.to_string()).into());
         }
         assert_eq!(last(2).unwrap(), ["98", "99"]);
-        assert_eq!(last(MOST_PARTS as u64 + 1), None);
+        assert_eq!(last(MAX_INCREMENTAL_CHANGES as u64 + 1), None);
         registration.changed();
         registration.topic_changed(&TopicConfig::new("new").into());
         assert_eq!(last(1).unwrap(), ["new"]);

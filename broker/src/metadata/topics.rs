@@ -13,20 +13,20 @@ use crate::base::Refusal;
 use crate::log::PendingChange;
 use crate::state::Change;
 
-use super::{Metadata, changes_time};
+use super::{Metadata, changes_retention};
 
 impl Metadata {
-    /// Refuses names that are no topics' or are the system's own.
+    /// Refuses invalid topic names and the names of system topics.
     pub(crate) fn check_name(&self, topic: &str) -> Result<(), Refusal> {
         name::validate_topic(topic).map_err(|error| Refusal::error(error.to_string()))?;
         let config = self.config.get();
         let keys = &config.broker;
-        let own = [&keys.broker_cluster_name, &keys.broker_name]
+        let is_reserved = [&keys.broker_cluster_name, &keys.broker_name]
             .into_iter()
-            .any(|own| own == topic)
+            .any(|reserved| reserved == topic)
             || topic == name::reply_topic(&keys.broker_cluster_name)
             || (keys.trace_topic_enable && topic == keys.msg_trace_topic_name);
-        if own || name::is_system_topic(topic) {
+        if is_reserved || name::is_system_topic(topic) {
             return Err(Refusal::error(name::system_topic_remark(topic)));
         }
         Ok(())
@@ -48,7 +48,7 @@ impl Metadata {
         Ok(())
     }
 
-    /// Refuses so many more topics if they would be over the limit.
+    /// Fails if `added` more topics would exceed `maxTopics`.
     pub(crate) fn check_room_for_topics(&self, added: usize) -> Result<(), Refusal> {
         let count = self.topics.len();
         let limit = self.config.get().max_topics;
@@ -64,16 +64,17 @@ impl Metadata {
         Ok(())
     }
 
-    /// Gives a topic those of these attributes that this broker can honour. The error names one of the others.
+    /// Replaces a topic's attributes with those of `requested` that this broker supports. If any is left out, the error
+    /// names one.
     pub(crate) fn take_attributes(
         &self,
         topic: &mut FullTopic,
-        wanted: Attributes,
+        requested: Attributes,
     ) -> Result<(), Refusal> {
-        topic.extras.attributes = Some(wanted);
-        let time = self.check_reserve_time(&self.config.get(), topic);
-        if let (Err(_), Some(kept)) = (&time, &mut topic.extras.attributes) {
-            // Without it, the topic keeps its messages for as long as this broker can.
+        topic.extras.attributes = Some(requested);
+        let retention_check = self.check_reserve_time(&self.config.get(), topic);
+        if let (Err(_), Some(kept)) = (&retention_check, &mut topic.extras.attributes) {
+            // Without `reserve.time`, the topic keeps its messages for as long as this broker can.
             kept.remove(RESERVE_TIME.key);
         }
         match Owner::Topic
@@ -81,11 +82,12 @@ impl Metadata {
             .pop()
         {
             Some(unsupported) => Err(unsupported.into()),
-            None => time.map_err(Refusal::error),
+            None => retention_check.map_err(Refusal::error),
         }
     }
 
-    /// Checks all topics before it sets the first. Their attributes are changes.
+    /// Creates or updates topics, after validating all of them. Their attributes are edits: `+key` sets and `-key`
+    /// removes.
     pub(crate) fn set_topics(
         &self,
         mut topics: Vec<FullTopic>,
@@ -93,9 +95,9 @@ impl Metadata {
     ) -> Result<PendingChange, Refusal> {
         let durability = self.log.begin_change().synced();
         self.check_topics(&topics)?;
-        // With the writer, no other request changes the attributes between reading and writing them.
+        // Holding the journal writer keeps other requests from changing the attributes between the read and the write.
         let mut writer = self.log.writer()?;
-        let mut shortenings = Vec::new();
+        let mut reductions = Vec::new();
         let mut archive_changes = Vec::new();
         for topic in &mut topics {
             let known = self
@@ -105,10 +107,10 @@ impl Metadata {
             let changes = topic.extras.attributes.take().unwrap_or_default();
             topic.extras = known.unwrap_or_default();
             change_attributes(topic, &changes)?;
-            if changes_time(&changes) {
-                if let Some(shortening) = self.shortening_by_attribute(topic) {
-                    shortening.require_right(rights)?;
-                    shortenings.push(shortening);
+            if changes_retention(&changes) {
+                if let Some(reduction) = self.reduction_by_attribute(topic) {
+                    reduction.require_right(rights)?;
+                    reductions.push(reduction);
                 }
                 archive_changes.extend(self.archive_change(topic).map_err(Refusal::error)?);
             }
@@ -127,7 +129,7 @@ impl Metadata {
             version = version.next(now_ms);
             Change::Topic(version, topic.clone())
         });
-        // A long list takes several records, and the first ones may be written.
+        // A long list spans several journal records, so a failed write may still have changed some topics.
         writer
             .write(changes.chain(archive_changes))
             .inspect_err(|_| self.registration.changed())?;
@@ -147,11 +149,12 @@ impl Metadata {
                 if new { "created" } else { "changed" }
             );
         }
-        self.finish_shortenings(&mut writer, &shortenings)?;
+        self.finish_reductions(&mut writer, &reductions)?;
         Ok(durability.until(writer.end()))
     }
 
-    /// Calls `when_deleted` before any other change, if the topic was there.
+    /// Deletes a topic. If it existed, calls `when_deleted` while still holding the journal writer, so before any other
+    /// change.
     pub(crate) fn delete_topic(
         &self,
         topic: &str,
@@ -162,15 +165,15 @@ impl Metadata {
         self.check_name(topic)?;
         let mut writer = self.log.writer()?;
         // A topic that is not in the table may still have queues and offsets.
-        let was_there = self.topics.contains(topic);
+        let existed = self.topics.contains(topic);
         let before = self.topics.version();
-        let version = if was_there {
+        let version = if existed {
             before.next(self.clock.now_ms())
         } else {
             before
         };
         let written = writer.write([Change::TopicDeleted(version, topic.to_owned())]);
-        if was_there && !self.topics.contains(topic) {
+        if existed && !self.topics.contains(topic) {
             tracing::info!(topic, "topic deleted");
             when_deleted();
             self.registration.changed();
@@ -183,7 +186,7 @@ impl Metadata {
     }
 }
 
-/// Makes the changes, whose keys have signs.
+/// Applies attribute edits to a topic: `+key` sets and `-key` removes.
 pub(crate) fn change_attributes(
     topic: &mut FullTopic,
     changes: &Attributes,

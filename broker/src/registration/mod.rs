@@ -99,7 +99,7 @@ impl Registrar {
         // With elections, the broker registers when the name servers have decided on its role.
         if !self.role.uses_elections() {
             self.registration
-                .told_within(FIRST_ANSWER_TIMEOUT, &self.stopping)
+                .wait_with_timeout(FIRST_ANSWER_TIMEOUT, &self.stopping)
                 .await;
         }
     }
@@ -154,7 +154,7 @@ impl Registrar {
             {
                 return;
             }
-            let recent = self.registration.news.lock().clone();
+            let recent = self.registration.recent.lock().clone();
             let now = Instant::now();
             let full_body = Arc::new(OnceCell::new());
             for (server, missing_changes) in servers.start_due_calls(recent.changes, now) {
@@ -167,8 +167,8 @@ impl Registrar {
             }
             let sent_up_to = servers.sent_to_all(recent.changes, now);
             self.registration
-                .told
-                .set(sent_up_to.max(self.registration.told.get()));
+                .registered
+                .set(sent_up_to.max(self.registration.registered.get()));
             let next_period = last_period + self.registration_period();
             let deadline = servers.next_deadline().unwrap_or(next_period);
             tokio::select! {
@@ -300,7 +300,7 @@ impl Registrar {
         }
         let Ok(answer) = warn_if_unanswered(server, self.register(server, body)).await else {
             self.registration
-                .note(server, Some("it does not answer".to_owned()));
+                .record_result(server, Some("it does not answer".to_owned()));
             return CallOutcome::NoAnswer;
         };
         if answer.refusal.is_some() && topic.is_some() {
@@ -315,7 +315,7 @@ impl Registrar {
                 &self.identity.address,
             );
         }
-        self.registration.note(server, refusal);
+        self.registration.record_result(server, refusal);
         let registrar = self.clone();
         let replaced = answer.replaced_master.clone();
         if topic.is_none() && !self.role.uses_elections() {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::metadata::PATIENCE;
+use crate::metadata::REGISTRATION_WAIT;
 
 /// How long a change waits for a name server that has never answered, as at startup. Longer than the usual wait.
 pub(super) const FIRST_ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
@@ -46,7 +46,7 @@ impl NameServer {
     /// When changes stop waiting for the answer.
     fn wait_deadline(&self) -> Option<Instant> {
         let timeout = if self.has_answered {
-            PATIENCE
+            REGISTRATION_WAIT
         } else {
             FIRST_ANSWER_TIMEOUT
         };
@@ -189,10 +189,10 @@ mod tests {
         assert_eq!(servers.sent_to_all(2, start), 1);
         servers.finish_call("a", KNOWS, start);
         assert_eq!(servers.sent_to_all(2, start), 1);
-        assert_eq!(servers.next_deadline(), Some(start + PATIENCE));
-        assert_eq!(servers.sent_to_all(2, start + PATIENCE), 2);
+        assert_eq!(servers.next_deadline(), Some(start + REGISTRATION_WAIT));
+        assert_eq!(servers.sent_to_all(2, start + REGISTRATION_WAIT), 2);
         // The next change does not wait for it at all, nor does it for the end of that call.
-        let later = start + PATIENCE;
+        let later = start + REGISTRATION_WAIT;
         assert_eq!(names(servers.start_due_calls(3, later)), "a");
         servers.finish_call("a", KNOWS, start);
         assert_eq!(servers.sent_to_all(3, later), 3);
@@ -210,7 +210,7 @@ mod tests {
         let now = Instant::now();
         assert_eq!(names(servers.start_due_calls(1, now)), "a");
         assert_eq!(
-            servers.sent_to_all(1, now + PATIENCE),
+            servers.sent_to_all(1, now + REGISTRATION_WAIT),
             0,
             "a start waits longer"
         );

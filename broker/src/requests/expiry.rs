@@ -10,7 +10,7 @@ use minimq_protocol::header::{PreviewExpiryRequest, PreviewExpiryResponse};
 use minimq_protocol::internal::attributes::Owner;
 
 use crate::base::Refusal;
-use crate::metadata::{Shortening, changes_time};
+use crate::metadata::{RetentionReduction, changes_retention};
 use crate::services::Broker;
 
 use super::context::{Handled, success};
@@ -27,7 +27,7 @@ pub(super) fn preview(broker: &Arc<Broker>, request: &Command, rights: &Rights) 
         let settings = PropertiesFile::parse(&request.body).map_err(|error| {
             Refusal::error(format!("the body is not a list of settings: {error}"))
         })?;
-        broker.metadata.shortenings_by_settings(&settings)
+        broker.metadata.reductions_by_settings(&settings)
     };
     shortenings.retain(|shorter| rights.sees_topic(&shorter.topic));
     let mut answer = PreviewExpiryResponse::default();
@@ -51,11 +51,11 @@ pub(super) fn preview(broker: &Arc<Broker>, request: &Command, rights: &Rights) 
 }
 
 /// Changes that are not valid shorten nothing, since their request is refused.
-fn of_topic(broker: &Broker, name: &str, changes: &str) -> Option<Shortening> {
-    let changes = attribute_changes(changes).ok().filter(changes_time)?;
+fn of_topic(broker: &Broker, name: &str, changes: &str) -> Option<RetentionReduction> {
+    let changes = attribute_changes(changes).ok().filter(changes_retention)?;
     let mut topic = broker.topics.entry(name)?;
     topic.extras.attributes = Owner::Topic
         .changed(topic.extras.attributes, &changes)
         .ok()?;
-    broker.metadata.shortening_by_attribute(&topic)
+    broker.metadata.reduction_by_attribute(&topic)
 }

@@ -14,7 +14,7 @@ use tokio::sync::Notify;
 
 use crate::base::{Mutex, OrderedWatch, Refusal, may_block, name_servers_of};
 use crate::log::journal::{StoreLog, Writer};
-use crate::metadata::PATIENCE;
+use crate::metadata::REGISTRATION_WAIT;
 use crate::state::{Change, LateStart, LateStarts, MAX_QUEUES, QueueOffsets, offset_changes};
 
 use super::Positions;
@@ -63,7 +63,7 @@ impl NewSets {
     pub(crate) async fn wait_for_discovery(&self, registration: u64) {
         let is_covered = |covered: Option<u64>| covered.is_none_or(|last| last >= registration);
         let round = self.covered.until(is_covered);
-        let _ = tokio::time::timeout(PATIENCE, round).await;
+        let _ = tokio::time::timeout(REGISTRATION_WAIT, round).await;
     }
 }
 

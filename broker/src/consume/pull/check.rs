@@ -84,9 +84,10 @@ fn validate_and_plan(
     let PullRequest { header, peer, .. } = *request;
     let group = header.consumer_group;
     let topic = header.topic;
-    let settings = pulls
-        .metadata
-        .permitted(config, (group, topic, header.queue_id), peer)?;
+    let settings =
+        pulls
+            .metadata
+            .check_consume_allowed(config, (group, topic, header.queue_id), peer)?;
     if let Some(group) = request.for_group {
         pulls.metadata.check_group_length(group)?;
     }
@@ -230,9 +231,10 @@ impl PullPlan {
         let config = pulls.config.get();
         let group = &*self.group;
         let topic = &*self.topic;
-        let settings = pulls
-            .metadata
-            .permitted(&config, (group, topic, self.queue_id), peer)?;
+        let settings =
+            pulls
+                .metadata
+                .check_consume_allowed(&config, (group, topic, self.queue_id), peer)?;
         match self.sub_version {
             Some(version) => {
                 self.filter = filter_of_group(pulls, &config, (group, topic), version, &settings)?;

@@ -121,7 +121,7 @@ impl GroupWorker {
         let peer = request.connection.peer();
         receives
             .metadata
-            .permitted(&config, (&self.group, &self.topic, 0), peer)?;
+            .check_consume_allowed(&config, (&self.group, &self.topic, 0), peer)?;
         Ok(())
     }
 

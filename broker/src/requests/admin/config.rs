@@ -126,7 +126,7 @@ fn update_locally(
     wanted: &PropertiesFile,
 ) -> Result<PendingResponse, Refusal> {
     check_changes(broker, wanted).map_err(Refusal::error)?;
-    let shortenings = broker.metadata.shortenings_by_settings(wanted);
+    let shortenings = broker.metadata.reductions_by_settings(wanted);
     // Name servers take topics only from a master, and only with a new version.
     let sets_permission = !broker.config.get().is_slave()
         && wanted
@@ -138,7 +138,9 @@ fn update_locally(
         writer.write([Change::TopicsVersion(broker.topics.version())])?;
     }
     let update = || broker.catalog.keys.alter_locally(wanted);
-    let (update, listed_times) = broker.metadata.shorten_with(&shortenings, update)?;
+    let (update, listed_times) = broker
+        .metadata
+        .update_with_reductions(&shortenings, update)?;
     for (key, origin) in &update.overridden_at_start {
         tracing::warn!(key, "at the next start {origin} will override this change");
     }

@@ -120,14 +120,14 @@ impl PendingResponse {
         let durable = self.change.wait(&broker.log).await;
         if self.asks_other_sets {
             tokio::join!(
-                broker.registration.soon_told(&broker.stopping),
+                broker.registration.wait_briefly(&broker.stopping),
                 broker
                     .positions
                     .new_sets
                     .wait_for_discovery(broker.registration.changes())
             );
         } else if self.tells_name_servers {
-            broker.registration.soon_told(&broker.stopping).await;
+            broker.registration.wait_briefly(&broker.stopping).await;
         }
         durable?;
         if let Some(removal) = self.removal {

@@ -39,11 +39,11 @@ impl AttachmentCheck {
 
     /// Compares again after each registration, since the name servers may know more sets by then, and while a set is not settled.
     pub(crate) async fn repeat(mut self, registration: &Registration) {
-        let mut seen = registration.told.get();
+        let mut seen = registration.registered.get();
         loop {
             tokio::time::sleep(PAUSE).await;
             if self.compare().await && !self.filters.missing.has_any() {
-                seen = registration.told.until(|told| told != seen).await;
+                seen = registration.registered.until(|told| told != seen).await;
             }
         }
     }

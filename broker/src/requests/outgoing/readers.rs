@@ -103,7 +103,7 @@ pub(crate) fn adopt_readers(
 async fn repeat_rounds(asker: Asker<'_>) {
     let broker = asker.broker;
     let shared = &broker.positions.new_sets;
-    let registered = &broker.registration.told;
+    let registered = &broker.registration.registered;
     let mut survey = Survey {
         asker,
         topics: BTreeMap::new(),
@@ -111,7 +111,7 @@ async fn repeat_rounds(asker: Asker<'_>) {
     };
     let mut retry = FIRST_RETRY;
     // A set that is greeted must find this one at the name servers.
-    broker.registration.all_told().await;
+    broker.registration.wait_until_registered().await;
     loop {
         let registration = registered.get();
         let has_routes = survey.find_sets().await;

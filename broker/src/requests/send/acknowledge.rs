@@ -100,7 +100,7 @@ impl PendingAcks {
     /// Answers sends whose topics were just created, once the topics are on disk and registered with the name servers. Other sends on
     /// the same connection do not wait for that.
     async fn answer_when_registered(mut self, broker: Arc<Broker>) {
-        broker.registration.soon_told(&broker.stopping).await;
+        broker.registration.wait_briefly(&broker.stopping).await;
         self.durability.needs_fsync = true;
         self.answer_when_durable(&broker);
     }

@@ -1,5 +1,7 @@
-//! Requests that shorten the time of topics. They remove messages, so a change of an attribute needs the right that a purge needs.
-//! Settings need an admin anyway.
+//! Handles requests that reduce the retention of topics, through the topic attribute `reserve.time` or through broker
+//! settings. A reduction removes messages, so changing the attribute needs the same right as a purge. Broker settings
+//! need an admin anyway. The archive table, which lists the topics that outlive the commit log and their retention, is
+//! updated to match.
 
 use minimq_common::acl::internal::{AccessLevel, Rights};
 use minimq_common::config::{Reading, Section};
@@ -16,14 +18,14 @@ use crate::state::{Change, topic_retention_hours};
 
 use super::Metadata;
 
-/// A topic that a request gives a shorter time.
-pub(crate) struct Shortening {
+/// A reduction of one topic's retention.
+pub(crate) struct RetentionReduction {
     pub(crate) topic: String,
     pub(crate) old_hours: i64,
     pub(crate) new_hours: i64,
 }
 
-impl Shortening {
+impl RetentionReduction {
     pub(crate) fn require_right(&self, rights: &Rights) -> Result<(), Refusal> {
         let Self {
             topic,
@@ -42,37 +44,41 @@ impl Shortening {
 }
 
 /// Whether these changes of attributes set or remove `reserve.time`.
-pub(crate) fn changes_time(changes: &Attributes) -> bool {
+pub(crate) fn changes_retention(changes: &Attributes) -> bool {
     changes
         .keys()
         .any(|signed| signed.get(1..) == Some(RESERVE_TIME.key))
 }
 
 impl Metadata {
-    fn shortening(&self, topic: &str, new_hours: i64) -> Option<Shortening> {
+    fn retention_reduction(&self, topic: &str, new_hours: i64) -> Option<RetentionReduction> {
         let old_hours = self
             .log
             .tables()
             .effective_retention_hours(&self.config.to_arc(), topic)
             .max(self.log.former_retention_hours(topic));
-        (new_hours < old_hours && self.topics.contains(topic)).then(|| Shortening {
+        (new_hours < old_hours && self.topics.contains(topic)).then(|| RetentionReduction {
             topic: topic.to_owned(),
             old_hours,
             new_hours,
         })
     }
 
-    /// For a topic as it is after a change of `reserve.time`.
-    pub(crate) fn shortening_by_attribute(&self, topic: &FullTopic) -> Option<Shortening> {
+    /// The reduction, if any, that a change of `reserve.time` causes. `topic` already has the new attribute.
+    pub(crate) fn reduction_by_attribute(&self, topic: &FullTopic) -> Option<RetentionReduction> {
         let hours = self
             .log
             .tables()
             .configured_retention_hours(&self.config.to_arc(), topic);
-        self.shortening(&topic.topic_name, hours)
+        self.retention_reduction(&topic.topic_name, hours)
     }
 
-    /// For a request with these settings. A value that is not valid shortens nothing, since the request is refused.
-    pub(crate) fn shortenings_by_settings(&self, settings: &PropertiesFile) -> Vec<Shortening> {
+    /// The reductions that these broker settings would cause. An invalid value causes none, since its request is
+    /// refused.
+    pub(crate) fn reductions_by_settings(
+        &self,
+        settings: &PropertiesFile,
+    ) -> Vec<RetentionReduction> {
         let mut config = BrokerConfig::clone(&self.config.to_arc());
         let mut set = |key: &str| {
             let entries = settings.entries().filter(|entry| entry.key.trim() == key);
@@ -80,105 +86,108 @@ impl Metadata {
                 .last()
                 .is_some_and(|entry| config.set(key, entry.value, Reading::RunTime).is_ok())
         };
-        let sets_log = set("fileReservedTime");
-        // The key may have this value already, while the list has the higher one of an earlier start or master.
-        let sets_letters = set("deadLetterReserveTime")
+        let sets_log_retention = set("fileReservedTime");
+        // An unchanged value counts too: the archive table may still have a higher value from an earlier run or master.
+        let sets_dlq_retention = set("deadLetterReserveTime")
             && config.archive.dead_letter_hours > 0
             && !config.is_slave();
-        if !sets_log && !sets_letters {
+        if !sets_log_retention && !sets_dlq_retention {
             return Vec::new();
         }
         let tables = self.log.tables();
-        let shortening = |(topic, entry): (String, FullTopic)| {
+        let reduction = |(topic, entry): (String, FullTopic)| {
             self.check_name(&topic).ok()?;
-            let hours = if sets_letters
+            let hours = if sets_dlq_retention
                 && topic.starts_with(name::DLQ_PREFIX)
                 && topic_retention_hours(&entry).is_none()
             {
                 tables.configured_retention_hours(&config, &entry)
-            } else if sets_log {
+            } else if sets_log_retention {
                 tables.effective_retention_hours(&config, &topic)
             } else {
                 return None;
             };
-            self.shortening(&topic, hours)
+            self.retention_reduction(&topic, hours)
         };
         self.topics
             .entries()
             .1
             .into_iter()
-            .filter_map(shortening)
+            .filter_map(reduction)
             .collect()
     }
 
-    /// Changes settings by `update`, and lowers the times in the archive's list with them.
-    pub(crate) fn shorten_with<T>(
+    /// Runs `update`, which changes broker settings, and writes the resulting reductions to the archive table.
+    pub(crate) fn update_with_reductions<T>(
         &self,
-        shortenings: &[Shortening],
+        reductions: &[RetentionReduction],
         update: impl FnOnce() -> Result<T, Refusal>,
     ) -> Result<(T, PendingChange), Refusal> {
-        if !shortenings
+        if !reductions
             .iter()
-            .any(|shorter| self.lowers_listing(shorter))
+            .any(|reduction| self.lowers_archive_retention(reduction))
         {
             return Ok((update()?, PendingChange::NONE));
         }
         let durability = self.log.begin_change().synced();
-        // First, so that a master that cannot change the list does not change the settings either.
+        // Take the writer first, so that a master that cannot change the archive table does not change the settings
+        // either.
         let mut writer = self.log.writer()?;
         let updated = update()?;
-        writer.write(self.lowered_listings(&self.config.to_arc(), shortenings))?;
+        writer.write(self.archive_reductions(&self.config.to_arc(), reductions))?;
         Ok((updated, durability.until(writer.end())))
     }
 
-    fn lowers_listing(&self, shorter: &Shortening) -> bool {
-        shorter.new_hours < self.log.tables().recorded_retention_hours(&shorter.topic)
+    fn lowers_archive_retention(&self, reduction: &RetentionReduction) -> bool {
+        reduction.new_hours < self.log.tables().recorded_retention_hours(&reduction.topic)
     }
 
-    /// The changes of the archive's list that go with the keys in `config`.
-    pub(crate) fn lowered_listings(
+    /// The changes that apply the reductions to the archive table.
+    pub(crate) fn archive_reductions(
         &self,
         config: &BrokerConfig,
-        shortenings: &[Shortening],
+        reductions: &[RetentionReduction],
     ) -> Vec<Change> {
-        shortenings
+        reductions
             .iter()
-            .filter(|shorter| self.lowers_listing(shorter))
-            .filter_map(|shorter| self.listing(config, &shorter.topic, shorter.new_hours))
+            .filter(|reduction| self.lowers_archive_retention(reduction))
+            .filter_map(|reduction| {
+                self.archive_retention_change(config, &reduction.topic, reduction.new_hours)
+            })
             .collect()
     }
 
-    /// To be called when the topics have their new times.
-    pub(crate) fn finish_shortenings(
+    /// Logs the reductions and extends them to retry topics. Call it after the topics have their new retention.
+    pub(crate) fn finish_reductions(
         &self,
         writer: &mut Writer<'_, StoreLog>,
-        shortenings: &[Shortening],
+        reductions: &[RetentionReduction],
     ) -> Result<(), Refusal> {
-        for shorter in shortenings {
+        for reduction in reductions {
             tracing::info!(
-                topic = shorter.topic,
-                old_hours = shorter.old_hours,
-                new_hours = shorter.new_hours,
+                topic = reduction.topic,
+                old_hours = reduction.old_hours,
+                new_hours = reduction.new_hours,
                 "time shortened"
             );
-            writer.write(self.shorter_retries(shorter))?;
+            writer.write(self.retry_topic_reductions(reduction))?;
         }
         Ok(())
     }
 
-    /// After a shortening: the changes that let the retry topics follow which had their time from that topic.
-    fn shorter_retries(&self, shortening: &Shortening) -> Vec<Change> {
+    /// The changes for the retry topics that had inherited their retention from the reduced topic.
+    fn retry_topic_reductions(&self, reduction: &RetentionReduction) -> Vec<Change> {
         let config = self.config.to_arc();
         let tables = self.log.tables();
-        let groups = tables.offsets.groups_of(&shortening.topic);
+        let groups = tables.offsets.groups_of(&reduction.topic);
         groups
             .iter()
             .filter_map(|group| self.topics.entry(&name::retry_topic(group)))
             .filter(|retries| {
-                tables.recorded_retention_hours(&retries.topic_name) == shortening.old_hours
+                tables.recorded_retention_hours(&retries.topic_name) == reduction.old_hours
             })
             .filter_map(|retries| {
-                self.listing(
+                self.archive_retention_change(
                     &config,
                     &retries.topic_name,
                     tables.configured_retention_hours(&config, &retries),
