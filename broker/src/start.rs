@@ -114,7 +114,7 @@ impl Broker {
         let monitoring = metrics::monitor(&keys, starting.clone())
             .map_err(|error| StartError::Setting(error.to_string()))?;
         let mut progress = move |now| {
-            starting.recovers(now);
+            starting.set_progress(now);
             progress(now);
         };
         let clock = environment.clock.clone();

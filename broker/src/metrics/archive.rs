@@ -1,4 +1,5 @@
-//! The archive: whether it works, what it holds, and what waits for it. Nothing here asks the archive.
+//! Prometheus metrics of the archive (tiered storage): its health, size and upload backlog. They come from local state,
+//! without a request to the archive.
 
 use std::fmt;
 
@@ -9,7 +10,7 @@ use crate::services::Broker;
 
 use super::count;
 
-pub(super) fn figures(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
+pub(super) fn write_metrics(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
     let status = broker.archiver.status();
     if status.location.is_none() && status.problem.is_none() {
         return Ok(());
@@ -79,7 +80,7 @@ pub(super) fn figures(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
     ] {
         series.one(name, help, counter)?;
     }
-    // Dashboards add up the series of all brokers.
+    // Only the master reports per-topic series, because dashboards sum over all brokers.
     if broker.config.get().is_slave() || status.topics.is_empty() {
         return Ok(());
     }
@@ -87,33 +88,33 @@ pub(super) fn figures(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
 }
 
 fn by_topic(topics: &[TopicRetention], now_ms: i64, series: &mut Series<'_>) -> fmt::Result {
-    let mut each = |name: &str, help: &str, figure: &dyn Fn(&TopicRetention) -> i64| {
+    let mut add_family = |name: &str, help: &str, value_of: &dyn Fn(&TopicRetention) -> i64| {
         let mut family = series.family(name, help)?;
         topics
             .iter()
-            .try_for_each(|one| family.add([("topic", one.topic.as_str())], figure(one)))
+            .try_for_each(|topic| family.add([("topic", topic.topic.as_str())], value_of(topic)))
     };
-    each(
+    add_family(
         "minimq_archive_segments",
         "Segments in the archive",
         &|topic| topic.segments,
     )?;
-    each(
+    add_family(
         "minimq_archive_messages",
         "Messages in the archive",
         &|topic| topic.messages,
     )?;
-    each(
+    add_family(
         "minimq_archive_size_bytes",
         "Size of the segments in the archive",
         &|topic| topic.bytes,
     )?;
-    each(
+    add_family(
         "minimq_archive_waiting_messages",
         "Messages that are not in the archive yet",
         &|topic| topic.waiting_messages,
     )?;
-    each(
+    add_family(
         "minimq_archive_waiting_seconds",
         "Age of the oldest message that is not in the archive yet",
         &|topic| {

@@ -13,14 +13,14 @@ use crate::services::Broker;
 
 use super::flag;
 
-/// Language and version, as 5.x writes them.
+/// A client's language and version, as label values in the format of RocketMQ 5.x.
 fn software(member: &Member) -> (String, String) {
     let language = member.language.name().unwrap_or("OTHER");
     let version: Cow<'_, str> = version::name(member.version);
     (language.to_lowercase(), version.to_lowercase())
 }
 
-pub(super) fn figures(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
+pub(super) fn write_metrics(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
     let mut producers: BTreeMap<(String, String), i64> = BTreeMap::new();
     for member in broker.clients.all_producers().values().flatten() {
         *producers.entry(software(member)).or_default() += 1;

@@ -1,5 +1,5 @@
-//! How far consumer groups are behind: in total, and in each queue, so that a single blocked queue is visible. Unlike
-//! 5.x, this includes groups without members, because their lag grows most.
+//! Prometheus metrics of consumer lag: for each group and topic, and for each queue, so that a single blocked queue is
+//! visible. Unlike in RocketMQ 5.x, groups without members are included, because their lag grows most.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -17,21 +17,21 @@ use super::{flag, is_system};
 
 /// Time limit for finding out when messages were stored, because this may read the disk. The remaining groups are
 /// reported without times.
-const FOR_TIMES: Duration = Duration::from_millis(300);
+const STORE_TIME_BUDGET: Duration = Duration::from_millis(300);
 
-/// A group in one queue.
-struct Place {
+/// A group's progress in one queue.
+struct QueueProgress {
     queue_id: i32,
     /// Offset of the first message that is not consumed.
     consumed: i64,
     /// Offset of the first message that is not pulled.
     pulled: i64,
     max: i64,
-    /// For a group that receives: how many messages are in flight, and how many wait.
+    /// For a group in receive (pop) mode: the numbers of messages in flight and waiting.
     received: Option<(i64, i64)>,
 }
 
-impl Place {
+impl QueueProgress {
     fn lag(&self) -> i64 {
         let pulled = (self.max - self.consumed).max(0);
         self.received
@@ -44,13 +44,13 @@ impl Place {
     }
 }
 
-/// A group in all queues of a topic.
+/// A group's progress in all queues of a topic.
 struct Progress {
     group: String,
     topic: String,
-    places: Vec<Place>,
-    /// How long the first message waits that is not consumed, and the first that is not pulled, ms.
-    waits: Option<(i64, i64)>,
+    queues: Vec<QueueProgress>,
+    /// The ages in ms of the oldest unconsumed and of the oldest unpulled message.
+    ages_ms: Option<(i64, i64)>,
 }
 
 impl Progress {
@@ -63,14 +63,14 @@ impl Progress {
         ]
     }
 
-    fn sum(&self, of: impl Fn(&Place) -> i64) -> i64 {
-        self.places.iter().map(of).sum()
+    fn sum(&self, value_of: impl Fn(&QueueProgress) -> i64) -> i64 {
+        self.queues.iter().map(value_of).sum()
     }
 }
 
 /// All pairs of topic and consumer group: those with offsets, unless the group was deleted or has dropped the
 /// topic, those with subscriptions, and retry topics in which messages wait.
-fn pairs(broker: &Broker) -> BTreeSet<(String, String)> {
+fn topic_group_pairs(broker: &Broker) -> BTreeSet<(String, String)> {
     let offsets = broker.offsets.to_wrapper().offset_table;
     let mut pairs: BTreeSet<(String, String)> = offsets
         .keys()
@@ -93,21 +93,28 @@ fn pairs(broker: &Broker) -> BTreeSet<(String, String)> {
     pairs
 }
 
-/// `timely` is true while there is time to find out where the group would start in queues without an offset.
-fn places(broker: &Broker, topic: &str, group: &str, queues: i32, timely: bool) -> Vec<Place> {
+/// The group's progress in each queue. For a queue without an offset, the group's start is looked up only if
+/// `within_budget`; otherwise no lag is reported.
+fn progress_by_queue(
+    broker: &Broker,
+    topic: &str,
+    group: &str,
+    queue_count: i32,
+    within_budget: bool,
+) -> Vec<QueueProgress> {
     let reader = broker.store.reader();
-    let place = |queue_id| {
+    let progress_of = |queue_id| {
         let max = reader.max_offset(topic, queue_id).get().max(0);
         let known = broker.positions.known_position(group, topic, queue_id);
         let consumed = known.unwrap_or_else(|| {
-            if timely {
+            if within_budget {
                 broker.positions.start_offset(group, topic, queue_id)
             } else {
                 max
             }
         });
         let received = broker.positions.receive_stats(group, topic, queue_id);
-        Place {
+        QueueProgress {
             queue_id,
             consumed,
             pulled: received.as_ref().map_or_else(
@@ -116,18 +123,18 @@ fn places(broker: &Broker, topic: &str, group: &str, queues: i32, timely: bool) 
                         .positions
                         .next_pull_offset(group, topic, queue_id, consumed)
                 },
-                |figures| figures.cursor,
+                |stats| stats.cursor,
             ),
-            received: received.map(|figures| (figures.in_flight, figures.waiting)),
+            received: received.map(|stats| (stats.in_flight, stats.waiting)),
             max,
         }
     };
-    (0..queues.min(MAX_QUEUES)).map(place).collect()
+    (0..queue_count.min(MAX_QUEUES)).map(progress_of).collect()
 }
 
-/// How long the oldest of these messages waits, ms; 0 if there is none.
-fn oldest(broker: &Broker, topic: &str, first: impl Iterator<Item = (i32, i64)>) -> i64 {
-    let times = first.filter_map(|(queue_id, offset)| {
+/// The age of the oldest of the messages at these (queue id, offset) positions; 0 if there is none.
+fn oldest_age_ms(broker: &Broker, topic: &str, positions: impl Iterator<Item = (i32, i64)>) -> i64 {
+    let times = positions.filter_map(|(queue_id, offset)| {
         broker
             .archive_reads
             .time_for_metrics(&broker.store, topic, queue_id, offset)
@@ -136,12 +143,12 @@ fn oldest(broker: &Broker, topic: &str, first: impl Iterator<Item = (i32, i64)>)
     times.min().map_or(0, |time| (now_ms - time).max(0))
 }
 
-fn waits(broker: &Broker, topic: &str, places: &[Place]) -> (i64, i64) {
-    let lagging = places.iter().filter(|place| place.lag() > 0);
-    let ready = places.iter().filter(|place| place.ready() > 0);
+fn message_ages_ms(broker: &Broker, topic: &str, queues: &[QueueProgress]) -> (i64, i64) {
+    let lagging = queues.iter().filter(|queue| queue.lag() > 0);
+    let ready = queues.iter().filter(|queue| queue.ready() > 0);
     (
-        oldest(broker, topic, lagging.map(|p| (p.queue_id, p.consumed))),
-        oldest(broker, topic, ready.map(|p| (p.queue_id, p.pulled))),
+        oldest_age_ms(broker, topic, lagging.map(|p| (p.queue_id, p.consumed))),
+        oldest_age_ms(broker, topic, ready.map(|p| (p.queue_id, p.pulled))),
     )
 }
 
@@ -163,22 +170,22 @@ fn losses(losses: &Losses, series: &mut Series<'_>) -> fmt::Result {
     })
 }
 
-pub(super) fn figures(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
+pub(super) fn write_metrics(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
     // The master reports the same lag, and dashboards add up the series of all brokers.
     if broker.config.get().is_slave() && broker.write_problem().is_none() {
         return Ok(());
     }
     losses(&broker.positions.losses, series)?;
-    let begun = Instant::now();
-    let all: Vec<Progress> = pairs(broker)
+    let started = Instant::now();
+    let all: Vec<Progress> = topic_group_pairs(broker)
         .into_iter()
         .filter_map(|(topic, group)| {
-            let queues = broker.topics.get(&topic)?.read_queue_nums;
-            let timely = begun.elapsed() < FOR_TIMES;
-            let places = places(broker, &topic, &group, queues, timely);
+            let queue_count = broker.topics.get(&topic)?.read_queue_nums;
+            let within_budget = started.elapsed() < STORE_TIME_BUDGET;
+            let queues = progress_by_queue(broker, &topic, &group, queue_count, within_budget);
             Some(Progress {
-                waits: timely.then(|| waits(broker, &topic, &places)),
-                places,
+                ages_ms: within_budget.then(|| message_ages_ms(broker, &topic, &queues)),
+                queues,
                 topic,
                 group,
             })
@@ -186,65 +193,65 @@ pub(super) fn figures(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
         .collect();
 
     type Value = fn(&Progress) -> Option<i64>;
-    let of_groups: [(&'static str, &str, Value); 5] = [
+    let group_metrics: [(&'static str, &str, Value); 5] = [
         (
             "rocketmq_consumer_lag_messages",
             "Messages that a group has not consumed",
-            |of| Some(of.sum(Place::lag)),
+            |progress| Some(progress.sum(QueueProgress::lag)),
         ),
         (
             "rocketmq_consumer_lag_latency_milliseconds",
             "How long the oldest of them waits",
-            |of| Some(of.waits?.0),
+            |progress| Some(progress.ages_ms?.0),
         ),
         (
             "rocketmq_consumer_inflight_messages",
             "Messages that a group has pulled and not consumed",
-            |of| Some(of.sum(|place| place.lag() - place.ready())),
+            |progress| Some(progress.sum(|queue| queue.lag() - queue.ready())),
         ),
         (
             "rocketmq_consumer_queueing_latency_milliseconds",
             "How long the oldest message waits that a group has not pulled",
-            |of| Some(of.waits?.1),
+            |progress| Some(progress.ages_ms?.1),
         ),
         (
             "rocketmq_consumer_ready_messages",
             "Messages that a group has not pulled",
-            |of| Some(of.sum(Place::ready)),
+            |progress| Some(progress.sum(QueueProgress::ready)),
         ),
     ];
-    for (name, help, value) in of_groups {
+    for (name, help, value) in group_metrics {
         let mut family = series.family(name, help)?;
-        for of in &all {
-            if let Some(value) = value(of) {
-                family.add(of.labels(), value)?;
+        for progress in &all {
+            if let Some(value) = value(progress) {
+                family.add(progress.labels(), value)?;
             }
         }
     }
-    type OfQueue = fn(&Place) -> i64;
-    let of_queues: [(&'static str, &str, OfQueue); 2] = [
+    type QueueValue = fn(&QueueProgress) -> i64;
+    let queue_metrics: [(&'static str, &str, QueueValue); 2] = [
         (
             "minimq_consumer_queue_lag_messages",
             "Messages of a queue that a group has not consumed",
-            Place::lag,
+            QueueProgress::lag,
         ),
         (
             "minimq_consumer_queue_offset",
             "Offset of the first of them",
-            |place| place.consumed,
+            |queue| queue.consumed,
         ),
     ];
-    for (name, help, value) in of_queues {
+    for (name, help, value) in queue_metrics {
         let mut family = series.family(name, help)?;
-        for of in &all {
-            for place in &of.places {
-                let queue_id = place.queue_id.to_string();
+        for progress in &all {
+            for queue in &progress.queues {
+                let queue_id = queue.queue_id.to_string();
                 let labels = [
-                    ("topic", of.topic.as_str()),
-                    ("consumer_group", &of.group),
+                    ("topic", progress.topic.as_str()),
+                    ("consumer_group", &progress.group),
                     ("queue_id", &queue_id),
                 ];
-                family.add(labels, value(place))?;
+                family.add(labels, value(queue))?;
             }
         }
     }

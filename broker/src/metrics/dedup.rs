@@ -1,4 +1,5 @@
-//! Topics with `dedup.window`: how much of each window is held, and how many repeats were recognised.
+//! Prometheus metrics of send deduplication (`dedup.window`): the time that each topic's window covers, the duplicates
+//! detected, and the memory used.
 
 use std::fmt;
 
@@ -8,7 +9,7 @@ use crate::services::Broker;
 
 use super::count;
 
-pub(super) fn figures(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
+pub(super) fn write_metrics(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
     let dedup = &broker.sends.dedup;
     let windows = dedup.stats();
     let mut family = series.family(

@@ -1,4 +1,5 @@
-//! What attached expressions could not compare. Filter servers have the other metrics of filters.
+//! Prometheus metric of type mismatches in the filter expressions that are attached to consumer groups: messages with a
+//! field of a type that the expression cannot compare. The filter servers export the other filter metrics.
 
 use std::fmt;
 
@@ -6,7 +7,7 @@ use minimq_common::monitoring::Series;
 
 use crate::services::Broker;
 
-pub(super) fn figures(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
+pub(super) fn write_metrics(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
     let mut family = series.family(
         "minimq_filter_mismatches",
         "Messages in which an expression met a type that does not fit",

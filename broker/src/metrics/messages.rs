@@ -1,4 +1,4 @@
-//! Messages by topic: in, out, their sizes, dead letters, transactions.
+//! Prometheus metrics of message traffic by topic: stored and delivered messages, sizes, dead letters and transactions.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -16,31 +16,32 @@ use super::{flag, is_system};
 /// Name of the consumer of delayed messages in 5.x.
 const SCHEDULE_GROUP: &str = "SCHEDULE_CONSUMER";
 
-struct In {
+/// The stored messages of one topic and message type.
+struct StoredRow {
     topic: Box<str>,
-    of: &'static str,
+    message_type: &'static str,
     sizes: Sizes,
 }
 
-impl In {
+impl StoredRow {
     fn labels(&self) -> [(&str, &str); 3] {
         [
             ("topic", &self.topic),
-            ("message_type", self.of),
+            ("message_type", self.message_type),
             ("is_system", flag(name::is_system_topic(&self.topic))),
         ]
     }
 }
 
-pub(super) fn figures(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
+pub(super) fn write_metrics(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
     let topics = broker.stats.puts.all().into_iter();
     // Retry and dead-letter topics are reported with their groups and not as topics.
-    let stored: Vec<In> = topics
+    let stored: Vec<StoredRow> = topics
         .filter(|(topic, _)| !is_retry_or_dlq_topic(topic))
         .flat_map(|(topic, puts)| {
-            let of = |(of, sizes)| In {
+            let of = |(message_type, sizes)| StoredRow {
                 topic: topic.clone(),
-                of,
+                message_type,
                 sizes,
             };
             puts.by_type().map(of).collect::<Vec<_>>()
@@ -58,15 +59,15 @@ pub(super) fn figures(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
     drop(family);
     let mut family = series.family("rocketmq_message_size", "Sizes of messages stored, bytes")?;
     for row in &stored {
-        let ends = SIZE_ENDS.map(f64::from).into_iter().chain([f64::INFINITY]);
+        let bounds = SIZE_ENDS.map(f64::from).into_iter().chain([f64::INFINITY]);
         let sizes = Histogram {
             sum: row.sizes.bytes as f64,
-            classes: ends.zip(row.sizes.classes).collect(),
+            classes: bounds.zip(row.sizes.classes).collect(),
         };
         family.add(row.labels(), sizes)?;
     }
     drop(family);
-    out(broker, series)?;
+    write_delivered(broker, series)?;
     let mut family = series.family(
         "rocketmq_send_to_dlq_messages",
         "Messages that became dead letters",
@@ -84,7 +85,7 @@ pub(super) fn figures(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
     Ok(())
 }
 
-/// Labels of what is counted by `topic@group`.
+/// The labels for a statistics key of the form `topic@group`.
 fn labels_of(key: &str) -> [(&str, &str); 3] {
     let (topic, group) = key.split_once('@').unwrap_or((key, ""));
     [
@@ -94,8 +95,8 @@ fn labels_of(key: &str) -> [(&str, &str); 3] {
     ]
 }
 
-fn out(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
-    let given = [
+fn write_delivered(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
+    let metrics = [
         (
             "rocketmq_messages_out",
             "Messages given to consumers",
@@ -109,7 +110,7 @@ fn out(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
             Kind::QueueGetSize,
         ),
     ];
-    for (name, help, by_group, by_level) in given {
+    for (name, help, by_group, by_level) in metrics {
         let mut family = series.family(name, help)?;
         for (key, sum) in broker.stats.sums(by_group) {
             if !is_retry_or_dlq_topic(&key) {
@@ -127,24 +128,27 @@ fn out(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
 
 pub(super) fn transactions(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
     let topics = broker.stats.transactions.all();
-    let committed = |of: &Transactions| -> Vec<u64> {
-        let counts = of.committed.iter();
+    let committed = |stats: &Transactions| -> Vec<u64> {
+        let counts = stats.committed.iter();
         counts.map(|count| count.load(Ordering::Relaxed)).collect()
     };
     let mut family = series.family("rocketmq_commit_messages", "Transactions committed")?;
-    for (topic, of) in &topics {
-        family.add([("topic", topic)], committed(of).iter().sum::<u64>())?;
+    for (topic, stats) in &topics {
+        family.add([("topic", topic)], committed(stats).iter().sum::<u64>())?;
     }
     drop(family);
     let mut family = series.family("rocketmq_rollback_messages", "Transactions rolled back")?;
-    for (topic, of) in &topics {
-        family.add([("topic", topic)], of.rolled_back.load(Ordering::Relaxed))?;
+    for (topic, stats) in &topics {
+        family.add(
+            [("topic", topic)],
+            stats.rolled_back.load(Ordering::Relaxed),
+        )?;
     }
     drop(family);
     let help = "Transactions since the start that have not ended";
     let mut family = series.family("rocketmq_half_messages", help)?;
-    for (topic, of) in &topics {
-        family.add([("topic", topic)], of.open())?;
+    for (topic, stats) in &topics {
+        family.add([("topic", topic)], stats.open())?;
     }
     drop(family);
     // RocketMQ 5.x counts seconds under this name, and dashboards expect them.
@@ -152,12 +156,12 @@ pub(super) fn transactions(broker: &Broker, series: &mut Series<'_>) -> fmt::Res
         "rocketmq_finish_message_latency_milliseconds",
         "Seconds, in spite of the name, from making a message to committing it",
     )?;
-    for (topic, of) in &topics {
-        let ends = FINISH_ENDS_S.map(|end| end as f64).into_iter();
-        let ends = ends.chain([f64::INFINITY]);
+    for (topic, stats) in &topics {
+        let bounds = FINISH_ENDS_S.map(|end| end as f64).into_iter();
+        let bounds = bounds.chain([f64::INFINITY]);
         let times = Histogram {
-            sum: of.seconds.load(Ordering::Relaxed) as f64,
-            classes: ends.zip(committed(of)).collect(),
+            sum: stats.seconds.load(Ordering::Relaxed) as f64,
+            classes: bounds.zip(committed(stats)).collect(),
         };
         family.add([("topic", topic)], times)?;
     }

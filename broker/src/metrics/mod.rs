@@ -1,8 +1,8 @@
-//! Metrics and health of a broker, with the names, labels and classes of RocketMQ 5.x (`BrokerMetricsManager`,
-//! `DefaultStoreMetricsManager` and `RemotingMetricsManager` of RocketMQ 5.3.3). Names that 5.x does not have start with
-//! `minimq_`. The values are read from the broker's tables when a client requests them.
+//! Prometheus metrics and health of a broker, with the names, labels and histogram buckets of RocketMQ 5.x
+//! (`BrokerMetricsManager`, `DefaultStoreMetricsManager` and `RemotingMetricsManager` of RocketMQ 5.3.3). Names that
+//! 5.x does not have start with `minimq_`. The values are read from the broker's state at each scrape.
 //!
-//! A further part of the broker gets a file here with a function in [`PARTS`].
+//! To add metrics for another component, add a file here and list its function in `COLLECTORS`.
 
 mod archive;
 mod clients;
@@ -28,23 +28,23 @@ use crate::services::Broker;
 
 pub(crate) use start::{Starting, monitor};
 
-/// Writes the figures of one part.
-type Part = fn(&Broker, &mut Series<'_>) -> fmt::Result;
+/// Writes the metrics of one component.
+type Collector = fn(&Broker, &mut Series<'_>) -> fmt::Result;
 
-const PARTS: &[Part] = &[
-    state::figures,
-    messages::figures,
+const COLLECTORS: &[Collector] = &[
+    state::write_metrics,
+    messages::write_metrics,
     messages::transactions,
-    dedup::figures,
-    consumers::figures,
-    filters::figures,
-    clients::figures,
-    quotas::figures,
-    store::figures,
+    dedup::write_metrics,
+    consumers::write_metrics,
+    filters::write_metrics,
+    clients::write_metrics,
+    quotas::write_metrics,
+    store::write_metrics,
     store::stages,
-    archive::figures,
-    timers::figures,
-    replication::figures,
+    archive::write_metrics,
+    timers::write_metrics,
+    replication::write_metrics,
 ];
 
 impl Monitored for Broker {
@@ -57,7 +57,7 @@ impl Monitored for Broker {
     }
 
     fn is_master(&self) -> bool {
-        // Without its leases, it may have been replaced.
+        // A master that refuses changes, because the leases from its slaves have expired, may have been replaced.
         !self.config.get().is_slave() && self.log.refuse_changes().is_ok()
     }
 
@@ -66,12 +66,14 @@ impl Monitored for Broker {
     }
 
     fn figures(&self, series: &mut Series<'_>) -> fmt::Result {
-        sickness::figures(self, series)?;
-        // The other parts would wait for the disk, and the whole scrape would fail.
+        sickness::write_metrics(self, series)?;
+        // The other collectors would block on the hung disk, and the whole scrape would fail.
         if self.replication.disk_hangs() {
             return Ok(());
         }
-        PARTS.iter().try_for_each(|part| part(self, series))?;
+        COLLECTORS
+            .iter()
+            .try_for_each(|collect| collect(self, series))?;
         self.proxy
             .get()
             .into_iter()
@@ -80,7 +82,7 @@ impl Monitored for Broker {
     }
 }
 
-/// `true` or `false`.
+/// A boolean as a label value.
 fn flag(value: bool) -> &'static str {
     if value { "true" } else { "false" }
 }

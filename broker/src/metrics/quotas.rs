@@ -1,4 +1,4 @@
-//! Quotas: their limits, their use, and how often they have limited a request.
+//! Prometheus metrics of quotas: their limits, their use, and how often they have throttled a request.
 
 use std::fmt;
 
@@ -36,7 +36,7 @@ fn labels(quota: &QuotaUsage) -> [(&str, &str); 3] {
     ]
 }
 
-pub(super) fn figures(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
+pub(super) fn write_metrics(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
     let quotas = broker.quotas.usage(|_, _| true);
     for (name, help, value) in COUNTERS {
         let mut family = series.family(name, help)?;

@@ -1,4 +1,5 @@
-//! Whether the broker's machine is sick, and the measurements behind that. None of them waits for the disk.
+//! Prometheus metrics of faults of the broker's machine (a hung disk, a slow disk, an unreachable master), and the disk
+//! timings behind them. They need no disk I/O, so they work while the disk hangs.
 
 use std::fmt;
 
@@ -7,7 +8,7 @@ use minimq_common::monitoring::Series;
 use crate::ha::MachineFault;
 use crate::services::Broker;
 
-pub(super) fn figures(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
+pub(super) fn write_metrics(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
     let replication = &broker.replication;
     let found = replication.machine_fault();
     for (sickness, name, help) in [
@@ -33,6 +34,6 @@ pub(super) fn figures(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
     let stall = replication.disk_stall_ms() as f64 / 1e3;
     series.one("minimq_disk_stall_seconds", help, stall)?;
     let help = "The usual time of the log's recent syncs; 0 if there were too few";
-    let usual = replication.sync_times().unwrap_or_default().median_us as f64 / 1e6;
-    series.one("minimq_disk_sync_seconds", help, usual)
+    let median = replication.sync_times().unwrap_or_default().median_us as f64 / 1e6;
+    series.one("minimq_disk_sync_seconds", help, median)
 }

@@ -1,4 +1,4 @@
-//! A broker that opens its store.
+//! Serves readiness and recovery-progress metrics during startup, while the broker is still opening its store.
 
 use std::fmt;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use minimq_store::RecoveryProgress;
 use crate::base::Mutex;
 use crate::config::BrokerConfig;
 
-/// How far the start is.
+/// Stands in for the broker at the monitoring endpoint until the broker has started.
 #[derive(Default)]
 pub(crate) struct Starting {
     progress: Mutex<Option<RecoveryProgress>>,
@@ -17,7 +17,7 @@ pub(crate) struct Starting {
 
 impl Starting {
     /// Reports the progress of the log's recovery.
-    pub(crate) fn recovers(&self, progress: RecoveryProgress) {
+    pub(crate) fn set_progress(&self, progress: RecoveryProgress) {
         *self.progress.lock() = Some(progress);
     }
 }
@@ -108,7 +108,7 @@ mod tests {
         let answer = ask("/readyz");
         assert!(answer.starts_with("HTTP/1.1 503"), "{answer}");
         assert!(answer.ends_with("the broker is starting\n"), "{answer}");
-        starting.recovers(RecoveryProgress {
+        starting.set_progress(RecoveryProgress {
             scanned: 40,
             total: 100,
             records: 1,

@@ -1,4 +1,5 @@
-//! How much the broker has of everything.
+//! General Prometheus gauges of the broker: the numbers of topics, groups, long polls and filter servers, its start
+//! time, and how far it has applied the catalog (the cluster-wide metadata).
 
 use std::fmt;
 
@@ -8,7 +9,7 @@ use crate::services::Broker;
 
 use super::count;
 
-pub(super) fn figures(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
+pub(super) fn write_metrics(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
     let config = broker.config.get();
     series.one(
         "rocketmq_topic_number",
@@ -20,8 +21,12 @@ pub(super) fn figures(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
     let permission = i64::from(config.broker.broker_permission);
     let help = "What the broker allows: 2 sends, 4 pulls, 6 both";
     series.one("rocketmq_broker_permission", help, permission)?;
-    let held = count(broker.held.len());
-    series.one("minimq_held_pulls", "Pulls that wait for messages", held)?;
+    let long_polls = count(broker.held.len());
+    series.one(
+        "minimq_held_pulls",
+        "Pulls that wait for messages",
+        long_polls,
+    )?;
     let servers = count(broker.filter_servers.addresses().len());
     series.one(
         "minimq_filter_servers",

@@ -15,14 +15,14 @@ use crate::waiting::WaitQueue;
 
 use super::{count, flag};
 
-/// As 5.x calls the only kind of store there is here.
-const KIND: [(&str, &str); 2] = [("storage_type", "local"), ("storage_medium", "disk")];
+/// The labels that RocketMQ 5.x gives to a store on a local disk.
+const STORAGE_LABELS: [(&str, &str); 2] = [("storage_type", "local"), ("storage_medium", "disk")];
 
-pub(super) fn figures(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
+pub(super) fn write_metrics(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
     let store = &broker.store;
     let log = broker.store.log();
     disks(broker, series)?;
-    let mut gauge = |name, help, value| series.family(name, help)?.add(KIND, value);
+    let mut gauge = |name, help, value| series.family(name, help)?.add(STORAGE_LABELS, value);
     let behind = (log.max_offset().get() - log.flushed_offset().get()).max(0);
     let help = "Bytes of the log that are not synced to the disk";
     gauge("rocketmq_storage_flush_behind_bytes", help, behind)?;
@@ -37,9 +37,9 @@ pub(super) fn figures(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
         let name = "rocketmq_storage_message_reserve_time_milliseconds";
         gauge(name, "Age of the oldest message", age)?;
     }
-    let takes = i64::from(broker.write_problem().is_none());
+    let writable = i64::from(broker.write_problem().is_none());
     let help = "1 while messages are taken, of producers or of the master; /readyz says why not";
-    gauge("minimq_storage_writable", help, takes)?;
+    gauge("minimq_storage_writable", help, writable)?;
 
     let report = store.log_store().report();
     let mut family = series.family(
@@ -70,7 +70,8 @@ pub(super) fn figures(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
     delayed(broker, series)
 }
 
-/// The disk of the log, as in 5.x. Each further disk of the store has a series with its path.
+/// Used and free space of each disk of the store. The commit log's first disk has only the labels of RocketMQ 5.x;
+/// further disks also have their path.
 fn disks(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
     let config = broker.config.get().store_config();
     let mut folders = config.commit_log_paths();
@@ -92,7 +93,7 @@ fn disks(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
     };
     let disks: Vec<_> = folders.into_iter().filter_map(space).collect();
     type Bytes = fn(&Space) -> u64;
-    let figures: [(&str, &str, Bytes); 2] = [
+    let gauges: [(&str, &str, Bytes); 2] = [
         (
             "rocketmq_storage_size_bytes",
             "Bytes used of the store's disk",
@@ -104,20 +105,23 @@ fn disks(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
             |space| space.usable,
         ),
     ];
-    for (name, help, bytes) in figures {
+    for (name, help, bytes) in gauges {
         let mut family = series.family(name, help)?;
-        for (at, (space, path)) in disks.iter().enumerate() {
+        for (index, (space, path)) in disks.iter().enumerate() {
             let bytes = i64::try_from(bytes(space)).unwrap_or(i64::MAX);
-            match at {
-                0 => family.add(KIND, bytes)?,
-                _ => family.add([KIND[0], KIND[1], ("storage_path", path)], bytes)?,
+            match index {
+                0 => family.add(STORAGE_LABELS, bytes)?,
+                _ => family.add(
+                    [STORAGE_LABELS[0], STORAGE_LABELS[1], ("storage_path", path)],
+                    bytes,
+                )?,
             }
         }
     }
     Ok(())
 }
 
-/// Messages that wait for their time, by delay level.
+/// The number of pending delayed messages, by delay level.
 fn delayed(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
     let mut family = series.family(
         "minimq_delayed_messages",
@@ -134,14 +138,14 @@ fn delayed(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
 /// How long the stages of sends take, and the counters of the store. Request 28 returns them as `send.…` and `store.…`.
 pub(super) fn stages(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
     let sends = broker.stats.send.snapshot();
-    let of_store = all_counters(&broker.store);
+    let store_counters = all_counters(&broker.store);
     let named = |part, list: &[(&str, u64)]| -> Vec<(String, u64)> {
         let name = |(name, value): &(&str, u64)| (format!("minimq_{part}_{name}"), *value);
         list.iter().map(name).collect()
     };
     for (name, value) in named("send", &sends)
         .into_iter()
-        .chain(named("store", &of_store))
+        .chain(named("store", &store_counters))
     {
         let help = name.replace('_', " ");
         series.one(&name, &help, value)?;

@@ -1,4 +1,5 @@
-//! Timed messages: how many wait, and how late they were.
+//! Prometheus metrics of timed (scheduled) messages: how many are pending or recalled, and how late they were
+//! delivered.
 
 use std::fmt;
 use std::sync::atomic::Ordering;
@@ -8,8 +9,8 @@ use minimq_common::monitoring::{Histogram, Series};
 use crate::services::Broker;
 use crate::waiting::LATENESS_BUCKETS_MS;
 
-pub(super) fn figures(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
-    // Dashboards add up the series of all brokers.
+pub(super) fn write_metrics(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
+    // Only the master reports these, because dashboards sum over all brokers.
     if broker.config.get().is_slave() {
         return Ok(());
     }
@@ -25,13 +26,13 @@ pub(super) fn figures(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
         timers.recalled.load(Ordering::Relaxed),
     )?;
     let seconds = |ms: f64| ms / 1000.0;
-    let ends = LATENESS_BUCKETS_MS
+    let bounds = LATENESS_BUCKETS_MS
         .iter()
         .map(|end| seconds(*end as f64))
         .chain([f64::INFINITY]);
     let late = Histogram {
         sum: seconds(timers.lateness_sum_ms.load(Ordering::Relaxed) as f64),
-        classes: ends
+        classes: bounds
             .zip(
                 timers
                     .lateness_counts
