@@ -1,4 +1,6 @@
-//! What a member of a set does at its start about damage in its log, before any consumer can skip the messages there.
+//! Repairs corruption in the commit log at startup, before any consumer can skip the affected messages. Intact bytes
+//! are fetched from the other members of the broker set (a master and its slaves), and written over the corrupt ranges
+//! as patches. The journal is the sequence of metadata records in the log; a gap is an unreadable journal record.
 
 use std::cell::LazyCell;
 use std::ops::Range;
@@ -14,18 +16,19 @@ use crate::log::journal::GapCause;
 use super::{Opened, Opener};
 
 impl Opener<'_> {
-    /// The records that another member has behind a doubtful end, in the same file. Nobody is waited for, because any kill can leave
-    /// such an end.
-    pub(super) fn copy_of_doubtful_end(&self, store: &Store) -> Option<Patch> {
+    /// If recovery could not tell a torn last write from corruption, fetches the records that another member has after
+    /// that point, up to the end of the file. Does not wait for absent members, because any killed process can leave
+    /// such a tail.
+    pub(super) fn patch_for_suspect_tail(&self, store: &Store) -> Option<Patch> {
         let DoubtfulEnd { at, epoch } = DoubtfulEnd::of(store, self.store_config.role)?;
         let log = store.log();
         let file_end = log.next_file_start(PhysicalOffset(at)).get();
-        let wanted = at..file_end.min(at + MAX_REPAIR_LEN);
+        let range = at..file_end.min(at + MAX_REPAIR_LEN);
         let mut members = self.members(store);
         let search = async {
-            // A later master has written other records at this offset.
+            // Ask only members in the same epoch: a later master has written different records at this offset.
             members.retain_in_epoch(epoch).await;
-            members.copy_of(&wanted).await
+            members.copy_of(&range).await
         };
         let mut copy = Handle::current().block_on(search)?;
         let len @ 1.. = internal::sound_len(&copy.patch.bytes, at, log.file_size()) else {
@@ -36,8 +39,9 @@ impl Opener<'_> {
         Some(copy.patch)
     }
 
-    /// Copies what the other members have, and opens the store again. A copied record of the journal may point to another damaged one.
-    pub(super) fn copy_damaged_parts(&mut self, mut opened: Opened) -> Result<Opened, StartError> {
+    /// Patches corrupt ranges and reopens the store, until nothing more can be repaired. It loops because a repaired
+    /// journal record may point to another corrupt one.
+    pub(super) fn repair_from_members(&mut self, mut opened: Opened) -> Result<Opened, StartError> {
         loop {
             let gaps = opened.journal.gaps();
             let mut patches = self.patches_for_log(&opened)?;
@@ -86,7 +90,7 @@ impl Opener<'_> {
                 RepairAction::GiveUp if self.store_config.role == StoreRole::Master => {
                     internal::give_up(&opened.store, &part)?
                 }
-                // Any other broker goes on asking while it runs.
+                // Left undecided: the running broker keeps asking the other members.
                 RepairAction::GiveUp | RepairAction::Wait(_) => {}
             }
             if copied >= MAX_REPAIR_LEN {
@@ -96,8 +100,9 @@ impl Opener<'_> {
         Ok(patches)
     }
 
-    /// The journal also needs records that recovery has not scanned, or that were given up. If only a record's queue entry is wrong,
-    /// its own bytes make the next start read the log again from there.
+    /// Patches for the journal's gaps. These can lie in ranges that recovery did not scan, or that were declared lost.
+    /// If only a record's consume queue entry is wrong, the patch is the local record itself: writing it makes the next
+    /// open rescan the log from there.
     fn patches_for_journal(&self, opened: &Opened) -> Vec<Patch> {
         let mut members = LazyCell::new(|| self.members(&opened.store));
         let mut members_for_end = LazyCell::new(|| self.members_with_same_end(&opened.store));
@@ -124,13 +129,14 @@ impl Opener<'_> {
         patches
     }
 
-    /// The members whose records behind the end of this log can be those that it has lost. A later master has written others there.
-    /// With them the slave's log would differ from that master's by its epochs, so it would be cut and copied again at each start.
+    /// The members from which records past the end of the local log may be fetched. For a slave, these must be in its
+    /// own last epoch. Records of a later master would contradict the slave's epoch history, so its log would be
+    /// truncated and copied again at each start.
     fn members_with_same_end<'s>(&'s self, store: &'s Store) -> RepairSources<'s> {
         let mut members = self.members(store);
         if self.store_config.role == StoreRole::Slave
-            && let Some(own) = store.log_store().epochs()
-            && let epoch @ 1.. = own.last_epoch(store.log().max_offset().plus(1))
+            && let Some(epochs) = store.log_store().epochs()
+            && let epoch @ 1.. = epochs.last_epoch(store.log().max_offset().plus(1))
         {
             Handle::current().block_on(members.retain_in_epoch(epoch));
         }
@@ -142,7 +148,8 @@ impl Opener<'_> {
         self.store_config.role == StoreRole::Slave || self.keys.waits_indefinitely_for_restore()
     }
 
-    /// If recovery has cut off a damaged end, the set must know that this broker lacks messages.
+    /// If recovery has truncated a corrupt tail that replication will restore, replaces the corruption entry by marking
+    /// the log as not intact. The broker set must know that this broker lacks messages.
     pub(super) fn leave_end_to_replication(&self, opened: &Opened) -> Result<(), StoreError> {
         if let Some(lost) = opened.damage().lost_end()
             && self.replicates_end()
@@ -150,7 +157,7 @@ impl Opener<'_> {
             opened
                 .store
                 .log_store()
-                .update_epochs(|own| own.intact = false)?;
+                .update_epochs(|epochs| epochs.intact = false)?;
             opened.damage().remove(&lost);
             opened.damage().save()?;
         }

@@ -1,11 +1,12 @@
-//! Opens the store and builds the tables. If the journal has gaps, or the log of a member of a set has any other damage,
-//! the first of these that applies is done:
+//! Opens the store at startup, and rebuilds the state tables (topics, groups, offsets) from the journal: the metadata
+//! records in the commit log. If the journal has gaps (unreadable records), or a replicated log has other corruption,
+//! the first applicable step is taken:
 //!
-//! 1. The damaged records are copied from another member of the set (`copies`).
-//! 2. If an operator has accepted their loss (`repair`), the broker goes on with what is left. So it does if they are only
-//!    messages, and no member has them.
+//! 1. The corrupt records are copied from another member of the broker set (`copies`).
+//! 2. The broker continues without them if an operator has accepted their loss (`repair`), or
+//!    if they are only messages and no member has them.
 //! 3. A broker that may become a slave starts, and waits for another member.
-//! 4. The start is refused.
+//! 4. Startup fails.
 
 mod copies;
 mod repair;
@@ -32,8 +33,8 @@ use crate::state::Tables;
 pub(crate) use repair::repair_in;
 pub use repair::repair_journal;
 
-/// How many gaps a refusal names.
-const NAMED: usize = 5;
+/// Maximum number of gaps that the startup error lists.
+const MAX_LISTED_GAPS: usize = 5;
 
 /// An open store with its tables.
 pub(crate) struct Opened {
@@ -41,7 +42,8 @@ pub(crate) struct Opened {
     pub(crate) journal: Journal<StoreLog>,
 }
 
-/// What opening needs. It waits for the disk and for other brokers, so it runs on a blocking thread of the runtime.
+/// Opens a store. Its methods block on the disk and on other brokers, so they must run on a blocking thread of the
+/// runtime.
 pub(crate) struct Opener<'a> {
     pub(crate) keys: &'a BrokerConfig,
     pub(crate) store_config: StoreConfig,
@@ -53,13 +55,13 @@ pub(crate) struct Opener<'a> {
 impl Opener<'_> {
     /// Opens the store for a broker that starts.
     pub(crate) fn open(&mut self) -> Result<Opened, StartError> {
-        let opened = self.open_mended()?;
+        let opened = self.open_and_repair()?;
         self.leave_end_to_replication(&opened)?;
         let keys = self.keys;
         let journal = &opened.journal;
         let gaps = opened.journal.gaps();
         let may_follow = keys.is_slave() || keys.store.enable_controller_mode;
-        // The refusal for a gap says more, so it comes first.
+        // An unaccepted journal gap has a more helpful error, below, which takes precedence over this one.
         if let Some(part) = opened.damage().first_unrepaired()
             && (gaps.is_empty() || journal.log().are_accepted(&gaps))
         {
@@ -76,14 +78,15 @@ impl Opener<'_> {
                 tracing::error!("{line}");
             }
             unlisted::assume_archived(keys, &opened.store, journal.tables());
-        } else if may_follow && of_later_release(&gaps).is_none() {
+        } else if may_follow && gap_from_later_release(&gaps).is_none() {
             tracing::error!("{}", gaps[0].operator_message());
         } else {
-            let refusal = self.refusal(&opened);
+            let refusal = self.gap_error(&opened);
             opened.close()?;
             return Err(refusal);
         }
-        // Not earlier, because the tables have to be built around the damage.
+        // From now on, reads of corrupt records wait for a repair. Rebuilding the tables had to skip such records
+        // instead.
         if opened.store.log_store().epochs().is_some() {
             opened.damage().let_readers_wait();
         }
@@ -91,12 +94,12 @@ impl Opener<'_> {
     }
 
     /// Opens the store, and repairs what it can.
-    fn open_mended(&mut self) -> Result<Opened, StartError> {
+    fn open_and_repair(&mut self) -> Result<Opened, StartError> {
         let mut opened = self.open_once()?;
-        if let Some(patch) = self.copy_of_doubtful_end(&opened.store) {
+        if let Some(patch) = self.patch_for_suspect_tail(&opened.store) {
             opened = self.reopen_with(opened, &[patch])?;
         }
-        self.copy_damaged_parts(opened)
+        self.repair_from_members(opened)
     }
 
     fn members<'s>(&'s self, store: &'s Store) -> RepairSources<'s> {
@@ -138,22 +141,22 @@ impl Opener<'_> {
         Ok(Opened { store, journal })
     }
 
-    /// Why the broker does not start with the gaps of its journal, and what helps.
-    fn refusal(&self, opened: &Opened) -> StartError {
+    /// The startup error for the journal's gaps, with advice for the operator.
+    fn gap_error(&self, opened: &Opened) -> StartError {
         let gaps = opened.journal.gaps();
-        if let Some(gap) = of_later_release(&gaps) {
+        if let Some(gap) = gap_from_later_release(&gaps) {
             return StartError::Setting(format!(
                 "{gap}. Start the store with the release that wrote it"
             ));
         }
         let mut named: Vec<String> = gaps
             .iter()
-            .take(NAMED)
+            .take(MAX_LISTED_GAPS)
             .map(|gap| opened.journal.describe(gap))
             .collect();
         named.extend(
-            (gaps.len() > NAMED)
-                .then(|| format!("{} more records are damaged", gaps.len() - NAMED)),
+            (gaps.len() > MAX_LISTED_GAPS)
+                .then(|| format!("{} more records are damaged", gaps.len() - MAX_LISTED_GAPS)),
         );
         StartError::Setting(format!(
             "{}. No other broker of {} has sent a sound copy. If there is one, start it first. Otherwise run `mqbroker --repair-journal \
@@ -172,14 +175,16 @@ impl Opened {
         self.store.log_store().damage()
     }
 
-    /// Goes on with the readable records and the exported files. Returns what is lost and what was restored, line by line.
+    /// Builds the tables from the readable journal records and the table files in `config/`. Returns report lines on
+    /// what was lost and restored.
     fn salvage(&self) -> Result<Vec<String>, StartError> {
         let mut lines = self.journal.salvage()?;
         lines.extend(complete_from_exports(&self.journal)?);
         Ok(lines)
     }
 
-    /// After a crash the store is not marked as clean, so that the next start still knows of the crash.
+    /// Closes the store. If it was recovered from a crash, it is not marked as clean, so that the next start still
+    /// knows of the crash.
     fn close(self) -> Result<(), StoreError> {
         internal::undo_unused_epoch(&self.store)?;
         if self.store.log_store().report().clean {
@@ -190,6 +195,7 @@ impl Opened {
     }
 }
 
-fn of_later_release(gaps: &[Gap]) -> Option<&Gap> {
+/// A gap that is no corruption, but a record that only a later release can read.
+fn gap_from_later_release(gaps: &[Gap]) -> Option<&Gap> {
     gaps.iter().find(|gap| gap.cause == GapCause::LaterRelease)
 }

@@ -1,5 +1,6 @@
-//! `mqbroker --repair-journal`. It appends nothing to the log, which only a master may do. It notes that the gaps are accepted, and
-//! the next start then builds the tables as this command has.
+//! Implements `mqbroker --repair-journal`. The journal is the sequence of metadata records in the commit log, and a gap
+//! is an unreadable record in it. Gaps that no other broker can fill are recorded as accepted, so that the next start
+//! rebuilds topics, groups and offsets without them. Nothing is appended to the log, since only a master may do that.
 
 use minimq_store::internal::DamageState;
 use minimq_store::{StoreConfig, StoreRole, internal};
@@ -8,9 +9,9 @@ use crate::base::{Environment, Peers, StartError, client_of};
 use crate::config::BrokerConfig;
 use crate::requests::outgoing::RemotePeers;
 
-use super::{Opener, of_later_release};
+use super::{Opener, gap_from_later_release};
 
-/// Returns what it has to tell, line by line. Waits for the disk and for other brokers.
+/// Repairs the journal and returns the lines of a report for the operator. Blocks on the disk and on other brokers.
 pub fn repair_journal(keys: &BrokerConfig) -> Result<Vec<String>, StartError> {
     let root = &keys.store.store_path_root_dir;
     if !root.join("checkpoint").exists() {
@@ -38,7 +39,7 @@ pub(crate) fn repair_in(
 ) -> Result<Vec<String>, StartError> {
     let mut opener = Opener {
         keys,
-        // Opening the store of a master would begin an epoch.
+        // Open as a slave, because opening as a master would start a new epoch.
         store_config: StoreConfig {
             role: StoreRole::Slave,
             ..keys.store_config()
@@ -47,7 +48,7 @@ pub(crate) fn repair_in(
         peers,
         progress: &mut |_| {},
     };
-    let opened = opener.open_mended()?;
+    let opened = opener.open_and_repair()?;
     let gaps = opened.journal.gaps();
     let lines = if gaps.is_empty()
         && let Some(part) = opened.damage().first_unrepaired()
@@ -60,8 +61,8 @@ pub(crate) fn repair_in(
         Ok(vec![
             "The journal is whole, and nothing is lost. The broker can be started.".to_owned(),
         ])
-    } else if of_later_release(&gaps).is_some() {
-        Err(opener.refusal(&opened))
+    } else if gap_from_later_release(&gaps).is_some() {
+        Err(opener.gap_error(&opened))
     } else {
         let mut lines =
             vec!["No other broker has sent a sound copy. The broker goes on with this:".to_owned()];

@@ -1,12 +1,14 @@
-//! A lost record of the journal may have listed a queue's last segment. Later segments would then note a wrong end for that queue. If
-//! it was the only one, nothing would even stop readers from starting behind it.
+//! Repairs the table of archived queue ranges after metadata records were lost from the journal. A lost record may have
+//! listed a queue's last segment in the archive (tiered storage). Later segments would then record a wrong end for that
+//! queue. If it was the queue's only segment, consumers would silently start after it.
 
 use minimq_store::Store;
 
 use crate::config::BrokerConfig;
 use crate::state::{ArchiveEdit, ArchivedTopic, Change, Tables, archive_retention_hours};
 
-/// Takes all that has left the log for archived. The topic's note later says where a queue without a listed segment really begins.
+/// Assumes that every message of an archived topic that has left the commit log is in the archive. For a queue without
+/// a listed segment, the topic's manifest in the archive later supplies the real start offset.
 pub(super) fn assume_archived(config: &BrokerConfig, store: &Store, tables: &Tables) {
     let mut topics = tables.archived.topics();
     topics.retain(|topic| tables.recorded_retention_hours(topic) > 0);
