@@ -1,4 +1,4 @@
-//! When a stored send is confirmed, and with which code.
+//! Decides what the answer to a stored send has to wait for, and which response code it gets.
 
 use minimq_protocol::code::response;
 
@@ -10,21 +10,22 @@ use super::Plan;
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Wait {
     Nothing,
-    /// The disk or the slaves.
+    /// The flush to disk, or replication to the slaves.
     Durability,
-    /// Its topic was just created, and has to be on disk and known to the name servers.
+    /// The send has created its topic, which must first be on disk and registered with the name servers.
     NewTopic,
 }
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Confirmation {
     pub(crate) wait: Wait,
+    /// The sender asked for replication, but no slave is available.
     lacks_slave: bool,
 }
 
 impl Confirmation {
     pub(crate) fn of(plan: &Plan<'_>, awaited: DurabilityWait) -> Self {
-        let wait = if plan.made_topic {
+        let wait = if plan.created_topic {
             Wait::NewTopic
         } else if plan.waits && awaited.must_wait() {
             Wait::Durability
@@ -37,12 +38,13 @@ impl Confirmation {
         }
     }
 
-    /// The code of the answer, given that of the wait. That there is no slave matters more than a slow disk.
-    pub(crate) fn code(self, waited: i32) -> i32 {
+    /// The response code, given the code with which the wait ended. A missing slave takes precedence over a flush
+    /// timeout.
+    pub(crate) fn code(self, wait_code: i32) -> i32 {
         if self.lacks_slave {
             response::SLAVE_NOT_AVAILABLE
         } else {
-            waited
+            wait_code
         }
     }
 }

@@ -9,10 +9,12 @@ use crate::statistics::{PutCache, Sizes, StoredMessages};
 use super::{Plan, Sends};
 
 impl Sends {
-    /// Counts what was stored. Consecutive sends to one topic are counted together; only delayed messages are counted by queue.
+    /// Counts the stored messages of `plans`. `outcomes` has one entry for each of their messages; duplicates in
+    /// `skipped` are not counted. Consecutive sends to one topic are merged into one update, except for delayed
+    /// messages, which are counted by queue.
     pub(crate) fn count<R>(
         &self,
-        counted: &mut PutCache,
+        cache: &mut PutCache,
         plans: &[(R, Plan<'_>)],
         outcomes: &[AppendOutcome],
         skipped: &Skipped,
@@ -21,10 +23,10 @@ impl Sends {
         let mut rest = outcomes;
         for (_, plan) in plans {
             let first = outcomes.len() - rest.len();
-            let (own, behind) = rest.split_at(plan.count.min(rest.len()));
-            rest = behind;
+            let (outcomes_of_plan, remaining) = rest.split_at(plan.count.min(rest.len()));
+            rest = remaining;
             let mut sizes = Sizes::default();
-            for (index, outcome) in (first..).zip(own) {
+            for (index, outcome) in (first..).zip(outcomes_of_plan) {
                 if let Ok(result) = outcome
                     && !skipped.contains_key(&index)
                 {
@@ -52,13 +54,13 @@ impl Sends {
                         sizes,
                     };
                     if let Some(done) = other.replace(next) {
-                        counted.count_messages(&self.stats, &done);
+                        cache.count_messages(&self.stats, &done);
                     }
                 }
             }
         }
         if let Some(done) = run {
-            counted.count_messages(&self.stats, &done);
+            cache.count_messages(&self.stats, &done);
         }
     }
 }

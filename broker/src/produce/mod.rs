@@ -1,6 +1,7 @@
-//! Sending (`SendMessageProcessor` of RocketMQ 4.9.8). `plan` turns each send into what is to be stored or refuses it, and
-//! `properties` rewrites its properties. All sends of one read are then stored together, and `count` counts them. `receipt` says
-//! where each one is, and `confirmation` when its sender may be told.
+//! The send path (`SendMessageProcessor` of RocketMQ 4.9.8). `plan` validates each send and turns it into a `Plan` of
+//! what to store, and `properties` rewrites its properties. All sends from one socket read are then appended together.
+//! `count` updates the statistics, `receipt` builds each answer, and `confirmation` decides when the answer may be
+//! sent.
 
 mod confirmation;
 mod count;
@@ -51,7 +52,7 @@ pub(crate) struct Sends {
 }
 
 impl Sends {
-    /// The refusal of all sends while the append lock is held too long.
+    /// The `SYSTEM_BUSY` refusal for all sends, if the current append has held the append lock for too long.
     pub(crate) fn busy(&self, config: &BrokerConfig) -> Option<Refusal> {
         let held = self.store.log_store().append_lock_held_ms();
         let busy = held > config.store.os_page_cache_busy_time_out_mills;
@@ -63,7 +64,7 @@ impl Sends {
         })
     }
 
-    /// For the sends of one read from this address.
+    /// Creates the planner for the sends of one socket read from `peer`.
     pub(crate) fn planner<'p>(&'p self, config: &'p BrokerConfig, peer: SocketAddr) -> Planner<'p> {
         Planner {
             sends: self,
@@ -72,11 +73,12 @@ impl Sends {
             now_ms: self.clock.now_ms(),
             last_topic: None,
             dedup_window_ms: None,
-            made_topic: false,
+            created_topic: false,
         }
     }
 
-    /// Stores the messages of these plans, except for repeats on topics with `dedup.window`. Each plan may come with its request.
+    /// Stores the messages of these plans, except for duplicates on topics with `dedup.window`. `R` is the caller's
+    /// request, and is not used here.
     pub(crate) async fn append_planned<R>(
         &self,
         plans: &[(R, Plan<'_>)],
@@ -115,13 +117,14 @@ impl Sends {
             else {
                 return;
             };
-            // Boxed, because the task of every connection would otherwise have room for the timer.
+            // Boxed, so that the timer does not enlarge the future of every connection.
             let room = Box::pin(tokio::time::timeout(
                 ROOM_TIMEOUT,
                 wait_for_room(&self.store, ticket),
             ));
             if room.await.is_err() {
-                // The store returns the same error, with path and reason, when its time limit is over.
+                // Fall back to a blocking append. If that times out too, the store's error names the path and the
+                // cause.
                 let rest = messages.get(outcomes.len()..).unwrap_or_default();
                 may_block(|| self.store.append_blocking(rest, outcomes));
                 return;

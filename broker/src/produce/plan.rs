@@ -30,10 +30,11 @@ use crate::waiting::{refuse_timer, validated_due_ms};
 use super::properties::rewrite;
 use super::{Sends, topic_rules};
 
-/// First version whose `maxReconsumeTimes` counts (V3_4_9).
+/// The first client version whose `maxReconsumeTimes` header is honoured (V3_4_9).
 pub(crate) const RECONSUME_LIMIT_VERSION: i32 = 121;
-/// So many bytes of the properties of a batch do not count to its size. Clients add them by themselves.
-const USUAL_SHARED_BYTES: usize = 128;
+/// Bytes of a batch's shared properties that are exempt from the size limit, because client libraries add some
+/// properties automatically.
+const EXEMPT_SHARED_BYTES: usize = 128;
 
 /// What a producer has sent.
 pub(crate) struct SendMessage<'c> {
@@ -41,56 +42,58 @@ pub(crate) struct SendMessage<'c> {
     pub(crate) body: &'c [u8],
     /// The sender's version.
     pub(crate) version: i32,
-    /// The client of the proxy that has sent it.
+    /// If a proxy has forwarded the send: the address of its gRPC (SDK) client.
     pub(crate) sdk_peer: Option<SocketAddr>,
 }
 
-/// A send that may be stored.
+/// A validated send, ready to be appended.
 #[derive(Debug)]
 pub(crate) struct Plan<'c> {
     /// The sender's address.
     born_host: SocketAddr,
     pub(crate) header: SendMessageRequest<'c>,
     pub(crate) body: &'c [u8],
-    /// Topic and queue it is stored under.
+    /// The topic to store under. A system topic for a delayed, timed or half message.
     pub(crate) topic: Cow<'c, str>,
     pub(crate) queue_id: i32,
     pub(crate) sys_flag: i32,
-    /// Where its properties lie in the scratch buffer.
+    /// The range of the rewritten properties in the scratch buffer.
     pub(crate) properties: Range<usize>,
-    /// Each message of the batch has a text of its own there. They have one length, and follow each other.
-    is_numbered: bool,
+    /// Whether each message of the batch has its own properties in the scratch buffer, with its index for
+    /// deduplication. They are consecutive and of equal length; `properties` is the first.
+    has_batch_indexes: bool,
     /// The queue in the answer to the sender.
     pub(crate) answered_queue_id: i32,
+    /// Whether the sender waits for flush and replication (the property `WAIT`).
     pub(crate) waits: bool,
-    /// Consumed in order with others.
+    /// Whether the message has a sharding key, and so is consumed in order.
     pub(crate) ordered: bool,
-    /// Its sender waits for a reply.
-    pub(crate) asks: bool,
-    /// When it is due, if it is timed.
+    /// Whether the message is the request of a request-reply call.
+    pub(crate) expects_reply: bool,
+    /// The delivery time of a timed message.
     pub(crate) due_ms: Option<i64>,
-    /// Messages it consists of.
+    /// The number of messages: 1, or the size of the batch.
     pub(crate) count: usize,
-    /// Its topic was made for it.
-    pub(crate) made_topic: bool,
-    /// It was sent to a retry topic, and has no attempts left or no room for another one.
+    /// Whether this send has auto-created its topic.
+    pub(crate) created_topic: bool,
+    /// The message was sent to a retry topic, but has no attempts left or no room for the properties of a retry.
     pub(crate) is_dead_letter: bool,
-    /// Its topic's `dedup.window`.
+    /// The topic's `dedup.window`.
     pub(super) dedup_window_ms: Option<i64>,
 }
 
-/// What all plans of one read share.
+/// Plans the sends of one socket read.
 pub(crate) struct Planner<'p> {
     pub(super) sends: &'p Sends,
     pub(super) config: &'p BrokerConfig,
     pub(super) peer: std::net::SocketAddr,
     pub(crate) now_ms: i64,
-    /// The topic of the last send that may be sent to: the next one is likely to have the same.
+    /// Caches the last topic that passed validation, since the next send is likely to use it too.
     pub(super) last_topic: Option<Arc<TopicConfig>>,
     /// That topic's `dedup.window`.
     pub(super) dedup_window_ms: Option<i64>,
     /// The last requested topic was just created, or another task is creating it.
-    pub(super) made_topic: bool,
+    pub(super) created_topic: bool,
 }
 
 impl Planner<'_> {
@@ -125,29 +128,29 @@ impl Planner<'_> {
             answered_queue_id: queue_id,
             waits: true,
             ordered: false,
-            asks: false,
+            expects_reply: false,
             due_ms: None,
             count: 1,
             is_dead_letter: false,
-            is_numbered: false,
+            has_batch_indexes: false,
             dedup_window_ms: self.dedup_window_ms,
-            made_topic: std::mem::take(&mut self.made_topic),
+            created_topic: std::mem::take(&mut self.created_topic),
             header,
         };
         let mut plan = if plan.header.batch {
-            self.batch(plan, sdk_peer.is_some(), scratch)?
+            self.plan_batch(plan, sdk_peer.is_some(), scratch)?
         } else {
-            self.single(plan, version, scratch)?
+            self.plan_single(plan, version, scratch)?
         };
         match name::group_of_retry_topic(plan.header.topic).filter(|_| !plan.header.batch) {
             Some(group) => self.fit_retry(&mut plan, group, scratch)?,
-            None => self.check_room_for_letter(&plan)?,
+            None => self.check_dead_letter_fits(&plan)?,
         }
         Ok(plan)
     }
 
     /// Refuses a message whose dead letter would not fit into a log file.
-    fn check_room_for_letter(&self, plan: &Plan<'_>) -> Result<(), Refusal> {
+    fn check_dead_letter_fits(&self, plan: &Plan<'_>) -> Result<(), Refusal> {
         let origin_len = property::RETRY_TOPIC.len() + plan.header.topic.len() + 2;
         if plan.properties.len() + origin_len <= room_in_file(&self.sends.store, plan.body) {
             return Ok(());
@@ -160,7 +163,7 @@ impl Planner<'_> {
         Err(Refusal::new(response::MESSAGE_ILLEGAL, remark))
     }
 
-    /// Makes a consumer's copy a dead letter at once if the properties that were added to it have no room.
+    /// Turns a consumer's retry into a dead letter at once if its properties have grown too large to store.
     fn fit_retry(
         &self,
         plan: &mut Plan<'_>,
@@ -172,7 +175,7 @@ impl Planner<'_> {
             return Ok(());
         }
         let sent = plan.header.properties.unwrap_or_default().as_bytes();
-        // A committed message keeps the mark of its transaction.
+        // A committed message still has `TRAN_MSG`, which is removed here.
         let stored = rewrite(sent, &[(property::TRAN_MSG, "")], scratch)?.text;
         let rest = shrink_to_fit(Properties::from_bytes(&scratch[stored]), |len| len <= room);
         if rest.as_str().len() > MAX_PROPERTIES_LEN {
@@ -191,25 +194,25 @@ impl Planner<'_> {
         &self,
         header: &SendMessageRequest<'_>,
         body: &[u8],
-        is_of_sdk: bool,
+        is_from_sdk: bool,
     ) -> Result<(), Refusal> {
-        if is_of_sdk {
+        if is_from_sdk {
             let limit = usize::try_from(self.config.store.max_message_size).unwrap_or(0);
             topic_rules::check_bodies(header.batch, body, limit)?;
         }
         let Some(topic) = self.sends.topics.entry(header.topic) else {
             return Ok(());
         };
-        if is_of_sdk {
+        if is_from_sdk {
             topic_rules::check_queue(&topic, header.queue_id)?;
         }
         match topic.extras.message_type() {
-            Some(wanted) => topic_rules::check_type(wanted, header, body),
+            Some(required) => topic_rules::check_type(required, header, body),
             None => Ok(()),
         }
     }
 
-    /// The topic and queue a message is sent to: the checks of all sends.
+    /// Validates and returns the destination topic and queue. These checks apply to every kind of send.
     pub(crate) fn target(
         &mut self,
         header: &SendMessageRequest<'_>,
@@ -255,11 +258,11 @@ impl Planner<'_> {
     }
 
     fn check_open(&self) -> Result<(), Refusal> {
-        let opens = self.config.broker.start_accept_send_request_time_stamp;
-        if self.now_ms < opens {
+        let accepts_from_ms = self.config.broker.start_accept_send_request_time_stamp;
+        if self.now_ms < accepts_from_ms {
             return Err(Refusal::error(format!(
                 "broker unable to service, until {}",
-                local_time(opens)
+                local_time(accepts_from_ms)
             )));
         }
         Ok(())
@@ -291,7 +294,8 @@ impl Planner<'_> {
             ));
         }
         match known {
-            // As in RocketMQ, only routes obey a topic's permission. But nobody would read what the catalog has closed or moved.
+            // As in RocketMQ, a topic's permission normally affects only routes. But a topic that the cluster's catalog
+            // has closed or moved away is refused, since nobody would read the message.
             Some(topic) if topic.perm == 0 && self.sends.log.catch_up.has_catalog() => {
                 Err(Refusal::unavailable(
                     RefusalKind::StaleRoute,
@@ -303,9 +307,10 @@ impl Planner<'_> {
             }
             Some(topic) => Ok(topic),
             None => {
-                // A send that a full disk refuses must not leave a topic, whose record would take the room kept for the journal.
+                // Check for a full disk before creating the topic, whose record would use up the space reserved for
+                // metadata.
                 self.sends.log.refuse_messages()?;
-                self.made_topic = true;
+                self.created_topic = true;
                 self.sends.metadata.topic_for_send(Wanted {
                     topic: header.topic,
                     default_topic: header.default_topic,
@@ -324,48 +329,53 @@ impl Planner<'_> {
         )
     }
 
-    fn single<'c>(
+    fn plan_single<'c>(
         &self,
         mut plan: Plan<'c>,
         version: i32,
         scratch: &mut Vec<u8>,
     ) -> Result<Plan<'c>, Refusal> {
         if let Some(group) = name::group_of_retry_topic(plan.header.topic) {
-            self.dead_letter(&mut plan, group, version)?;
+            self.check_retry_limit(&mut plan, group, version)?;
         }
         let cluster = (property::CLUSTER, self.sends.identity.cluster.as_str());
         let mut text = plan.header.properties.unwrap_or_default().as_bytes();
-        let mut found = rewrite(text, &[cluster], scratch)?;
-        // Only a message that was received names a cluster.
-        if found.has_replaced {
+        let mut rewritten = rewrite(text, &[cluster], scratch)?;
+        // A message that already has the `CLUSTER` property was consumed and is being sent again.
+        if rewritten.has_replaced {
             plan.dedup_window_ms
                 .take_if(|_| !dedup::can_deduplicate_resent(Properties::from_bytes(text)));
         }
         let mut without_priority = Vec::new();
-        // A retry or a dead letter keeps its priority, and has the queues of its group.
-        if let Some(priority) = found.priority
+        // Priority selects the queue, except in retry and dead-letter topics, where it is only kept as a property.
+        if let Some(priority) = rewritten.priority
             && ![name::RETRY_PREFIX, name::DLQ_PREFIX]
                 .iter()
                 .any(|prefix| plan.topic.starts_with(prefix))
         {
-            if found.is_half || found.delay_level > 0 || found.is_timed || found.ordered {
-                // As in RocketMQ, the other kind wins.
+            if rewritten.is_half
+                || rewritten.delay_level > 0
+                || rewritten.is_timed
+                || rewritten.ordered
+            {
+                // As in RocketMQ, a transactional, delayed, timed or ordered message loses its priority.
                 rewrite(text, &[(property::PRIORITY, "")], &mut without_priority)?;
                 text = &without_priority;
-                found.text = rewrite(text, &[cluster], scratch)?.text;
+                rewritten.text = rewrite(text, &[cluster], scratch)?.text;
             } else if let Some(topic) = &self.last_topic {
                 plan.queue_id = priority.min(topic.write_queue_nums - 1).max(0);
                 plan.answered_queue_id = plan.queue_id;
             }
         }
-        plan.waits = found.waits;
-        plan.ordered = found.ordered;
-        // A request that a consumer sends to its retry topic is not that consumer's.
-        plan.asks = found.asks && !plan.header.topic.starts_with(name::RETRY_PREFIX);
-        plan.properties = found.text;
-        if !found.is_half && found.delay_level <= 0 {
-            if found.is_timed {
-                self.timed(&mut plan, Properties::from_bytes(text), scratch)?;
+        plan.waits = rewritten.waits;
+        plan.ordered = rewritten.ordered;
+        // A consumer that retries a request is not the client that waits for the reply.
+        plan.expects_reply =
+            rewritten.expects_reply && !plan.header.topic.starts_with(name::RETRY_PREFIX);
+        plan.properties = rewritten.text;
+        if !rewritten.is_half && rewritten.delay_level <= 0 {
+            if rewritten.is_timed {
+                self.plan_timed(&mut plan, Properties::from_bytes(text), scratch)?;
             }
             return Ok(plan);
         }
@@ -378,14 +388,14 @@ impl Planner<'_> {
             (property::REAL_QID, real_queue.as_str()),
         ];
         // Old clients send retried half messages with a delay level. These are ordinary messages.
-        let is_retry = plan.header.reconsume_times.unwrap_or(0) > 0 && found.delay_level > 0;
-        if found.is_half && !is_retry {
+        let is_retry = plan.header.reconsume_times.unwrap_or(0) > 0 && rewritten.delay_level > 0;
+        if rewritten.is_half && !is_retry {
             refuse_timer(Properties::from_bytes(text), self.now_ms, "a transaction")?;
             if self.config.broker.reject_transaction_message {
                 return Err(self.broker_forbidden("transaction message"));
             }
             plan.properties = rewrite(text, &origin, scratch)?.text;
-            // One that may be a repeat is counted when it is stored.
+            // With deduplication, the transaction is counted later, and only if it is stored.
             if plan.dedup_window_ms.is_none() {
                 self.sends.stats.transactions.of(plan.header.topic).begun();
             }
@@ -400,30 +410,31 @@ impl Planner<'_> {
             transaction,
             message_flag::TRANSACTION_NONE | message_flag::TRANSACTION_COMMIT
         );
-        if let Some(place) =
-            delay_target(&self.sends.delay_levels, found.delay_level).filter(|_| may_delay)
+        if let Some(delay_queue) =
+            delay_target(&self.sends.delay_levels, rewritten.delay_level).filter(|_| may_delay)
         {
-            let level_text = place.level.to_string();
+            let level_text = delay_queue.level.to_string();
             let [cluster, topic, queue] = origin;
             let delayed = [
                 cluster,
                 (property::DELAY, level_text.as_str()),
                 topic,
                 queue,
-                // The level counts, and a consumer must not take these for the reason of the delay.
+                // The delay level wins. Remove the timer properties, so that a consumer does not take them for the
+                // cause of the delay.
                 (property::TIMER_DELAY_SEC, ""),
                 (property::TIMER_DELAY_MS, ""),
                 (property::TIMER_DELIVER_MS, ""),
             ];
             plan.properties = rewrite(text, &delayed, scratch)?.text;
-            plan.topic = Cow::Borrowed(place.topic);
-            plan.queue_id = place.queue_id;
+            plan.topic = Cow::Borrowed(delay_queue.topic);
+            plan.queue_id = delay_queue.queue_id;
         }
         Ok(plan)
     }
 
-    /// Lets a message wait if it asks for a later time.
-    fn timed(
+    /// Redirects a message to the timer topic if it requests a later delivery time.
+    fn plan_timed(
         &self,
         plan: &mut Plan<'_>,
         properties: Properties<'_>,
@@ -471,7 +482,12 @@ impl Planner<'_> {
     }
 
     /// A message that was sent to a retry topic too often becomes a dead letter.
-    fn dead_letter(&self, plan: &mut Plan<'_>, group: &str, version: i32) -> Result<(), Refusal> {
+    fn check_retry_limit(
+        &self,
+        plan: &mut Plan<'_>,
+        group: &str,
+        version: i32,
+    ) -> Result<(), Refusal> {
         let settings = self
             .sends
             .metadata
@@ -499,28 +515,28 @@ impl Planner<'_> {
         Ok(())
     }
 
-    fn batch<'c>(
+    fn plan_batch<'c>(
         &self,
         mut plan: Plan<'c>,
-        is_of_sdk: bool,
+        is_from_sdk: bool,
         scratch: &mut Vec<u8>,
     ) -> Result<Plan<'c>, Refusal> {
         let illegal = || illegal_message(self.config);
         let shared = shared_properties(plan.header.properties.unwrap_or_default(), plan.body);
         let cluster = (property::CLUSTER, self.sends.identity.cluster.as_str());
-        let found = rewrite(shared.as_bytes(), &[cluster], scratch)?;
+        let rewritten = rewrite(shared.as_bytes(), &[cluster], scratch)?;
         let limit = usize::try_from(self.config.store.max_message_size).unwrap_or(0);
         let transactional =
             message_flag::transaction(plan.sys_flag) != message_flag::TRANSACTION_NONE;
-        // Of an SDK, only the bodies count: see `topic_rules`.
-        let is_too_large = !is_of_sdk && plan.body.len() > limit;
-        if is_too_large || transactional || found.delay_level > 0 {
+        // For gRPC clients the limit applies to the bodies only, and `check_topic_rules` has checked it.
+        let is_too_large = !is_from_sdk && plan.body.len() > limit;
+        if is_too_large || transactional || rewritten.delay_level > 0 {
             return Err(illegal());
         }
-        plan.waits = found.waits;
-        plan.properties = found.text;
+        plan.waits = rewritten.waits;
+        plan.properties = rewritten.text;
         plan.count = 0;
-        if found.is_timed {
+        if rewritten.is_timed {
             refuse_timer(Properties::new(&shared), self.now_ms, "a batch")?;
         }
         for record in batch::records(plan.body) {
@@ -533,7 +549,7 @@ impl Planner<'_> {
             )?;
             plan.count += 1;
         }
-        if plan.count * shared.len().saturating_sub(USUAL_SHARED_BYTES) > limit {
+        if plan.count * shared.len().saturating_sub(EXEMPT_SHARED_BYTES) > limit {
             let why = format!(
                 "the properties of a batch are stored with each of its messages, and would take more than {limit} bytes (maxMessageSize): send fewer messages at once"
             );
@@ -545,11 +561,11 @@ impl Planner<'_> {
                 "the batch holds no message",
             ));
         }
-        // An id of the whole batch must not make its messages repeats of each other.
+        // Number the messages, so that an id shared by the whole batch does not make them duplicates of each other.
         if plan.dedup_window_ms.is_some()
             && dedup::needs_batch_index(Properties::new(&shared), plan.body)
         {
-            plan.is_numbered = true;
+            plan.has_batch_indexes = true;
             for index in 0..plan.count {
                 let added = [cluster, (dedup::BATCH_INDEX, &format!("{index:08}"))];
                 let text = rewrite(shared.as_bytes(), &added, scratch)?.text;
@@ -561,7 +577,7 @@ impl Planner<'_> {
         Ok(plan)
     }
 
-    /// Adds a plan's messages.
+    /// Pushes the messages of a plan to `out`, for the store to append.
     pub(crate) fn messages<'m>(
         &self,
         plan: &'m Plan<'_>,
@@ -588,10 +604,10 @@ impl Planner<'_> {
             out.push(message);
             return;
         }
-        // All were read without error when the plan was made.
+        // `flatten` drops nothing: planning has already parsed every record.
         for (index, record) in batch::records(plan.body).flatten().enumerate() {
             let mut properties = properties;
-            if plan.is_numbered {
+            if plan.has_batch_indexes {
                 let start = plan.properties.start + index * properties.len();
                 properties = scratch
                     .get(start..start + properties.len())
@@ -612,20 +628,20 @@ impl Planner<'_> {
 /// The properties of a batch that are added to each of its messages. Clients of 5.x give the batch an id, keys and a tag of its
 /// own, which must not replace those of the messages.
 fn shared_properties<'t>(text: &'t str, body: &[u8]) -> Cow<'t, str> {
-    let of_batch = Properties::new(text);
+    let batch_properties = Properties::new(text);
     let is_for_broker = |name: &str| [property::WAIT, property::DELAY].contains(&name);
-    if of_batch.iter().all(|(name, _)| is_for_broker(name)) {
+    if batch_properties.iter().all(|(name, _)| is_for_broker(name)) {
         return Cow::Borrowed(text);
     }
     let records = batch::records(body).map_while(Result::ok);
     let texts = records.filter_map(|record| std::str::from_utf8(record.properties).ok());
-    let own: HashSet<&str> = texts
+    let per_message_names: HashSet<&str> = texts
         .flat_map(|text| Properties::new(text).iter().map(|(name, _)| name))
         .collect();
     let mut shared = PropertiesBuf::new();
-    for (name, value) in of_batch
+    for (name, value) in batch_properties
         .iter()
-        .filter(|(name, _)| is_for_broker(name) || !own.contains(name))
+        .filter(|(name, _)| is_for_broker(name) || !per_message_names.contains(name))
     {
         shared.push(name, value);
     }

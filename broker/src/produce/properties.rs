@@ -1,5 +1,6 @@
-//! The properties text of a message as it is stored: without `WAIT`, with the cluster's name and what else the broker
-//! adds (`SendMessageProcessor` of RocketMQ 4.9.8).
+//! Rewrites a message's encoded properties for storage: removes `WAIT`, and adds the broker's properties such as the
+//! cluster name (`SendMessageProcessor` of RocketMQ 4.9.8). The same pass extracts the properties that control how the
+//! message is handled.
 
 use std::ops::Range;
 
@@ -21,22 +22,22 @@ pub(crate) struct Rewritten {
     pub(crate) delay_level: i32,
     /// A half message of a transaction.
     pub(crate) is_half: bool,
-    /// It has a sharding key: consumed in order.
+    /// The message has a sharding key, and so is consumed in order.
     pub(crate) ordered: bool,
-    /// Its sender waits for a reply.
-    pub(crate) asks: bool,
-    /// It asks for a time.
+    /// The message is the request of a request-reply call.
+    pub(crate) expects_reply: bool,
+    /// The message requests a delivery time.
     pub(crate) is_timed: bool,
     pub(crate) priority: Option<i32>,
-    /// It had one of the added properties already.
+    /// One of the overrides has replaced or removed an existing property.
     pub(crate) has_replaced: bool,
 }
 
-/// Appends the stored form of `text` to `buffer`. Pieces that are no property, or have no value, are left out, as in
-/// RocketMQ; `more` is added at the end, and an empty value in it removes a property.
+/// Appends the stored form of `text` to `buffer`. Malformed and empty properties are dropped, as in RocketMQ.
+/// `overrides` are added at the end and replace properties of the same name; an empty value removes the property.
 pub(crate) fn rewrite(
     text: &[u8],
-    more: &[(&str, &str)],
+    overrides: &[(&str, &str)],
     buffer: &mut Vec<u8>,
 ) -> Result<Rewritten, Refusal> {
     let begin = buffer.len();
@@ -45,7 +46,7 @@ pub(crate) fn rewrite(
     let mut ordered = false;
     let mut delay = None;
     let mut start = 0;
-    let mut asks = false;
+    let mut expects_reply = false;
     let mut is_timed = false;
     let mut priority = None;
     let mut has_replaced = false;
@@ -58,8 +59,14 @@ pub(crate) fn rewrite(
         let name = &piece[..at];
         let value = &piece[at + 1..];
         if name.is_empty() || value.is_empty() {
-            if let Some(asked) = WISHES.iter().find(|asked| asked.as_bytes() == name) {
-                return Err(invalid_timer_value(TimerProperty { name: asked, value }));
+            if let Some(timer_name) = WISHES
+                .iter()
+                .find(|timer_name| timer_name.as_bytes() == name)
+            {
+                return Err(invalid_timer_value(TimerProperty {
+                    name: timer_name,
+                    value,
+                }));
             }
             continue;
         }
@@ -74,20 +81,23 @@ pub(crate) fn rewrite(
         } else if name == name::SHARDING_KEY.as_bytes() {
             ordered = true;
         } else if name == name::REPLY_TO_CLIENT.as_bytes() {
-            asks = true;
+            expects_reply = true;
         } else if name == name::PRIORITY.as_bytes() {
             priority = str::from_utf8(value).ok().and_then(priority_of);
-        } else if WISHES.iter().any(|asked| asked.as_bytes() == name) {
+        } else if WISHES
+            .iter()
+            .any(|timer_name| timer_name.as_bytes() == name)
+        {
             is_timed = true;
         }
-        if more.iter().all(|(added, _)| added.as_bytes() != name) {
+        if overrides.iter().all(|(added, _)| added.as_bytes() != name) {
             buffer.extend_from_slice(piece);
             buffer.push(PAIR_SEPARATOR);
         } else {
             has_replaced = true;
         }
     }
-    for (name, value) in more.iter().filter(|(_, value)| !value.is_empty()) {
+    for (name, value) in overrides.iter().filter(|(_, value)| !value.is_empty()) {
         buffer.extend_from_slice(name.as_bytes());
         buffer.push(NAME_SEPARATOR);
         buffer.extend_from_slice(value.as_bytes());
@@ -98,7 +108,7 @@ pub(crate) fn rewrite(
         buffer.pop();
     }
     let delay_level = match delay {
-        Some(value) => level(value)?,
+        Some(value) => parse_delay_level(value)?,
         None => 0,
     };
     Ok(Rewritten {
@@ -107,14 +117,14 @@ pub(crate) fn rewrite(
         delay_level,
         is_half,
         ordered,
-        asks,
+        expects_reply,
         is_timed,
         priority,
         has_replaced,
     })
 }
 
-fn level(value: &[u8]) -> Result<i32, Refusal> {
+fn parse_delay_level(value: &[u8]) -> Result<i32, Refusal> {
     let text = std::str::from_utf8(value).unwrap_or_default();
     text.parse().map_err(|_| {
         Refusal::error(format!(
@@ -128,9 +138,9 @@ fn level(value: &[u8]) -> Result<i32, Refusal> {
 mod tests {
     use super::*;
 
-    fn rewritten(text: &str, more: &[(&str, &str)]) -> (String, Rewritten) {
+    fn rewritten(text: &str, overrides: &[(&str, &str)]) -> (String, Rewritten) {
         let mut buffer = b"before".to_vec();
-        let found = rewrite(text.as_bytes(), more, &mut buffer).unwrap();
+        let found = rewrite(text.as_bytes(), overrides, &mut buffer).unwrap();
         (
             String::from_utf8(buffer[found.text.clone()].to_vec()).unwrap(),
             found,

@@ -1,4 +1,4 @@
-//! Turns the outcomes of a send's messages into what its sender is told.
+//! Builds the content of the answer to a send (message ids, queue and offset) from the store's append results.
 
 use minimq_protocol::internal::dedup::Placement;
 use minimq_protocol::message_id::{MAX_ID_LEN, OffsetId};
@@ -17,7 +17,7 @@ use super::{Plan, Sends};
 /// What a stored send is answered with.
 #[derive(Debug)]
 pub(crate) struct Receipt {
-    /// The end of the last of its records in the log.
+    /// The log offset after the send's last record.
     pub(crate) end: i64,
     pub(crate) queue_id: i32,
     pub(crate) queue_offset: i64,
@@ -25,7 +25,7 @@ pub(crate) struct Receipt {
     pub(crate) recall_handle: Option<String>,
     /// Only for a half message.
     pub(crate) transaction_id: Option<String>,
-    /// Only if some of its messages were stored before.
+    /// The queue and offset of each message. Set only if deduplication found some of them already stored.
     pub(crate) placements: Option<String>,
 }
 
@@ -36,23 +36,26 @@ pub(crate) enum MessageIds {
 }
 
 impl Sends {
-    /// What came of a send. `own` has the outcomes of its messages, which begin at the index `first` of their read.
+    /// Builds the receipt of one send. `outcomes` has the results of its messages. `skipped` covers all sends that were
+    /// appended together, and this send's messages start at index `first` in it.
     #[inline]
     pub(crate) fn receipt(
         &self,
         plan: &Plan<'_>,
-        own: &[AppendOutcome],
+        outcomes: &[AppendOutcome],
         first: usize,
         skipped: &Skipped,
     ) -> Result<Receipt, Refusal> {
-        let skip = skipped.range(first..first + own.len()).next();
+        let skip = skipped.range(first..first + outcomes.len()).next();
         if let Some((_, Skip::Refused(refusal))) = skip {
             return Err(refusal.clone());
         }
-        let mut receipt = stored(&self.identity, plan, own)
+        let mut receipt = build_receipt(&self.identity, plan, outcomes)
             .map_err(|error| append_refusal(&self.store, &self.log.config(), &error))?;
         if skip.is_some() {
-            receipt.name_first_copies(&self.identity, own, |index| skipped.get(&(first + index)));
+            receipt.use_first_copies(&self.identity, outcomes, |index| {
+                skipped.get(&(first + index))
+            });
         }
         Ok(receipt)
     }
@@ -60,7 +63,7 @@ impl Sends {
 
 /// Fails unless all messages of the send are stored.
 #[inline]
-fn stored(
+fn build_receipt(
     broker: &Identity,
     plan: &Plan<'_>,
     outcomes: &[AppendOutcome],
@@ -111,9 +114,9 @@ fn stored(
 }
 
 impl Receipt {
-    /// Answers each repeat as its first copy was answered.
+    /// Gives each duplicate the id and position of its first, stored copy.
     #[cold]
-    fn name_first_copies<'s>(
+    fn use_first_copies<'s>(
         &mut self,
         broker: &Identity,
         outcomes: &[AppendOutcome],
@@ -122,14 +125,14 @@ impl Receipt {
         let mut ids = Vec::new();
         let mut placements = Vec::new();
         let mut end = 0;
-        for (index, place) in outcomes.iter().flatten().enumerate() {
+        for (index, position) in outcomes.iter().flatten().enumerate() {
             let mut id = OffsetId {
                 host: broker.store_host,
-                physical_offset: place.physical_offset.get(),
+                physical_offset: position.physical_offset.get(),
             };
             let mut placement = Placement {
                 queue_id: self.queue_id,
-                queue_offset: place.queue_offset.get(),
+                queue_offset: position.queue_offset.get(),
                 first_key: None,
             };
             if let Some(Skip::Repeat(first)) = skip_of(index) {
@@ -139,7 +142,7 @@ impl Receipt {
             }
             ids.push(id.to_string());
             placements.push(placement.to_string());
-            end = end.max(place.end().get());
+            end = end.max(position.end().get());
         }
         if let Some(Skip::Repeat(first)) = skip_of(0) {
             self.queue_id = first.queue_id;

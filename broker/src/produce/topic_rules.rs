@@ -23,7 +23,8 @@ pub(super) fn check_queue(topic: &TopicConfig, queue_id: i32) -> Result<(), Refu
     Err(Refusal::new(response::NO_PERMISSION, why).with_kind(RefusalKind::StaleRoute))
 }
 
-/// An SDK knows only a limit for its bodies. It cannot know what the proxy adds to each.
+/// Checks the size limit for a gRPC client. Only message bodies count, because the client cannot know how much the
+/// proxy adds to each message.
 pub(super) fn check_bodies(is_batch: bool, body: &[u8], limit: usize) -> Result<(), Refusal> {
     let lengths = batch::records(body)
         .map_while(Result::ok)
@@ -39,37 +40,40 @@ pub(super) fn check_bodies(is_batch: bool, body: &[u8], limit: usize) -> Result<
 
 /// Refuses a send unless each of its messages has the type of the attribute `message.type`.
 pub(super) fn check_type(
-    wanted: &str,
+    required: &str,
     header: &SendMessageRequest<'_>,
     body: &[u8],
 ) -> Result<(), Refusal> {
     let topic = header.topic;
     // Consumers send their retries themselves, with the properties of the original.
-    let is_of_group = topic.starts_with(name::RETRY_PREFIX) || topic.starts_with(name::DLQ_PREFIX);
-    if is_of_group || ["MIXED", "UNSPECIFIED"].contains(&wanted) {
+    let is_group_topic =
+        topic.starts_with(name::RETRY_PREFIX) || topic.starts_with(name::DLQ_PREFIX);
+    if is_group_topic || ["MIXED", "UNSPECIFIED"].contains(&required) {
         return Ok(());
     }
-    let of_header = MessageType::of(Properties::new(header.properties.unwrap_or_default()));
-    let is_wrong = |found: &MessageType| found.name() != wanted;
+    let header_type = MessageType::of(Properties::new(header.properties.unwrap_or_default()));
+    let is_wrong = |found: &MessageType| found.name() != required;
     let wrong = if header.batch {
         batch::records(body)
             .map_while(Result::ok)
-            .map(|record| MessageType::of(Properties::from_bytes(record.properties)).max(of_header))
+            .map(|record| {
+                MessageType::of(Properties::from_bytes(record.properties)).max(header_type)
+            })
             .find(is_wrong)
     } else {
-        Some(of_header).filter(is_wrong)
+        Some(header_type).filter(is_wrong)
     };
     let Some(wrong) = wrong else {
         return Ok(());
     };
     let why = format!(
-        "topic {topic} takes only messages of type {wanted}, not {}: use another topic, or `mqadmin topic alter {topic} --set message.type=MIXED`",
+        "topic {topic} takes only messages of type {required}, not {}: use another topic, or `mqadmin topic alter {topic} --set message.type=MIXED`",
         wrong.name()
     );
     Err(Refusal::new(response::MESSAGE_ILLEGAL, why).with_kind(RefusalKind::WrongMessageType))
 }
 
-/// A message with the marks of several types has the last of them.
+/// In ascending precedence: a message with the properties of several types has the highest of them.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum MessageType {
     Normal,
@@ -81,9 +85,8 @@ enum MessageType {
 
 impl MessageType {
     fn of(properties: Properties<'_>) -> Self {
-        let is_at_least =
-            |value: &str, least| value.parse::<i32>().is_ok_and(|number| number >= least);
-        let marks = properties.iter().map(|(name, value)| match name {
+        let is_at_least = |value: &str, min| value.parse::<i32>().is_ok_and(|number| number >= min);
+        let types = properties.iter().map(|(name, value)| match name {
             property::TRAN_MSG if is_true(value.as_bytes()) => Self::Transaction,
             property::DELAY if is_at_least(value, 1) => Self::Delay,
             _ if WISHES.contains(&name) => Self::Delay,
@@ -91,7 +94,7 @@ impl MessageType {
             property::PRIORITY if is_at_least(value, 0) => Self::Priority,
             _ => Self::Normal,
         });
-        marks.max().unwrap_or(Self::Normal)
+        types.max().unwrap_or(Self::Normal)
     }
 
     fn name(self) -> &'static str {

@@ -1,4 +1,5 @@
-//! The quotas of a pull or receive. It reserves messages before it hands them out, and returns what it has not used.
+//! Applies the consume-rate quotas of groups and accounts to pulls and receives. A request reserves messages from each
+//! quota's token bucket (`Meter`) before delivery, and returns what it has not used.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -9,15 +10,15 @@ use tokio::time::Instant;
 use super::meter::{Exceeded, Meter, check_all};
 use super::{Key, Owner, Quotas};
 
-/// One answer has at most this part of a second's quota, so that queues and members take turns.
-const PARTS_OF_A_SECOND: i64 = 10;
-/// Held requests look again at random times within this span, which gives each the same chance. It is shorter than the time for
-/// which unused quota is saved, so none is lost.
-const SPREAD: Duration = Duration::from_millis(100);
-/// A held request notices a changed quota or a withdrawn right after this time.
-const LONGEST_PAUSE: Duration = Duration::from_millis(500);
+/// One answer gets at most the per-second limit divided by this, so that queues and consumers share the quota fairly.
+const GRANTS_PER_SECOND: i64 = 10;
+/// Throttled requests retry after a random extra delay of up to this, which gives each the same chance. It is shorter
+/// than the bucket's burst time, so no quota is wasted.
+const RETRY_JITTER: Duration = Duration::from_millis(100);
+/// Bounds the time until a throttled request notices a changed quota or a revoked right.
+const MAX_BACKOFF: Duration = Duration::from_millis(500);
 
-/// The permission to hand out messages. The meters are settled when it is dropped.
+/// A reservation for delivering up to `count` messages. Dropping it returns the unused part.
 #[derive(Debug)]
 pub(crate) struct Grant {
     meters: [Option<Arc<Meter>>; 2],
@@ -26,12 +27,12 @@ pub(crate) struct Grant {
 }
 
 impl Quotas {
-    /// Reserves from 1 to `wanted` messages. `None` if nothing limits this consumer.
+    /// Reserves from 1 to `requested` messages. `None` if no quota applies to this consumer.
     pub(crate) fn grant(
         &self,
         group: &str,
         account: Option<&str>,
-        wanted: usize,
+        requested: usize,
     ) -> Result<Option<Grant>, Exceeded> {
         let meters = [
             self.meter(Owner::Group, group, Key::ConsumeRate),
@@ -41,7 +42,7 @@ impl Quotas {
             return Ok(None);
         };
         check_all(&meters, Instant::now())?;
-        let count = wanted.min((limit / PARTS_OF_A_SECOND) as usize).max(1);
+        let count = requested.min((limit / GRANTS_PER_SECOND) as usize).max(1);
         for meter in meters.iter().flatten() {
             meter.reserve(count);
         }
@@ -54,7 +55,7 @@ impl Quotas {
 }
 
 impl Grant {
-    pub(crate) fn note_used(&self, count: usize) {
+    pub(crate) fn set_used(&self, count: usize) {
         self.used.store(count, Ordering::Relaxed);
     }
 }
@@ -68,8 +69,8 @@ impl Drop for Grant {
 }
 
 impl Exceeded {
-    /// When a held pull or receive asks again.
+    /// When a throttled pull or receive should check the quota again.
     pub(crate) fn next_try(&self) -> Instant {
-        Instant::now() + self.wait.min(LONGEST_PAUSE) + SPREAD.mul_f64(fastrand::f64())
+        Instant::now() + self.wait.min(MAX_BACKOFF) + RETRY_JITTER.mul_f64(fastrand::f64())
     }
 }

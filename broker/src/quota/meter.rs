@@ -15,9 +15,9 @@ use crate::base::{Mutex, Refusal};
 
 use super::{Key, Owner};
 
-/// Unused quota is saved up for this long. It comes on top of the limit: by 2.5 % over ten seconds.
+/// The bucket holds the tokens of this much time. A burst can so exceed the limit, by 2.5 % over ten seconds.
 const BURST: Duration = Duration::from_millis(250);
-/// The rate that operators see is that of so many whole seconds.
+/// The reported rate is the average over this many complete seconds.
 const RATE_SECONDS: usize = 5;
 
 #[derive(Debug)]
@@ -35,7 +35,7 @@ struct Bucket {
     balance: f64,
     refilled: Instant,
     used: i64,
-    /// What was used in the present second, and in those before it.
+    /// The usage in each second, the current second first.
     recent: [i64; RATE_SECONDS + 1],
     second_began: Instant,
     limited: i64,
@@ -92,7 +92,7 @@ impl Meter {
         self.bucket.lock().limit
     }
 
-    /// Another limit begins without the old debt, which might take hours to pay at a low rate.
+    /// Changing the limit clears the debt, which might take hours to pay at a low rate.
     pub(super) fn set_limit(&self, limit: i64) {
         let mut bucket = self.bucket.lock();
         if bucket.limit != limit {
@@ -109,12 +109,12 @@ impl Meter {
             .then(|| Duration::from_secs_f64(-bucket.balance / bucket.limit as f64))
     }
 
-    /// Takes an amount of which it is not known yet how much will be used.
+    /// Takes tokens in advance. `settle` later corrects the amount.
     pub(super) fn reserve(&self, amount: usize) {
         self.bucket.lock().balance -= amount as f64;
     }
 
-    /// Takes what was used, in the place of what was reserved for it.
+    /// Returns the `reserved` tokens and takes the `used` ones.
     pub(super) fn settle(&self, reserved: usize, used: usize) {
         let mut bucket = self.bucket.lock();
         bucket.add(reserved as f64 - used as f64);
@@ -164,14 +164,14 @@ pub(crate) struct Exceeded {
 }
 
 impl Exceeded {
-    /// Counts a request that is refused or held.
+    /// Counts a request that is refused or delayed.
     pub(crate) fn count_limited(&self) {
         let mut bucket = self.meter.bucket.lock();
         bucket.limited += 1;
         bucket.last_limited = Some(Instant::now());
     }
 
-    /// Counts a refusal of which the sender never learns.
+    /// Counts a refused one-way send, whose sender gets no answer.
     pub(crate) fn count_dropped(&self) {
         self.meter.bucket.lock().dropped += 1;
     }
@@ -181,7 +181,8 @@ impl Exceeded {
         self.wait.as_millis() + 1
     }
 
-    /// Stock producers would repeat a send at once after code 1, 2 or 14. After this code they do not.
+    /// The refusal has the code `FLOW_CONTROL`, because RocketMQ's producers retry at once after `SYSTEM_ERROR`,
+    /// `SYSTEM_BUSY` or `SERVICE_NOT_AVAILABLE`.
     pub(crate) fn to_refusal(&self) -> Refusal {
         let meter = &self.meter;
         let remark = format!(

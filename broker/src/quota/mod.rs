@@ -1,5 +1,6 @@
-//! Quotas of topics, groups and accounts. The limits are attributes in the tables. What was used is only in this broker's memory:
-//! `meter` counts it for one quota, `sending` applies the quotas to sends, and `consuming` to pulls and receives.
+//! Rate limits for topics, groups and accounts. The limits are stored as attributes of their owners, while usage is
+//! tracked only in this broker's memory. `meter` is the token bucket of one quota, `sending` applies quotas to sends,
+//! and `consuming` to pulls and receives.
 
 mod consuming;
 mod meter;
@@ -22,8 +23,8 @@ pub(crate) use meter::Exceeded;
 use meter::Meter;
 pub(crate) use sending::SendQuotas;
 
-/// A quota outlives its account, so the number of accounts does not limit the table.
-const MOST_ACCOUNTS: usize = 10_000;
+/// Maximum number of accounts with quotas. Needed because deleting an account does not delete its quota.
+const MAX_ACCOUNTS: usize = 10_000;
 
 /// What a quota limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -73,7 +74,8 @@ impl Quotas {
                 .with_entry(name, |item| attribute.number_in(&item.extras.attributes))?,
             Owner::Account => tables.account_quotas.limit(name, attribute.key),
         };
-        // A slave copies the tables of a master without a journal unchecked.
+        // Ignore invalid limits: a slave does not validate the tables that it copies from a master without a metadata
+        // journal.
         limit.filter(|limit| *limit > 0)
     }
 
@@ -109,8 +111,8 @@ impl Quotas {
         }
     }
 
-    /// All quotas whose owner is shown.
-    pub(crate) fn usage(&self, is_shown: impl Fn(Owner, &str) -> bool) -> Vec<QuotaUsage> {
+    /// The usage of all quotas whose owner passes `is_visible`.
+    pub(crate) fn usage(&self, is_visible: impl Fn(Owner, &str) -> bool) -> Vec<QuotaUsage> {
         let tables = self.log.tables();
         let owners = [
             (
@@ -129,7 +131,7 @@ impl Quotas {
         ];
         let mut all = Vec::new();
         for (owner, names) in owners {
-            for name in names.iter().filter(|name| is_shown(owner, name)) {
+            for name in names.iter().filter(|name| is_visible(owner, name)) {
                 let meters = Key::ALL
                     .into_iter()
                     .filter_map(|key| self.meter(owner, name, key));
@@ -141,15 +143,15 @@ impl Quotas {
 
     pub(crate) fn check_room_for(&self, account: &str) -> Result<(), Refusal> {
         let table = &self.log.tables().account_quotas;
-        if !table.has_room_for(account, MOST_ACCOUNTS) {
+        if !table.has_room_for(account, MAX_ACCOUNTS) {
             return Err(Refusal::error(format!(
-                "{MOST_ACCOUNTS} accounts have quotas, no more are allowed: remove those of deleted accounts"
+                "{MAX_ACCOUNTS} accounts have quotas, no more are allowed: remove those of deleted accounts"
             )));
         }
         Ok(())
     }
 
-    /// Changes the quotas of an account. The keys of `changes` have signs.
+    /// Changes the quotas of an account. In `changes`, `+key` sets and `-key` removes a quota.
     pub(crate) fn change_account(
         &self,
         account: &str,

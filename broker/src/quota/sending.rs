@@ -1,4 +1,5 @@
-//! The quotas of a send, and what it costs.
+//! Applies the send quotas of topics and accounts, in messages and in bytes per second. Each quota is a token bucket
+//! (`Meter`).
 
 use std::sync::Arc;
 
@@ -10,7 +11,7 @@ use tokio::time::Instant;
 use super::meter::{Exceeded, Meter, check_all};
 use super::{Key, Owner, Quotas};
 
-/// So many bytes of a message's properties are free, because clients add some by themselves.
+/// Bytes of each message's properties that are not charged, because client libraries add some properties automatically.
 const FREE_PROPERTY_BYTES: usize = 512;
 
 /// The quotas for the sends of one account to one topic.
@@ -22,17 +23,17 @@ impl Quotas {
         let topics = &self.log.tables().topics;
         let has_attributes =
             topics.with_entry(topic, |topic| topic.extras.attributes.is_some()) == Some(true);
-        // Consumers send failed messages to the topics of their group.
+        // Retry and dead-letter topics are exempt: consumers send failed messages there.
         if (!has_attributes && account.is_none()) || is_retry_or_dlq_topic(topic) {
             return None;
         }
-        let of_topic = |key| has_attributes.then(|| self.meter(Owner::Topic, topic, key))?;
-        let of_account = |key| self.meter(Owner::Account, account?, key);
+        let topic_meter = |key| has_attributes.then(|| self.meter(Owner::Topic, topic, key))?;
+        let account_meter = |key| self.meter(Owner::Account, account?, key);
         let meters = [
-            of_topic(Key::SendRate),
-            of_topic(Key::SendBytes),
-            of_account(Key::SendRate),
-            of_account(Key::SendBytes),
+            topic_meter(Key::SendRate),
+            topic_meter(Key::SendBytes),
+            account_meter(Key::SendRate),
+            account_meter(Key::SendBytes),
         ];
         meters
             .iter()
@@ -60,15 +61,15 @@ impl SendQuotas {
 }
 
 fn counted_bytes(header: &SendMessageRequest<'_>, body: &[u8]) -> usize {
-    let of_header = header.properties.map_or(0, str::len);
-    let of_message = |body: &[u8], properties: usize| {
+    let header_property_bytes = header.properties.map_or(0, str::len);
+    let message_bytes = |body: &[u8], properties: usize| {
         body.len() + properties.saturating_sub(FREE_PROPERTY_BYTES)
     };
     if !header.batch {
-        return of_message(body, of_header);
+        return message_bytes(body, header_property_bytes);
     }
     let records = batch::records(body).map_while(Result::ok);
     records
-        .map(|record| of_message(record.body, record.properties.len() + of_header))
+        .map(|record| message_bytes(record.body, record.properties.len() + header_property_bytes))
         .sum()
 }

@@ -184,7 +184,7 @@ impl PullPlan {
             pulls.stats.got(&self.stats, result.count, result.bytes);
         }
         if let Some(grant) = &self.grant {
-            grant.note_used(result.count);
+            grant.set_used(result.count);
         }
         self.record_progress(pulls, read);
         let (normal, slow) = self.suggested_brokers;

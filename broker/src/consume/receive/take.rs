@@ -93,7 +93,7 @@ impl GroupWorker {
         };
         if !batch.records.is_empty() {
             if let Some(grant) = grant {
-                grant.note_used(batch.records.len());
+                grant.set_used(batch.records.len());
             }
             return Ok(TakeOutcome::Messages(batch));
         }

@@ -164,7 +164,7 @@ pub(super) fn recycle_list<A, B>(mut list: Vec<A>) -> Vec<B> {
 
 /// If the send begins a request-reply call, records the connection on which its producer waits for the reply.
 fn register_requester(broker: &Broker, plan: &Plan<'_>, connection: &Connection) {
-    if plan.asks
+    if plan.expects_reply
         && let Some(client) = Properties::new(plan.header.properties.unwrap_or_default())
             .get(property::REPLY_TO_CLIENT)
     {
