@@ -1,4 +1,5 @@
-//! The check of each request before its handler, by the table in `minimq_common::acl`.
+//! Authenticates and authorises each request before its handler runs. A table in `minimq_common::acl` lists the rights
+//! that each request code needs.
 
 use std::net::IpAddr;
 
@@ -21,12 +22,13 @@ use crate::services::Broker;
 
 use super::messages;
 
-/// Reads a send of the usual form, if it may be handled. Every other frame goes through `check`, which tells why it is refused.
+/// The fast path for sends: parses and authorises a frame in the common send format. After `None`, the frame takes the
+/// general path through `check`, which reports the reason of any refusal.
 pub fn allowed_send(control: &AccessControl, peer: IpAddr, frame: &Bytes) -> Option<UsualSend> {
     allowed_send_from(control, peer.into(), frame)
 }
 
-/// As [`allowed_send`], also for the client of a gateway.
+/// Like [`allowed_send`], but `source` may also be a client behind a gateway.
 pub(crate) fn allowed_send_from(
     control: &AccessControl,
     source: Source,
@@ -54,7 +56,7 @@ pub(crate) fn allowed_send_from(
     Some(send)
 }
 
-/// The rights of a request's sender, if the request may be handled.
+/// Authorises a request, and returns its sender's rights for the handler's further checks.
 pub(crate) fn check(broker: &Broker, source: Source, command: &Command) -> Result<Rights, Refusal> {
     let Some(control) = &broker.access else {
         return Ok(Rights::UNLIMITED);
@@ -69,16 +71,16 @@ pub(crate) fn check(broker: &Broker, source: Source, command: &Command) -> Resul
     if let Some((client, request)) = of_client(control, source, command) {
         return check(broker, client, &request);
     }
-    // A proxy has no account, so its probes would fill the audit log.
+    // Answer a proxy's probe before authentication. A proxy has no account, so its probes would fill the audit log.
     if code == request::DESCRIBE_FOR_SDK && command.ext.contains(PROBE_FIELD) {
         return Err(not_supported(code));
     }
-    // The handler of sends asks for no further right, so they are spared the allocation of `Rights`.
+    // The send handler checks no further rights, so sends get `Rights::UNLIMITED`, which needs no allocation.
     let is_send = matches!(
         code,
         request::SEND_MESSAGE | request::SEND_MESSAGE_V2 | request::SEND_BATCH_MESSAGE
     );
-    let named = || rights_in_fields(code, |name| command.ext.get(name));
+    let required_rights = || rights_in_fields(code, |name| command.ext.get(name));
     let caller = if command.ext.contains(SDK_PEER) {
         let sdk: SdkCaller<'_> = command.header().unwrap_or_default();
         let caller = control.identify_sdk(code, &sdk, source.peer)?;
@@ -90,7 +92,7 @@ pub(crate) fn check(broker: &Broker, source: Source, command: &Command) -> Resul
     } else {
         if is_send
             && control
-                .authorize_via(&checked, source.gateway_client, named())
+                .authorize_via(&checked, source.gateway_client, required_rights())
                 .is_ok()
         {
             return Ok(Rights::UNLIMITED);
@@ -98,19 +100,19 @@ pub(crate) fn check(broker: &Broker, source: Source, command: &Command) -> Resul
         control.identify_via(&checked, source.gateway_client)?
     };
     if is_send {
-        control.require(&caller, named())?;
+        control.require(&caller, required_rights())?;
         return Ok(Rights::UNLIMITED);
     }
     let rights = Rights::of(control, caller);
-    let asks = match requirements_of(code) {
-        Some(asks) => asks,
+    let requirements = match requirements_of(code) {
+        Some(requirements) => requirements,
         None if rights.is_admin() => &[],
         // Clients probe for codes, and expect this answer.
         None => return Err(not_supported(code)),
     };
     rights.require_named(command)?;
-    for ask in asks {
-        if let Requirement::Message(level) = *ask {
+    for requirement in requirements {
+        if let Requirement::Message(level) = *requirement {
             messages::require(broker, &rights, level, command)?;
         }
     }

@@ -1,5 +1,6 @@
-//! The rights on the messages that a request names by offset, id or handle. They are checked before the request is dispatched,
-//! because a former master passes it on with its own signature.
+//! Authorises requests that refer to messages by log offset, id or receipt handle, by looking up the messages' real
+//! topics. This happens before the handler runs, because a former master forwards requests to the new master under its
+//! own signature.
 
 use std::time::Duration;
 
@@ -23,7 +24,8 @@ use crate::services::Broker;
 /// How long a request waits until a message that was just sent is in its queue.
 const DISPATCH_WAIT: Duration = Duration::from_secs(1);
 
-/// Other requests find their messages themselves, and their handlers check each.
+/// Requires `level` on the messages that `command` refers to. Request codes that are not listed here pass: their
+/// handlers check each message that they find.
 pub(super) fn require(
     broker: &Broker,
     rights: &Rights,
@@ -48,7 +50,8 @@ pub(super) fn require(
         request::CONSUMER_SEND_MSG_BACK => {
             let header: ConsumerSendMsgBackRequest<'_> = command.header()?;
             let message = read(broker, command, header.offset)?;
-            // No consumer has got a message that still waits in an internal topic.
+            // Also require the right on the topic in which the record is stored: a delayed or half message that is
+            // still in a system topic cannot have been consumed.
             rights.require([level.on_topic(message.topic())])?;
             message
         }
@@ -60,7 +63,7 @@ pub(super) fn require(
             ) {
                 return Ok(());
             }
-            wait_for_copy(broker, header.commit_log_offset);
+            wait_for_replication(broker, header.commit_log_offset);
             broker.transactions.half_of(&header)?
         }
         request::ACK_MESSAGE | request::CHANGE_MESSAGE_INVISIBLETIME => {
@@ -83,7 +86,8 @@ pub(super) fn require(
     Ok(())
 }
 
-/// The handler refuses a batch that is damaged or too long.
+/// Checks the handles of a batch acknowledgement. A malformed or oversized batch is left to the handler, which refuses
+/// it.
 fn require_batch(broker: &Broker, rights: &Rights, command: &Command) -> Result<(), Refusal> {
     let mut left = MAX_ACKS_PER_REQUEST;
     for ack in BatchAckRequest::from_json(&command.body)
@@ -106,42 +110,47 @@ fn require_batch(broker: &Broker, rights: &Rights, command: &Command) -> Result<
     Ok(())
 }
 
-fn missing(at: i64, why: &str) -> Refusal {
-    Refusal::error(format!("can not find message by the offset, {at}{why}"))
+fn missing(log_offset: i64, why: &str) -> Refusal {
+    Refusal::error(format!(
+        "can not find message by the offset, {log_offset}{why}"
+    ))
 }
 
-/// A missing message is refused here: by the time that the handler looks, another account's message may have that offset.
-fn read(broker: &Broker, command: &Command, at: i64) -> Result<MessageView, Refusal> {
-    wait_for_copy(broker, at);
+/// Reads the message at `log_offset`. A missing message must be refused here: by the time the handler runs, another
+/// account's message may have that offset.
+fn read(broker: &Broker, command: &Command, log_offset: i64) -> Result<MessageView, Refusal> {
+    wait_for_replication(broker, log_offset);
     let likely_topic = command.ext.get("originTopic").or(command.ext.get("topic"));
     may_block(|| {
         broker
             .archive_reads
-            .message_at(&broker.store, at, likely_topic)
+            .message_at(&broker.store, log_offset, likely_topic)
     })
-    .map_err(|error| missing(at, &format!(": {error}")))?
-    .ok_or_else(|| missing(at, ""))
+    .map_err(|error| missing(log_offset, &format!(": {error}")))?
+    .ok_or_else(|| missing(log_offset, ""))
 }
 
-/// A former master may have passed the send on, and has yet to copy the message from its successor.
-fn wait_for_copy(broker: &Broker, at: i64) {
+/// Waits briefly for the record on a broker that forwards sends, since it may not have replicated the message from the
+/// master yet.
+fn wait_for_replication(broker: &Broker, log_offset: i64) {
     if broker.forwarding.open_since().is_some()
         || broker.config.get().is_slave() && broker.role.uses_elections()
     {
-        wait_for_dispatch(broker, at);
+        wait_for_dispatch(broker, log_offset);
     }
 }
 
-fn wait_for_dispatch(broker: &Broker, at: i64) {
+fn wait_for_dispatch(broker: &Broker, log_offset: i64) {
     let dispatcher = broker.store.dispatcher();
-    let end = PhysicalOffset(at.saturating_add(1));
+    let end = PhysicalOffset(log_offset.saturating_add(1));
     if dispatcher.position() < end {
         may_block(|| dispatcher.wait_for(end, DISPATCH_WAIT));
     }
 }
 
-/// A producer can put what looks like a record into a body. It could name the producer's own topic, and reach into the records behind
-/// it or have the queue offset of another's transaction. Only a queue entry shows that the broker has written it.
+/// Whether a consume queue entry points to this record, which proves that the broker wrote it. A producer can embed a
+/// forged record in a message body. The forgery could name the producer's own topic, yet extend over the following
+/// records or carry the queue offset of someone else's transaction.
 fn is_in_its_queue(broker: &Broker, message: &MessageView) -> Result<bool, Refusal> {
     let at = message.physical_offset();
     let topic = message.topic();

@@ -1,5 +1,6 @@
-//! Access control in front of all requests (`PlainPermissionManager` of RocketMQ 4.9.8), if `aclEnable` is set; the
-//! rules themselves are in `minimq_common::acl`. And the requests that change them: 50 to 53.
+//! Sets up the broker's access control: accounts and IP white lists with `aclEnable` (`PlainPermissionManager` of
+//! RocketMQ 4.9.8), and users and policies with `authenticationEnabled`. `gate` and `messages` check each request, and
+//! `requests` has the admin requests for accounts. The rules themselves are in `minimq_common::acl`.
 
 mod gate;
 mod messages;
@@ -22,7 +23,7 @@ pub(crate) use gate::{check, not_supported};
 pub(crate) use requests::{delete_account, info, update_account, update_white_list};
 
 /// Interval between checks for changed files. A withdrawn right has to take effect within 2 s.
-const WATCH: Duration = Duration::from_millis(500);
+const RELOAD_INTERVAL: Duration = Duration::from_millis(500);
 /// Folder for further files, next to the main file.
 const FOLDER: &str = "acl";
 
@@ -37,7 +38,7 @@ pub(crate) fn open(
     add_users(config, true)?;
     let users = config.user_settings().map_err(AclFileError::Wrong)?;
     if !config.broker.acl_enable && users.is_none() {
-        if let Some(warning) = warning_without(config) {
+        if let Some(warning) = open_access_warning(config) {
             tracing::warn!("{warning}");
         }
         return Ok(None);
@@ -57,7 +58,7 @@ pub(crate) fn open(
 /// Whether [`open`] would succeed. Writes nothing.
 ///
 /// # Errors
-/// As there.
+/// The first error in any file.
 pub(crate) fn check_files(config: &BrokerConfig) -> Result<(), AclFileError> {
     add_users(config, false)?;
     let users = config.user_settings().map_err(AclFileError::Wrong)?;
@@ -70,7 +71,8 @@ pub(crate) fn check_files(config: &BrokerConfig) -> Result<(), AclFileError> {
     .map(drop)
 }
 
-/// Adds the users that the keys ask for, and warns of users and policies that do not count.
+/// Creates the users that the configuration asks for, or only validates them unless `writes`. Warns about users and
+/// policies that have no effect.
 fn add_users(config: &BrokerConfig, writes: bool) -> Result<(), AclFileError> {
     let keys = &config.users;
     let file = config.users_file();
@@ -87,11 +89,11 @@ fn add_users(config: &BrokerConfig, writes: bool) -> Result<(), AclFileError> {
             "authorizationEnabled=false: policies do not count, and every user may send, consume and administer"
         );
     }
-    let of_rocketmq = file.with_file_name("users");
-    if of_rocketmq.is_dir() && !file.exists() {
+    let rocketmq_users = file.with_file_name("users");
+    if rocketmq_users.is_dir() && !file.exists() {
         tracing::warn!(
             "{} holds users of RocketMQ, which are not read: see `mqadmin copyUser` and `copyAcl`",
-            of_rocketmq.display()
+            rocketmq_users.display()
         );
     }
     if adds && !config.has_lost_users() {
@@ -116,9 +118,9 @@ fn settings(config: &BrokerConfig) -> AclSettings {
 }
 
 /// The warning at a start without access control. There is none while only this machine can reach the port.
-fn warning_without(config: &BrokerConfig) -> Option<&'static str> {
-    let beyond = config.bind_ip().is_ok_and(|ip| !ip.is_loopback());
-    beyond.then_some(
+fn open_access_warning(config: &BrokerConfig) -> Option<&'static str> {
+    let is_exposed = config.bind_ip().is_ok_and(|ip| !ip.is_loopback());
+    is_exposed.then_some(
         "access control is off (aclEnable=false) and the ports for clients and slaves are open beyond this machine: whoever reaches them may do everything",
     )
 }
@@ -126,7 +128,9 @@ fn warning_without(config: &BrokerConfig) -> Option<&'static str> {
 /// Applies changes of the files until the broker stops.
 pub(crate) async fn watch_access(broker: Arc<Broker>) {
     if let Some(control) = broker.access.clone() {
-        control.watch(WATCH, broker.stopping.clone()).await;
+        control
+            .watch(RELOAD_INTERVAL, broker.stopping.clone())
+            .await;
     }
 }
 
@@ -139,10 +143,10 @@ mod tests {
         let mut config = BrokerConfig::default();
         assert!(!config.broker.acl_enable);
         config.bind_address = "0.0.0.0".into();
-        assert!(warning_without(&config).is_some_and(|line| line.contains("aclEnable")));
+        assert!(open_access_warning(&config).is_some_and(|line| line.contains("aclEnable")));
         for local in ["127.0.0.1", "::1"] {
             config.bind_address = local.into();
-            assert_eq!(warning_without(&config), None, "{local}");
+            assert_eq!(open_access_warning(&config), None, "{local}");
         }
     }
 }

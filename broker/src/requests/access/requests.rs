@@ -36,14 +36,14 @@ fn items(list: &str) -> Vec<String> {
 pub(crate) fn update_account(broker: &Arc<Broker>, request: &Command) -> Handled {
     let code = response::UPDATE_AND_CREATE_ACL_CONFIG_FAILED;
     let header: CreateAccessConfigRequest<'_> = request.header()?;
-    let own = |text: Option<&str>| text.map(str::to_owned);
+    let owned = |text: Option<&str>| text.map(str::to_owned);
     let update = AccountUpdate {
         access_key: header.access_key.to_owned(),
         secret_key: header.secret_key.map(|secret| Secret(secret.to_owned())),
-        white_remote_address: own(header.white_remote_address),
+        white_remote_address: owned(header.white_remote_address),
         admin: header.admin,
-        default_topic_perm: own(header.default_topic_perm),
-        default_group_perm: own(header.default_group_perm),
+        default_topic_perm: owned(header.default_topic_perm),
+        default_group_perm: owned(header.default_group_perm),
         topic_perms: header.topic_perms.map(items),
         group_perms: header.group_perms.map(items),
     };

@@ -1,5 +1,5 @@
-//! Codes 31041 to 31043, by which `mqadmin backup` copies the log and the users. The log holds the messages, and with the journal
-//! all tables.
+//! Handlers with which `mqadmin backup` copies the commit log and the users (codes 31041 to 31043). The log contains
+//! the messages and also the journal: snapshots and changes of topics, groups and offsets.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -17,11 +17,11 @@ use crate::services::Broker;
 use super::super::context::{Handled, success};
 
 /// How long a backup waits until the end of the log is confirmed.
-const CONFIRMED: Duration = Duration::from_secs(2);
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Code 31041.
+/// Starts a backup (code 31041). Returns the log range to copy and a compressed list of the queues.
 pub(crate) fn begin(broker: &Arc<Broker>, request: &Command) -> Handled {
-    // The backup would claim to be of this moment.
+    // Refuse on a lagging slave: the backup would carry the current time but lack recent data.
     if let Some(behind) = broker.replication.lag_problem() {
         return Err(Refusal::error(format!(
             "{behind}. Try again later, or back up the master"
@@ -33,7 +33,8 @@ pub(crate) fn begin(broker: &Arc<Broker>, request: &Command) -> Handled {
         broker.log.writer()?.ensure_initial_snapshot()?;
     }
     let log = broker.store.log();
-    // In this order, the range has the newest snapshot even if retention or the journal goes on meanwhile.
+    // Read in this order, so that the range contains the newest snapshot even if files are deleted or a snapshot is
+    // written meanwhile.
     let first = log.min_offset().get().max(0);
     let has_snapshot = broker.log.journal.has_snapshot();
     let end = log.max_offset();
@@ -42,9 +43,10 @@ pub(crate) fn begin(broker: &Arc<Broker>, request: &Command) -> Handled {
             "the log of this slave lacks the topics and groups. Its master is one of RocketMQ, or has changed nothing yet: back up a master of mini-MQ",
         ));
     }
-    // What is not confirmed may be gone after a failover, and the next run could then not continue the backup. But a slave without
-    // its master never hears of the last confirmation, and its end may have been acknowledged. So the end counts in any case.
-    broker.store.dispatcher().wait_for(end, CONFIRMED);
+    // Prefer a confirmed end: a failover may truncate unconfirmed records, and the next incremental backup could then
+    // not continue. But use the end even after a timeout. A slave that has lost its master never receives the last
+    // confirmation, although producers may have been acknowledged.
+    broker.store.dispatcher().wait_for(end, CONFIRM_TIMEOUT);
     let queue_list =
         CompressionType::Zlib.compress(backup::catalogue(&broker.store, first).as_bytes(), 3);
     let header = BeginBackupResponse {
@@ -59,7 +61,8 @@ pub(crate) fn begin(broker: &Arc<Broker>, request: &Command) -> Handled {
         .with_body(queue_list.map_err(|error| Refusal::error(error.to_string()))?))
 }
 
-/// Code 31042.
+/// Returns a range of the commit log (code 31042). With `BACKED_UP_FIELD`, only records that a backup has succeeded.
+/// With `DAMAGED_FIELD`, also scans the range for corruption.
 pub(crate) fn read_log(broker: &Arc<Broker>, request: &Command) -> Handled {
     let ReadLogRequest { offset, length } = request.header()?;
     if offset < 0 || !(1..=LONGEST_LOG_READ).contains(&length) {
@@ -89,13 +92,13 @@ pub(crate) fn read_log(broker: &Arc<Broker>, request: &Command) -> Handled {
     }
 }
 
-/// Code 31043.
+/// Returns all users as JSON (code 31043).
 pub(crate) fn users(broker: &Arc<Broker>, request: &Command) -> Handled {
     let control = broker
         .access
         .as_deref()
         .ok_or_else(UserError::switched_off)?;
-    // A white list, or authentication without authorization, lets others get this far.
+    // Non-admins can reach this handler through an IP white list, or if authorization is disabled.
     if !control.is_signed_by_admin(request) {
         return Err(UserError::from("only a Super user may back up users".to_owned()).into());
     }

@@ -1,4 +1,5 @@
-//! Clean-ups on request: codes 306, 316, 329.
+//! Admin requests that free disk space: they delete expired consume queues, the queues of unknown topics, and expired
+//! commit log files.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use crate::state::Change;
 
 use super::super::context::{Handled, may_leave_to_master, success};
 
-/// Code 306: deletes the files of queues whose messages are all deleted. Their offsets go on.
+/// Code 306: deletes the files of queues whose messages have all expired. The queues' offsets are not reset.
 pub(crate) fn expired_queues(broker: &Arc<Broker>, request: &Command) -> Handled {
     let deleted = broker
         .store
@@ -25,7 +26,7 @@ pub(crate) fn expired_queues(broker: &Arc<Broker>, request: &Command) -> Handled
     Ok(success(request))
 }
 
-/// Code 316: queues of topics that are not in the table.
+/// Code 316: deletes the queues of topics that are not in the topic table.
 pub(crate) fn unused_topics(broker: &Arc<Broker>, request: &Command) -> Handled {
     let deleted = if !broker.config.get().is_slave() {
         delete_unused_topics(broker)?
@@ -33,7 +34,8 @@ pub(crate) fn unused_topics(broker: &Arc<Broker>, request: &Command) -> Handled 
         if !may_leave_to_master(broker) {
             broker.log.refuse_on_slave()?;
         }
-        // Its table may lag behind its log.
+        // This slave gets its topics from the metadata journal, and its topic table may lag behind its log. So it must
+        // not decide what is unused.
         return Ok(
             success(request).with_remark("a slave deletes the queues that its master deletes")
         );
@@ -47,7 +49,8 @@ pub(crate) fn unused_topics(broker: &Arc<Broker>, request: &Command) -> Handled 
     Ok(success(request))
 }
 
-/// Goes through the journal, so that no topic is created meanwhile and all members number a later one alike.
+/// Deletes through the replicated metadata journal. So no topic is created meanwhile, and master and slaves agree on
+/// the offsets if a topic is recreated later.
 fn delete_unused_topics(broker: &Broker) -> Result<Vec<Box<str>>, Refusal> {
     let mut writer = broker.log.writer()?;
     let unused = internal::unused_topics(&broker.store, |topic| broker.topics.contains(topic));

@@ -1,4 +1,5 @@
-//! Settings: all of them (26), and changes while the broker runs (`AdminBrokerProcessor` of RocketMQ 4.9.8).
+//! Admin requests that read the broker's configuration and change it at run time (`AdminBrokerProcessor` of RocketMQ
+//! 4.9.8).
 //!
 //! Different from 4.9.8: only keys that take effect at once may be changed, unknown keys and wrong values are
 //! refused by name, and the file keeps its comments and its order.
@@ -22,7 +23,7 @@ use crate::state::Change;
 
 use super::super::context::{Admitted, Handled, PendingResponse, success};
 
-/// Code 26.
+/// Returns the configuration as a properties file (code 26). With `ORIGINS_FIELD`, returns where the values come from.
 pub(crate) fn get(broker: &Arc<Broker>, request: &Command) -> Handled {
     if request.ext.contains(ORIGINS_FIELD) {
         let origins = broker.catalog.keys.origins();
@@ -38,14 +39,14 @@ pub(crate) fn get(broker: &Arc<Broker>, request: &Command) -> Handled {
     let version = String::from_utf8_lossy(&version.to_wire()).into_owned();
     let header = GetBrokerConfigResponse { version: &version };
     let mut settings = broker.config.export();
-    for (key, value) in found_out(broker) {
+    for (key, value) in derived_keys(broker) {
         append_pair(&mut settings, key, &value);
     }
     Ok(success(request).with_header(&header).with_body(settings))
 }
 
 /// Keys that follow from others or from the machine, with the values in use, as a broker of 4.9.8 lists them.
-fn found_out(broker: &Broker) -> Vec<(&'static str, String)> {
+fn derived_keys(broker: &Broker) -> Vec<(&'static str, String)> {
     let keys = &broker.config.get().broker;
     let host = |address: &str| {
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
@@ -59,7 +60,7 @@ fn found_out(broker: &Broker) -> Vec<(&'static str, String)> {
     if keys.broker_ip2.is_none() {
         found.push(("brokerIP2", host(&broker.identity.ha_address)));
     }
-    // The key is listed already, with a value that has no effect: the later line counts.
+    // The export already has `haListenPort`, with an ignored value. This later line overrides it.
     let port = broker.identity.ha_address.rsplit(':').next();
     found.push(("haListenPort", port.unwrap_or_default().to_owned()));
     if keys.rocketmq_home.is_none() {
@@ -68,7 +69,8 @@ fn found_out(broker: &Broker) -> Vec<(&'static str, String)> {
     found
 }
 
-/// Code 25.
+/// Changes keys of this broker (code 25). With `CLUSTER_FIELD`, changes one key for all brokers, through the cluster's
+/// catalog.
 pub(crate) fn update(
     broker: &Arc<Broker>,
     request: &Command,
@@ -77,9 +79,9 @@ pub(crate) fn update(
     if request.body.is_empty() {
         return Ok(success(request).into());
     }
-    let wanted = PropertiesFile::parse(&request.body)
+    let requested = PropertiesFile::parse(&request.body)
         .map_err(|error| Refusal::error(format!("string2Properties error: {error}")))?;
-    if let Some(entry) = wanted
+    if let Some(entry) = requested
         .entries()
         .find(|entry| broker.config.get().is_black_listed(entry.key.trim()))
     {
@@ -93,17 +95,17 @@ pub(crate) fn update(
         ));
     }
     match request.ext.contains(CLUSTER_FIELD) {
-        true => update_cluster(broker, Admitted::of(request, rights), &wanted),
-        false => update_locally(broker, request, &wanted),
+        true => update_cluster(broker, Admitted::of(request, rights), &requested),
+        false => update_locally(broker, request, &requested),
     }
 }
 
 fn update_cluster(
     broker: &Arc<Broker>,
     sender: Admitted,
-    wanted: &PropertiesFile,
+    requested: &PropertiesFile,
 ) -> Result<PendingResponse, Refusal> {
-    let [entry] = &Vec::from_iter(wanted.entries())[..] else {
+    let [entry] = &Vec::from_iter(requested.entries())[..] else {
         return Err(Refusal::error(format!(
             "a request with {CLUSTER_FIELD} must have exactly one key"
         )));
@@ -123,24 +125,24 @@ fn update_cluster(
 fn update_locally(
     broker: &Broker,
     request: &Command,
-    wanted: &PropertiesFile,
+    requested: &PropertiesFile,
 ) -> Result<PendingResponse, Refusal> {
-    check_changes(broker, wanted).map_err(Refusal::error)?;
-    let shortenings = broker.metadata.reductions_by_settings(wanted);
+    check_changes(broker, requested).map_err(Refusal::error)?;
+    let reductions = broker.metadata.reductions_by_settings(requested);
     // Name servers take topics only from a master, and only with a new version.
     let sets_permission = !broker.config.get().is_slave()
-        && wanted
+        && requested
             .entries()
             .any(|entry| entry.key.trim() == "brokerPermission");
     if sets_permission {
-        // This record changes nothing, and shows that the journal can take the one with the new version.
+        // Write a no-op record first, to fail early if the journal could not take the new version below.
         let mut writer = broker.log.journal.writer()?;
         writer.write([Change::TopicsVersion(broker.topics.version())])?;
     }
-    let update = || broker.catalog.keys.alter_locally(wanted);
-    let (update, listed_times) = broker
+    let update = || broker.catalog.keys.alter_locally(requested);
+    let (update, archive_change) = broker
         .metadata
-        .update_with_reductions(&shortenings, update)?;
+        .update_with_reductions(&reductions, update)?;
     for (key, origin) in &update.overridden_at_start {
         tracing::warn!(key, "at the next start {origin} will override this change");
     }
@@ -149,7 +151,7 @@ fn update_locally(
             "routes name the new listenPort at once, but the broker keeps the port of its start until it is restarted"
         );
     }
-    if wanted
+    if requested
         .entries()
         .any(|entry| entry.key.trim() == "fileReservedTime")
     {
@@ -175,19 +177,20 @@ fn update_locally(
             ..refusal
         })?;
     }
-    Ok(PendingResponse::after(listed_times, success(request))
+    Ok(PendingResponse::after(archive_change, success(request))
         .and_registered(update.changed("remotingAccessAddr")))
 }
 
-/// Refuses changes that do not go with the other keys. The update itself checks each value alone.
-fn check_changes(broker: &Broker, wanted: &PropertiesFile) -> Result<(), String> {
+/// Refuses changes that conflict with other keys. The update itself validates each value in isolation.
+fn check_changes(broker: &Broker, requested: &PropertiesFile) -> Result<(), String> {
     let before = broker.config.to_arc();
     let mut after = BrokerConfig::clone(&before);
-    // A start checks the broker's own keys before it knows the cluster's.
-    let mut own = broker.config.with_overlay(&[]);
-    for entry in wanted.entries() {
+    // The local keys must also be valid without the cluster-wide keys, because startup checks them before it knows
+    // those.
+    let mut local = broker.config.with_overlay(&[]);
+    for entry in requested.entries() {
         let _ = after.set(entry.key, entry.value, Reading::RunTime);
-        let _ = own.set(entry.key, entry.value, Reading::RunTime);
+        let _ = local.set(entry.key, entry.value, Reading::RunTime);
     }
     let host = &after.broker.broker_ip1;
     let port = after.server.listen_port;
@@ -211,7 +214,7 @@ fn check_changes(broker: &Broker, wanted: &PropertiesFile) -> Result<(), String>
         }
     }
     broker.metadata.check_retention_keys(&after)?;
-    own.check_archive_keys().map_err(|why| format!("this change depends on a key of the cluster, so make it with `mqadmin cluster alter`. By the broker's own keys, {why}"))?;
+    local.check_archive_keys().map_err(|why| format!("this change depends on a key of the cluster, so make it with `mqadmin cluster alter`. By the broker's own keys, {why}"))?;
     after.check_access_address()?;
     after.check_replica_keys()
 }

@@ -1,4 +1,5 @@
-//! How far groups and queues are: codes 202, 208, 308, 317 (`AdminBrokerProcessor` of RocketMQ 4.9.8).
+//! Admin requests for the offsets of queues and the progress of consumer groups (`AdminBrokerProcessor` of RocketMQ
+//! 4.9.8).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -35,7 +36,7 @@ pub(super) fn store_time(broker: &Broker, topic: &str, queue_id: i32, offset: i6
     .flatten()
 }
 
-/// A group's place in the first `queues` queues of a topic.
+/// Adds to `table` a group's progress in the first `queues` queues of a topic.
 fn add_progress(
     broker: &Broker,
     group: &str,
@@ -45,7 +46,7 @@ fn add_progress(
 ) {
     let counts_losses = !was_dropped(broker, group, topic);
     for queue_id in 0..queues {
-        // What no longer shows as lag has to show as lost at once.
+        // Messages deleted before they were consumed drop out of the lag, so count them as lost now.
         if counts_losses {
             broker
                 .positions
@@ -69,13 +70,13 @@ fn add_progress(
     }
 }
 
-/// Code 208.
+/// Returns a group's offsets in each queue, its rate and its lost messages (code 208).
 pub(crate) fn consume_stats(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
     let header: GetConsumeStatsRequest<'_> = request.header()?;
     let group = header.consumer_group;
-    let one = header.topic.filter(|topic| !topic.trim().is_empty());
-    let some = header.topic_list.filter(|list| !list.trim().is_empty());
-    let topics = match (one, some) {
+    let single_topic = header.topic.filter(|topic| !topic.trim().is_empty());
+    let topic_list = header.topic_list.filter(|list| !list.trim().is_empty());
+    let topics = match (single_topic, topic_list) {
         (Some(topic), _) => vec![topic.to_owned()],
         (None, Some(list)) => list.split(';').map(str::to_owned).collect(),
         (None, None) => topics_of(broker, group).into_iter().collect::<Vec<_>>(),
@@ -104,12 +105,12 @@ pub(crate) fn consume_stats(broker: &Arc<Broker>, request: &Command, rights: &Ri
             .positions
             .next_pull_offset(group, &queue.topic, queue.queue_id, consumed)
     };
-    let progress = offsets.into_iter().map(|(queue, of)| {
+    let progress = offsets.into_iter().map(|(queue, entry)| {
         let progress = QueueProgress {
-            broker_offset: of.broker_offset,
-            consumer_offset: of.consumer_offset,
-            last_timestamp: of.last_timestamp,
-            pull_offset: pulled(&queue, of.consumer_offset),
+            broker_offset: entry.broker_offset,
+            consumer_offset: entry.consumer_offset,
+            last_timestamp: entry.last_timestamp,
+            pull_offset: pulled(&queue, entry.consumer_offset),
         };
         (queue, progress)
     });
@@ -123,7 +124,7 @@ pub(crate) fn consume_stats(broker: &Arc<Broker>, request: &Command, rights: &Ri
     Ok(answer)
 }
 
-/// Code 317.
+/// Returns the progress of all groups that the caller may see (code 317).
 pub(crate) fn stats_of_all_groups(
     broker: &Arc<Broker>,
     request: &Command,
@@ -146,13 +147,14 @@ pub(crate) fn stats_of_all_groups(
             let Some(settings) = broker.topics.get(&topic) else {
                 continue;
             };
-            let other = has_unsubscribed(broker, &group, &topic);
-            if (header.is_order && !settings.order) || other || !rights.sees_topic(&topic) {
+            let is_unsubscribed = has_unsubscribed(broker, &group, &topic);
+            if (header.is_order && !settings.order) || is_unsubscribed || !rights.sees_topic(&topic)
+            {
                 continue;
             }
             let mut table = BTreeMap::new();
             add_progress(broker, &group, &topic, queues_in_use(&settings), &mut table);
-            // A group may have committed any number.
+            // Saturating, because a group can commit an arbitrary offset.
             body.total_diff = table
                 .values()
                 .map(|progress| {
@@ -172,7 +174,7 @@ pub(crate) fn stats_of_all_groups(
     Ok(success(request).with_body(body.to_wire()))
 }
 
-/// Code 202.
+/// Returns the offset range and last store time of each queue of a topic (code 202).
 pub(crate) fn topic_stats(broker: &Arc<Broker>, request: &Command) -> Handled {
     let header: GetTopicStatsInfoRequest<'_> = request.header()?;
     let topic = header.topic;
@@ -218,7 +220,7 @@ pub(crate) fn correction_offsets(
         .split(',')
         .map(str::trim)
         .collect();
-    let mut least: BTreeMap<i32, i64> = BTreeMap::new();
+    let mut lowest: BTreeMap<i32, i64> = BTreeMap::new();
     for group in broker.offsets.groups_of(topic) {
         if left_out.contains(&group.as_str()) || !rights.sees_group(&group) {
             continue;
@@ -226,24 +228,27 @@ pub(crate) fn correction_offsets(
         for (queue_id, offset) in broker.offsets.queues(&group, topic) {
             let min = broker.store.reader().min_offset(topic, queue_id).get();
             if offset >= min {
-                let known = least.entry(queue_id).or_insert(offset);
+                let known = lowest.entry(queue_id).or_insert(offset);
                 *known = offset.min(*known);
             }
         }
     }
     let compared = broker.offsets.queues(header.compare_group, topic);
-    for (queue_id, offset) in &mut least {
-        if compared.get(queue_id).is_some_and(|own| *offset > *own) {
+    for (queue_id, offset) in &mut lowest {
+        if compared
+            .get(queue_id)
+            .is_some_and(|compared_offset| *offset > *compared_offset)
+        {
             *offset = i64::MAX;
         }
     }
     let body = QueryCorrectionOffsetBody {
-        correction_offsets: least,
+        correction_offsets: lowest,
     };
     Ok(success(request).with_body(body.to_wire()))
 }
 
-/// Messages wait in the queues that are only read, and in those that are only written.
+/// The number of queues that can hold messages, including read-only and write-only queues.
 pub(super) fn queues_in_use(topic: &TopicConfig) -> i32 {
     topic
         .read_queue_nums

@@ -1,4 +1,5 @@
-//! The lag of groups as a count and as a time: code 31140.
+//! The admin request for consumer lag (code 31140). For each group and topic that the caller may see, it reports the
+//! number of unconsumed messages and the age of the oldest.
 
 use std::sync::Arc;
 

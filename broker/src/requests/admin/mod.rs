@@ -1,13 +1,13 @@
-//! Administration (`AdminBrokerProcessor` of RocketMQ 4.9.8): settings, progress of groups, statistics, clean-ups, whole
-//! tables for slaves, calls passed on to clients. Requests about topics, groups, offsets and the like are in the files
-//! of these names beside this folder.
+//! Handlers of admin requests (`AdminBrokerProcessor` of RocketMQ 4.9.8): configuration, consumer progress, statistics,
+//! clean-ups, backups, table dumps for slaves, and requests relayed to clients. Requests that change topics, groups or
+//! offsets have their own files in the parent module.
 
 pub(crate) mod backup;
 mod cleaning;
 mod config;
 mod consumption;
+mod diagnostics;
 mod lags;
-mod own;
 mod relay;
 mod runtime;
 mod tables;
@@ -17,8 +17,8 @@ mod usage;
 pub(crate) use cleaning::{expired_log, expired_queues, unused_topics};
 pub(crate) use config::{get as get_config, update as update_config};
 pub(crate) use consumption::{consume_stats, correction_offsets, stats_of_all_groups, topic_stats};
+pub(crate) use diagnostics::{damaged_records, held_pulls, mixed_subscriptions, queue_locks};
 pub(crate) use lags::group_lags;
-pub(crate) use own::{damaged_records, held_pulls, mixed_subscriptions, queue_locks};
 pub(crate) use relay::{consume_directly, running_info};
 pub(crate) use runtime::runtime_info;
 pub(crate) use tables::{all_delay_offsets, all_offsets, all_topics, system_topics};

@@ -16,14 +16,14 @@ use crate::services::Broker;
 
 use super::super::context::RequestContext;
 
-/// Code 307.
+/// Asks a consumer for its runtime state (code 307).
 pub(crate) fn running_info(
     cx: &mut RequestContext<'_, '_>,
     command: Command,
 ) -> Result<(), Refusal> {
     let header: GetConsumerRunningInfoRequest<'_> = command.header()?;
-    let member = find(cx.broker, header.consumer_group, header.client_id)?;
-    // The consumer's answer has the filters and figures of all its topics.
+    let member = find_consumer(cx.broker, header.consumer_group, header.client_id)?;
+    // The answer reveals the filters and stats of all the consumer's topics, so the caller must be allowed to see each.
     let topics = member.topics.iter();
     cx.rights
         .require(topics.map(|topic| AccessLevel::Describe.on_topic(&topic.name)))?;
@@ -31,7 +31,7 @@ pub(crate) fn running_info(
     Ok(())
 }
 
-/// Code 309.
+/// Makes a consumer process one stored message, given by its id (code 309).
 pub(crate) fn consume_directly(
     cx: &mut RequestContext<'_, '_>,
     command: Command,
@@ -39,15 +39,15 @@ pub(crate) fn consume_directly(
     let header: ConsumeMessageDirectlyResultRequest<'_> = command.header()?;
     let id = header.msg_id.unwrap_or_default();
     let client = header.client_id.unwrap_or_default();
-    let at: OffsetId = id
+    let message_id: OffsetId = id
         .parse()
         .map_err(|error| Refusal::error(format!("{error}")))?;
-    let member = find(cx.broker, header.consumer_group, client)?;
-    relay(cx, command, member, Some(at.physical_offset));
+    let member = find_consumer(cx.broker, header.consumer_group, client)?;
+    relay(cx, command, member, Some(message_id.physical_offset));
     Ok(())
 }
 
-fn find(broker: &Broker, group: &str, client: &str) -> Result<Member, Refusal> {
+fn find_consumer(broker: &Broker, group: &str, client: &str) -> Result<Member, Refusal> {
     let members = broker.clients.members_of(group);
     let member = members
         .into_iter()
@@ -63,13 +63,20 @@ fn find(broker: &Broker, group: &str, client: &str) -> Result<Member, Refusal> {
     Ok(member)
 }
 
-/// Passes the request on; with `message` a message's place in the log, that message is its body.
-fn relay(cx: &mut RequestContext<'_, '_>, command: Command, member: Member, message: Option<i64>) {
+/// Forwards the request to `member` and relays its answer. With `message_offset`, the record at that log offset becomes
+/// the request's body.
+fn relay(
+    cx: &mut RequestContext<'_, '_>,
+    command: Command,
+    member: Member,
+    message_offset: Option<i64>,
+) {
     let responder = cx.answers.later(command.id());
     let broker = cx.broker.clone();
     let mut forwarded = Command::request(command.code);
     for (name, value) in command.ext.iter() {
-        // A signature does not cover the code, so the consumer could use it for other requests.
+        // Strip the credentials: a signature does not cover the request code, so the consumer could replay it in other
+        // requests.
         if ![ACCESS_KEY, SIGNATURE, SECURITY_TOKEN].contains(&name) {
             forwarded.ext.set(name, value);
         }
@@ -83,7 +90,7 @@ fn relay(cx: &mut RequestContext<'_, '_>, command: Command, member: Member, mess
         .to_owned();
     drop(command);
     spawn(async move {
-        if let Some(at) = message {
+        if let Some(at) = message_offset {
             forwarded.ext.set("brokerName", &broker.identity.name);
             let reading = broker.clone();
             let read = move || reading.archive_reads.message_at(&reading.store, at, None);

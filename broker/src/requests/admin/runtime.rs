@@ -1,4 +1,5 @@
-//! Runtime figures of the broker: request code 28 (`AdminBrokerProcessor` of RocketMQ 4.9.8).
+//! The broker's runtime stats as a key-value table, which `mqadmin brokerStatus` shows: request code 28
+//! (`AdminBrokerProcessor` of RocketMQ 4.9.8).
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -34,15 +35,16 @@ pub(crate) fn runtime_info(broker: &Arc<Broker>, request: &Command) -> Handled {
         table.disks(broker);
         table.growth(broker);
     }
-    table.queues_of_threads(broker);
+    table.thread_pool_queues(broker);
     table.stages(broker);
     Ok(success(request).with_body(KvTable { table: table.0 }.to_wire()))
 }
 
-/// For so long after a group's last loss, tools warn of it.
+/// How long a group's lost messages are reported after its last loss.
 const LOSS_SHOWN_MS: i64 = 24 * 3_600_000;
 
-/// A younger log counts as this old, so that its first messages do not look like a flood.
+/// Lower bound of the log's age when its average growth is computed, so that the first messages do not give a huge
+/// rate.
 const MIN_LOG_AGE_MS: i64 = 60_000;
 
 #[derive(Default)]
@@ -67,12 +69,12 @@ impl Table {
         self.put("brokerVersion", version::CURRENT);
         self.put("brokerVersionDesc", version::name(version::CURRENT));
         self.put(MINIMQ_VERSION, env!("CARGO_PKG_VERSION"));
-        let opens = broker
+        let accepts_from_ms = broker
             .config
             .get()
             .broker
             .start_accept_send_request_time_stamp;
-        self.put("startAcceptSendRequestTimeStamp", opens);
+        self.put("startAcceptSendRequestTimeStamp", accepts_from_ms);
         // The tools of RocketMQ 5.x show this key.
         self.put("brokerActive", !broker.config.get().is_slave());
         if WhenAlone::of(&broker.config) == WhenAlone::Succeeds
@@ -108,7 +110,7 @@ impl Table {
         let counters = broker.store.log_store().counters();
         let put = counters.appended_messages.load(Ordering::Relaxed);
         let bytes = counters.appended_bytes.load(Ordering::Relaxed);
-        let figures = &broker.stats.store;
+        let stats = &broker.stats.store;
         self.put("putMessageTimesTotal", put.max(1));
         self.put(
             "putMessageFailedTimes",
@@ -119,15 +121,15 @@ impl Table {
             "putMessageAverageSize",
             format!("{:?}", bytes as f64 / put.max(1) as f64),
         );
-        self.put("putMessageEntireTimeMax", figures.put_longest_ms());
-        self.put("getMessageEntireTimeMax", figures.get_longest_ms());
-        let distribution = figures.put_distribution();
+        self.put("putMessageEntireTimeMax", stats.put_longest_ms());
+        self.put("getMessageEntireTimeMax", stats.get_longest_ms());
+        let distribution = stats.put_distribution();
         self.put(
             "putMessageDistributeTime",
             distribution.as_deref().unwrap_or("null"),
         );
         for (key, share) in [("putLatency99", 0.99), ("putLatency999", 0.999)] {
-            self.put(key, format!("{:.2}", figures.put_latency_ms(share)));
+            self.put(key, format!("{:.2}", stats.put_latency_ms(share)));
         }
         for (key, rate) in [
             ("putTps", Rate::Put),
@@ -138,11 +140,11 @@ impl Table {
             // RocketMQ 5.x spells the key like this.
             ("getTransferredTps", Rate::Given),
         ] {
-            self.put(key, figures.rates(rate));
+            self.put(key, stats.rates(rate));
         }
         for (what, totals) in [
-            ("msgPutTotal", figures.put_totals(put)),
-            ("msgGetTotal", figures.given_totals()),
+            ("msgPutTotal", stats.put_totals(put)),
+            ("msgGetTotal", stats.given_totals()),
         ] {
             self.put(format!("{what}YesterdayMorning"), totals.yesterday);
             self.put(format!("{what}TodayMorning"), totals.today);
@@ -161,15 +163,18 @@ impl Table {
         );
         self.put("commitLogMinOffset", log.min_offset());
         self.put("commitLogMaxOffset", log.max_offset());
-        if let Some(part) = store.log_store().epochs() {
-            self.put("commitLogEpoch", part.last_epoch(log.max_offset()));
+        if let Some(epochs) = store.log_store().epochs() {
+            self.put("commitLogEpoch", epochs.last_epoch(log.max_offset()));
         }
         let earliest = store.reader().earliest_time_of_all().ok().flatten();
         self.put("earliestMessageTimeStamp", earliest.unwrap_or(-1));
         self.put("remainTransientStoreBufferNumbs", NO_POOL);
         let unflushed = log.max_offset().get() - log.flushed_offset().get();
-        self.put("remainHowManyDataToCommit", human(0));
-        self.put("remainHowManyDataToFlush", human(unflushed.max(0) as u64));
+        self.put("remainHowManyDataToCommit", format_bytes(0));
+        self.put(
+            "remainHowManyDataToFlush",
+            format_bytes(unflushed.max(0) as u64),
+        );
         if !broker.config.get().is_slave() {
             self.put("timerWaitingMessages", broker.waiting.waiting_timers());
             self.put("delayWaitingMessages", broker.waiting.waiting_in_levels());
@@ -193,14 +198,14 @@ impl Table {
                 used as f64 / (used + space.usable).max(1) as f64
             })
         };
-        let mut least = f64::INFINITY;
+        let mut min_ratio = f64::INFINITY;
         for path in config.store.store_path_commit_log.split(',') {
             let path = path.trim();
             let used = ratio(Path::new(path));
-            least = least.min(used);
+            min_ratio = min_ratio.min(used);
             self.put(format!("commitLogDiskRatio_{path}"), format!("{used:?}"));
         }
-        self.put("commitLogDiskRatio", format!("{least:?}"));
+        self.put("commitLogDiskRatio", format!("{min_ratio:?}"));
         self.put("consumeQueueDiskRatio", format!("{:?}", ratio(&root)));
         // The ratios alone do not tell this, because the limit is a setting.
         self.put("diskFull", broker.store.log_store().gate().is_disk_full());
@@ -247,7 +252,7 @@ impl Table {
     }
 
     /// RocketMQ reports the queues of its thread pools. mini-MQ has none, so they are always empty.
-    fn queues_of_threads(&mut self, broker: &Broker) {
+    fn thread_pool_queues(&mut self, broker: &Broker) {
         let config = broker.config.get();
         let keys = &config.broker;
         for (pool, capacity) in [
@@ -269,13 +274,13 @@ impl Table {
 
 /// Total and free space of a disk. Space that only root may use does not count as free.
 fn capacity(space: Space) -> String {
-    let total = human(space.total);
-    let free = human(space.usable);
+    let total = format_bytes(space.total);
+    let free = format_bytes(space.usable);
     format!("Total : {total}, Free : {free}.")
 }
 
 /// A size as text: `n B`, or with one decimal `KiB`, `MiB`, ….
-fn human(bytes: u64) -> String {
+fn format_bytes(bytes: u64) -> String {
     const UNITS: [&str; 6] = ["KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
     if bytes < 1024 {
         return format!("{bytes} B");
@@ -305,9 +310,9 @@ mod tests {
 
     #[test]
     fn sizes_are_printed_in_their_largest_unit() {
-        assert_eq!(human(1023), "1023 B");
-        assert_eq!(human(1536), "1.5 KiB");
-        assert_eq!(human(3 << 30), "3.0 GiB");
-        assert_eq!(human(u64::MAX), "16.0 EiB");
+        assert_eq!(format_bytes(1023), "1023 B");
+        assert_eq!(format_bytes(1536), "1.5 KiB");
+        assert_eq!(format_bytes(3 << 30), "3.0 GiB");
+        assert_eq!(format_bytes(u64::MAX), "16.0 EiB");
     }
 }

@@ -1,4 +1,4 @@
-//! Whole tables, for slaves and tools: codes 21, 43, 45; the broker's own topics: 305.
+//! Requests that return a whole metadata table, for slaves, other brokers and admin tools.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use crate::services::Broker;
 use super::super::context::{Handled, success};
 use super::super::outgoing::{FROM_SLAVE, GREETING, HIDDEN_OFFSETS, TOPIC_LIST};
 
-/// Code 21.
+/// Returns the settings of all topics that the caller may list (code 21).
 pub(crate) fn all_topics(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
     let mut body = broker.topics.to_body();
     body.topic_config_table.retain(|name, topic| {
@@ -21,7 +21,8 @@ pub(crate) fn all_topics(broker: &Arc<Broker>, request: &Command, rights: &Right
     Ok(success(request).with_body(body.to_wire()))
 }
 
-/// Code 43.
+/// Returns the consumer offsets that the caller may see (code 43). Other masters send `TOPIC_LIST` to learn which
+/// groups read those topics, and `GREETING` on their first contact.
 pub(crate) fn all_offsets(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
     if request.ext.contains(GREETING) {
         broker.positions.new_sets.peer_changed.notify_one();
@@ -45,12 +46,12 @@ pub(crate) fn all_offsets(broker: &Arc<Broker>, request: &Command, rights: &Righ
     Ok(answer.with_body(body.to_wire()))
 }
 
-/// Code 45.
+/// Returns the delivery progress of each delay level (code 45).
 pub(crate) fn all_delay_offsets(broker: &Arc<Broker>, request: &Command) -> Handled {
     Ok(success(request).with_body(broker.delay.to_wrapper().to_wire()))
 }
 
-/// Code 305.
+/// Returns the names of the system topics (code 305).
 pub(crate) fn system_topics(broker: &Arc<Broker>, request: &Command) -> Handled {
     let config = broker.config.get();
     let keys = &config.broker;

@@ -1,4 +1,4 @@
-//! Store times of a group's progress: code 303 (`AdminBrokerProcessor` of RocketMQ 4.9.8).
+//! The admin request that shows a consumer group's progress as times (`AdminBrokerProcessor` of RocketMQ 4.9.8).
 
 use std::sync::Arc;
 
@@ -15,7 +15,8 @@ use super::consumption::{queues_in_use, store_time};
 /// A time that is not known.
 const UNKNOWN: i64 = -1;
 
-/// Code 303.
+/// Code 303: for each queue, the store times of the first, the last and the last consumed message, and the age of the
+/// next message to consume.
 pub(crate) fn time_span(broker: &Arc<Broker>, request: &Command) -> Handled {
     let header: QueryConsumeTimeSpanRequest<'_> = request.header()?;
     let topic = header.topic;
@@ -53,18 +54,18 @@ fn span_of(broker: &Broker, topic: &str, group: &str, queue_id: i32) -> QueueTim
     };
     QueueTimeSpan {
         consume_time_stamp: consumed,
-        consume_time_stamp_str: Some(text(consumed)),
+        consume_time_stamp_str: Some(format_time(consumed)),
         delay_time: delay,
         max_time_stamp: last,
-        max_time_stamp_str: Some(text(last)),
+        max_time_stamp_str: Some(format_time(last)),
         message_queue: MessageQueue::new(topic, &broker.identity.name, queue_id),
         min_time_stamp: first,
-        min_time_stamp_str: Some(text(first)),
+        min_time_stamp_str: Some(format_time(first)),
     }
 }
 
 /// `yyyy-MM-dd#HH:mm:ss:SSS` in the machine's time zone.
-fn text(ms: i64) -> String {
+fn format_time(ms: i64) -> String {
     let time = jiff::Timestamp::from_millisecond(ms).unwrap_or_default();
     let zoned = time.to_zoned(minimq_protocol::time_zone::local());
     format!(

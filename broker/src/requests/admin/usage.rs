@@ -1,4 +1,5 @@
-//! The sizes of topics: code 31141.
+//! The admin request for the size of each topic (code 31141): message count, estimated bytes, send rate and time of the
+//! newest message.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -18,7 +19,8 @@ use crate::services::Broker;
 use super::super::context::{Handled, success};
 use super::consumption::{queues_in_use, store_time};
 
-/// The files of the largest queues are sampled, up to this number and this time. The other estimates come from memory.
+/// Size estimates come from memory. Those of the largest queues are refined by sampling their files, for at most this
+/// many queues and `SAMPLE_TIMEOUT`.
 const MAX_SAMPLED: usize = 512;
 const SAMPLE_TIMEOUT: Duration = Duration::from_millis(200);
 /// After this time, the remaining topics are reported without the time of their newest message.
@@ -80,7 +82,8 @@ fn refine_largest(mut estimates: Vec<&mut Estimate>) {
     }
 }
 
-/// Counts the same queues as request 202. An internal topic may have no settings.
+/// Counts a topic's messages and queues, over the same queues as the topic stats request (code 202). An internal topic
+/// may have no settings.
 fn counts_of(broker: &Broker, topic: &str) -> TopicUsage {
     let mut usage = TopicUsage::default();
     usage.rate = broker.stats.topic_tps(topic);

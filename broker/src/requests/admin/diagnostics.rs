@@ -1,4 +1,5 @@
-//! Requests that RocketMQ does not have: damaged records, members that subscribe differently, held pulls, queue locks.
+//! Read-only diagnostic requests that RocketMQ does not have. Each lists only the topics and groups that the caller may
+//! see.
 
 use std::sync::Arc;
 
@@ -13,7 +14,7 @@ use crate::services::Broker;
 
 use super::super::context::{Handled, success};
 
-/// Code 31000.
+/// Lists the corrupt ranges of the commit log (code 31000).
 pub(crate) fn damaged_records(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
     let mut ranges = broker.store.log_store().damage().ranges();
     ranges.retain(|range| {
@@ -36,7 +37,7 @@ pub(crate) fn damaged_records(broker: &Arc<Broker>, request: &Command, rights: &
     Ok(success(request).with_body(body.to_wire()))
 }
 
-/// Code 31001.
+/// Lists the groups whose members have different subscriptions (code 31001).
 pub(crate) fn mixed_subscriptions(
     broker: &Arc<Broker>,
     request: &Command,
@@ -57,7 +58,7 @@ pub(crate) fn mixed_subscriptions(
     Ok(success(request).with_body(body.to_wire()))
 }
 
-/// Code 31002.
+/// Lists the waiting long polls by queue (code 31002).
 pub(crate) fn held_pulls(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
     let pulls = broker
         .held
@@ -75,7 +76,7 @@ pub(crate) fn held_pulls(broker: &Arc<Broker>, request: &Command, rights: &Right
     Ok(success(request).with_body(body.to_wire()))
 }
 
-/// Code 31003.
+/// Lists the queue locks of ordered consumers (code 31003).
 pub(crate) fn queue_locks(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
     let locks = broker
         .locks
