@@ -65,7 +65,7 @@ pub(super) fn query(cx: &mut RequestContext<'_, '_>, command: Command) -> Result
             Box::pin(try_out(&broker.filters, request))
         })
     } else {
-        cx.slow_as(command, list)
+        cx.run_blocking_with_rights(command, list)
     }
 }
 

@@ -41,7 +41,7 @@ pub(crate) fn query(cx: &mut RequestContext<'_, '_>, request: Command) -> Result
     positions.new_queues.is_stale(queue, connection, 0);
     positions.rewinds.mark_synced(queue, connection);
     let Some(offset @ 0..) = positions.committed(group, topic, queue_id) else {
-        return cx.slow(request, move |broker, request| {
+        return cx.run_blocking(request, move |broker, request| {
             query_unknown(broker, request, connection)
         });
     };

@@ -158,7 +158,7 @@ fn poll_timeout(header: &PullMessageRequest<'_>, config: &BrokerConfig) -> Durat
 /// exempt, because they commit no offsets.
 fn would_mix_offsets(cx: &RequestContext<'_, '_>, group: &str) -> bool {
     cx.broker.replication.may_be_outdated()
-        && cx.session.forwarded.is_open(cx.broker)
+        && cx.session.forwarded.should_forward(cx.broker)
         && group != TOOLS_CONSUMER_GROUP
 }
 

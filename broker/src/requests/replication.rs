@@ -20,7 +20,7 @@ const PAUSE: Duration = Duration::from_secs(CATCH_UP.as_secs() * 2);
 
 /// Code 31024.
 pub(crate) fn hand_over(cx: &mut RequestContext<'_, '_>, command: Command) -> Result<(), Refusal> {
-    let responder = cx.later_audited(&command);
+    let responder = cx.audited_responder(&command);
     let broker = cx.broker.clone();
     spawn(async move {
         let handled = take_step(&broker, &command).await;
@@ -80,7 +80,7 @@ pub(crate) fn elect_master(
     command: Command,
 ) -> Result<(), Refusal> {
     let force = command.header::<ElectMasterRequest>()?.force;
-    let responder = cx.later_audited(&command);
+    let responder = cx.audited_responder(&command);
     let broker = cx.broker.clone();
     // The promotion continues even if the caller disconnects.
     spawn(async move {

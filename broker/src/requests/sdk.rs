@@ -26,9 +26,9 @@ const MOST_PAUSES: i32 = 64;
 
 pub(crate) fn serve(cx: &mut RequestContext<'_, '_>, request: Command) -> Result<(), Refusal> {
     if request.ext.contains(GROUP_SETTINGS) {
-        cx.at_once(&request, group_settings)
+        cx.run_inline(&request, group_settings)
     } else {
-        cx.slow(request, describe)
+        cx.run_blocking(request, describe)
     }
 }
 

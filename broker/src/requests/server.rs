@@ -156,7 +156,7 @@ impl Service for BrokerService {
         }
         if !session.forwarded.is_empty() {
             // Boxed, because the task of every connection would otherwise have room for this rare future.
-            for query in Box::pin(session.forwarded.pass_on(&self.broker, answers)).await {
+            for query in Box::pin(session.forwarded.forward_all(&self.broker, answers)).await {
                 answers.answers_to(query.code);
                 let mut cx = RequestContext {
                     broker: &self.broker,
@@ -172,7 +172,7 @@ impl Service for BrokerService {
 
     fn answers_written(&self, session: &mut Session) {
         session.timer.written(&self.broker.stats.send);
-        session.sends.tell_followers();
+        session.sends.dispatch_pending();
     }
 
     fn closed(&self, _session: Session, connection: &Connection, _reason: &CloseReason) {
@@ -196,7 +196,9 @@ fn dispatch(cx: &mut RequestContext<'_, '_>, command: Command) -> Result<(), Ref
         request::END_TRANSACTION if !transactions::decides(&command) => {
             transactions::end(cx, &command)
         }
-        code if Trait::Forwarded.applies_to(code) && cx.session.forwarded.is_open(cx.broker) => {
+        code if Trait::Forwarded.applies_to(code)
+            && cx.session.forwarded.should_forward(cx.broker) =>
+        {
             cx.session.forwarded.push(command);
             Ok(())
         }
@@ -207,81 +209,111 @@ fn dispatch(cx: &mut RequestContext<'_, '_>, command: Command) -> Result<(), Ref
         request::ACK_MESSAGE => receive::acknowledge(cx, &command),
         request::BATCH_ACK_MESSAGE => receive::acknowledge_batch(cx, &command),
         request::CHANGE_MESSAGE_INVISIBLETIME if command.ext.contains(SDK_PASSED_ON) => {
-            cx.at_once(&command, receive::passed_on)
+            cx.run_inline(&command, receive::passed_on)
         }
         request::CHANGE_MESSAGE_INVISIBLETIME => receive::change_invisible_time(cx, &command),
         request::DESCRIBE_FOR_SDK => sdk::serve(cx, command),
         request::QUERY_ASSIGNMENT => assignment::query_assignment(cx, command),
         request::SET_MESSAGE_REQUEST_MODE => settings::serve(cx, command, assignment::set_mode),
-        request::GET_RECEIVED_QUEUES => cx.slow_as(command, received_queues::received_queues),
+        request::GET_RECEIVED_QUEUES => {
+            cx.run_blocking_with_rights(command, received_queues::received_queues)
+        }
         request::QUERY_CONSUMER_OFFSET => offsets::query(cx, command),
-        request::UPDATE_CONSUMER_OFFSET => cx.at_once(&command, offsets::update),
+        request::UPDATE_CONSUMER_OFFSET => cx.run_inline(&command, offsets::update),
         request::GET_MAX_OFFSET => offsets::max(cx, &command),
         request::GET_MIN_OFFSET => offsets::min(cx, &command),
-        request::SEARCH_OFFSET_BY_TIMESTAMP => cx.slow(command, offsets::search),
-        request::GET_EARLIEST_MSG_STORETIME => cx.slow(command, offsets::earliest_store_time),
-        request::INVOKE_BROKER_TO_RESET_OFFSET => cx.slow(command, reset::reset),
-        request::INVOKE_BROKER_TO_GET_CONSUMER_STATUS => cx.slow(command, reset::consumer_status),
-        request::GET_DEAD_LETTERS => cx.slow(command, retries::dead_letters),
-        request::HANDLE_DEAD_LETTERS => cx.slow_as(command, retries::handle_dead_letters),
-        request::MOVE_QUEUE_OFFSET => cx.slow(command, one_queue::move_queue_offset),
-        request::CLONE_GROUP_OFFSET => cx.slow(command, offsets::clone_group),
+        request::SEARCH_OFFSET_BY_TIMESTAMP => cx.run_blocking(command, offsets::search),
+        request::GET_EARLIEST_MSG_STORETIME => {
+            cx.run_blocking(command, offsets::earliest_store_time)
+        }
+        request::INVOKE_BROKER_TO_RESET_OFFSET => cx.run_blocking(command, reset::reset),
+        request::INVOKE_BROKER_TO_GET_CONSUMER_STATUS => {
+            cx.run_blocking(command, reset::consumer_status)
+        }
+        request::GET_DEAD_LETTERS => cx.run_blocking(command, retries::dead_letters),
+        request::HANDLE_DEAD_LETTERS => {
+            cx.run_blocking_with_rights(command, retries::handle_dead_letters)
+        }
+        request::MOVE_QUEUE_OFFSET => cx.run_blocking(command, one_queue::move_queue_offset),
+        request::CLONE_GROUP_OFFSET => cx.run_blocking(command, offsets::clone_group),
         request::HEART_BEAT if command.ext.contains(WATCH_RIGHTS) => {
             withdrawal::watch_rights(cx, &command)
         }
-        request::HEART_BEAT => cx.at_once(&command, heartbeat::heartbeat),
-        request::UNREGISTER_CLIENT => cx.at_once(&command, clients::unregister),
-        request::CHECK_CLIENT_CONFIG => cx.slow(command, clients::check_client),
-        request::GET_CONSUMER_LIST_BY_GROUP => cx.slow(command, clients::consumer_ids),
-        request::GET_CONSUMER_CONNECTION_LIST => cx.slow_as(command, clients::consumer_connections),
-        request::GET_PRODUCER_CONNECTION_LIST => cx.slow_as(command, clients::producer_connections),
-        request::GET_ALL_PRODUCER_INFO => cx.slow_as(command, clients::all_producers),
-        request::QUERY_TOPIC_CONSUME_BY_WHO => cx.slow_as(command, clients::topic_consumed_by),
-        request::LOCK_BATCH_MQ => cx.at_once(&command, locks::lock),
-        request::UNLOCK_BATCH_MQ => cx.at_once(&command, locks::unlock),
-        request::CONSUMER_SEND_MSG_BACK => cx.slow(command, retries::send_back),
-        request::RECALL_MESSAGE => cx.slow(command, timers::recall),
-        request::GET_WAITING_MESSAGES => cx.slow_as(command, timers::list),
+        request::HEART_BEAT => cx.run_inline(&command, heartbeat::heartbeat),
+        request::UNREGISTER_CLIENT => cx.run_inline(&command, clients::unregister),
+        request::CHECK_CLIENT_CONFIG => cx.run_blocking(command, clients::check_client),
+        request::GET_CONSUMER_LIST_BY_GROUP => cx.run_blocking(command, clients::consumer_ids),
+        request::GET_CONSUMER_CONNECTION_LIST => {
+            cx.run_blocking_with_rights(command, clients::consumer_connections)
+        }
+        request::GET_PRODUCER_CONNECTION_LIST => {
+            cx.run_blocking_with_rights(command, clients::producer_connections)
+        }
+        request::GET_ALL_PRODUCER_INFO => {
+            cx.run_blocking_with_rights(command, clients::all_producers)
+        }
+        request::QUERY_TOPIC_CONSUME_BY_WHO => {
+            cx.run_blocking_with_rights(command, clients::topic_consumed_by)
+        }
+        request::LOCK_BATCH_MQ => cx.run_inline(&command, locks::lock),
+        request::UNLOCK_BATCH_MQ => cx.run_inline(&command, locks::unlock),
+        request::CONSUMER_SEND_MSG_BACK => cx.run_blocking(command, retries::send_back),
+        request::RECALL_MESSAGE => cx.run_blocking(command, timers::recall),
+        request::GET_WAITING_MESSAGES => cx.run_blocking_with_rights(command, timers::list),
         request::UPDATE_AND_CREATE_TOPIC => settings::serve(cx, command, topics::set),
         request::UPDATE_AND_CREATE_TOPIC_LIST => settings::serve(cx, command, topics::set_list),
-        request::DELETE_TOPIC_IN_BROKER => cx.slow_as(command, topics::delete),
-        request::PREVIEW_EXPIRY => cx.slow_as(command, expiry::preview),
-        request::PURGE_TOPIC => cx.slow(command, topics::purge),
+        request::DELETE_TOPIC_IN_BROKER => cx.run_blocking_with_rights(command, topics::delete),
+        request::PREVIEW_EXPIRY => cx.run_blocking_with_rights(command, expiry::preview),
+        request::PURGE_TOPIC => cx.run_blocking(command, topics::purge),
         request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP => settings::serve(cx, command, groups::set),
         request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST => {
             settings::serve(cx, command, groups::set_list)
         }
-        request::GET_ALL_SUBSCRIPTIONGROUP_CONFIG => cx.slow_as(command, groups::get_all),
+        request::GET_ALL_SUBSCRIPTIONGROUP_CONFIG => {
+            cx.run_blocking_with_rights(command, groups::get_all)
+        }
         request::DELETE_SUBSCRIPTIONGROUP => settings::serve(cx, command, groups::delete),
         request::SEND_REPLY_MESSAGE | request::SEND_REPLY_MESSAGE_V2 => send::reply(cx, command),
         request::END_TRANSACTION => transactions::end(cx, &command),
-        request::RESUME_CHECK_HALF_MESSAGE => cx.slow(command, transactions::resume),
-        request::QUERY_MESSAGE => cx.slow_as(command, query::by_key),
-        request::LOCATE_MESSAGES => cx.slow_as(command, query::locate),
-        request::VIEW_MESSAGE_BY_ID => cx.slow(command, query::view),
-        request::QUERY_CONSUME_QUEUE => cx.slow(command, query::consume_queue),
-        request::GET_ALL_TOPIC_CONFIG => cx.slow_as(command, admin::all_topics),
-        request::GET_ALL_CONSUMER_OFFSET => cx.slow_as(command, admin::all_offsets),
-        request::GET_ALL_DELAY_OFFSET => cx.slow(command, admin::all_delay_offsets),
-        request::GET_SYSTEM_TOPIC_LIST_FROM_BROKER => cx.slow(command, admin::system_topics),
-        request::UPDATE_BROKER_CONFIG => cx.slow_as(command, admin::update_config),
-        request::GET_BROKER_CONFIG => cx.slow(command, admin::get_config),
-        request::GET_BROKER_RUNTIME_INFO => cx.slow(command, admin::runtime_info),
-        request::VIEW_BROKER_STATS_DATA => cx.slow_as(command, statistics::view_as),
-        request::GET_TOPIC_STATS_INFO => cx.slow(command, admin::topic_stats),
-        request::GET_CONSUME_STATS => cx.slow_as(command, admin::consume_stats),
-        request::GET_BROKER_CONSUME_STATS => cx.slow_as(command, admin::stats_of_all_groups),
-        request::QUERY_CONSUME_TIME_SPAN => cx.slow(command, admin::time_span),
-        request::QUERY_CORRECTION_OFFSET => cx.slow_as(command, admin::correction_offsets),
-        request::CLEAN_EXPIRED_CONSUMEQUEUE => cx.slow(command, admin::expired_queues),
-        request::CLEAN_UNUSED_TOPIC => cx.slow(command, admin::unused_topics),
-        request::DELETE_EXPIRED_COMMITLOG => cx.slow(command, admin::expired_log),
+        request::RESUME_CHECK_HALF_MESSAGE => cx.run_blocking(command, transactions::resume),
+        request::QUERY_MESSAGE => cx.run_blocking_with_rights(command, query::by_key),
+        request::LOCATE_MESSAGES => cx.run_blocking_with_rights(command, query::locate),
+        request::VIEW_MESSAGE_BY_ID => cx.run_blocking(command, query::view),
+        request::QUERY_CONSUME_QUEUE => cx.run_blocking(command, query::consume_queue),
+        request::GET_ALL_TOPIC_CONFIG => cx.run_blocking_with_rights(command, admin::all_topics),
+        request::GET_ALL_CONSUMER_OFFSET => {
+            cx.run_blocking_with_rights(command, admin::all_offsets)
+        }
+        request::GET_ALL_DELAY_OFFSET => cx.run_blocking(command, admin::all_delay_offsets),
+        request::GET_SYSTEM_TOPIC_LIST_FROM_BROKER => {
+            cx.run_blocking(command, admin::system_topics)
+        }
+        request::UPDATE_BROKER_CONFIG => cx.run_blocking_with_rights(command, admin::update_config),
+        request::GET_BROKER_CONFIG => cx.run_blocking(command, admin::get_config),
+        request::GET_BROKER_RUNTIME_INFO => cx.run_blocking(command, admin::runtime_info),
+        request::VIEW_BROKER_STATS_DATA => {
+            cx.run_blocking_with_rights(command, statistics::view_as)
+        }
+        request::GET_TOPIC_STATS_INFO => cx.run_blocking(command, admin::topic_stats),
+        request::GET_CONSUME_STATS => cx.run_blocking_with_rights(command, admin::consume_stats),
+        request::GET_BROKER_CONSUME_STATS => {
+            cx.run_blocking_with_rights(command, admin::stats_of_all_groups)
+        }
+        request::QUERY_CONSUME_TIME_SPAN => cx.run_blocking(command, admin::time_span),
+        request::QUERY_CORRECTION_OFFSET => {
+            cx.run_blocking_with_rights(command, admin::correction_offsets)
+        }
+        request::CLEAN_EXPIRED_CONSUMEQUEUE => cx.run_blocking(command, admin::expired_queues),
+        request::CLEAN_UNUSED_TOPIC => cx.run_blocking(command, admin::unused_topics),
+        request::DELETE_EXPIRED_COMMITLOG => cx.run_blocking(command, admin::expired_log),
         request::GET_CONSUMER_RUNNING_INFO => admin::running_info(cx, command),
         request::CONSUME_MESSAGE_DIRECTLY => admin::consume_directly(cx, command),
-        request::UPDATE_AND_CREATE_ACL_CONFIG => cx.slow(command, access::update_account),
-        request::DELETE_ACL_CONFIG => cx.slow(command, access::delete_account),
-        request::UPDATE_GLOBAL_WHITE_ADDRS_CONFIG => cx.slow(command, access::update_white_list),
-        request::GET_BROKER_CLUSTER_ACL_INFO => cx.slow(command, access::info),
+        request::UPDATE_AND_CREATE_ACL_CONFIG => cx.run_blocking(command, access::update_account),
+        request::DELETE_ACL_CONFIG => cx.run_blocking(command, access::delete_account),
+        request::UPDATE_GLOBAL_WHITE_ADDRS_CONFIG => {
+            cx.run_blocking(command, access::update_white_list)
+        }
+        request::GET_BROKER_CLUSTER_ACL_INFO => cx.run_blocking(command, access::info),
         request::AUTH_CREATE_USER
         | request::AUTH_UPDATE_USER
         | request::AUTH_DELETE_USER
@@ -290,50 +322,54 @@ fn dispatch(cx: &mut RequestContext<'_, '_>, command: Command) -> Result<(), Ref
         | request::AUTH_DELETE_ACL
         | request::COPY_USERS
         | request::COPY_ACLS => users::change(cx, command),
-        request::FORWARD_USER_CHANGE => cx.slow(command, users::change_for_slave),
-        request::AUTH_GET_USER => cx.slow(command, users::get),
-        request::AUTH_LIST_USER => cx.slow(command, users::list),
-        request::AUTH_GET_ACL => cx.slow(command, users::get_acl),
-        request::AUTH_LIST_ACL => cx.slow(command, users::list_acls),
-        request::CHECK_ACCESS => cx.slow(command, users::check_access),
+        request::FORWARD_USER_CHANGE => cx.run_blocking(command, users::change_for_slave),
+        request::AUTH_GET_USER => cx.run_blocking(command, users::get),
+        request::AUTH_LIST_USER => cx.run_blocking(command, users::list),
+        request::AUTH_GET_ACL => cx.run_blocking(command, users::get_acl),
+        request::AUTH_LIST_ACL => cx.run_blocking(command, users::list_acls),
+        request::CHECK_ACCESS => cx.run_blocking(command, users::check_access),
         request::UPDATE_ACCOUNT_QUOTA => settings::serve(cx, command, quotas::update_account),
-        request::GET_QUOTAS => cx.slow_as(command, quotas::list),
-        request::GET_TOPIC_CONFIG => cx.slow(command, topics::get),
-        request::GET_SUBSCRIPTIONGROUP_CONFIG => cx.slow(command, groups::get),
-        request::GET_BROKER_HA_STATUS => cx.slow(command, replication::status),
-        request::GET_DAMAGED_RECORDS => cx.slow_as(command, admin::damaged_records),
-        request::GET_MIXED_SUBSCRIPTIONS => cx.slow_as(command, admin::mixed_subscriptions),
-        request::BEGIN_BACKUP => cx.slow(command, admin::backup::begin),
-        request::READ_LOG => cx.slow(command, admin::backup::read_log),
-        request::BACK_UP_USERS => cx.slow(command, admin::backup::users),
-        request::GET_ARCHIVE_STATUS => cx.slow_as(command, archive::status),
-        request::VERIFY_ARCHIVE => cx.slow(command, archive::verify),
+        request::GET_QUOTAS => cx.run_blocking_with_rights(command, quotas::list),
+        request::GET_TOPIC_CONFIG => cx.run_blocking(command, topics::get),
+        request::GET_SUBSCRIPTIONGROUP_CONFIG => cx.run_blocking(command, groups::get),
+        request::GET_BROKER_HA_STATUS => cx.run_blocking(command, replication::status),
+        request::GET_DAMAGED_RECORDS => {
+            cx.run_blocking_with_rights(command, admin::damaged_records)
+        }
+        request::GET_MIXED_SUBSCRIPTIONS => {
+            cx.run_blocking_with_rights(command, admin::mixed_subscriptions)
+        }
+        request::BEGIN_BACKUP => cx.run_blocking(command, admin::backup::begin),
+        request::READ_LOG => cx.run_blocking(command, admin::backup::read_log),
+        request::BACK_UP_USERS => cx.run_blocking(command, admin::backup::users),
+        request::GET_ARCHIVE_STATUS => cx.run_blocking_with_rights(command, archive::status),
+        request::VERIFY_ARCHIVE => cx.run_blocking(command, archive::verify),
         request::ADOPT_ARCHIVE => cx.await_peer(Peer::Archive, command, |broker, request| {
             Box::pin(archive::adopt(broker, request))
         }),
-        request::FIND_ARCHIVE_ORPHANS => cx.slow(command, archive::orphans),
+        request::FIND_ARCHIVE_ORPHANS => cx.run_blocking(command, archive::orphans),
         request::RECOVER_EXPIRED_MESSAGES => {
             cx.await_peer(Peer::Archive, command, |broker, request| {
                 Box::pin(archive::recover(broker, request))
             })
         }
-        request::GET_CATALOG_STANDING => cx.slow_as(command, catalog::standing),
-        request::GET_SET_SETTINGS => cx.slow(command, catalog::settings),
-        request::JOIN_CATALOG => cx.slow(command, catalog::join),
-        request::COUNT_REMAINS => cx.slow(command, remains::count),
-        request::GET_HELD_PULLS => cx.slow_as(command, admin::held_pulls),
-        request::GET_GROUP_LAGS => cx.slow_as(command, admin::group_lags),
-        request::GET_TOPIC_USAGE => cx.slow_as(command, admin::topic_usage),
-        request::GET_QUEUE_LOCKS => cx.slow_as(command, admin::queue_locks),
+        request::GET_CATALOG_STANDING => cx.run_blocking_with_rights(command, catalog::standing),
+        request::GET_SET_SETTINGS => cx.run_blocking(command, catalog::settings),
+        request::JOIN_CATALOG => cx.run_blocking(command, catalog::join),
+        request::COUNT_REMAINS => cx.run_blocking(command, remains::count),
+        request::GET_HELD_PULLS => cx.run_blocking_with_rights(command, admin::held_pulls),
+        request::GET_GROUP_LAGS => cx.run_blocking_with_rights(command, admin::group_lags),
+        request::GET_TOPIC_USAGE => cx.run_blocking_with_rights(command, admin::topic_usage),
+        request::GET_QUEUE_LOCKS => cx.run_blocking_with_rights(command, admin::queue_locks),
         request::ELECT_MASTER => replication::elect_master(cx, command),
         request::HAND_OVER => replication::hand_over(cx, command),
-        request::REGISTER_FILTER_SERVER => cx.at_once(&command, filter_servers::register),
+        request::REGISTER_FILTER_SERVER => cx.run_inline(&command, filter_servers::register),
         request::DEPLOY_FILTER
         | request::DELETE_FILTER
         | request::ATTACH_FILTER
         | request::DETACH_FILTER => settings::serve(cx, command, filters::change),
         request::GET_DEPLOYED_FILTERS => filters::query(cx, command),
-        request::GET_FILTER_MODULE => cx.slow_as(command, filters::module),
+        request::GET_FILTER_MODULE => cx.run_blocking_with_rights(command, filters::module),
         code => Err(access::not_supported(code)),
     }
 }

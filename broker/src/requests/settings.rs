@@ -15,7 +15,7 @@ use crate::services::Broker;
 use crate::state::Change;
 
 use super::context::{
-    Admitted, PendingResponse, Removal, RequestContext, success, success_default_remark,
+    AuthorizedRequest, PendingResponse, Removal, RequestContext, success, success_default_remark,
 };
 
 /// Attributes are changes, whose keys have signs.
@@ -67,7 +67,7 @@ pub(super) fn serve(
     command: Command,
     read: ReadChange,
 ) -> Result<(), Refusal> {
-    cx.slow_as(command, move |broker, request, rights| {
+    cx.run_blocking_with_rights(command, move |broker, request, rights| {
         read(broker, request)?.write(broker, request, rights)
     })
 }
@@ -84,7 +84,7 @@ impl SettingChange {
             request::UPDATE_AND_CREATE_TOPIC => success_default_remark(request),
             _ => success(request),
         };
-        let sender = Admitted::of(request, rights);
+        let sender = AuthorizedRequest::of(request, rights);
         let names_other_sets = matches!(
             self,
             Self::Topics { sets: Some(_), .. }
@@ -105,7 +105,7 @@ impl SettingChange {
     fn write_to_journal(
         self,
         broker: &Broker,
-        sender: &Admitted,
+        sender: &AuthorizedRequest,
         answer: Command,
     ) -> Result<PendingResponse, Refusal> {
         let after = |change| PendingResponse::after(change, answer);
@@ -116,7 +116,7 @@ impl SettingChange {
                 after(broker.metadata.set_topics(topics, &sender.rights)?).and_readers_adopted()
             }
             Self::DeleteTopic { topic, .. } => after(broker.catalog.delete_local_topic(&topic)?)
-                .and_noted(Removal::Deletion { topic }),
+                .and_recorded_in_archive(Removal::Deletion { topic }),
             Self::Groups(groups) => {
                 let (change, changes_topic) = broker.metadata.set_groups(groups)?;
                 after(change).and_registered(changes_topic)
@@ -144,7 +144,7 @@ impl SettingChange {
     async fn write_to_catalog(
         self,
         broker: &Broker,
-        sender: &Admitted,
+        sender: &AuthorizedRequest,
         answer: Command,
     ) -> Result<PendingResponse, Refusal> {
         let catalog = &broker.catalog;
@@ -167,7 +167,7 @@ impl SettingChange {
                 };
                 after(change)
                     .and_registered(true)
-                    .and_noted(Removal::Deletion { topic })
+                    .and_recorded_in_archive(Removal::Deletion { topic })
             }
             Self::Groups(groups) => {
                 after(catalog.set_groups(groups, sender).await?).and_registered(true)

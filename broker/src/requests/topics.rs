@@ -95,7 +95,7 @@ pub(crate) fn purge(broker: &Arc<Broker>, request: &Command) -> Result<PendingRe
     let topic = header.topic.to_owned();
     Ok(
         PendingResponse::after(change, success(request).with_header(&answer))
-            .and_noted(Removal::Purge { topic }),
+            .and_recorded_in_archive(Removal::Purge { topic }),
     )
 }
 

@@ -17,7 +17,7 @@ use minimq_protocol::internal::gateway::Source;
 use minimq_protocol::internal::request_traits::Trait;
 
 use crate::base::Refusal;
-use crate::requests::context::of_client;
+use crate::requests::context::unwrap_forwarded;
 use crate::services::Broker;
 
 use super::messages;
@@ -68,7 +68,7 @@ pub(crate) fn check(broker: &Broker, source: Source, command: &Command) -> Resul
         body: &command.body,
         peer: source.peer,
     };
-    if let Some((client, request)) = of_client(control, source, command) {
+    if let Some((client, request)) = unwrap_forwarded(control, source, command) {
         return check(broker, client, &request);
     }
     // Answer a proxy's probe before authentication. A proxy has no account, so its probes would fill the audit log.

@@ -21,7 +21,7 @@ use crate::config::BrokerConfig;
 use crate::services::Broker;
 use crate::state::Change;
 
-use super::super::context::{Admitted, Handled, PendingResponse, success};
+use super::super::context::{AuthorizedRequest, Handled, PendingResponse, success};
 
 /// Returns the configuration as a properties file (code 26). With `ORIGINS_FIELD`, returns where the values come from.
 pub(crate) fn get(broker: &Arc<Broker>, request: &Command) -> Handled {
@@ -95,14 +95,14 @@ pub(crate) fn update(
         ));
     }
     match request.ext.contains(CLUSTER_FIELD) {
-        true => update_cluster(broker, Admitted::of(request, rights), &requested),
+        true => update_cluster(broker, AuthorizedRequest::of(request, rights), &requested),
         false => update_locally(broker, request, &requested),
     }
 }
 
 fn update_cluster(
     broker: &Arc<Broker>,
-    sender: Admitted,
+    sender: AuthorizedRequest,
     requested: &PropertiesFile,
 ) -> Result<PendingResponse, Refusal> {
     let [entry] = &Vec::from_iter(requested.entries())[..] else {

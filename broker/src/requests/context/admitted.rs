@@ -1,4 +1,5 @@
-//! A request that waits for the cluster's catalog.
+//! Keeps a request together with its sender's rights while it waits for a change of the catalog (the cluster-wide
+//! metadata). The catalog may revoke those rights meanwhile, so the request can be authorised again.
 
 use minimq_common::acl::internal::Rights;
 use minimq_protocol::Command;
@@ -6,13 +7,13 @@ use minimq_protocol::Command;
 use crate::base::Refusal;
 use crate::catalog::Requester;
 
-/// A request with the rights by which it was admitted.
-pub(crate) struct Admitted {
+/// A request that has passed access control, and its sender's rights.
+pub(crate) struct AuthorizedRequest {
     pub(crate) request: Command,
     pub(crate) rights: Rights,
 }
 
-impl Admitted {
+impl AuthorizedRequest {
     pub(crate) fn of(request: &Command, rights: &Rights) -> Self {
         Self {
             request: request.clone(),
@@ -21,7 +22,7 @@ impl Admitted {
     }
 }
 
-impl Requester for Admitted {
+impl Requester for AuthorizedRequest {
     fn rights(&self) -> &Rights {
         &self.rights
     }

@@ -1,4 +1,4 @@
-//! Says which requests are administrative changes, and what their lines in the audit log show of their bodies.
+//! Audit logging of admin requests: decides which requests are audited, and which part of a request's body is logged.
 
 use minimq_common::acl::internal::AuditedChange;
 use minimq_common::acl::internal::audit_change_via;
@@ -10,7 +10,7 @@ use minimq_remoting::Responder;
 
 use crate::config::BrokerConfig;
 
-use super::client_fields::of_client;
+use super::client_fields::unwrap_forwarded;
 use super::{Handled, RequestContext};
 
 /// Sends the answer to a request later. For an administrative change it also writes the audit line.
@@ -30,15 +30,14 @@ impl AuditedResponder {
 }
 
 impl RequestContext<'_, '_> {
-    pub(crate) fn later_audited(&mut self, request: &Command) -> AuditedResponder {
+    pub(crate) fn audited_responder(&mut self, request: &Command) -> AuditedResponder {
         let control = self.broker.access.as_ref().filter(|_| is_audited(request));
-        let mut change =
-            control.map(
-                |control| match of_client(control, self.session.source(), request) {
-                    Some((client, request)) => audit_change_via(control, &request, client),
-                    None => audit_change_via(control, request, self.session.source()),
-                },
-            );
+        let mut change = control.map(|control| {
+            match unwrap_forwarded(control, self.session.source(), request) {
+                Some((client, request)) => audit_change_via(control, &request, client),
+                None => audit_change_via(control, request, self.session.source()),
+            }
+        });
         if let Some(change) = &mut change {
             add_body(change, request);
         }
@@ -51,9 +50,9 @@ impl RequestContext<'_, '_> {
 
 fn is_audited(command: &Command) -> bool {
     match command.code {
-        // It changes nothing, but hands out the passwords.
+        // Listing users changes nothing, but with `reveal` it discloses the passwords.
         request::AUTH_LIST_USER => command.ext.contains("reveal"),
-        // A check of the archive has one line, for its beginning.
+        // Verification is paged, and only its first request is logged.
         request::VERIFY_ARCHIVE => !command.ext.contains("after"),
         code => Trait::Audited.applies_to(code),
     }

@@ -1,4 +1,6 @@
-//! A slave signs the requests that it passes on. It adds the client's address and signature, so that the master checks the client.
+//! Carries a client's identity in a request that a slave forwards to its master. The slave signs the request itself,
+//! and moves the client's address and credentials to separate header fields. The master restores them and authorises
+//! the client.
 
 use std::net::IpAddr;
 
@@ -10,75 +12,78 @@ use minimq_protocol::header::FOR_ACCOUNT;
 use minimq_protocol::internal::gateway::{CLIENT_ADDRESS_FIELD, CLIENT_GATEWAY_FIELD, Source};
 use minimq_protocol::refusal::FORWARDED;
 
-/// The client's field, and the one that carries its value to the master.
-const CARRIED: [(&str, &str); 4] = [
+/// Each credential field of the client, and the field that carries its value to the master.
+const CARRIED_FIELDS: [(&str, &str); 4] = [
     (ACCESS_KEY, "clientAccessKey"),
     (FOR_ACCOUNT, "clientForAccount"),
     (SIGNATURE, "clientSignature"),
     (SECURITY_TOKEN, "clientSecurityToken"),
 ];
 
-/// How this broker and its master tell who has sent a request.
+/// How a forwarded request is authenticated.
 #[derive(Clone, Copy)]
 pub(super) struct Signing {
-    /// This broker signs in the client's place.
+    /// This broker has an account, and replaces the client's signature with its own.
     pub(super) has_account: bool,
     /// The master removes the added fields before it checks a signature.
     pub(super) master_knows_fields: bool,
 }
 
-pub(super) fn for_master(request: &Command, source: Source, signing: Signing) -> Command {
-    // A signature covers the values of all fields, so an empty one leaves the client's valid.
-    let mut passed = request.clone().with_ext(FORWARDED, "");
-    passed.ext.remove(CLIENT_ADDRESS_FIELD);
-    passed.ext.remove(CLIENT_GATEWAY_FIELD);
+/// On the slave: builds the request to forward.
+pub(super) fn wrap_forwarded(request: &Command, source: Source, signing: Signing) -> Command {
+    // A signature covers only the values of the fields, so an empty marker field keeps the client's signature valid.
+    let mut forwarded = request.clone().with_ext(FORWARDED, "");
+    forwarded.ext.remove(CLIENT_ADDRESS_FIELD);
+    forwarded.ext.remove(CLIENT_GATEWAY_FIELD);
     if !signing.has_account && !signing.master_knows_fields {
-        return passed;
+        return forwarded;
     }
-    passed
+    forwarded
         .ext
         .push(CLIENT_ADDRESS_FIELD, &source.client().to_string());
-    source.name_gateway_in(&mut passed);
-    for (own, carrier) in CARRIED {
-        passed.ext.remove(carrier);
-        if let Some(value) = request.ext.get(own) {
-            passed.ext.push(carrier, value);
+    source.name_gateway_in(&mut forwarded);
+    for (field, carrier) in CARRIED_FIELDS {
+        forwarded.ext.remove(carrier);
+        if let Some(value) = request.ext.get(field) {
+            forwarded.ext.push(carrier, value);
         }
         if signing.has_account {
-            passed.ext.remove(own);
+            forwarded.ext.remove(field);
         }
     }
     if let Some(account) = request.ext.get(ACCESS_KEY).filter(|_| signing.has_account) {
-        // Its quota applies.
-        passed.ext.push(FOR_ACCOUNT, account);
+        // The master charges the client's quota, not this broker's.
+        forwarded.ext.push(FOR_ACCOUNT, account);
     }
-    passed
+    forwarded
 }
 
-/// The client's address and request, if a slave has passed it on.
-pub(crate) fn of_client(
+/// On the master: restores the client's address and original request. `None` if the request was not forwarded, or its
+/// client fields cannot be trusted.
+pub(crate) fn unwrap_forwarded(
     control: &AccessControl,
     peer: Source,
-    passed: &Command,
+    forwarded: &Command,
 ) -> Option<(Source, Command)> {
-    let client: IpAddr = passed.ext.get(CLIENT_ADDRESS_FIELD)?.parse().ok()?;
-    let source = Source::of_forwarded(passed, client);
-    let mut request = passed.clone();
+    let client: IpAddr = forwarded.ext.get(CLIENT_ADDRESS_FIELD)?.parse().ok()?;
+    let source = Source::of_forwarded(forwarded, client);
+    let mut request = forwarded.clone();
     request.ext.remove(CLIENT_ADDRESS_FIELD);
     request.ext.remove(CLIENT_GATEWAY_FIELD);
-    for (own, carrier) in CARRIED {
-        request.ext.remove(own);
+    for (field, carrier) in CARRIED_FIELDS {
+        request.ext.remove(field);
         request.ext.remove(carrier);
-        if let Some(value) = passed.ext.get(carrier) {
-            request.ext.push(own, value);
+        if let Some(value) = forwarded.ext.get(carrier) {
+            request.ext.push(field, value);
         }
     }
-    // The audit log must not show a refusal if the second check lets the request pass.
-    if control.allows(&control.sender_via(passed, peer), Right::ADMIN) {
+    // Trust the fields if an admin has signed them. This check logs no denial, because the check below may still accept
+    // the request.
+    if control.allows(&control.sender_via(forwarded, peer), Right::ADMIN) {
         return Some((source, request));
     }
-    // A slave without an account has left the client's signature in place. Its word about the address does not count.
-    // Its word about a gateway does, because that only takes the white lists away.
+    // A slave without an account leaves the client's signature in place. The client address that it reports is not
+    // trusted. Its claim that the client used a gateway is accepted, because that only disables the IP white lists.
     let gateway_client = peer
         .gateway_client
         .or(source.gateway_client.map(|_| peer.peer));
@@ -86,5 +91,5 @@ pub(crate) fn of_client(
         gateway_client,
         ..peer
     };
-    (request.ext.get(ACCESS_KEY) == passed.ext.get(ACCESS_KEY)).then_some((peer, request))
+    (request.ext.get(ACCESS_KEY) == forwarded.ext.get(ACCESS_KEY)).then_some((peer, request))
 }

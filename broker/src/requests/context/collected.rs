@@ -1,4 +1,4 @@
-//! What a connection collects of the sends of one read, until they are stored together.
+//! Per-connection batching of sends: all send requests from one socket read are collected, and then appended together.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -12,52 +12,53 @@ use crate::produce::{Plan, SendMessage};
 use crate::quota::Exceeded;
 use crate::statistics::PutCache;
 
-use super::lanes::Lanes;
+use super::pending_queues::PendingQueues;
 
-/// Sends of one read, and buffers used again for the next.
+/// The sends of the current socket read, with state and buffers that are kept between reads.
 #[derive(Debug)]
-pub(crate) struct Collected {
+pub(crate) struct CollectedSends {
     pub(crate) requests: Vec<SendRequest>,
-    /// The last refusal by a quota, by the hash of producer group and queue, until that producer resumes.
+    /// The last quota refusal of each throttled producer, until it resumes. The key is a hash of producer group and
+    /// queue.
     pub(crate) interrupted: HashMap<u64, Exceeded>,
-    pub(crate) lanes: Lanes,
+    /// Keeps the order of sends that have to wait for deduplication.
+    pub(crate) pending_queues: PendingQueues,
     pub(crate) buffers: StoreBuffers,
     pub(crate) pending: PendingDispatch,
 }
 
-/// What storing needs. The lists are empty between reads.
+/// Reusable buffers for appending. The vectors are empty between reads.
 #[derive(Debug, Default)]
 pub(crate) struct StoreBuffers {
     pub(crate) plans: Vec<Planned<'static>>,
     pub(crate) scratch: Vec<u8>,
     pub(crate) messages: Vec<AppendMessage<'static>>,
     pub(crate) outcomes: Vec<AppendOutcome>,
-    pub(crate) counted: PutCache,
+    pub(crate) put_stats: PutCache,
 }
 
-impl Collected {
-    /// Nothing yet.
+impl CollectedSends {
     pub(crate) fn new(store: Arc<Store>) -> Self {
         Self {
             requests: Vec::new(),
             interrupted: HashMap::new(),
-            lanes: Lanes::default(),
+            pending_queues: PendingQueues::default(),
             buffers: StoreBuffers::default(),
             pending: PendingDispatch { store, any: false },
         }
     }
 
-    /// What was stored is dispatched now, if it was not yet.
-    pub(crate) fn tell_followers(&mut self) {
+    /// Dispatches the appended messages to the consume queues, if that is still pending.
+    pub(crate) fn dispatch_pending(&mut self) {
         self.pending.dispatch();
     }
 
-    /// Keeps a send for the end of the read.
+    /// Queues a send until the end of the socket read.
     pub(crate) fn push(&mut self, command: Command) {
         self.requests.push(SendRequest::Parsed(command));
     }
 
-    /// As [`Collected::push`], for a send that was read straight from its frame.
+    /// Like `push`, for a send that the fast path has read straight from its frame.
     pub(crate) fn push_usual(&mut self, send: UsualSend) {
         self.requests.push(SendRequest::Usual(send));
     }
@@ -68,7 +69,7 @@ impl Collected {
     }
 }
 
-/// A send as it was read.
+/// A received send: `Usual` from the fast path for the common format, or `Parsed` from the general decoder.
 #[derive(Debug)]
 #[allow(clippy::large_enum_variant, reason = "a send must not allocate")]
 pub(crate) enum SendRequest {
@@ -91,7 +92,7 @@ impl SendRequest {
         }
     }
 
-    /// The flag of its frame.
+    /// The `flag` field of the request's frame.
     pub(crate) fn flag(&self) -> i32 {
         match self {
             Self::Usual(send) => send.flag,
@@ -107,7 +108,7 @@ impl SendRequest {
         }
     }
 
-    /// Its header and body.
+    /// The request's decoded header, and its body.
     pub(crate) fn message(&self) -> Result<SendMessage<'_>, HeaderError> {
         Ok(match self {
             Self::Usual(send) => SendMessage {
@@ -129,12 +130,13 @@ impl SendRequest {
 /// A send, and what is stored for it.
 pub(crate) type Planned<'c> = (&'c SendRequest, Plan<'c>);
 
-/// Messages that are stored and not dispatched yet: that is done once their answers are written, and few are dispatched on
-/// the connection's own thread. If the connection ends before, the dispatch thread does it.
+/// Tracks messages that are appended but not yet dispatched to the consume queues. Dispatch is deferred until their
+/// answers are written, and a small number is then dispatched on the connection's own thread. If the connection closes
+/// first, dropping this wakes the dispatch thread.
 #[derive(Debug)]
 pub(crate) struct PendingDispatch {
     store: Arc<Store>,
-    /// Whether there are any.
+    /// Whether any message awaits dispatch.
     pub(crate) any: bool,
 }
 

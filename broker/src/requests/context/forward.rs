@@ -1,5 +1,6 @@
-//! A former master passes requests on to its successor. Stock clients ask for routes only every 30 s, and would fail until then.
-//! While the handover lasts, it holds their requests. In an elected set every slave does so, also after a restart.
+//! Forwards requests from a former master to the new master. RocketMQ's clients refresh their routes only every 30 s,
+//! and would fail until then. During the handover, requests wait for up to `Timings::hold`. Where the name servers
+//! elect the master, every slave forwards, even after a restart.
 
 use std::time::Duration;
 
@@ -10,26 +11,27 @@ use minimq_protocol::refusal::{FORWARDED, RefusalKind};
 use minimq_remoting::internal::source_of;
 use minimq_remoting::{Answers, Connection};
 
-use super::client_fields::{Signing, for_master};
+use super::client_fields::{Signing, wrap_forwarded};
 use crate::base::{Refusal, boot_time};
 use crate::services::Broker;
 
-/// After so many holds a handover has failed. Requests are then refused at once, so that producers have time for another broker.
+/// A handover counts as failed after this multiple of `Timings::hold`. Requests are then refused at once, so that
+/// producers have time to try another broker.
 const HOLDS_PER_HANDOVER: u32 = 2;
-const RETRY: Duration = Duration::from_millis(20);
-const CONNECT: Duration = Duration::from_millis(500);
-/// How long the successor may take. It may have to wait for its slaves.
-const ANSWER: Duration = Duration::from_secs(5);
+const RETRY_BACKOFF: Duration = Duration::from_millis(20);
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
+/// Timeout of a forwarded request. The new master may have to wait for its slaves.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The requests of one read that are passed on.
+/// The requests from one socket read that are to be forwarded.
 #[derive(Debug)]
-pub(crate) struct Forwarded {
+pub(crate) struct ForwardQueue {
     /// When the connection was opened.
     opened: Duration,
     requests: Vec<Command>,
 }
 
-impl Forwarded {
+impl ForwardQueue {
     pub(crate) fn new() -> Self {
         Self {
             opened: boot_time(),
@@ -37,11 +39,11 @@ impl Forwarded {
         }
     }
 
-    /// Whether the requests of this connection are passed on. With configured roles, a connection that was opened after the
-    /// handover is refused: that is how a script sees that the handover is complete.
-    pub(crate) fn is_open(&self, broker: &Broker) -> bool {
-        let is_meant = |since| self.opened <= since || broker.role.uses_elections();
-        (broker.forwarding.open_since().is_some_and(is_meant) || is_elected_slave(broker))
+    /// Whether this connection's requests are forwarded. Without elections, only connections from before the handover
+    /// are forwarded. Newer ones are refused, which lets a script see that the handover is complete.
+    pub(crate) fn should_forward(&self, broker: &Broker) -> bool {
+        let applies = |since| self.opened <= since || broker.role.uses_elections();
+        (broker.forwarding.open_since().is_some_and(applies) || is_elected_slave(broker))
             && !broker.stopping.is_cancelled()
     }
 
@@ -53,62 +55,62 @@ impl Forwarded {
         self.requests.is_empty()
     }
 
-    /// Passes the requests on in their order, and answers them. The connection is not read meanwhile.
+    /// Forwards the requests in order, and relays the answers. The connection is not read meanwhile.
     ///
-    /// Returns the queries for offsets that the master has not answered. They must not be refused: a stock consumer takes any refusal
-    /// for "no offset", and skips to the end of the queue.
-    pub(crate) async fn pass_on(
+    /// Returns the offset queries that the master has not answered. They must not be refused: RocketMQ's consumer
+    /// treats any error as "no offset", and skips to the end of the queue.
+    pub(crate) async fn forward_all(
         &mut self,
         broker: &Broker,
         answers: &mut Answers<'_>,
     ) -> Vec<Command> {
-        let mut left = std::mem::take(&mut self.requests);
+        let mut pending = std::mem::take(&mut self.requests);
         // Two former masters must not pass a request back and forth.
-        let again: Vec<Command> = left
+        let already_forwarded: Vec<Command> = pending
             .extract_if(.., |request| was_forwarded(request))
             .collect();
         let since = broker.forwarding.last_since();
         let hold = broker.timings.hold;
-        let mut until = boot_time() + hold;
+        let mut deadline = boot_time() + hold;
         if !is_elected_slave(broker) {
-            until = until.min(since + hold * HOLDS_PER_HANDOVER);
+            deadline = deadline.min(since + hold * HOLDS_PER_HANDOVER);
         }
-        while !left.is_empty() {
-            let is_last = boot_time() >= until || broker.stopping.is_cancelled();
-            if let Some(master) = master_of(broker).await {
-                let later = left.split_off(if is_last {
-                    left.len()
+        while !pending.is_empty() {
+            let is_last_attempt = boot_time() >= deadline || broker.stopping.is_cancelled();
+            if let Some(master) = connect_to_master(broker).await {
+                let later = pending.split_off(if is_last_attempt {
+                    pending.len()
                 } else {
-                    count_up_to_removal(&left)
+                    count_up_to_removal(&pending)
                 });
                 let signing = Signing {
                     has_account: broker.account.is_some(),
                     master_knows_fields: broker.master.authorizing_address().is_some(),
                 };
-                left = call_all(&master, signing, left, is_last, answers).await;
+                pending = call_all(&master, signing, pending, is_last_attempt, answers).await;
                 broker.forwarding.record_use(Duration::ZERO);
-                let is_through = left.is_empty();
-                left.extend(later);
-                if is_through {
+                let all_answered = pending.is_empty();
+                pending.extend(later);
+                if all_answered {
                     continue;
                 }
             }
-            if is_last || left.is_empty() {
+            if is_last_attempt || pending.is_empty() {
                 break;
             }
-            tokio::time::sleep(RETRY).await;
+            tokio::time::sleep(RETRY_BACKOFF).await;
         }
-        left.extend(again);
+        pending.extend(already_forwarded);
         refuse(
-            left.extract_if(.., |request| !is_offset_query(request)),
+            pending.extract_if(.., |request| !is_offset_query(request)),
             answers,
         );
-        left
+        pending
     }
 }
 
-/// Whether a slave may answer a deletion with success and leave it to its master, for tools that ask every member of a set. It
-/// must not if the sender may take it for the master, and so asks nobody else.
+/// Whether a slave may answer a deletion with success and do nothing, for tools that send it to the master and to every
+/// slave. Not if the sender could mistake this broker for the master, and so send it nowhere else.
 pub(crate) fn may_leave_to_master(broker: &Broker) -> bool {
     !broker.role.uses_elections()
         && broker.forwarding.open_since().is_none()
@@ -123,7 +125,8 @@ fn is_elected_slave(broker: &Broker) -> bool {
         && broker.master.unreachable_for() < broker.timings.hold * HOLDS_PER_HANDOVER
 }
 
-/// How many requests may be passed on together. If a recall had to be tried again, it would undo the sends behind it.
+/// How many requests may be forwarded together: up to and including the first that removes messages. If a recall were
+/// retried after later sends, it could remove their messages.
 fn count_up_to_removal(requests: &[Command]) -> usize {
     let removal = requests
         .iter()
@@ -142,7 +145,8 @@ fn refuse(requests: impl Iterator<Item = Command>, answers: &mut Answers<'_>) {
     }
 }
 
-/// The field is empty, so `contains` would not find it in a binary header.
+/// Whether the request has the `FORWARDED` marker. Its value is empty, so `contains` would not find it in a binary
+/// header.
 fn was_forwarded(request: &Command) -> bool {
     request.ext.iter().any(|(key, _)| key == FORWARDED)
 }
@@ -156,38 +160,39 @@ fn is_offset_query(request: &Command) -> bool {
 }
 
 /// A connection to the master. That is this broker again if the handover was called off.
-async fn master_of(broker: &Broker) -> Option<Connection> {
+async fn connect_to_master(broker: &Broker) -> Option<Connection> {
     let address = match (
         broker.config.get().is_slave(),
         broker.forwarding.open_since(),
     ) {
         (true, Some(_)) => broker.master.places()?.clients,
-        // The users of a slave may be out of date.
+        // Use only a master that authorises the client itself, because a slave's users may be out of date.
         (true, None) => broker.master.authorizing_address()?,
         (false, None) => broker.identity.address.clone(),
         (false, Some(_)) => return None,
     };
-    tokio::time::timeout(CONNECT, broker.client.connect(&address))
+    tokio::time::timeout(CONNECT_TIMEOUT, broker.client.connect(&address))
         .await
         .ok()?
         .ok()
 }
 
-/// Returns the requests that the master has not taken yet.
+/// Forwards the requests in a pipeline and relays the answers. Returns the requests to retry.
 async fn call_all(
     master: &Connection,
     signing: Signing,
     requests: Vec<Command>,
-    is_last: bool,
+    is_last_attempt: bool,
     answers: &mut Answers<'_>,
 ) -> Vec<Command> {
     let source = source_of(answers.connection());
-    let call = |request| master.start_call(for_master(request, source, signing), ANSWER);
+    let call =
+        |request| master.start_call(wrap_forwarded(request, source, signing), ANSWER_TIMEOUT);
     let calls: Vec<_> = requests.iter().map(call).collect();
-    let mut left = Vec::new();
+    let mut pending = Vec::new();
     for (request, call) in requests.into_iter().zip(calls) {
         let Ok(call) = call else {
-            left.push(request);
+            pending.push(request);
             continue;
         };
         let unknown = |error| {
@@ -199,27 +204,29 @@ async fn call_all(
             |error| unknown(error).to_answer(request.id()),
             |answer| *answer,
         );
-        let is_left = if is_offset_query(&request) {
-            // A successor that still refuses commits answers queries, which would overtake them.
-            !left.is_empty()
+        let must_retry = if is_offset_query(&request) {
+            // A new master answers queries while it still refuses commits. Retry the query, so that it does not
+            // overtake an earlier commit.
+            !pending.is_empty()
                 || !matches!(answer.code, response::SUCCESS | response::QUERY_NOT_FOUND)
         } else {
-            !is_last
+            !is_last_attempt
                 && matches!(
                     RefusalKind::of(&answer),
                     Some(RefusalKind::NotMaster | RefusalKind::TooFewInSync)
                 )
         };
-        if is_left {
-            left.push(request);
+        if must_retry {
+            pending.push(request);
             continue;
         }
         if is_send(&request) {
-            // A retry would be stored behind this one.
-            refuse(left.extract_if(.., |earlier| is_send(earlier)), answers);
+            // Refuse the earlier sends that are still pending: retrying them would store them after this send, out of
+            // order.
+            refuse(pending.extract_if(.., |earlier| is_send(earlier)), answers);
         }
         answers.answers_to(request.code);
         answers.answer(request.id(), answer.with_ext(FORWARDED, "true"));
     }
-    left
+    pending
 }

@@ -1,14 +1,16 @@
-//! What every handler of a request works with: the broker, the connection's session, the answers.
+//! The framework for request handlers. `RequestContext` runs a handler inline or on the blocking pool.
+//! `PendingResponse` delays an answer until the request's effects are durable and, if needed, registered with the name
+//! servers.
 
 mod admitted;
 mod audit;
 mod client_fields;
 mod collected;
 mod forward;
-mod lanes;
+mod pending_queues;
+mod permits;
 mod removal;
 mod session;
-mod turns;
 
 use std::sync::Arc;
 
@@ -23,15 +25,15 @@ use crate::clients::Admission;
 use crate::log::PendingChange;
 use crate::services::Broker;
 
-pub(crate) use admitted::Admitted;
-pub(crate) use client_fields::of_client;
+pub(crate) use admitted::AuthorizedRequest;
+pub(crate) use client_fields::unwrap_forwarded;
 pub(crate) use collected::{Planned, SendRequest, StoreBuffers};
-pub(crate) use forward::{Forwarded, may_leave_to_master};
-pub(crate) use lanes::Lanes;
+pub(crate) use forward::{ForwardQueue, may_leave_to_master};
+pub(crate) use pending_queues::PendingQueues;
 pub(crate) use removal::Removal;
 pub(crate) use session::{Queued, Session};
 
-/// One request's surroundings.
+/// The context in which one request is handled.
 pub(crate) struct RequestContext<'r, 'a> {
     /// The broker.
     pub(crate) broker: &'r Arc<Broker>,
@@ -39,23 +41,24 @@ pub(crate) struct RequestContext<'r, 'a> {
     pub(crate) session: &'r mut Session,
     /// Where answers go.
     pub(crate) answers: &'r mut Answers<'a>,
-    /// What the sender may do. The rights on all that the request names are checked already.
+    /// The sender's rights. Those on the resources that the request names have already been checked.
     pub(crate) rights: Rights,
 }
 
 /// The answer of a handler that answers at once.
 pub(crate) type Handled = Result<Command, Refusal>;
 
-type SlowWork = Box<dyn FnOnce(&Arc<Broker>, &Command) -> Result<PendingResponse, Refusal> + Send>;
+type BlockingWork =
+    Box<dyn FnOnce(&Arc<Broker>, &Command) -> Result<PendingResponse, Refusal> + Send>;
 
 /// An answer, and what it still waits for.
 pub(crate) struct PendingResponse {
     answer: Command,
     change: PendingChange,
-    tells_name_servers: bool,
-    asks_other_sets: bool,
+    awaits_registration: bool,
+    awaits_other_sets: bool,
     removal: Option<Removal>,
-    /// Work that gives the real answer.
+    /// If set, a future whose result replaces this response.
     deferred: Option<BoxFuture<'static, Result<Self, Refusal>>>,
 }
 
@@ -64,8 +67,8 @@ impl From<Command> for PendingResponse {
         Self {
             answer,
             change: PendingChange::NONE,
-            tells_name_servers: false,
-            asks_other_sets: false,
+            awaits_registration: false,
+            awaits_other_sets: false,
             removal: None,
             deferred: None,
         }
@@ -73,7 +76,7 @@ impl From<Command> for PendingResponse {
 }
 
 impl PendingResponse {
-    /// The answer to a request that has made this change.
+    /// An answer that is sent once `change` is durable.
     pub(crate) fn after(change: PendingChange, answer: Command) -> Self {
         Self {
             change,
@@ -81,7 +84,8 @@ impl PendingResponse {
         }
     }
 
-    /// The answer of work that waits for the name servers, and holds neither a thread nor a turn. Only for [`RequestContext::slow`].
+    /// An answer that `work` produces asynchronously, holding neither a thread nor a permit while it waits for the name
+    /// servers. Only for handlers under `RequestContext::run_blocking`.
     pub(crate) fn deferred(
         request: &Command,
         work: impl Future<Output = Result<Self, Refusal>> + Send + 'static,
@@ -92,24 +96,26 @@ impl PendingResponse {
         }
     }
 
-    /// It also waits until the name servers know all changes of topics.
+    /// If `waits`, the answer also waits briefly until all topic changes are registered with the name servers.
     pub(crate) fn and_registered(self, waits: bool) -> Self {
         Self {
-            tells_name_servers: waits,
+            awaits_registration: waits,
             ..self
         }
     }
 
-    /// As [`PendingResponse::and_registered`], and until the groups of other sets have their offsets in new topics.
+    /// Like [`PendingResponse::and_registered`]. The answer also waits until the groups that read a new topic on other
+    /// brokers have offsets on this broker.
     pub(crate) fn and_readers_adopted(self) -> Self {
         Self {
-            asks_other_sets: true,
+            awaits_other_sets: true,
             ..self.and_registered(true)
         }
     }
 
-    /// It also waits until the archive knows of a removal. Only for [`RequestContext::slow`] work.
-    pub(crate) fn and_noted(self, removal: Removal) -> Self {
+    /// The answer also waits until the archive has recorded `removal`. Only for handlers under
+    /// `RequestContext::run_blocking`.
+    pub(crate) fn and_recorded_in_archive(self, removal: Removal) -> Self {
         Self {
             removal: Some(removal),
             ..self
@@ -118,7 +124,7 @@ impl PendingResponse {
 
     pub(crate) async fn finish(self, broker: &Arc<Broker>) -> Handled {
         let durable = self.change.wait(&broker.log).await;
-        if self.asks_other_sets {
+        if self.awaits_other_sets {
             tokio::join!(
                 broker.registration.wait_briefly(&broker.stopping),
                 broker
@@ -126,19 +132,19 @@ impl PendingResponse {
                     .new_sets
                     .wait_for_discovery(broker.registration.changes())
             );
-        } else if self.tells_name_servers {
+        } else if self.awaits_registration {
             broker.registration.wait_briefly(&broker.stopping).await;
         }
         durable?;
         if let Some(removal) = self.removal {
-            return Box::pin(removal.until_noted(&broker.archiver, self.answer)).await;
+            return Box::pin(removal.wait_until_recorded(&broker.archiver, self.answer)).await;
         }
         Ok(self.answer)
     }
 
-    /// Sends the answer to a request as soon as it waits for nothing.
+    /// Sends the answer now if it has nothing to wait for, and otherwise from a new task.
     pub(crate) fn send(self, broker: &Arc<Broker>, id: RequestId, answers: &mut Answers<'_>) {
-        if id.oneway || !self.tells_name_servers && self.change.is_durable(&broker.log) {
+        if id.oneway || !self.awaits_registration && self.change.is_durable(&broker.log) {
             return answers.answer(id, self.answer);
         }
         let responder = answers.later(id);
@@ -166,7 +172,7 @@ impl RequestContext<'_, '_> {
         self.answers.connection()
     }
 
-    /// Runs a handler that sees to its own answer, unless it refuses the request.
+    /// Runs a handler that sends its own answer. If the handler returns a refusal, sends that.
     pub(crate) fn serve(
         &mut self,
         request: Command,
@@ -179,7 +185,7 @@ impl RequestContext<'_, '_> {
     }
 
     /// Runs a handler on the task of the connection. Its answer may have to wait.
-    pub(crate) fn at_once<A: Into<PendingResponse>>(
+    pub(crate) fn run_inline<A: Into<PendingResponse>>(
         &mut self,
         request: &Command,
         handler: impl FnOnce(&Self, &Command) -> Result<A, Refusal>,
@@ -189,32 +195,33 @@ impl RequestContext<'_, '_> {
         Ok(())
     }
 
-    /// Runs `work` on the blocking pool, within the limit for administration requests, and answers when it is done. For
-    /// requests that read files or search tables. The work must not wait for another server, unless `turns` knows of that.
-    pub(crate) fn slow<A: Into<PendingResponse>>(
+    /// Runs `work` on the blocking pool, within the concurrency limit for admin requests, and answers when it is done.
+    /// For requests that read files or scan tables. `work` may wait for another process only if
+    /// `permits::semaphore_for` gives its request code a separate limit.
+    pub(crate) fn run_blocking<A: Into<PendingResponse>>(
         &mut self,
         request: Command,
         work: impl FnOnce(&Arc<Broker>, &Command) -> Result<A, Refusal> + Send + 'static,
     ) -> Result<(), Refusal> {
-        self.slow_boxed(
+        self.run_blocking_boxed(
             request,
             Box::new(|broker, request| work(broker, request).map(A::into)),
         )
     }
 
-    /// As [`RequestContext::slow`], for work that depends on the sender's rights.
-    pub(crate) fn slow_as<A: Into<PendingResponse>>(
+    /// Like `run_blocking`, and passes the sender's rights to `work`.
+    pub(crate) fn run_blocking_with_rights<A: Into<PendingResponse>>(
         &mut self,
         request: Command,
         work: impl FnOnce(&Arc<Broker>, &Command, &Rights) -> Result<A, Refusal> + Send + 'static,
     ) -> Result<(), Refusal> {
         let rights = self.rights.clone();
-        self.slow(request, move |broker, request| {
+        self.run_blocking(request, move |broker, request| {
             work(broker, request, &rights)
         })
     }
 
-    /// As [`RequestContext::slow`], for work that needs no thread while it waits for a peer.
+    /// Runs async `work` in a task, within the concurrency limit for `peer`, and answers when it is done.
     pub(crate) fn await_peer(
         &mut self,
         peer: Peer,
@@ -224,10 +231,10 @@ impl RequestContext<'_, '_> {
         + 'static,
     ) -> Result<(), Refusal> {
         let admission = admit(self.broker, &request)?;
-        let responder = self.later_audited(&request);
+        let responder = self.audited_responder(&request);
         let broker = self.broker.clone();
         spawn(async move {
-            let Ok(_turn) = broker.peer_turns.semaphore(peer).acquire_owned().await else {
+            let Ok(_permit) = broker.peer_turns.semaphore(peer).acquire_owned().await else {
                 return;
             };
             let handled = work(&broker, &request).await;
@@ -237,16 +244,20 @@ impl RequestContext<'_, '_> {
         Ok(())
     }
 
-    /// Not generic: the compiler would otherwise make the code of two tasks for each of some fifty handlers.
-    fn slow_boxed(&mut self, request: Command, work: SlowWork) -> Result<(), Refusal> {
-        let turns = turns::turns_for(self.broker, &request);
+    /// The body of `run_blocking`. It is not generic, to avoid compiling two tasks for each of some fifty handlers.
+    fn run_blocking_boxed(&mut self, request: Command, work: BlockingWork) -> Result<(), Refusal> {
+        let semaphore = permits::semaphore_for(self.broker, &request);
         let admission = admit(self.broker, &request)?;
-        let removal = self.session.sends.lanes.hold_for(self.broker, &request);
-        let responder = self.later_audited(&request);
+        let removal = self
+            .session
+            .sends
+            .pending_queues
+            .register_removal(self.broker, &request);
+        let responder = self.audited_responder(&request);
         let broker = self.broker.clone();
         let id = request.id();
         spawn(async move {
-            let Ok(permit) = turns.acquire_owned().await else {
+            let Ok(permit) = semaphore.acquire_owned().await else {
                 return;
             };
             // The request keeps the read buffer alive, so it is dropped with the work.
@@ -281,7 +292,7 @@ impl RequestContext<'_, '_> {
     }
 }
 
-/// Counts a request that is kept whole while it waits.
+/// Charges the size of a waiting request against `maxPendingRequestBytes`.
 pub(crate) fn admit(broker: &Broker, request: &Command) -> Result<Admission, Refusal> {
     let fields = request
         .ext

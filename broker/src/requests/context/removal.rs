@@ -1,4 +1,5 @@
-//! The answer to a purge or a deletion waits for the topic's note in the archive, or else a restore would bring the messages back.
+//! Delays the answer to a topic's purge or deletion until the topic's manifest in the archive (tiered storage) records
+//! it. Until then, a restore from the archive would bring the messages back.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +10,7 @@ use minimq_protocol::header::TROUBLE;
 use crate::archiver::Archiver;
 use crate::base::Refusal;
 
-/// Both are shorter than the time for which tools wait for the answer.
+/// This and `DELETION_TIMEOUT` are shorter than the request timeouts of the admin tools.
 const PURGE_TIMEOUT: Duration = Duration::from_secs(6);
 const DELETION_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -19,15 +20,17 @@ pub(crate) enum Removal {
 }
 
 impl Removal {
-    pub(super) async fn until_noted(
+    /// Waits for the manifest's update. If that fails, a purge is answered with an error, and a deletion with a
+    /// warning.
+    pub(super) async fn wait_until_recorded(
         self,
         archiver: &Arc<Archiver>,
         answer: Command,
     ) -> Result<Command, Refusal> {
         match self {
             Self::Purge { topic } => {
-                let noted = archiver.persist_removal(&topic, PURGE_TIMEOUT).await;
-                noted
+                let recorded = archiver.persist_removal(&topic, PURGE_TIMEOUT).await;
+                recorded
                     .map(|()| answer)
                     .map_err(|cause| Refusal::error(warning(&topic, &cause)))
             }

@@ -1,4 +1,5 @@
-//! The state of one connection: requests that are collected during a read, and data that is kept between reads.
+//! The state of one client connection. One socket read can contain many requests: some are collected here and handled
+//! together at the end of that read.
 
 use std::sync::Arc;
 
@@ -11,42 +12,42 @@ use tokio_util::sync::DropGuard;
 
 use crate::statistics::{GetCache, ReadTimer};
 
-use super::collected::Collected;
-use super::forward::Forwarded;
+use super::collected::CollectedSends;
+use super::forward::ForwardQueue;
 
-/// Number of the VIP listener among the server's listeners.
+/// Index of the listener for RocketMQ's VIP port, `listenPort` minus 2.
 const VIP_LISTENER: usize = 1;
 
 /// The state of one connection.
 #[derive(Debug)]
 pub(crate) struct Session {
     /// Sends of this read, appended together at its end.
-    pub(crate) sends: Collected,
+    pub(crate) sends: CollectedSends,
     /// Requests of this read that wait for some of its sends.
     pub(crate) queued: Vec<Queued>,
-    /// Requests of this read that wait until the broker has caught up with the catalog. `None`: it has.
+    /// Requests of this read that wait until the broker has caught up with the catalog (the cluster-wide metadata).
+    /// `None` if the broker is up to date.
     pub(crate) held: Option<Vec<Command>>,
     /// Requests of this read that go to a new master.
-    pub(crate) forwarded: Forwarded,
-    /// What this connection's pulls count to.
+    pub(crate) forwarded: ForwardQueue,
+    /// Cached statistics counters for this connection's pulls.
     pub(crate) gets: GetCache,
-    /// Measures the stages of its sends.
+    /// Measures the stages of this connection's sends.
     pub(crate) timer: ReadTimer,
     /// Whether the client uses the VIP port, which does not serve pulls.
     pub(crate) vip: bool,
     connection: Connection,
-    /// Ends the one request by which a proxy watches the rights of its client.
+    /// A proxy can keep one long poll open to learn when its client loses a right. Dropping this guard ends that poll.
     pub(crate) rights_watch: Option<DropGuard>,
 }
 
 impl Session {
-    /// For a new connection of a broker with this store.
     pub(crate) fn new(store: Arc<Store>, connection: &Connection) -> Self {
         Self {
-            sends: Collected::new(store),
+            sends: CollectedSends::new(store),
             queued: Vec::new(),
             held: None,
-            forwarded: Forwarded::new(),
+            forwarded: ForwardQueue::new(),
             gets: GetCache::default(),
             timer: ReadTimer::default(),
             vip: connection.listener() == VIP_LISTENER,

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use crate::base::{Refusal, may_block};
 use crate::produce::Plan;
-use crate::requests::context::{Lanes, SendRequest, Session};
+use crate::requests::context::{PendingQueues, SendRequest, Session};
 use crate::services::Broker;
 
 use super::batch::{Batch, recycle_list};
@@ -27,7 +27,7 @@ pub(crate) async fn append_collected(
     answers: &mut Answers<'_>,
 ) {
     let collected = &mut session.sends;
-    wait_until_ready(broker, &mut collected.lanes).await;
+    wait_until_ready(broker, &mut collected.pending_queues).await;
     let requests = std::mem::take(&mut collected.requests);
     let config = broker.config.to_arc();
     let peer = answers.connection().peer();
@@ -36,7 +36,7 @@ pub(crate) async fn append_collected(
         config: &config,
         answers,
         to_forward: &mut session.forwarded,
-        pending_queues: &mut collected.lanes,
+        pending_queues: &mut collected.pending_queues,
     };
     if let Some(refusal) = broker.sends.busy(&config) {
         for request in &requests {
@@ -63,7 +63,7 @@ pub(crate) async fn append_collected(
 
 /// Lets the connection's parked sends go first, and waits out a brief lack of slaves. Both are rare, so their futures are boxed to
 /// keep the task of every connection small.
-async fn wait_until_ready(broker: &Broker, pending_queues: &mut Lanes) {
+async fn wait_until_ready(broker: &Broker, pending_queues: &mut PendingQueues) {
     if !pending_queues.is_empty() {
         Box::pin(pending_queues.drain(broker)).await;
     }

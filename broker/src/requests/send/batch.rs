@@ -110,7 +110,7 @@ impl<'b> Batch<'b> {
             .put_took(messages.len() as u64, started.elapsed());
         timer.stage();
         self.buffers.messages = recycle_list(messages);
-        let counters = &mut self.buffers.counted;
+        let counters = &mut self.buffers.put_stats;
         sends.count(counters, &self.plans, &self.outcomes, &self.skipped);
         for (planned, existing) in self.already_stored.drain(..) {
             self.plans.push(planned);

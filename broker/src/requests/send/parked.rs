@@ -10,7 +10,7 @@ use crate::base::{Refusal, spawn};
 use crate::config::BrokerConfig;
 use crate::log::DurabilityWait;
 use crate::produce::{Plan, SendMessage};
-use crate::requests::context::{Lanes, SendRequest, StoreBuffers, admit};
+use crate::requests::context::{PendingQueues, SendRequest, StoreBuffers, admit};
 use crate::services::Broker;
 use crate::statistics::ReadTimer;
 
@@ -21,7 +21,7 @@ use super::batch::Batch;
 #[cold]
 pub(super) fn park(
     broker: &Arc<Broker>,
-    pending_queues: &mut Lanes,
+    pending_queues: &mut PendingQueues,
     request: &SendRequest,
     plan: &Plan<'_>,
     answers: &mut Answers<'_>,
@@ -39,7 +39,7 @@ pub(super) fn park(
     let mut deferred = answers.deferred();
     deferred.promise(id);
     let connection = answers.connection().clone();
-    let ticket = pending_queues.join(plan.header.topic);
+    let ticket = pending_queues.enqueue_send(plan.header.topic);
     let broker = broker.clone();
     spawn(async move {
         let message = request.message().map_err(Refusal::from);

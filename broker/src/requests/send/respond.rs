@@ -11,7 +11,7 @@ use crate::base::Refusal;
 use crate::config::BrokerConfig;
 use crate::log::DurabilityWait;
 use crate::produce::{Plan, Wait};
-use crate::requests::context::{Forwarded, Lanes, SendRequest};
+use crate::requests::context::{ForwardQueue, PendingQueues, SendRequest};
 use crate::services::Broker;
 
 use super::acknowledge::{PendingAcks, refusal_answer};
@@ -23,9 +23,9 @@ pub(super) struct SendResponder<'r, 'a> {
     pub(super) config: &'r BrokerConfig,
     pub(super) answers: &'r mut Answers<'a>,
     /// Requests that the connection will forward to the master.
-    pub(super) to_forward: &'r mut Forwarded,
+    pub(super) to_forward: &'r mut ForwardQueue,
     /// For each topic, the connection's unfinished requests that a new send must not overtake.
-    pub(super) pending_queues: &'r mut Lanes,
+    pub(super) pending_queues: &'r mut PendingQueues,
 }
 
 impl SendResponder<'_, '_> {
@@ -73,7 +73,7 @@ impl SendResponder<'_, '_> {
     /// Refuses a send. If the reason is that this broker is not the master, the send is forwarded instead where that is possible.
     pub(super) fn refuse_or_forward(&mut self, request: &SendRequest, refusal: &Refusal) {
         if refusal.kind == Some(RefusalKind::NotMaster)
-            && self.to_forward.is_open(self.broker)
+            && self.to_forward.should_forward(self.broker)
             && let Some(command) = request.to_command()
         {
             return self.to_forward.push(command);

@@ -45,7 +45,7 @@ pub(crate) fn change(cx: &mut RequestContext<'_, '_>, command: Command) -> Resul
             Box::pin(change.make_as_slave())
         });
     }
-    cx.slow(command, move |broker, request| {
+    cx.run_blocking(command, move |broker, request| {
         let change = ClientChange {
             broker,
             request,

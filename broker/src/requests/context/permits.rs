@@ -1,4 +1,6 @@
-//! Chooses the turns for slow work. Requests that may wait for a peer have their own, so its outage holds up no others.
+//! Chooses the semaphore that limits the concurrency of a blocking request. Requests that may wait for a peer, such as
+//! a consumer or the archive (tiered storage), use that peer's semaphore, so that its outage does not block other
+//! requests.
 
 use std::sync::Arc;
 
@@ -9,7 +11,7 @@ use tokio::sync::Semaphore;
 use crate::base::Peer;
 use crate::services::Broker;
 
-pub(super) fn turns_for(broker: &Broker, command: &Command) -> Arc<Semaphore> {
+pub(super) fn semaphore_for(broker: &Broker, command: &Command) -> Arc<Semaphore> {
     match awaited_peer(broker, command) {
         Some(peer) => broker.peer_turns.semaphore(peer),
         None => broker.admin_permits.clone(),

@@ -1,0 +1,104 @@
+//! Preserves the order of one connection's sends to a deduplicated topic (`dedup.window`) when they have to wait in
+//! separate tasks. A send waits while the topic's deduplication index loads, or for an earlier request that removes
+//! messages, such as a recall, since that decides whether the send is a duplicate.
+
+use std::collections::BTreeMap;
+
+use minimq_protocol::Command;
+use minimq_protocol::internal::request_traits::Trait;
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use crate::services::Broker;
+
+/// A queue for each topic on which the connection has unfinished requests.
+#[derive(Debug, Default)]
+pub(crate) struct PendingQueues(BTreeMap<String, PendingQueue>);
+
+/// The unfinished requests for one topic. The tokens are completion signals: each is cancelled when its request has
+/// taken effect.
+#[derive(Debug, Default)]
+struct PendingQueue {
+    removals: Vec<CancellationToken>,
+    /// The number of removals that arrived after the last send. That send already waits for the earlier removals.
+    new_removals: usize,
+    last_send: Option<CancellationToken>,
+}
+
+/// A send's position in its queue. Dropping it lets the next send proceed.
+pub(crate) struct QueueTicket {
+    predecessors: Vec<CancellationToken>,
+    _done: DropGuard,
+}
+
+impl QueueTicket {
+    pub(crate) async fn wait(&self) {
+        for earlier in &self.predecessors {
+            earlier.cancelled().await;
+        }
+    }
+}
+
+impl PendingQueues {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(crate) fn contains(&self, topic: &str) -> bool {
+        self.0.contains_key(topic)
+    }
+
+    /// If `command` removes messages from a deduplicated topic, makes later sends to that topic wait until the returned
+    /// guard is dropped.
+    pub(super) fn register_removal(
+        &mut self,
+        broker: &Broker,
+        command: &Command,
+    ) -> Option<DropGuard> {
+        let topic = command
+            .ext
+            .get("topic")
+            .filter(|_| Trait::RemovesMessages.applies_to(command.code))?;
+        broker.sends.dedup.window_ms_of(topic)?;
+        self.forget_finished();
+        let done = CancellationToken::new();
+        let queue = self.0.entry(topic.to_owned()).or_default();
+        queue.removals.push(done.clone());
+        queue.new_removals += 1;
+        Some(done.drop_guard())
+    }
+
+    pub(crate) fn enqueue_send(&mut self, topic: &str) -> QueueTicket {
+        let done = CancellationToken::new();
+        let queue = self.0.entry(topic.to_owned()).or_default();
+        let new_removals = std::mem::take(&mut queue.new_removals);
+        let removals = queue.removals.iter().rev().take(new_removals).cloned();
+        QueueTicket {
+            predecessors: removals
+                .chain(queue.last_send.replace(done.clone()))
+                .collect(),
+            _done: done.drop_guard(),
+        }
+    }
+
+    /// Waits for the queued sends that are no longer blocked. Otherwise the queue of a busy producer would never become
+    /// empty.
+    pub(crate) async fn drain(&mut self, broker: &Broker) {
+        for (topic, queue) in &self.0 {
+            if let Some(last_send) = &queue.last_send
+                && queue.removals.iter().all(CancellationToken::is_cancelled)
+                && !broker.sends.dedup.is_loading(topic)
+            {
+                last_send.cancelled().await;
+            }
+        }
+        self.forget_finished();
+    }
+
+    fn forget_finished(&mut self) {
+        self.0.retain(|_, queue| {
+            queue.removals.retain(|done| !done.is_cancelled());
+            queue.last_send.take_if(|done| done.is_cancelled());
+            !queue.removals.is_empty() || queue.last_send.is_some()
+        });
+    }
+}
