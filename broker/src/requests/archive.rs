@@ -1,4 +1,5 @@
-//! Shows, verifies and adopts the archive, finds its orphans, and brings expired messages back: codes 31071 to 31075.
+//! Admin requests for the archive, the tiered storage that keeps messages after they have left the commit log (codes
+//! 31071 to 31075).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,7 +25,8 @@ fn require_topic(broker: &Broker, topic: Option<&str>) -> Result<(), Refusal> {
     }
 }
 
-/// Code 31071. It does not ask the archive, so it answers during an outage.
+/// Returns the archive's status and each topic's retention (code 31071). Uses only local state, so it works during an
+/// outage of the archive.
 pub(super) fn status(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
     let header: GetArchiveStatusRequest<'_> = request.header()?;
     require_topic(broker, header.topic)?;
@@ -36,45 +38,47 @@ pub(super) fn status(broker: &Arc<Broker>, request: &Command, rights: &Rights) -
     body.held_bytes = status.held_bytes;
     body.local_hours = broker.config.get().store.file_reserved_time;
 
-    let mut times = BTreeMap::new();
-    times.extend(
+    let mut hours_by_topic = BTreeMap::new();
+    hours_by_topic.extend(
         header
             .topic
             .map(|topic| (topic.to_owned(), body.local_hours)),
     );
-    times.extend(broker.retention.reserve_times());
-    times.extend(
+    hours_by_topic.extend(broker.retention.reserve_times());
+    hours_by_topic.extend(
         status
             .topics
             .iter()
-            .map(|one| (one.topic.clone(), one.hours)),
+            .map(|retention| (retention.topic.clone(), retention.hours)),
     );
-    times.retain(|topic, _| {
+    hours_by_topic.retain(|topic, _| {
         header.topic.is_none_or(|only| only == topic) && rights.sees_topic(topic)
     });
     let topics = status.topics.into_iter();
-    let mut archived: BTreeMap<_, _> = topics.map(|one| (one.topic.clone(), one)).collect();
-    for (topic, hours) in times {
-        let mut kept = archived.remove(&topic).unwrap_or_default();
-        kept.local_first_ms = local_first_ms(broker, &topic)?;
-        kept.topic = topic;
-        kept.hours = hours;
-        body.topics.push(kept);
+    let mut archived: BTreeMap<_, _> = topics
+        .map(|retention| (retention.topic.clone(), retention))
+        .collect();
+    for (topic, hours) in hours_by_topic {
+        let mut retention = archived.remove(&topic).unwrap_or_default();
+        retention.local_first_ms = local_first_ms(broker, &topic)?;
+        retention.topic = topic;
+        retention.hours = hours;
+        body.topics.push(retention);
     }
     Ok(success(request).with_body(body.to_wire()))
 }
 
 /// The store time of a topic's oldest message on this broker's disk.
 fn local_first_ms(broker: &Broker, topic: &str) -> Result<Option<i64>, Refusal> {
-    let mut times = Vec::new();
+    let mut hours_by_topic = Vec::new();
     for queue in broker.store.queues().of_topic(topic) {
-        let seam = Seam::of(&broker.store, topic, queue.queue_id());
-        times.extend(seam.local_time(queue.min_offset())?);
+        let boundary = Seam::of(&broker.store, topic, queue.queue_id());
+        hours_by_topic.extend(boundary.local_time(queue.min_offset())?);
     }
-    Ok(times.into_iter().min())
+    Ok(hours_by_topic.into_iter().min())
 }
 
-/// Code 31072.
+/// Verifies the archived data, continuing after `header.after` (code 31072).
 pub(super) fn verify(broker: &Arc<Broker>, request: &Command) -> Handled {
     let header: VerifyArchiveRequest<'_> = request.header()?;
     require_topic(broker, header.topic)?;
@@ -83,10 +87,11 @@ pub(super) fn verify(broker: &Arc<Broker>, request: &Command) -> Handled {
     Ok(success(request).with_body(verified.to_wire()))
 }
 
-/// Code 31073.
+/// Makes this broker the owner of the existing archive (code 31073).
 pub(super) async fn adopt(broker: &Arc<Broker>, request: &Command) -> Handled {
     let adopted = broker.archiver.adopt().await;
-    // An adoption that fails may have raised some times too.
+    // Even a failed adoption may have raised the retention of some topics, so update the cluster's catalog in either
+    // case.
     broker
         .catalog
         .raise_retention(broker.catalog.longer_local_retentions())
@@ -94,14 +99,14 @@ pub(super) async fn adopt(broker: &Arc<Broker>, request: &Command) -> Handled {
     Ok(success(request).with_body(adopted?.to_wire()))
 }
 
-/// Code 31074.
+/// Lists, and optionally removes, the archive's objects that nothing refers to (code 31074).
 pub(super) fn orphans(broker: &Arc<Broker>, request: &Command) -> Handled {
     let header: ArchiveOrphansRequest = request.header()?;
     let orphans = Handle::current().block_on(broker.archiver.orphans(header.remove))?;
     Ok(success(request).with_body(orphans.to_wire()))
 }
 
-/// Code 31075.
+/// Brings back expired messages that are still in the archive, optionally raising the topic's retention (code 31075).
 pub(super) async fn recover(broker: &Arc<Broker>, request: &Command) -> Handled {
     let header: RecoverExpiredRequest<'_> = request.header()?;
     broker.metadata.check_name(header.topic)?;

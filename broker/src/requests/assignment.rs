@@ -1,4 +1,5 @@
-//! Stock consumers of 5.x can let the broker share the queues (code 400). Its answer says whether they pull or receive (code 401).
+//! Server-side rebalancing for consumers of RocketMQ 5.x. A consumer asks which queues it should read, and whether in
+//! pull or in pop (receive) mode (code 400). An operator sets that mode (code 401).
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -19,14 +20,14 @@ use crate::state::MAX_QUEUES;
 use super::context::{Handled, RequestContext, success};
 use super::settings::SettingChange;
 
-const ROUTE_TIME: Duration = Duration::from_secs(1);
+const ROUTE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Code 401.
+/// Parses a request that sets a group's mode for a topic (code 401).
 pub(super) fn set_mode(_: &Broker, request: &Command) -> Result<SettingChange, Refusal> {
-    let wanted = SetModeRequest::from_json(&request.body)
+    let requested = SetModeRequest::from_json(&request.body)
         .map_err(|error| Refusal::error(error.to_string()))?;
-    let share = match &*wanted.mode {
-        "POP" => Some(wanted.pop_share_queue_num.max(0)),
+    let share = match &*requested.mode {
+        "POP" => Some(requested.pop_share_queue_num.max(0)),
         "PULL" => None,
         other => {
             return Err(Refusal::error(format!(
@@ -34,24 +35,24 @@ pub(super) fn set_mode(_: &Broker, request: &Command) -> Result<SettingChange, R
             )));
         }
     };
-    if wanted.topic.starts_with(name::RETRY_PREFIX) {
+    if requested.topic.starts_with(name::RETRY_PREFIX) {
         return Err(Refusal::new(
             response::NO_PERMISSION,
             "retry topic is not allowed to set mode",
         ));
     }
     Ok(SettingChange::Mode {
-        group: wanted.consumer_group,
-        topic: wanted.topic,
+        group: requested.consumer_group,
+        topic: requested.topic,
         mode: ConsumeMode { share },
     })
 }
 
-/// The route of the name server that tells it first.
+/// Asks all name servers for the topic's route, and returns the first successful answer.
 async fn route_of(broker: &Broker, topic: &str) -> Option<TopicRouteData> {
     let ask = async |addr: String| {
         let request = Command::request(request::GET_ROUTEINFO_BY_TOPIC).with_ext("topic", topic);
-        let answer = broker.client.call(&addr, request, ROUTE_TIME).await.ok();
+        let answer = broker.client.call(&addr, request, ROUTE_TIMEOUT).await.ok();
         let answer = answer.filter(|answer| answer.code == response::SUCCESS)?;
         TopicRouteData::from_json(&answer.body).ok()
     };
@@ -84,38 +85,42 @@ fn queues_of(route: &TopicRouteData, topic: &str) -> Vec<MessageQueue> {
         .collect::<Vec<_>>()
 }
 
-/// The places among `queues` of the member at this place among `members`, as the Java client shares them.
-fn part(queues: usize, members: usize, member: usize, in_circle: bool) -> Vec<usize> {
-    let each = queues / members;
-    let more = queues % members;
-    let start = member * each + member.min(more);
-    if in_circle {
+/// The queue indexes of the member with index `member`, by the Java client's strategies: contiguous ranges (`AVG`) or
+/// round robin (`AVG_BY_CIRCLE`).
+fn allocate_queues(queues: usize, members: usize, member: usize, round_robin: bool) -> Vec<usize> {
+    let per_member = queues / members;
+    let remainder = queues % members;
+    let start = member * per_member + member.min(remainder);
+    if round_robin {
         (member..queues).step_by(members).collect()
     } else {
-        (start..start + each + usize::from(member < more)).collect()
+        (start..start + per_member + usize::from(member < remainder)).collect()
     }
 }
 
+/// The queues of the asking client. `None` if there is no queue, or the client is no member. `share` is `None` in pull
+/// mode. In pop mode it is the number of following members whose queues the client reads too, with 0 for all. Queue
+/// id -1 stands for all queues of a broker.
 fn assigned(
     broker: &Broker,
-    asked: &QueryAssignmentRequest,
+    query: &QueryAssignmentRequest,
     route: &TopicRouteData,
     share: Option<i32>,
 ) -> Option<Vec<MessageQueue>> {
-    let mut queues = Some(queues_of(route, &asked.topic)).filter(|queues| !queues.is_empty())?;
-    if asked.message_model == Some(MessageModel::Broadcasting) {
+    let mut queues = Some(queues_of(route, &query.topic)).filter(|queues| !queues.is_empty())?;
+    if query.message_model == Some(MessageModel::Broadcasting) {
         return Some(queues);
     }
     let members: BTreeSet<_> = broker
         .clients
-        .members_of(&asked.consumer_group)
+        .members_of(&query.consumer_group)
         .into_iter()
         .map(|member| member.client_id)
         .collect();
-    let member = members.iter().position(|id| **id == *asked.client_id)?;
+    let member = members.iter().position(|id| **id == *query.client_id)?;
     let members = members.len();
-    let in_circle = asked.strategy_name == "AVG_BY_CIRCLE";
-    let places = match share.map(|share| share as usize) {
+    let round_robin = query.strategy_name == "AVG_BY_CIRCLE";
+    let indexes = match share.map(|share| share as usize) {
         Some(share) if share == 0 || share + 1 >= members => {
             queues.iter_mut().for_each(|queue| queue.queue_id = -1);
             queues.dedup();
@@ -123,13 +128,26 @@ fn assigned(
         }
         Some(_) if members > queues.len() => BTreeSet::from([member % queues.len()]),
         share => (0..=share.unwrap_or(0))
-            .flat_map(|next| part(queues.len(), members, (member + next) % members, in_circle))
+            .flat_map(|next| {
+                allocate_queues(
+                    queues.len(),
+                    members,
+                    (member + next) % members,
+                    round_robin,
+                )
+            })
             .collect(),
     };
-    Some(places.into_iter().map(|at| queues[at].clone()).collect())
+    Some(
+        indexes
+            .into_iter()
+            .map(|index| queues[index].clone())
+            .collect(),
+    )
 }
 
-/// Code 400. It waits for name servers, so it has a task of its own and takes no turn.
+/// Answers with the client's queues (code 400). Waits for name servers, so it runs in its own task and takes no admin
+/// permit.
 pub(crate) fn query_assignment(
     cx: &mut RequestContext<'_, '_>,
     request: Command,
@@ -145,25 +163,25 @@ pub(crate) fn query_assignment(
 }
 
 async fn assignments(broker: &Broker, request: &Command) -> Handled {
-    let asked = QueryAssignmentRequest::from_json(&request.body)
+    let query = QueryAssignmentRequest::from_json(&request.body)
         .map_err(|error| Refusal::error(error.to_string()))?;
-    let is_shared = asked.message_model != Some(MessageModel::Broadcasting);
-    if is_shared && !["AVG", "AVG_BY_CIRCLE"].contains(&&*asked.strategy_name) {
+    let is_shared = query.message_model != Some(MessageModel::Broadcasting);
+    if is_shared && !["AVG", "AVG_BY_CIRCLE"].contains(&&*query.strategy_name) {
         return Err(Refusal::error(format!(
             "the broker shares queues by AVG or AVG_BY_CIRCLE, not by {:?}",
-            asked.strategy_name
+            query.strategy_name
         )));
     }
     let share = broker
         .receives
-        .receive_mode(&asked.consumer_group, &asked.topic)
+        .receive_mode(&query.consumer_group, &query.topic)
         .filter(|_| is_shared);
     let assignment = |message_queue| Assignment {
         message_queue,
         mode: share.map_or("PULL", |_| "POP").to_owned(),
     };
-    let route = route_of(broker, &asked.topic).await;
-    let queues = route.and_then(|route| assigned(broker, &asked, &route, share));
+    let route = route_of(broker, &query.topic).await;
+    let queues = route.and_then(|route| assigned(broker, &query, &route, share));
     let assignments = queues.map(|queues| queues.into_iter().map(assignment).collect());
     Ok(success(request).with_body(Assignments { assignments }.to_wire()))
 }
@@ -174,7 +192,9 @@ mod tests {
 
     #[test]
     fn queues_are_shared_in_blocks_or_in_a_circle() {
-        let all = |queues, in_circle| [0, 1, 2].map(|member| part(queues, 3, member, in_circle));
+        let all = |queues, round_robin| {
+            [0, 1, 2].map(|member| allocate_queues(queues, 3, member, round_robin))
+        };
         assert_eq!(all(5, false), [vec![0, 1], vec![2, 3], vec![4]]);
         assert_eq!(all(5, true), [vec![0, 3], vec![1, 4], vec![2]]);
         assert_eq!(all(2, false), [vec![0], vec![1], vec![]]);

@@ -1,4 +1,5 @@
-//! Asks the running members of broadcasting groups for their offsets, which only they keep.
+//! Asks the connected members of broadcasting consumer groups for their offsets. Such consumers store offsets locally,
+//! not at the broker.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -26,25 +27,29 @@ struct Progress {
 pub(super) struct Broadcasters(Vec<Progress>);
 
 impl Broadcasters {
-    /// Blocks until all have answered.
-    pub(super) fn ask(broker: &Broker, is_wanted: impl Fn(&str) -> bool) -> Self {
-        let mut questions = Vec::new();
+    /// Queries the members for the topics that pass `includes_topic`. Blocks until all have answered or timed out.
+    pub(super) fn ask(broker: &Broker, includes_topic: impl Fn(&str) -> bool) -> Self {
+        let mut queries = Vec::new();
         for name in broker.clients.consumer_groups() {
             let group = broker.clients.group(&name);
             let Some(group) = group.filter(|group| group.model == Some(MessageModel::Broadcasting))
             else {
                 continue;
             };
-            for topic in group.subscriptions.keys().filter(|topic| is_wanted(topic)) {
-                questions.extend(group.members.iter().map(|member| {
+            for topic in group
+                .subscriptions
+                .keys()
+                .filter(|topic| includes_topic(topic))
+            {
+                queries.extend(group.members.iter().map(|member| {
                     ask_member(member.connection.clone(), topic.clone(), name.clone())
                 }));
             }
         }
-        Self(block_on(join_all(questions)))
+        Self(block_on(join_all(queries)))
     }
 
-    /// Names a group once for each member.
+    /// The broadcasting groups that read `topic`. A group is repeated for each of its members.
     pub(super) fn groups_of(&self, topic: &str) -> impl Iterator<Item = &String> {
         self.0
             .iter()

@@ -1,4 +1,5 @@
-//! Codes 31110 to 31112: this set's standing in the cluster's catalog, and how it joins.
+//! Admin requests about the membership of this broker set (a master and its slaves) in the catalog, the cluster-wide
+//! metadata that the name servers keep.
 
 use std::sync::Arc;
 
@@ -13,8 +14,8 @@ use crate::services::Broker;
 
 use super::context::{Handled, PendingResponse, success};
 
-/// Code 31110.
-pub(super) fn standing(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
+/// Reports whether this broker follows the catalog, and which entries it has not applied (code 31110).
+pub(super) fn membership(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
     let mut report = broker.catalog.report();
     report.pending.retain(|key, _| match Kind::split(key) {
         Some((Kind::Topic | Kind::Mark, topic)) => rights.sees_topic(topic),
@@ -24,42 +25,43 @@ pub(super) fn standing(broker: &Arc<Broker>, request: &Command, rights: &Rights)
     Ok(success(request).with_body(report.to_wire()))
 }
 
-/// Code 31111.
+/// Returns this set's settings, including passwords (code 31111).
 pub(super) fn settings(
     broker: &Arc<Broker>,
     request: &Command,
 ) -> Result<PendingResponse, Refusal> {
-    let (broker, asked) = (broker.clone(), request.clone());
+    let (broker, owned_request) = (broker.clone(), request.clone());
     Ok(PendingResponse::deferred(request, async move {
         let settings = broker.catalog.settings().await?;
-        // Only now, because catching up may have deleted the sender. A white list lets others get this far too.
+        // Check the sender only now, because catching up with the catalog may have deleted that user. Non-admins can
+        // also get here through an IP white list.
         if broker
             .access
             .as_ref()
-            .is_some_and(|control| !control.is_signed_by_admin(&asked))
+            .is_some_and(|control| !control.is_signed_by_admin(&owned_request))
         {
             let remark = "the settings have passwords: sign the request as a Super user or with an admin account";
             return Err(Refusal::new(response::NO_PERMISSION, remark));
         }
-        Ok(success(&asked).with_body(settings.to_wire()).into())
+        Ok(success(&owned_request).with_body(settings.to_wire()).into())
     }))
 }
 
-/// Code 31112.
+/// Makes this set join the catalog, or reports the conflict that prevents it (code 31112).
 pub(super) fn join(broker: &Arc<Broker>, request: &Command) -> Result<PendingResponse, Refusal> {
-    // The error could quote a password.
+    // The parse error is discarded, because it could quote a password.
     let join = Join::from_json(&request.body)
         .ok()
         .filter(|join| join.version.revision > 0);
     let join = join.ok_or_else(|| Refusal::error("the body is not a request to join a catalog"))?;
-    let (broker, asked) = (broker.clone(), request.clone());
+    let (broker, owned_request) = (broker.clone(), request.clone());
     Ok(PendingResponse::deferred(request, async move {
         Ok(match broker.catalog.join(&join).await? {
             Ok(change) => {
-                let answer = success(&asked).with_body(broker.catalog.report().to_wire());
+                let answer = success(&owned_request).with_body(broker.catalog.report().to_wire());
                 PendingResponse::after(change, answer).and_registered(true)
             }
-            Err(conflict) => conflict.to_answer(&asked).into(),
+            Err(conflict) => conflict.to_answer(&owned_request).into(),
         })
     }))
 }

@@ -1,4 +1,6 @@
-//! What a broker answers while it has not caught up with the catalog, or has to join it.
+//! Decides which requests a broker serves while it has not caught up with the catalog, or has yet to join it. The
+//! catalog is the cluster-wide metadata on the name servers, including the users. Other requests wait briefly, and are
+//! refused if the broker is still behind.
 
 use std::time::Duration;
 
@@ -14,15 +16,15 @@ use crate::services::Broker;
 
 use super::access;
 
-/// How long requests wait for the broker to catch up. One may wait twice, because its connection is not read meanwhile, and a proxy
-/// allows a receive to be only 1 s late.
-pub(super) const HOLD: Duration = Duration::from_millis(400);
+/// How long requests wait for the broker to catch up. A request may be delayed by twice this, because its connection is
+/// not read while earlier requests wait. The total must stay below the 1 s by which a proxy lets a receive be late.
+pub(super) const CATCH_UP_WAIT: Duration = Duration::from_millis(400);
 
-/// Whether a request is served in any phase, because a set needs it to catch up, or an operator to see why it does not.
-/// Administrators wait like everybody else, since the catalog may have deleted them.
+/// Whether a request is served without waiting: master and slaves need it to catch up, or an operator needs it for
+/// diagnosis. Being an admin is no exemption, since the catalog may have deleted that user.
 pub(super) fn is_exempt(broker: &Broker, command: &Command) -> bool {
-    let own = broker.account.as_ref().map(|account| account.access_key());
-    let is_from_set = broker.access.is_none() || command.ext.get(ACCESS_KEY) == own;
+    let broker_account = broker.account.as_ref().map(|account| account.access_key());
+    let is_from_set = broker.access.is_none() || command.ext.get(ACCESS_KEY) == broker_account;
     Trait::ServedEarly.applies_to(command.code)
         || is_from_set && Trait::ServedEarlyToSet.applies_to(command.code)
 }
@@ -31,7 +33,7 @@ pub(super) fn is_exempt(broker: &Broker, command: &Command) -> bool {
 pub(super) fn admits(broker: &Broker, source: Source, command: &Command) -> bool {
     match broker.log.catch_up.state().phase {
         Phase::Current | Phase::Stale => true,
-        // A set may need another master before it can catch up. The wait has given it time to get the catalog's users.
+        // Catching up may require a new master first. The wait has given the broker time to get the catalog's users.
         Phase::Waiting => matches!(command.code, request::ELECT_MASTER | request::HAND_OVER),
         Phase::AdminsOnly => {
             // Without access control everybody is an admin.
@@ -41,8 +43,8 @@ pub(super) fn admits(broker: &Broker, source: Source, command: &Command) -> bool
     }
 }
 
-/// A query for an offset gets no answer, and its connection ends. A stock consumer then asks again, whereas it would take any refusal
-/// for "no offset", and skip to the end of the queue.
+/// Refuses a request. For an offset query, closes the connection instead, so that the consumer retries. RocketMQ's
+/// consumer would treat any error as "no offset", and skip to the end of the queue.
 pub(super) fn refuse(broker: &Broker, command: &Command, answers: &mut Answers<'_>) {
     if command.code == request::QUERY_CONSUMER_OFFSET {
         let reason = CloseReason::Requested("the broker does not follow the catalog yet");

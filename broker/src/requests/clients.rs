@@ -1,4 +1,5 @@
-//! Requests about clients: 35, 38, 46, 203, 204, 300, 328 (`ClientManageProcessor` of RocketMQ 4.9.8).
+//! Requests that unregister clients and list the connected producers and consumers (`ClientManageProcessor` of RocketMQ
+//! 4.9.8).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -27,7 +28,7 @@ use crate::services::Broker;
 use super::context::{Handled, RequestContext, success};
 use super::sdk_client::sdk_identity;
 
-/// Code 35.
+/// Removes the client from a producer group, a consumer group or both (code 35).
 pub(crate) fn unregister(cx: &RequestContext<'_, '_>, request: &Command) -> Handled {
     let header: UnregisterClientRequest<'_> = request.header()?;
     let broker = cx.broker;
@@ -56,7 +57,8 @@ pub(crate) fn unregister(cx: &RequestContext<'_, '_>, request: &Command) -> Hand
     Ok(success(request))
 }
 
-/// Code 38.
+/// Returns the client ids of a consumer group, for rebalancing (code 38). With `COMPARE_FIELD`, only reports whether
+/// the members subscribe differently to that topic.
 pub(crate) fn consumer_ids(broker: &Arc<Broker>, request: &Command) -> Handled {
     let header: GetConsumerListByGroupRequest<'_> = request.header()?;
     if let Some(topic) = request.ext.get(COMPARE_FIELD) {
@@ -79,15 +81,15 @@ pub(crate) fn consumer_ids(broker: &Arc<Broker>, request: &Command) -> Handled {
         .iter()
         .any(|member| source_of(&member.connection).gateway_client.is_some());
     if has_gateway || broker.config.get().store.master_address.is_some() {
-        // A client may be connected both directly and through the balancer, or still through a gateway that has vanished.
-        // Its second share of the queues would have no reader.
+        // A client may be connected twice: directly and through the load balancer, or still through a gateway that has
+        // died. If its id were listed twice, the queues assigned to the second entry would have no reader.
         consumer_id_list.sort();
         consumer_id_list.dedup();
     }
     Ok(success(request).with_body(ConsumerIdList { consumer_id_list }.to_wire()))
 }
 
-/// Code 46.
+/// Checks that a consumer's SQL filter is allowed and compiles (code 46).
 pub(crate) fn check_client(broker: &Arc<Broker>, request: &Command) -> Handled {
     let body = CheckClientRequestBody::from_json(&request.body)
         .map_err(|error| Refusal::error(format!("the body is not readable: {error}")))?;
@@ -122,7 +124,7 @@ fn with_versions<B>(body: B, members: &[Member]) -> Extended<B, ClientVersions> 
     full
 }
 
-/// Code 203.
+/// Returns the connections and subscriptions of a consumer group (code 203).
 pub(crate) fn consumer_connections(
     broker: &Arc<Broker>,
     request: &Command,
@@ -150,7 +152,8 @@ pub(crate) fn consumer_connections(
     Ok(success(request).with_body(with_versions(body, &view.members).to_wire()))
 }
 
-/// The members of a producer group that a caller may see, if there are any. No right belongs to the name of such a group.
+/// The members of a producer group that the caller may see; `None` if there are none. Producer groups have no access
+/// rules, so a caller that may not inspect the cluster sees only producers of its own account.
 fn visible_producers(mut members: Vec<Member>, rights: &Rights) -> Option<Vec<Member>> {
     if !rights.allows([AccessLevel::Inspect.on_cluster()]) {
         members.retain(|member| member.rights.is_same_account(rights));
@@ -158,7 +161,7 @@ fn visible_producers(mut members: Vec<Member>, rights: &Rights) -> Option<Vec<Me
     (!members.is_empty()).then(|| Member::deduplicated(members))
 }
 
-/// Code 204.
+/// Returns the connections of a producer group (code 204).
 pub(crate) fn producer_connections(
     broker: &Arc<Broker>,
     request: &Command,
@@ -181,7 +184,7 @@ pub(crate) fn producer_connections(
     Ok(success(request).with_body(with_versions(body, &members).to_wire()))
 }
 
-/// Code 328.
+/// Returns the producers of all groups (code 328).
 pub(crate) fn all_producers(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
     let info = |member: &Member| ProducerInfo {
         client_id: member.client_id.to_string(),
@@ -200,7 +203,7 @@ pub(crate) fn all_producers(broker: &Arc<Broker>, request: &Command, rights: &Ri
     Ok(success(request).with_body(ProducerTableInfo { data }.to_wire()))
 }
 
-/// Code 300.
+/// Returns the groups that subscribe to a topic or have offsets in it (code 300).
 pub(crate) fn topic_consumed_by(
     broker: &Arc<Broker>,
     request: &Command,

@@ -1,4 +1,5 @@
-//! Code 31080: tells what a shorter time would remove, and changes nothing.
+//! The dry run of a retention change (code 31080): counts the messages that a change of a topic's attributes, or of the
+//! broker's settings, would expire.
 
 use std::sync::Arc;
 
@@ -17,11 +18,11 @@ use super::context::{Handled, success};
 
 pub(super) fn preview(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
     let header: PreviewExpiryRequest<'_> = request.header()?;
-    let mut shortenings = if let Some(topic) = header.topic {
+    let mut reductions = if let Some(topic) = header.topic {
         Vec::from_iter(
             header
                 .attributes
-                .and_then(|changes| of_topic(broker, topic, changes)),
+                .and_then(|changes| topic_reduction(broker, topic, changes)),
         )
     } else {
         let settings = PropertiesFile::parse(&request.body).map_err(|error| {
@@ -29,29 +30,30 @@ pub(super) fn preview(broker: &Arc<Broker>, request: &Command, rights: &Rights) 
         })?;
         broker.metadata.reductions_by_settings(&settings)
     };
-    shortenings.retain(|shorter| rights.sees_topic(&shorter.topic));
+    reductions.retain(|reduction| rights.sees_topic(&reduction.topic));
     let mut answer = PreviewExpiryResponse::default();
-    answer.topics = shortenings.len() as i64;
-    answer.old_hours = shortenings
+    answer.topics = reductions.len() as i64;
+    answer.old_hours = reductions
         .iter()
-        .map(|shorter| shorter.old_hours)
+        .map(|reduction| reduction.old_hours)
         .max()
         .unwrap_or(0);
-    answer.new_hours = shortenings
+    answer.new_hours = reductions
         .iter()
-        .map(|shorter| shorter.new_hours)
+        .map(|reduction| reduction.new_hours)
         .min()
         .unwrap_or(0);
-    for shorter in &shortenings {
+    for reduction in &reductions {
         answer.messages += broker
             .retention
-            .count_older(&shorter.topic, shorter.new_hours)?;
+            .count_older(&reduction.topic, reduction.new_hours)?;
     }
     Ok(success(request).with_header(&answer))
 }
 
-/// Changes that are not valid shorten nothing, since their request is refused.
-fn of_topic(broker: &Broker, name: &str, changes: &str) -> Option<RetentionReduction> {
+/// The retention reduction that these attribute changes would cause. Invalid changes cause none, since the real request
+/// would be refused.
+fn topic_reduction(broker: &Broker, name: &str, changes: &str) -> Option<RetentionReduction> {
     let changes = attribute_changes(changes).ok().filter(changes_retention)?;
     let mut topic = broker.topics.entry(name)?;
     topic.extras.attributes = Owner::Topic

@@ -11,7 +11,8 @@ use crate::services::Broker;
 
 use super::context::{Handled, RequestContext, success};
 
-/// Code 301.
+/// Registers a filter server, or refreshes its registration (code 301). mini-MQ's filter servers add a field which says
+/// that they can run deployed filters.
 pub(crate) fn register(cx: &RequestContext<'_, '_>, request: &Command) -> Handled {
     let broker = cx.broker;
     let header: RegisterFilterServerRequest<'_> = request.header()?;
@@ -38,7 +39,8 @@ pub(crate) fn register(cx: &RequestContext<'_, '_>, request: &Command) -> Handle
         broker_id: broker.config.get().broker.broker_id,
     };
     let mut answer = success(request).with_header(&answer);
-    // Only our own filter servers know the field.
+    // Tell the filter server if this broker allows anonymous clients. Only mini-MQ's filter servers understand that
+    // field.
     if request.ext.contains(JUDGES) && broker.config.get().allows_anonymous() {
         answer.ext.push(ADMITS_ANYBODY_FIELD, "true");
     }

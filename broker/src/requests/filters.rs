@@ -1,4 +1,5 @@
-//! Deployed filters: codes 31030 to 31035.
+//! Admin requests for deployed filters (codes 31030 to 31035). A deployed filter is a versioned module that is uploaded
+//! to the broker and run by filter servers. An attachment applies a filter to one consumer group and topic.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -18,7 +19,7 @@ use super::context::{Handled, RequestContext, success};
 use super::outgoing::{HIDDEN_ATTACHMENTS, compiling_modules};
 use super::settings::SettingChange;
 
-/// Codes 31030 to 31033.
+/// Parses a request to deploy, delete, attach or detach a filter (codes 31030 to 31033).
 pub(super) fn change(_: &Broker, request: &Command) -> Result<SettingChange, Refusal> {
     Ok(match request.code {
         request::DEPLOY_FILTER | request::DELETE_FILTER => {
@@ -43,22 +44,25 @@ pub(super) fn change(_: &Broker, request: &Command) -> Result<SettingChange, Ref
     })
 }
 
-/// The attachments that a caller may see. Without a right on the cluster, it sees only the versions of the filters that these use.
+/// Keeps only the attachments that the caller may see. A caller that may not inspect the cluster sees only the versions
+/// of the filters that those attachments use.
 fn visible(mut body: DeployedFilters, rights: &Rights) -> DeployedFilters {
-    body.attached
-        .retain(|one| rights.sees_group_in_topic(&one.attachment.group, &one.attachment.topic));
+    body.attached.retain(|entry| {
+        rights.sees_group_in_topic(&entry.attachment.group, &entry.attachment.topic)
+    });
     if !rights.allows([AccessLevel::Inspect.on_cluster()]) {
         let used: HashSet<_> = body
             .attached
             .iter()
-            .map(|one| &one.attachment.name)
+            .map(|entry| &entry.attachment.name)
             .collect();
-        body.versions.retain(|one| used.contains(&one.name));
+        body.versions.retain(|entry| used.contains(&entry.name));
     }
     body
 }
 
-/// Code 31034.
+/// Lists filters and attachments (code 31034). With `TRIAL`, runs an attached filter on the message in the body
+/// instead.
 pub(super) fn query(cx: &mut RequestContext<'_, '_>, command: Command) -> Result<(), Refusal> {
     if command.ext.contains(TRIAL) {
         cx.await_peer(Peer::FilterServers, command, |broker, request| {
@@ -91,7 +95,8 @@ async fn try_out(filters: &Filters, request: &Command) -> Handled {
 
 fn list(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
     let mut all = broker.deployed.to_body();
-    // Tools number a new version by this list.
+    // Include versions that the cluster has but this broker lacks, because tools derive the next version number from
+    // this list.
     all.versions.extend(broker.catalog.missing_modules());
     let compiling = compiling_modules(&broker.filter_servers, &broker.deployed);
     for attached in &mut all.attached {
@@ -104,18 +109,19 @@ fn list(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
     if hidden > 0 {
         answer.ext.push(HIDDEN_ATTACHMENTS, &hidden.to_string());
     }
-    // Notes may quote messages, so they are only for those who may read these. They would also outgrow a frame.
-    let wanted = named_attachment(request);
-    for one in &mut body.attached {
-        if wanted != Some((&one.attachment.group, &one.attachment.topic)) {
-            one.failures = Vec::new();
-            one.log = Vec::new();
+    // Failures and logs may quote messages, so return them only for the requested attachment, whose messages the caller
+    // may read. Those of all attachments would also exceed the frame size.
+    let requested = named_attachment(request);
+    for entry in &mut body.attached {
+        if requested != Some((&entry.attachment.group, &entry.attachment.topic)) {
+            entry.failures = Vec::new();
+            entry.log = Vec::new();
         }
     }
     Ok(answer.with_body(body.to_wire()))
 }
 
-/// Code 31035.
+/// Returns the module of a filter version (code 31035).
 pub(crate) fn module(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
     let FilterVersionRequest { name, version } = request.header()?;
     let inspect = [AccessLevel::Inspect.on_cluster()];
@@ -123,7 +129,7 @@ pub(crate) fn module(broker: &Arc<Broker>, request: &Command, rights: &Rights) -
         visible(broker.deployed.to_body(), rights)
             .versions
             .iter()
-            .any(|one| one.name == name)
+            .any(|entry| entry.name == name)
     };
     if !rights.allows(inspect) && !is_visible() {
         rights.require(inspect)?;

@@ -1,4 +1,5 @@
-//! Requests to change, list, delete and show groups: codes 200, 201, 207, and 225 and 352 of RocketMQ 5.x.
+//! Admin requests that create, change, list and delete consumer groups. Changes are only parsed here, into a
+//! `SettingChange` that the caller applies.
 
 use std::sync::Arc;
 
@@ -14,7 +15,7 @@ use crate::services::Broker;
 use super::context::{Handled, success};
 use super::settings::SettingChange;
 
-/// Code 200.
+/// Parses a request to create or update one group (code 200).
 pub(super) fn set(broker: &Broker, request: &Command) -> Result<SettingChange, Refusal> {
     broker.log.refuse_on_slave()?;
     let group = FullGroup::from_json(&request.body)
@@ -22,7 +23,7 @@ pub(super) fn set(broker: &Broker, request: &Command) -> Result<SettingChange, R
     Ok(SettingChange::Groups(vec![group]))
 }
 
-/// Code 225.
+/// Parses a request to create or update several groups (code 225 of RocketMQ 5.x).
 pub(super) fn set_list(broker: &Broker, request: &Command) -> Result<SettingChange, Refusal> {
     broker.log.refuse_on_slave()?;
     let list = GroupsToSet::from_json(&request.body).map_err(|error| {
@@ -33,7 +34,7 @@ pub(super) fn set_list(broker: &Broker, request: &Command) -> Result<SettingChan
     Ok(SettingChange::Groups(list.groups))
 }
 
-/// Code 201.
+/// Returns the settings of all groups that the caller may list (code 201).
 pub(crate) fn get_all(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
     let mut body = broker.groups.to_body();
     body.subscription_group_table
@@ -41,7 +42,7 @@ pub(crate) fn get_all(broker: &Arc<Broker>, request: &Command, rights: &Rights) 
     Ok(success(request).with_body(body.to_wire()))
 }
 
-/// Code 207.
+/// Parses a request to delete a group (code 207).
 pub(super) fn delete(broker: &Broker, request: &Command) -> Result<SettingChange, Refusal> {
     broker.log.refuse_on_slave()?;
     let header: DeleteSubscriptionGroupRequest<'_> = request.header()?;
@@ -51,7 +52,7 @@ pub(super) fn delete(broker: &Broker, request: &Command) -> Result<SettingChange
     })
 }
 
-/// Code 352. Asking makes no group; a 5.3 broker makes one.
+/// Returns the settings of one group (code 352 of RocketMQ 5.x). Unlike RocketMQ 5.3, does not create a missing group.
 pub(crate) fn get(broker: &Arc<Broker>, request: &Command) -> Handled {
     let header: GetSubscriptionGroupConfigRequest<'_> = request.header()?;
     let Some(group) = broker.groups.entry(header.group) else {

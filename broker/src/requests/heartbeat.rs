@@ -1,4 +1,5 @@
-//! Heartbeats: code 34 (`ClientManageProcessor` of RocketMQ 4.9.8).
+//! Handles client heartbeats (`ClientManageProcessor` of RocketMQ 4.9.8). A heartbeat registers the client in its
+//! groups, creates missing groups and retry topics, and persists new SQL filters in the metadata journal.
 
 use std::sync::Arc;
 
@@ -18,11 +19,11 @@ use crate::state::Change;
 use super::context::{PendingResponse, RequestContext, success};
 use super::sdk_client::note_sign_of_life;
 
-/// Tools print it, so only what looks like a version counts.
+/// The client library's version from the request. Tools print it, so text that does not look like a version is ignored.
 fn library_version(request: &Command) -> Option<&str> {
-    let fits = |c: char| c.is_ascii_alphanumeric() || ".+-".contains(c);
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || ".+-".contains(c);
     let version = request.ext.get(ClientVersions::FIELD)?;
-    ((1..=32).contains(&version.len()) && version.chars().all(fits)).then_some(version)
+    ((1..=32).contains(&version.len()) && version.chars().all(is_allowed)).then_some(version)
 }
 
 fn check_limits(
@@ -45,21 +46,22 @@ fn check_limits(
     broker.clients.check_room(data, connection.id(), limit)
 }
 
-/// What the journal needs of an SQL filter.
+/// Reduces an SQL subscription to the fields that the journal has to store.
 fn journal_form(subscription: &SubscriptionData) -> SubscriptionData {
     let mut form = SubscriptionData {
         tags_set: Vec::new(),
         code_set: Vec::new(),
         ..subscription.clone()
     };
-    // Such a text does not compile, and only removes the group's filter. So does an empty one.
+    // An oversized expression does not compile, and only removes the group's filter. An empty expression has the same
+    // effect.
     if form.sub_string.len() > sql::MAX_LENGTH {
         form.sub_string = String::new();
     }
     form
 }
 
-/// Code 34.
+/// Handles a heartbeat (code 34).
 pub(crate) fn heartbeat(
     cx: &RequestContext<'_, '_>,
     request: &Command,
@@ -75,7 +77,7 @@ pub(crate) fn heartbeat(
     }
     let data = HeartbeatData::from_json(&request.body)
         .map_err(|error| Refusal::error(format!("the heartbeat is not readable: {error}")))?;
-    // Stock clients do not show the answer to a heartbeat.
+    // Log the refusal here, because RocketMQ's clients do not show the answer to a heartbeat.
     check_limits(broker, &data, connection).inspect_err(|refusal| {
         tracing::warn!(peer = %connection.peer(), "a heartbeat is refused: {}", refusal.remark);
     })?;
@@ -105,13 +107,13 @@ pub(crate) fn heartbeat(
         if let Some(settings) = settings.as_ref().filter(|_| !is_slave) {
             let flag = retry_topic_flag(consumer.unit_mode);
             let retry = name::retry_topic(group);
-            let made = broker.metadata.topic_or_create(
+            let created = broker.metadata.topic_or_create(
                 &retry,
                 settings.retry_queue_nums,
                 perm::READ | perm::WRITE,
                 flag,
             );
-            if let Err(refusal) = made {
+            if let Err(refusal) = created {
                 // The group can consume, but messages that it sends back are refused with the reason.
                 tracing::warn!(group, topic = retry, "not created: {}", refusal.remark);
             }

@@ -1,4 +1,5 @@
-//! Locking and unlocking queues: codes 41 and 42. Both run on the connection's task, so its requests keep their order.
+//! Requests with which ordered consumers lock and unlock queues. Both run on the connection's task, so they take effect
+//! in the order in which they were sent.
 
 use minimq_protocol::Command;
 use minimq_protocol::body::{LockBatchBody, LockBatchResponseBody};
@@ -9,7 +10,7 @@ use crate::consume::Takeover;
 
 use super::context::{PendingResponse, RequestContext, success};
 
-/// Queues of one request at most.
+/// Maximum number of queues in one request.
 pub(super) const MAX_QUEUES: usize = 10_000;
 
 fn read_body(request: &Command) -> Result<LockBatchBody, Refusal> {
@@ -29,7 +30,8 @@ fn read_body(request: &Command) -> Result<LockBatchBody, Refusal> {
     Ok(body)
 }
 
-/// Code 41.
+/// Locks queues, and returns those that were granted (code 41). With `FROM_FORMER_MEMBERS`, also takes over the locks
+/// of clients that have left the group.
 pub(crate) fn lock(
     cx: &RequestContext<'_, '_>,
     request: &Command,
@@ -52,7 +54,7 @@ pub(crate) fn lock(
     ))
 }
 
-/// Code 42.
+/// Releases queue locks (code 42).
 pub(crate) fn unlock(
     cx: &RequestContext<'_, '_>,
     request: &Command,

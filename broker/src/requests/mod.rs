@@ -1,5 +1,6 @@
-//! The wire: the only floor that knows request codes. `server` calls the handler of each code. A handler reads its request, calls a
-//! service, and answers through `context`. `outgoing` has the requests that the broker itself sends.
+//! The protocol layer, the only layer of the broker that knows request codes. `server` calls the handler of each code.
+//! A handler parses its request, calls a service, and answers through `context`. `outgoing` has the requests that the
+//! broker itself sends.
 
 pub(crate) mod access;
 mod admin;

@@ -1,4 +1,4 @@
-//! Offsets of groups (14, 15, 314) and of queues (29 to 32).
+//! Requests that commit, query and copy consumer offsets, and that look up the offsets of a queue.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ use crate::services::Broker;
 
 use super::context::{Handled, PendingResponse, RequestContext, success};
 
-/// Code 15.
+/// Commits a group's offset (code 15).
 pub(crate) fn update(
     cx: &RequestContext<'_, '_>,
     request: &Command,
@@ -30,29 +30,30 @@ pub(crate) fn update(
     Ok(PendingResponse::after(change, success(request)))
 }
 
-/// Code 14.
+/// Returns a group's committed offset (code 14).
 pub(crate) fn query(cx: &mut RequestContext<'_, '_>, request: Command) -> Result<(), Refusal> {
     let header: QueryConsumerOffsetRequest<'_> = request.header()?;
     let (group, topic, queue_id) = (header.consumer_group, header.topic, header.queue_id);
     let queue = GroupQueue::new(group, topic, queue_id);
     let positions = &cx.broker.positions;
     let connection = cx.connection().id();
-    // The answer is an offset of the topic as it is now.
+    // Both calls record that this connection now has a current offset, even if the topic was recreated or a failover
+    // has shortened the queue.
     positions.new_queues.is_stale(queue, connection, 0);
     positions.rewinds.mark_synced(queue, connection);
     let Some(offset @ 0..) = positions.committed(group, topic, queue_id) else {
         return cx.run_blocking(request, move |broker, request| {
-            query_unknown(broker, request, connection)
+            query_without_offset(broker, request, connection)
         });
     };
     cx.ok_with(request.id(), &QueryConsumerOffsetResponse { offset });
     Ok(())
 }
 
-/// A group without an offset starts at the first message of a queue that is still completely in memory, or that is new to it. Otherwise the
-/// client chooses the offset. This start is recorded, because the client stores no offset until it has consumed a
-/// message.
-fn query_unknown(broker: &Arc<Broker>, request: &Command, connection: u64) -> Handled {
+/// Answers a query for which there is no committed offset. The group starts at the first message if the queue is still
+/// completely in memory, or was added after the group started. Otherwise the answer is "not found", and the client
+/// chooses. The start is recorded, because the client commits no offset until it has consumed a message.
+fn query_without_offset(broker: &Arc<Broker>, request: &Command, connection: u64) -> Handled {
     let header: QueryConsumerOffsetRequest<'_> = request.header()?;
     let group = header.consumer_group;
     let topic = header.topic;
@@ -83,7 +84,7 @@ fn query_unknown(broker: &Arc<Broker>, request: &Command, connection: u64) -> Ha
     ))
 }
 
-/// Code 30.
+/// Returns a queue's end offset (code 30).
 pub(crate) fn max(cx: &mut RequestContext<'_, '_>, request: &Command) -> Result<(), Refusal> {
     let header: GetMaxOffsetRequest<'_> = request.header()?;
     let reader = cx.broker.store.reader();
@@ -92,7 +93,7 @@ pub(crate) fn max(cx: &mut RequestContext<'_, '_>, request: &Command) -> Result<
     Ok(())
 }
 
-/// Code 31.
+/// Returns a queue's first offset (code 31).
 pub(crate) fn min(cx: &mut RequestContext<'_, '_>, request: &Command) -> Result<(), Refusal> {
     let header: GetMinOffsetRequest<'_> = request.header()?;
     let reader = cx.broker.store.reader();
@@ -105,7 +106,7 @@ pub(super) fn unreadable(error: &StoreError) -> Refusal {
     Refusal::error(format!("the store cannot be read: {error}"))
 }
 
-/// Code 29.
+/// Finds a queue offset by store time (code 29).
 pub(crate) fn search(broker: &Arc<Broker>, request: &Command) -> Handled {
     let SearchOffsetRequest {
         topic,
@@ -133,7 +134,7 @@ pub(crate) fn search(broker: &Arc<Broker>, request: &Command) -> Handled {
     Ok(success(request).with_header(&SearchOffsetResponse { offset }))
 }
 
-/// Code 32.
+/// Returns the store time of a queue's oldest message, or -1 (code 32).
 pub(crate) fn earliest_store_time(broker: &Arc<Broker>, request: &Command) -> Handled {
     let header: GetEarliestMsgStoretimeRequest<'_> = request.header()?;
     let found = broker
@@ -144,7 +145,7 @@ pub(crate) fn earliest_store_time(broker: &Arc<Broker>, request: &Command) -> Ha
     Ok(success(request).with_header(&GetEarliestMsgStoretimeResponse { timestamp }))
 }
 
-/// Code 314.
+/// Copies the offsets of one group to another (code 314).
 pub(crate) fn clone_group(
     broker: &Arc<Broker>,
     request: &Command,

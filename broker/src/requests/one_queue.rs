@@ -1,4 +1,6 @@
-//! Moves a group in one queue (code 31007). Code 222 is no way to do that: brokers that do not know its field `queueId` move all queues.
+//! The admin request that moves a consumer group's offset in a single queue, for example past a message that blocks it
+//! (code 31007). RocketMQ's reset request (code 222) is unsafe for this: brokers that do not know its field `queueId`
+//! reset all queues.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,10 +17,11 @@ use crate::state::Step;
 use super::context::{PendingResponse, success};
 use super::reset::{check_known, check_offset, check_queue, check_versions, tell};
 
-/// The error of a dead letter that this request makes.
-const WHY: &str = "it blocked its queue, and an operator moved it here";
+/// The failure reason that is stored with a dead letter made by this request.
+const DEAD_LETTER_REASON: &str = "it blocked its queue, and an operator moved it here";
 
-/// Code 31007.
+/// Moves the offset from `header.from` to `header.to`, and notifies the group's members. With `header.dead_letter`,
+/// first makes the message at `from` a dead letter.
 pub(crate) fn move_queue_offset(
     broker: &Arc<Broker>,
     request: &Command,
@@ -29,24 +32,27 @@ pub(crate) fn move_queue_offset(
     let topic = header.topic;
     let queue_id = header.queue_id;
     drop(broker.log.writer()?);
-    let _turn = broker.retries.dead_letter_lock.lock();
+    let _guard = broker.retries.dead_letter_lock.lock();
     check(broker, &header)?;
     broker.positions.check_commit(group, topic, queue_id)?;
     let members = broker.clients.members_of(group);
     check_versions(&members)?;
     if header.dead_letter {
-        let place = (topic, queue_id, header.from);
-        // The record that moves the group comes later, and the answer waits for that.
-        let _ = broker
-            .retries
-            .dead_letter(group, place, Attempts::OneMore, WHY)?;
+        let position = (topic, queue_id, header.from);
+        // No need to wait for the dead letter to be durable: the answer waits for the offset's record, which is later
+        // in the log.
+        let _ =
+            broker
+                .retries
+                .dead_letter(group, position, Attempts::OneMore, DEAD_LETTER_REASON)?;
     }
     let end = if let Some(cursor) = broker
         .positions
         .receive_stats(group, topic, queue_id)
-        .map(|figures| figures.cursor)
+        .map(|stats| stats.cursor)
     {
-        // Forwards, the other messages stay in flight.
+        // The group is in receive (pop) mode. A move forwards finishes only the skipped messages; the others stay in
+        // flight.
         let steps = if header.from < header.to {
             vec![
                 Step::End(header.from..header.to.min(cursor).max(header.from)),
@@ -101,7 +107,7 @@ fn check(broker: &Broker, header: &MoveQueueOffsetRequest<'_>) -> Result<(), Ref
                 "group {group} broadcasts, so each member has an offset of its own: `mqadmin group seek` moves them all"
             )));
         }
-        // The simple consumers of the SDKs are of the type that pulls, but they receive.
+        // The gRPC SDKs' simple consumers declare the pull type, but are in receive mode and so can be moved.
         if broker
             .positions
             .receive_stats(group, topic, queue_id)

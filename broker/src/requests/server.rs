@@ -43,7 +43,7 @@ impl BrokerService {
         if !held.is_empty() {
             self.broker
                 .catalog
-                .wait_until_caught_up(catching_up::HOLD)
+                .wait_until_caught_up(catching_up::CATCH_UP_WAIT)
                 .await;
         }
         for command in held {
@@ -353,7 +353,7 @@ fn dispatch(cx: &mut RequestContext<'_, '_>, command: Command) -> Result<(), Ref
                 Box::pin(archive::recover(broker, request))
             })
         }
-        request::GET_CATALOG_STANDING => cx.run_blocking_with_rights(command, catalog::standing),
+        request::GET_CATALOG_STANDING => cx.run_blocking_with_rights(command, catalog::membership),
         request::GET_SET_SETTINGS => cx.run_blocking(command, catalog::settings),
         request::JOIN_CATALOG => cx.run_blocking(command, catalog::join),
         request::COUNT_REMAINS => cx.run_blocking(command, remains::count),
