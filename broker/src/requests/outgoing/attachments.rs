@@ -1,4 +1,6 @@
-//! Asks the other broker sets for their deployed filters, so that this broker serves no filtered group unfiltered.
+//! Detects filters that other broker sets (a master and its slaves) apply to a consumer group, but that this broker
+//! lacks. Otherwise this broker would serve that group unfiltered messages. An attachment binds a deployed filter to a
+//! group and a topic.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -13,17 +15,18 @@ use crate::metadata::Registration;
 
 use super::peers::RemotePeers;
 
-/// The start of the broker waits for these two.
+/// Both timeouts are short, because startup waits for the first comparison.
 const NAME_SERVER_TIMEOUT: Duration = Duration::from_secs(1);
 const BROKER_TIMEOUT: Duration = Duration::from_secs(2);
-/// The least time between two comparisons.
-const PAUSE: Duration = Duration::from_secs(1);
+/// The minimum time between two comparisons.
+const MIN_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Compares this broker's attachments with those of each other set, until it has all of them. Later changes come by command.
+/// Compares this broker's attachments with those of each other set, until none is missing. Later changes arrive as
+/// admin requests.
 pub(crate) struct AttachmentCheck {
     filters: Arc<Filters>,
     peers: RemotePeers,
-    /// The sets that are not asked again.
+    /// The sets that need no further comparison.
     settled: HashSet<String>,
 }
 
@@ -41,14 +44,18 @@ impl AttachmentCheck {
     pub(crate) async fn repeat(mut self, registration: &Registration) {
         let mut seen = registration.registered.get();
         loop {
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(MIN_INTERVAL).await;
             if self.compare().await && !self.filters.missing.has_any() {
-                seen = registration.registered.until(|told| told != seen).await;
+                seen = registration
+                    .registered
+                    .until(|registered| registered != seen)
+                    .await;
             }
         }
     }
 
-    /// Returns whether all sets that the name servers know are settled. A member of a catalog asks none.
+    /// Runs one comparison. Returns whether all sets that the name servers know are settled. A broker that follows the
+    /// cluster's catalog gets its attachments from there, and asks no set.
     pub(crate) async fn compare(&mut self) -> bool {
         if self.filters.log.tables().catalog.version().is_some() {
             self.filters.missing.forget_all();

@@ -1,4 +1,5 @@
-//! Has filter servers load and run deployed filters.
+//! RPCs to filter servers, the separate processes that run deployed filters: loading a filter's module, and evaluating
+//! messages with it. An attachment binds a filter to a consumer group and a topic.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -24,16 +25,16 @@ use crate::clients::FilterServerRegistry;
 use crate::consume::filters::{Evaluation, EvaluationError, FilterRunner, NO_SERVER, Purpose};
 use crate::state::ActiveAttachment;
 
-/// How long a request waits for a filter server. Stock clients give a pull 10 s or more.
-const WAIT: Duration = Duration::from_secs(3);
+/// How long an evaluation retries to find a usable filter server. RocketMQ's clients allow 10 s or more for a pull.
+const SERVER_WAIT: Duration = Duration::from_secs(3);
 
-const LOOK_AGAIN: Duration = Duration::from_millis(50);
+const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
 /// Time for a filter server to evaluate a batch.
-const EVALUATION_TIME: Duration = Duration::from_secs(5);
+const EVALUATION_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Time for it to compile a module. The tools wait for 15 s.
-const LOAD_TIME: Duration = Duration::from_secs(12);
+/// Time for a filter server to compile a module. Admin tools time out after 15 s.
+const LOAD_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// The filter servers that have registered at this broker.
 pub(crate) struct ConnectedFilterServers {
@@ -54,7 +55,7 @@ impl FilterRunner for ConnectedFilterServers {
     ) -> BoxFuture<'a, Result<Evaluation, EvaluationError>> {
         Box::pin(async move {
             let answer = self
-                .ask(attached, messages, purpose)
+                .request_evaluation(attached, messages, purpose)
                 .await
                 .map_err(EvaluationError::NoServer)?;
             if answer.code != response::SUCCESS {
@@ -120,8 +121,8 @@ impl FilterRunner for ConnectedFilterServers {
 }
 
 impl ConnectedFilterServers {
-    /// The answer of a filter server to code 31012. If one does not answer, another one is asked.
-    async fn ask(
+    /// Sends messages to a filter server for evaluation, and returns its answer. If that server fails, tries another.
+    async fn request_evaluation(
         &self,
         attached: &ActiveAttachment,
         messages: &[MessageView],
@@ -138,13 +139,15 @@ impl ConnectedFilterServers {
             Purpose::Trial => request.with_ext(TRIAL, "true"),
         };
         // The queues of a topic are spread over the servers.
-        let turn = (attached.attachment.id as usize).wrapping_add(messages[0].queue_id() as usize);
-        let begun = Instant::now();
+        let affinity =
+            (attached.attachment.id as usize).wrapping_add(messages[0].queue_id() as usize);
+        let started = Instant::now();
         let mut why = NO_SERVER.to_owned();
-        while begun.elapsed() < WAIT && !self.stopping.is_cancelled() {
-            if let Some(server) = self.filter_servers.runner(turn) {
-                match ask_at(&self.filter_servers, &server, attached, &request).await {
-                    // Another request has left it compiling, or attachments that followed each other quickly have displaced it.
+        while started.elapsed() < SERVER_WAIT && !self.stopping.is_cancelled() {
+            if let Some(server) = self.filter_servers.runner(affinity) {
+                match evaluate_on(&self.filter_servers, &server, attached, &request).await {
+                    // The filter is not loaded: it is still compiling for another request, or a quick series of
+                    // attachments has evicted it.
                     Ok(answer) if answer.code == response::QUERY_NOT_FOUND => {
                         why = "the filter server has not loaded it yet".to_owned()
                     }
@@ -158,13 +161,13 @@ impl ConnectedFilterServers {
                     }
                 }
             }
-            tokio::time::sleep(LOOK_AGAIN).await;
+            tokio::time::sleep(RETRY_BACKOFF).await;
         }
         Err(why)
     }
 }
 
-/// The records, as far as the filter can read them.
+/// Concatenates the records, without their bodies if the filter does not read bodies.
 fn records_for(attached: &ActiveAttachment, messages: &[MessageView]) -> Vec<u8> {
     if !attached.ignores_bodies.load(Ordering::Relaxed) {
         let whole: Vec<_> = messages.iter().map(MessageView::raw).collect();
@@ -180,24 +183,26 @@ fn records_for(attached: &ActiveAttachment, messages: &[MessageView]) -> Vec<u8>
     records
 }
 
-async fn ask_at(
+/// Sends the request to one server. If that answers `QUERY_NOT_FOUND`, loads the filter there and retries.
+async fn evaluate_on(
     registry: &FilterServerRegistry,
     server: &Connection,
     attached: &ActiveAttachment,
     request: &Command,
 ) -> Result<Command, CallError> {
-    let answer = server.call(request.clone(), EVALUATION_TIME).await?;
+    let answer = server.call(request.clone(), EVALUATION_TIMEOUT).await?;
     if answer.code != response::QUERY_NOT_FOUND {
         return Ok(answer);
     }
     let loading = attached.load_lock(server.id());
-    let Ok(turn) = loading.try_lock() else {
-        // Another request loads it. Those that wait for that do not also wait for each other.
+    let Ok(load_guard) = loading.try_lock() else {
+        // Another request is loading the filter. Wait for it, but release the lock at once, so that the waiters run
+        // concurrently.
         drop(loading.lock().await);
-        return server.call(request.clone(), EVALUATION_TIME).await;
+        return server.call(request.clone(), EVALUATION_TIMEOUT).await;
     };
-    // Whoever had the turn before may have loaded it.
-    let answer = server.call(request.clone(), EVALUATION_TIME).await?;
+    // The previous holder of the lock may have loaded the filter.
+    let answer = server.call(request.clone(), EVALUATION_TIMEOUT).await?;
     if answer.code != response::QUERY_NOT_FOUND {
         return Ok(answer);
     }
@@ -208,9 +213,9 @@ async fn ask_at(
         &attached.module,
     )
     .await?;
-    drop(turn);
+    drop(load_guard);
     match loaded.code {
-        response::SUCCESS => server.call(request.clone(), EVALUATION_TIME).await,
+        response::SUCCESS => server.call(request.clone(), EVALUATION_TIMEOUT).await,
         _ => Ok(loaded),
     }
 }
@@ -228,11 +233,11 @@ pub(super) async fn load(
         attachment: json.as_deref(),
     };
     let request = Command::request_with(request::LOAD_FILTER, &header).with_body(module.clone());
-    let answer = server.call(request, LOAD_TIME).await?;
+    let answer = server.call(request, LOAD_TIMEOUT).await?;
     if let Some(attachment) = attachment {
         registry.set_finished(server, &attachment.hash, answer.code != STILL_COMPILING);
     }
-    // An older filter server complains that the module is empty, or about syntax that it does not know.
+    // An older filter server rejects an expression filter with a misleading error: an empty module, or unknown syntax.
     if answer.code != response::SUCCESS
         && attachment.and_then(FilterAttachment::expression).is_some()
     {

@@ -1,5 +1,6 @@
-//! Copies a group that this broker lacks from another set of its cluster. The broker asks for the settings itself: if a proxy
-//! passed them on, any consumer could invent a group.
+//! Copies the settings of a consumer group that this broker lacks from another broker set (a master and its slaves) of
+//! the cluster, when a gRPC client first uses the group. The broker fetches the settings itself: if it took them from
+//! the proxy, any consumer could invent a group.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -19,21 +20,22 @@ use super::peers::RemotePeers;
 const NAME_SERVER_TIMEOUT: Duration = Duration::from_secs(1);
 const BROKER_TIMEOUT: Duration = Duration::from_secs(2);
 /// The time that a tool gets to delete a group at all brokers. A copy made meanwhile would bring the group back.
-const DELETION_TIME: Duration = Duration::from_secs(2);
+const DELETION_GRACE: Duration = Duration::from_secs(2);
 
-/// Does nothing if no other set answers with the group. They check the caller's rights, so this broker needs no account.
+/// Copies the group, if another set has it. The other brokers check the rights of `caller`, so this broker needs no
+/// account.
 pub(crate) async fn copy_missing_group(
     metadata: &Metadata,
     client: &Client,
     group: &str,
     caller: &SdkCaller<'_>,
 ) -> Result<(), Refusal> {
-    let begun_ms = metadata.clock.now_ms();
+    let started_ms = metadata.clock.now_ms();
     let sets = other_sets(metadata, client).await;
     let mut found = find(client, &sets, group, caller).await;
-    let since_deletion_ms = begun_ms - metadata.group_deleted_ms.load(Ordering::SeqCst);
-    if found.is_some() && since_deletion_ms < DELETION_TIME.as_millis() as i64 {
-        tokio::time::sleep(DELETION_TIME).await;
+    let since_deletion_ms = started_ms - metadata.group_deleted_ms.load(Ordering::SeqCst);
+    if found.is_some() && since_deletion_ms < DELETION_GRACE.as_millis() as i64 {
+        tokio::time::sleep(DELETION_GRACE).await;
         found = find(client, &sets, group, caller).await;
     }
     found.map_or(Ok(()), |(address, settings)| {
@@ -80,7 +82,7 @@ async fn find<'a>(
         let settings = FullGroup::from_json(&answer.body).ok()?;
         (settings.group_name == group).then_some((address.as_str(), settings))
     });
-    // Settings that an operator has chosen go before those of a group that was created on first use.
+    // Prefer settings that an operator has chosen over the defaults of an auto-created group.
     let defaults = FullGroup::from(SubscriptionGroupConfig::new(group));
     found.min_by_key(|(_, settings)| *settings == defaults)
 }

@@ -1,5 +1,5 @@
-//! The requests that this broker sends: to producers, consumers, filter servers, name servers and other brokers. The floors below
-//! ask for them through traits, so the simulation can answer in their place.
+//! The requests that this broker sends: to producers, consumers, filter servers, name servers and other brokers. Lower
+//! layers make them through traits, so that the simulation test can replace the network.
 
 mod attachments;
 mod filter_servers;

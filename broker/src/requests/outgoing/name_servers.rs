@@ -1,4 +1,4 @@
-//! Carries the requests of the catalog's client.
+//! The network transport of the catalog client, which reads and changes the cluster-wide metadata on the name servers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use minimq_remoting::{CallError, Client};
 use crate::base::name_servers_of;
 use crate::config::BrokerConfig;
 
-/// Those of `namesrvAddr`, which may change at run time.
+/// The name servers in `namesrvAddr`. The list is read from the current configuration on each use.
 pub(super) struct ConfiguredNameServers {
     pub(super) config: Arc<Config<BrokerConfig>>,
     pub(super) client: Client,

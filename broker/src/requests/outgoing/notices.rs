@@ -11,7 +11,7 @@ use minimq_protocol::header::NotifyConsumerIdsChangedRequest;
 use crate::services::Broker;
 
 /// Changes within this time cause one notification.
-const GATHER: Duration = Duration::from_millis(20);
+const DEBOUNCE: Duration = Duration::from_millis(20);
 
 /// Notifies the members of changed groups. Ends when the broker stops.
 pub(crate) async fn send_notices(broker: Arc<Broker>) {
@@ -20,7 +20,7 @@ pub(crate) async fn send_notices(broker: Arc<Broker>) {
             () = broker.stopping.cancelled() => return,
             () = broker.notices.added() => {}
         }
-        tokio::time::sleep(GATHER).await;
+        tokio::time::sleep(DEBOUNCE).await;
         let groups = broker.notices.take();
         if !broker
             .config

@@ -1,4 +1,5 @@
-//! Calls name servers and other brokers.
+//! The network implementation of the `Peers` trait: encodes this broker's RPCs to name servers and other brokers, and
+//! decodes the answers.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -42,18 +43,20 @@ use crate::config::BrokerConfig;
 
 use super::name_servers::ConfiguredNameServers;
 
-/// A field of the answer to request 31034: how many attachments were left out, because the caller may not see them.
+/// A field of the answer to `GET_DEPLOYED_FILTERS`: how many filter attachments were left out, because the caller may
+/// not see them.
 pub(crate) const HIDDEN_ATTACHMENTS: &str = "hiddenAttachments";
-/// A field of request 43: only these topics, separated by `;`. A broker that does not know it answers with all.
+/// A field of `GET_ALL_CONSUMER_OFFSET`: only these topics, separated by `;`. A broker that does not know the field
+/// answers with all topics.
 pub(crate) const TOPIC_LIST: &str = "topicList";
-/// A field of request 43: the sender asks for the first time.
+/// A field of `GET_ALL_CONSUMER_OFFSET`: this is the sending broker's first contact.
 pub(crate) const GREETING: &str = "greeting";
-/// A field of the answer to request 43 with [`TOPIC_LIST`]: offsets were left out, because the caller may not see them.
+/// A field of the answer to a request with [`TOPIC_LIST`]: offsets were left out, because the caller may not see them.
 pub(crate) const HIDDEN_OFFSETS: &str = "hiddenOffsets";
 /// A field of the same answer: its sender is not the master.
 pub(crate) const FROM_SLAVE: &str = "fromSlave";
 
-/// The servers that this client reaches.
+/// Reaches other servers through the wrapped remoting client.
 pub(crate) struct RemotePeers(pub(crate) Client);
 
 /// The deployed filters that another broker applies.
@@ -69,13 +72,13 @@ impl RemotePeers {
             broker,
             Command::request(request::GET_DEPLOYED_FILTERS),
             |answer| {
-                let filters = DeployedFilters::from_json(&answer.body).map_err(unusable)?;
+                let filters = DeployedFilters::from_json(&answer.body).map_err(malformed_answer)?;
                 let hidden = answer.ext.get(HIDDEN_ATTACHMENTS);
                 Ok(Attachments {
                     visible: filters
                         .attached
                         .into_iter()
-                        .map(|one| one.attachment)
+                        .map(|attached| attached.attachment)
                         .collect(),
                     hidden: hidden.and_then(|count| count.parse().ok()).unwrap_or(0),
                 })
@@ -83,7 +86,7 @@ impl RemotePeers {
         )
     }
 
-    /// Sends a request, and reads whatever is answered with `read`.
+    /// Sends a request, and decodes the answer with `read`, whatever its response code.
     fn call_any<T>(
         &self,
         target: Target<'_>,
@@ -117,8 +120,8 @@ fn refused(answer: &Command) -> PeerError {
     }
 }
 
-/// The peer has answered with success, but not with what was asked for.
-fn unusable(why: impl std::fmt::Display) -> PeerError {
+/// The error for an answer that reports success but lacks the expected content.
+fn malformed_answer(why: impl std::fmt::Display) -> PeerError {
     PeerError::Refused {
         code: response::SUCCESS,
         remark: why.to_string(),
@@ -146,7 +149,7 @@ impl Peers for RemotePeers {
         self.call(
             broker,
             Command::request(request::GET_CATALOG_STANDING),
-            |answer| MembershipReport::from_json(&answer.body).map_err(unusable),
+            |answer| MembershipReport::from_json(&answer.body).map_err(malformed_answer),
         )
     }
 
@@ -217,15 +220,16 @@ impl Peers for RemotePeers {
         &self,
         server: Target<'_>,
         header: &QueryDataVersionRequest<'_>,
-        own: DataVersion,
+        local_version: DataVersion,
     ) -> Call<bool> {
-        let request =
-            Command::request_with(request::QUERY_DATA_VERSION, header).with_body(own.to_wire());
+        let request = Command::request_with(request::QUERY_DATA_VERSION, header)
+            .with_body(local_version.to_wire());
         self.call(server, request, move |answer| {
             let has_changed = answer
                 .header::<QueryDataVersionResponse>()
                 .map_or(true, |header| header.changed);
-            let is_other = DataVersion::from_json(&answer.body).is_ok_and(|version| version != own);
+            let is_other =
+                DataVersion::from_json(&answer.body).is_ok_and(|version| version != local_version);
             Ok(has_changed || !answer.body.is_empty() && is_other)
         })
     }
@@ -236,7 +240,7 @@ impl Peers for RemotePeers {
             Command::request(request::GET_BROKER_CLUSTER_INFO),
             |answer| {
                 let info = ClusterInfo::from_json(&answer.body);
-                Ok(info.map_err(unusable)?.broker_addr_table)
+                Ok(info.map_err(malformed_answer)?.broker_addr_table)
             },
         )
     }
@@ -245,9 +249,9 @@ impl Peers for RemotePeers {
         let names = minimq_protocol::json::encode(&vec![set.to_owned()], BrokerReplicasInfo::WIRE);
         let request = Command::request(request::CONTROLLER_GET_SYNC_STATE_DATA).with_body(names);
         self.call(server, request, |answer| {
-            let sets = BrokerReplicasInfo::from_json(&answer.body).map_err(unusable)?;
+            let sets = BrokerReplicasInfo::from_json(&answer.body).map_err(malformed_answer)?;
             let set = sets.replicas_info_table.into_values().next();
-            let set = set.ok_or_else(|| unusable("it does not know the set"))?;
+            let set = set.ok_or_else(|| malformed_answer("it does not know the set"))?;
             let members = set
                 .in_sync_replicas
                 .into_iter()
@@ -263,7 +267,7 @@ impl Peers for RemotePeers {
         };
         let request = Command::request_with(request::GET_ROUTEINFO_BY_TOPIC, &header);
         self.call(server, request, |answer| {
-            let route = TopicRouteData::from_json(&answer.body).map_err(unusable)?;
+            let route = TopicRouteData::from_json(&answer.body).map_err(malformed_answer)?;
             Ok(route
                 .queue_datas
                 .into_iter()
@@ -272,14 +276,20 @@ impl Peers for RemotePeers {
         })
     }
 
-    fn readers(&self, broker: Target<'_>, topics: &[&str], greets: bool) -> Call<TopicReaders> {
+    fn readers(
+        &self,
+        broker: Target<'_>,
+        topics: &[&str],
+        is_first_contact: bool,
+    ) -> Call<TopicReaders> {
         let mut request = Command::request(request::GET_ALL_CONSUMER_OFFSET)
             .with_ext(TOPIC_LIST, &topics.join(";"));
-        if greets {
+        if is_first_contact {
             request.ext.push(GREETING, "true");
         }
         self.call(broker, request, |answer| {
-            let offsets = ConsumerOffsetWrapper::from_json(&answer.body).map_err(unusable)?;
+            let offsets =
+                ConsumerOffsetWrapper::from_json(&answer.body).map_err(malformed_answer)?;
             let names = offsets
                 .offset_table
                 .keys()
@@ -304,7 +314,7 @@ impl Peers for RemotePeers {
         };
         let request = Command::request_with(request::GET_CONSUME_STATS, &header);
         self.call(broker, request, |answer| {
-            ConsumeStats::from_json(&answer.body).map_err(unusable)
+            ConsumeStats::from_json(&answer.body).map_err(malformed_answer)
         })
     }
 
@@ -363,7 +373,7 @@ impl Peers for RemotePeers {
             Command::request_with(request::HAND_OVER, step),
             |answer| {
                 let header = answer.header::<HandOverResponse>();
-                Ok(header.map_err(unusable)?.log_end)
+                Ok(header.map_err(malformed_answer)?.log_end)
             },
         )
     }
@@ -373,8 +383,8 @@ impl Peers for RemotePeers {
             broker,
             Command::request(request::GET_BROKER_RUNTIME_INFO),
             |answer| {
-                let figures = KvTable::from_json(&answer.body);
-                Ok(figures.map_err(unusable)?.table)
+                let stats = KvTable::from_json(&answer.body);
+                Ok(stats.map_err(malformed_answer)?.table)
             },
         )
     }
@@ -410,12 +420,12 @@ impl Peers for RemotePeers {
     }
 
     fn log_range(&self, broker: Target<'_>) -> Call<Range<i64>> {
-        let figures = self.runtime_info(broker);
+        let stats = self.runtime_info(broker);
         Box::pin(async move {
-            let figures = figures.await?;
+            let stats = stats.await?;
             let offset = |key: &str| {
-                let offset = figures.get(key).and_then(|text| text.parse::<i64>().ok());
-                offset.ok_or_else(|| unusable("its answer has no offsets of its log"))
+                let offset = stats.get(key).and_then(|text| text.parse::<i64>().ok());
+                offset.ok_or_else(|| malformed_answer("its answer has no offsets of its log"))
             };
             // A log without any file begins at -1.
             Ok(offset("commitLogMinOffset")?.max(0)..offset("commitLogMaxOffset")?)
@@ -423,9 +433,9 @@ impl Peers for RemotePeers {
     }
 
     fn log_epoch(&self, broker: Target<'_>) -> Call<Option<i64>> {
-        let figures = self.runtime_info(broker);
+        let stats = self.runtime_info(broker);
         Box::pin(async move {
-            Ok(figures
+            Ok(stats
                 .await?
                 .get("commitLogEpoch")
                 .and_then(|epoch| epoch.parse().ok()))
@@ -437,7 +447,7 @@ impl Peers for RemotePeers {
             broker,
             Command::request(request::GET_DAMAGED_RECORDS),
             |answer| {
-                let list = DamagedRecordList::from_json(&answer.body).map_err(unusable)?;
+                let list = DamagedRecordList::from_json(&answer.body).map_err(malformed_answer)?;
                 Ok(list.records.iter().map(|part| part.from..part.to).collect())
             },
         )

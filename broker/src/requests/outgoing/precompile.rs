@@ -1,5 +1,6 @@
-//! Has filter servers compile deployed modules before a group needs them. A large module takes up to minutes, for which its group
-//! would otherwise wait after a failover or a restart.
+//! Makes the filter servers compile deployed filter modules before a consumer group needs them. Compiling a large
+//! module can take minutes, which would otherwise stall the group after a failover or a restart. A module is "attached"
+//! if a group uses it.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -78,8 +79,8 @@ fn needed_modules(deployed: &DeployedFilterTable) -> Vec<String> {
     Vec::from_iter(needed.iter().map(|version| version.hash.clone()))
 }
 
-/// Sends one module at a time, up to the first that takes long. The compiled ones are sent too, because the server evicts the least
-/// recently loaded module, and that must not be a needed one.
+/// Loads the modules into one server in order, and stops at the first that is still compiling. Compiled modules are
+/// loaded again too, so that the server's LRU cache does not evict them.
 async fn precompile(
     registry: &FilterServerRegistry,
     server: &Connection,

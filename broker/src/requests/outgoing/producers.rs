@@ -16,8 +16,8 @@ use crate::base::Identity;
 use crate::clients::{ClientRegistry, Member};
 use crate::transaction::{Asker, Producers, real_queue};
 
-/// Connections tried for one question.
-const TRIES: usize = 3;
+/// Maximum number of connections that are tried for one check.
+const MAX_ATTEMPTS: usize = 3;
 
 /// The producers that are connected to this broker.
 pub(crate) struct ConnectedProducers {
@@ -29,7 +29,7 @@ pub(crate) struct ConnectedProducers {
 impl ConnectedProducers {
     fn reachable(&self, group: &str, topic: &str) -> Vec<Member> {
         let mut members = self.clients.producers_of(group).unwrap_or_default();
-        // Any account can join a producer group.
+        // Any account can join a producer group, so ask only producers that may send to the topic.
         members.retain(|member| {
             member.accepts_requests
                 && !member.connection.is_closed()
@@ -47,9 +47,9 @@ impl Producers for ConnectedProducers {
     }
 
     fn ask(&self, message: &MessageView, properties: &PropertiesBuf, stored: &AppendResult) {
-        let own = properties.properties();
-        let group = own.get(property::PGROUP).unwrap_or_default();
-        let Some((topic, queue_id)) = real_queue(own) else {
+        let parsed = properties.properties();
+        let group = parsed.get(property::PGROUP).unwrap_or_default();
+        let Some((topic, queue_id)) = real_queue(parsed) else {
             tracing::error!(
                 at = message.physical_offset(),
                 "a half message names no topic and queue it is meant for: nobody can be asked"
@@ -76,7 +76,7 @@ impl Producers for ConnectedProducers {
             physical_offset: stored.physical_offset.get(),
         };
         let id = id.to_string();
-        let unique = own.get(property::UNIQ_KEY);
+        let unique = parsed.get(property::UNIQ_KEY);
         let header = CheckTransactionStateRequest {
             tran_state_table_offset: stored.queue_offset.get(),
             commit_log_offset: stored.physical_offset.get(),
@@ -85,15 +85,15 @@ impl Producers for ConnectedProducers {
             offset_msg_id: Some(&id),
             bname: Some(&self.identity.name),
         };
-        let turn = self.asker.next_turn();
-        for n in 0..members.len().min(TRIES) {
-            let Some(member) = members.get(turn.wrapping_add(n) % members.len()) else {
+        let first_index = self.asker.next_turn();
+        for n in 0..members.len().min(MAX_ATTEMPTS) {
+            let Some(member) = members.get(first_index.wrapping_add(n) % members.len()) else {
                 break;
             };
-            let question = Command::request_with(request::CHECK_TRANSACTION_STATE, &header)
+            let check = Command::request_with(request::CHECK_TRANSACTION_STATE, &header)
                 .with_body(body.clone())
                 .with_serialize(member.connection.peer_serialize());
-            match member.connection.oneway(question) {
+            match member.connection.oneway(check) {
                 Ok(()) => return,
                 Err(error) => {
                     tracing::debug!(group, client = %member.client_id, %error, "a question did not go out");

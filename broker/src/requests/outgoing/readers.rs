@@ -1,7 +1,10 @@
-//! Asks the other broker sets which groups read this master's topics, for `consume/positions/new_sets.rs`.
+//! Discovers which consumer groups already read this master's topics on other broker sets (a master and its slaves),
+//! and "adopts" them: gives them offsets here. Otherwise, when a topic is extended to this broker, an existing group
+//! would look new here, and could skip the first messages. The results go to `consume/positions/new_sets.rs`.
 //!
-//! Each set is asked once about each topic, as early as possible: a group that begins later is new, and chooses its own start. What
-//! was asked is not stored, so a new master asks again.
+//! Each set is asked once about each topic, as early as possible: a group that starts later really is new, and chooses
+//! its own start. The topic is then "settled" for that set. This state is not persisted, so a new master asks again.
+//! The first request to a set is a "greeting", which makes that set run its own discovery.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,10 +27,10 @@ use crate::services::Broker;
 
 const MAX_TOPICS_PER_REQUEST: usize = 100;
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// The pause after a failed round doubles from this up to [`PERIOD`].
-const FIRST_RETRY: Duration = Duration::from_millis(250);
+/// The backoff after a failed round doubles from this up to `DISCOVERY_INTERVAL`.
+const INITIAL_BACKOFF: Duration = Duration::from_millis(250);
 /// Interval between searches for sets that have not greeted.
-const PERIOD: Duration = Duration::from_secs(30);
+const DISCOVERY_INTERVAL: Duration = Duration::from_secs(30);
 /// A set that the name servers have not listed for this long counts as removed.
 const MAX_ABSENCE: Duration = Duration::from_secs(600);
 
@@ -57,26 +60,26 @@ impl AdoptionError {
 }
 
 struct OtherSet {
-    /// Its brokers by id. Empty while the name servers do not list it.
+    /// The set's brokers by id. Empty while the name servers do not list the set.
     addresses: BTreeMap<i64, String>,
     last_listed: Instant,
-    /// The topics about which it has yet to be asked. Usually there are none, so a further set adds no work to a round.
-    open: BTreeSet<String>,
+    /// The topics about which the set has yet to be asked. Usually empty, so more sets add no work to a round.
+    unsettled: BTreeSet<String>,
     is_greeted: bool,
 }
 
-/// What a broker has found out in its present role.
-struct Survey<'a> {
-    asker: Asker<'a>,
+/// The state of the discovery, kept between rounds.
+struct Discovery<'a> {
+    client: DiscoveryClient<'a>,
     /// Whether each topic is readable.
     topics: BTreeMap<String, bool>,
     /// `None`: no name server has answered yet.
     sets: Option<BTreeMap<String, OtherSet>>,
 }
 
-/// This broker, and its way to the others.
+/// Sends the discovery's RPCs, and applies their results to this broker.
 #[derive(Clone, Copy)]
-struct Asker<'a> {
+struct DiscoveryClient<'a> {
     broker: &'a Arc<Broker>,
     peers: &'a dyn Peers,
 }
@@ -88,60 +91,60 @@ pub(crate) fn adopt_readers(
 ) -> impl Future<Output = ()> {
     broker.positions.new_sets.covered.set(Some(0));
     async move {
-        let asker = Asker {
+        let client = DiscoveryClient {
             broker: &broker,
             peers: &*peers,
         };
         broker
             .stopping
-            .run_until_cancelled(repeat_rounds(asker))
+            .run_until_cancelled(repeat_rounds(client))
             .await;
         broker.positions.new_sets.covered.set(None);
     }
 }
 
-async fn repeat_rounds(asker: Asker<'_>) {
-    let broker = asker.broker;
+async fn repeat_rounds(client: DiscoveryClient<'_>) {
+    let broker = client.broker;
     let shared = &broker.positions.new_sets;
     let registered = &broker.registration.registered;
-    let mut survey = Survey {
-        asker,
+    let mut discovery = Discovery {
+        client,
         topics: BTreeMap::new(),
         sets: None,
     };
-    let mut retry = FIRST_RETRY;
-    // A set that is greeted must find this one at the name servers.
+    let mut backoff = INITIAL_BACKOFF;
+    // Register first: a set that is greeted must find this broker at the name servers.
     broker.registration.wait_until_registered().await;
     loop {
         let registration = registered.get();
-        let has_routes = survey.find_sets().await;
-        let failure = survey.ask_sets().await.err();
-        survey.publish();
-        let mut pause = PERIOD;
+        let has_routes = discovery.find_sets().await;
+        let failure = discovery.ask_sets().await.err();
+        discovery.publish();
+        let mut pause = DISCOVERY_INTERVAL;
         if has_routes && failure.is_none() {
-            retry = FIRST_RETRY;
+            backoff = INITIAL_BACKOFF;
         } else {
-            pause = retry;
-            retry = PERIOD.min(retry * 2);
+            pause = backoff;
+            backoff = DISCOVERY_INTERVAL.min(backoff * 2);
         }
         let earlier = std::mem::replace(&mut *shared.failure.lock(), failure);
-        if let Some(trouble) = shared.problem().filter(|_| earlier.is_none()) {
-            tracing::warn!("{trouble}");
+        if let Some(problem) = shared.problem().filter(|_| earlier.is_none()) {
+            tracing::warn!("{problem}");
         }
         shared.covered.set(Some(registration));
         tokio::select! {
             biased;
-            _ = registered.until(|told| told != registration) => {}
+            _ = registered.until(|latest| latest != registration) => {}
             () = shared.peer_changed.notified() => {}
             () = tokio::time::sleep(pause) => {}
         }
     }
 }
 
-impl Survey<'_> {
+impl Discovery<'_> {
     /// Returns whether a name server has answered.
     async fn find_sets(&mut self) -> bool {
-        let Some(routes) = self.asker.other_sets().await else {
+        let Some(routes) = self.client.other_sets().await else {
             return false;
         };
         let sets = self.sets.get_or_insert_default();
@@ -150,13 +153,13 @@ impl Survey<'_> {
             let set = sets.entry(name).or_insert_with(|| OtherSet {
                 addresses: BTreeMap::new(),
                 last_listed: Instant::now(),
-                open: self.topics.keys().cloned().collect(),
+                unsettled: self.topics.keys().cloned().collect(),
                 is_greeted: false,
             });
             set.addresses = route.broker_addrs;
             set.last_listed = Instant::now();
         }
-        let catalog = &self.asker.broker.log.tables().catalog;
+        let catalog = &self.client.broker.log.tables().catalog;
         let is_retired = |name: &str| {
             catalog
                 .broker_set(name)
@@ -166,31 +169,31 @@ impl Survey<'_> {
         true
     }
 
-    /// Fails with the reason why some topic remains in doubt.
+    /// Asks every set about its unsettled topics. Fails with the reason why a topic remains unsettled.
     async fn ask_sets(&mut self) -> Result<(), String> {
-        self.note_topics();
+        self.refresh_topics();
         let Self {
-            asker,
+            client,
             topics,
             sets,
         } = self;
         if topics.is_empty() {
             let sets = sets.iter_mut().flat_map(BTreeMap::values_mut);
-            join_all(Vec::from_iter(sets.map(|set| set.greet(*asker)))).await;
+            join_all(Vec::from_iter(sets.map(|set| set.greet(*client)))).await;
             return Ok(());
         }
         let sets = sets
             .as_mut()
             .ok_or("no name server lists the broker sets")?;
-        let asker = *asker;
-        let mut questions = Vec::new();
-        for (name, set) in sets.iter_mut().filter(|(_, set)| set.counts()) {
-            questions.push(async move {
-                let Err(error) = set.ask(asker, name).await else {
+        let client = *client;
+        let mut queries = Vec::new();
+        for (name, set) in sets.iter_mut().filter(|(_, set)| set.is_recently_listed()) {
+            queries.push(async move {
+                let Err(error) = set.ask(client, name).await else {
                     return Ok(());
                 };
-                set.settle_by_routes(asker, name).await;
-                set.open.first().map_or(Ok(()), |topic| {
+                set.settle_by_routes(client, name).await;
+                set.unsettled.first().map_or(Ok(()), |topic| {
                     Err(format!(
                         "topic {topic} at {name}: {error}{}",
                         error.remedy()
@@ -198,18 +201,19 @@ impl Survey<'_> {
                 })
             });
         }
-        join_all(questions).await.into_iter().collect()
+        join_all(queries).await.into_iter().collect()
     }
 
-    /// A slave stores no offsets, so it has no topics to ask about.
-    fn note_topics(&mut self) {
-        let broker = self.asker.broker;
+    /// Refreshes the list of topics, and marks new, recreated and newly readable topics as unsettled. A slave stores no
+    /// offsets, so its list is empty.
+    fn refresh_topics(&mut self) {
+        let broker = self.client.broker;
         let shared = &broker.positions.new_sets;
         let deleted = shared.deleted_topics.lock().clone();
         let before = std::mem::take(&mut self.topics);
         if !broker.config.get().is_slave() {
             for settings in broker.topics.snapshot().1 {
-                if self.asker.is_shared(&settings.topic_name) {
+                if self.client.is_shared(&settings.topic_name) {
                     let is_readable =
                         perm::is_readable(settings.perm) && settings.read_queue_nums > 0;
                     self.topics.insert(settings.topic_name.clone(), is_readable);
@@ -222,11 +226,11 @@ impl Survey<'_> {
             .filter(|name| !before.contains_key(*name))
         {
             for set in self.sets.iter_mut().flat_map(BTreeMap::values_mut) {
-                set.open.insert(name.clone());
+                set.unsettled.insert(name.clone());
             }
         }
         for (name, was_readable) in before {
-            // The groups that began while it was closed have not seen its queues.
+            // Groups that started while the topic was unreadable here have not seen its queues.
             let is_outdated = self
                 .topics
                 .get(&name)
@@ -234,9 +238,9 @@ impl Survey<'_> {
             if is_outdated || deleted.contains(&name) {
                 for set in self.sets.iter_mut().flat_map(BTreeMap::values_mut) {
                     if self.topics.contains_key(&name) {
-                        set.open.insert(name.clone());
+                        set.unsettled.insert(name.clone());
                     } else {
-                        set.open.remove(&name);
+                        set.unsettled.remove(&name);
                     }
                 }
                 shared.unwritten_starts.remove_topic(&name);
@@ -251,23 +255,24 @@ impl Survey<'_> {
             .retain(|name| !deleted.contains(name));
     }
 
+    /// Tells the offset service for which topics all readers are known.
     fn publish(&self) {
         let Some(sets) = &self.sets else { return };
-        let broker = self.asker.broker;
+        let broker = self.client.broker;
         let names = sets
             .iter()
-            .filter(|(_, set)| set.counts())
+            .filter(|(_, set)| set.is_recently_listed())
             .map(|(name, _)| name.clone())
             .collect();
-        let sets = Vec::from_iter(sets.values().filter(|set| set.counts()));
+        let sets = Vec::from_iter(sets.values().filter(|set| set.is_recently_listed()));
         let known = if sets.is_empty() {
             KnownReaders::OfAllTopics
         } else {
             let is_settled = |topic: &String| {
                 if self.topics.contains_key(topic) {
-                    !sets.iter().any(|set| set.open.contains(topic))
+                    !sets.iter().any(|set| set.unsettled.contains(topic))
                 } else {
-                    !self.asker.is_shared(topic)
+                    !self.client.is_shared(topic)
                 }
             };
             let topics = broker.topics.snapshot().1.into_iter();
@@ -284,17 +289,18 @@ impl Survey<'_> {
 }
 
 impl OtherSet {
-    fn counts(&self) -> bool {
+    fn is_recently_listed(&self) -> bool {
         !self.addresses.is_empty() || self.last_listed.elapsed() < MAX_ABSENCE
     }
 
-    /// A master without topics makes itself known too. Otherwise it could later be taken for a set that was away.
-    async fn greet(&mut self, asker: Asker<'_>) {
+    /// Announces a master that has no topics. Otherwise the other set could later mistake it for an old set that was
+    /// unreachable.
+    async fn greet(&mut self, client: DiscoveryClient<'_>) {
         if !self.is_greeted
-            && !asker.broker.config.get().is_slave()
+            && !client.broker.config.get().is_slave()
             && let Some(master) = self.addresses.get(&MASTER_ID)
         {
-            let answer = asker
+            let answer = client
                 .peers
                 .readers(Target::new(master, TIMEOUT), &[], true)
                 .await;
@@ -303,7 +309,7 @@ impl OtherSet {
     }
 
     /// Asks about the topics that are not settled.
-    async fn ask(&mut self, asker: Asker<'_>, name: &str) -> Result<(), AdoptionError> {
+    async fn ask(&mut self, client: DiscoveryClient<'_>, name: &str) -> Result<(), AdoptionError> {
         let (&id, address) = self
             .addresses
             .first_key_value()
@@ -311,17 +317,20 @@ impl OtherSet {
         let address = address.clone();
         let member = Target::new(&address, TIMEOUT);
         let mut outcome = Ok(());
-        let open = self.open.clone();
-        let open = Vec::from_iter(open.iter().map(String::as_str));
-        for asked in open.chunks(MAX_TOPICS_PER_REQUEST) {
-            let readers = asker.peers.readers(member, asked, !self.is_greeted).await?;
+        let unsettled = self.unsettled.clone();
+        let unsettled = Vec::from_iter(unsettled.iter().map(String::as_str));
+        for asked in unsettled.chunks(MAX_TOPICS_PER_REQUEST) {
+            let readers = client
+                .peers
+                .readers(member, asked, !self.is_greeted)
+                .await?;
             self.is_greeted = true;
             let mut done = asked.to_vec();
             for reader in &readers.visible {
                 if !asked.contains(&&*reader.topic) {
                     continue;
                 }
-                match asker.adopt(name, member, reader).await {
+                match client.adopt(name, member, reader).await {
                     Ok(()) => {}
                     Err(error @ AdoptionError::Peer(PeerError::Call(_))) => return Err(error),
                     // One group must not keep the others from their offsets.
@@ -338,53 +347,59 @@ impl OtherSet {
                 outcome = Err(AdoptionError::NoMaster);
             } else {
                 for topic in done {
-                    self.settle(asker, name, topic)?;
+                    self.settle(client, name, topic)?;
                 }
             }
         }
         outcome
     }
 
-    /// A set that does not answer has no readers of the topics that its master has not registered.
-    async fn settle_by_routes(&mut self, asker: Asker<'_>, name: &str) {
+    /// The fallback for a set that does not answer: settles the topics whose routes do not include that set, since it
+    /// has no readers of them.
+    async fn settle_by_routes(&mut self, client: DiscoveryClient<'_>, name: &str) {
         if !self.addresses.contains_key(&MASTER_ID) {
             return;
         }
         let mut absent = Vec::new();
-        for topic in &self.open {
-            match asker.is_in_route(name, topic).await {
+        for topic in &self.unsettled {
+            match client.is_in_route(name, topic).await {
                 Some(true) => {}
                 Some(false) => absent.push(topic.to_owned()),
                 None => break,
             }
         }
-        // A set that has just stopped is in no route at all.
+        // Check that the set is still registered: a set that has just stopped is in no route at all.
         if !absent.is_empty()
-            && asker
+            && client
                 .other_sets()
                 .await
                 .is_some_and(|sets| sets.contains_key(name))
         {
             for topic in absent {
-                // A topic that stays open is reported, and asked about again.
-                let _ = self.settle(asker, name, &topic);
+                // On failure the topic stays unsettled, is reported, and is asked about again.
+                let _ = self.settle(client, name, &topic);
             }
         }
     }
 
-    fn settle(&mut self, asker: Asker<'_>, name: &str, topic: &str) -> Result<(), AdoptionError> {
-        asker
+    fn settle(
+        &mut self,
+        client: DiscoveryClient<'_>,
+        name: &str,
+        topic: &str,
+    ) -> Result<(), AdoptionError> {
+        client
             .broker
             .positions
             .confirm_starts(topic, name)
             .map_err(AdoptionError::Refused)?;
-        self.open.remove(topic);
+        self.unsettled.remove(topic);
         Ok(())
     }
 }
 
-impl Asker<'_> {
-    /// Whether it is a topic of applications, which other sets may have too.
+impl DiscoveryClient<'_> {
+    /// Whether `topic` is an application's topic, which other sets may have too.
     fn is_shared(self, topic: &str) -> bool {
         !topic.starts_with(name::RETRY_PREFIX) && self.broker.metadata.check_name(topic).is_ok()
     }
@@ -431,8 +446,8 @@ impl Asker<'_> {
         in_thread(store).await?.map_err(AdoptionError::Refused)
     }
 
-    /// Whether a group has started here as a new one while the other set existed and was unknown. If that set is the newer
-    /// one, all its records are younger than the group's start here.
+    /// Whether the group may have skipped messages here: it started as a new group while the other set existed but had
+    /// not been asked. If that set was created later, all its records are newer than the group's start.
     async fn has_skipped(
         self,
         set: &str,
@@ -447,14 +462,14 @@ impl Asker<'_> {
         let Some(start_ms) = unconfirmed.and_then(|start| start.at_ms) else {
             return Ok(false);
         };
-        let figures = self.peers.runtime_info(member).await?;
-        let earliest_ms = figures
+        let stats = self.peers.runtime_info(member).await?;
+        let earliest_ms = stats
             .get("earliestMessageTimeStamp")
             .and_then(|ms| ms.parse().ok());
         if earliest_ms.is_some_and(|ms| (0..start_ms).contains(&ms)) {
             return Ok(true);
         }
-        // Its older log files may have expired.
+        // The other set's oldest log files may have expired, so also check what the group has consumed there.
         let progress = self.peers.progress(member, reader).await?;
         let mut queues = progress.offset_table.values();
         Ok(queues.any(|queue| queue.consumer_offset > 0 && queue.last_timestamp < start_ms))
