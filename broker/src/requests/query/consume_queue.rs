@@ -1,4 +1,4 @@
-//! Lists entries of a consume queue: code 321.
+//! The debugging request that lists the raw entries of a consume queue (code 321).
 
 use std::sync::Arc;
 
@@ -16,10 +16,11 @@ use crate::services::Broker;
 
 use super::super::context::{Handled, success};
 
-/// Entries in one answer at most.
+/// Maximum number of entries in one answer.
 const MAX_ENTRIES: i32 = 10_000;
 
-/// Code 321.
+/// Lists the entries from `header.index` on. If the request names an online group, also reports whether each entry
+/// matches that group's filter.
 pub(crate) fn consume_queue(broker: &Arc<Broker>, request: &Command) -> Handled {
     let header: QueryConsumeQueueRequest<'_> = request.header()?;
     let topic = header.topic.unwrap_or_default();
@@ -58,11 +59,11 @@ pub(crate) fn consume_queue(broker: &Arc<Broker>, request: &Command) -> Handled 
     queue
         .read(header.index, count, &mut bytes, Blocking::Allowed)
         .map_err(unreadable)?;
-    let mut wanted = filter.as_deref().map(|filter| {
+    let mut matcher = filter.as_deref().map(|filter| {
         let registered = &broker.registered_filters;
         PullMatcher::new(filter).with_bits(registered, topic, group.unwrap_or_default())
     });
-    let listed = entries(&bytes).map(|entry| describe(&queue, entry, wanted.as_mut()));
+    let listed = entries(&bytes).map(|entry| describe(&queue, entry, matcher.as_mut()));
     body.queue_data = Some(listed.collect());
     Ok(success(request).with_body(body.to_wire()))
 }
@@ -77,7 +78,7 @@ fn filter_text(broker: &Broker, group: &str, topic: &str) -> String {
 fn describe(
     queue: &ConsumeQueue,
     entry: QueueEntry,
-    wanted: Option<&mut PullMatcher<'_>>,
+    matcher: Option<&mut PullMatcher<'_>>,
 ) -> ConsumeQueueData {
     let mut data = ConsumeQueueData {
         physic_offset: entry.physical_offset,
@@ -101,8 +102,8 @@ fn describe(
         None if ext::is_address(entry.tags_code) => None,
         None => Some(entry.tags_code),
     };
-    if let Some(wanted) = wanted {
-        data.eval = wanted.matches_entry(tags_code, unit.as_ref());
+    if let Some(matcher) = matcher {
+        data.eval = matcher.matches_entry(tags_code, unit.as_ref());
     }
     data
 }
@@ -117,7 +118,8 @@ fn unit_json(unit: &ExtUnit) -> String {
     )
 }
 
-/// The bits, the highest first, a line break before the lowest byte of each eight.
+/// Formats a bit map in binary, highest byte first, with a line break after each byte whose index is a multiple of
+/// eight.
 fn bits_text(bits: &[u8]) -> String {
     let mut text = String::with_capacity(bits.len() * 9);
     for (index, byte) in bits.iter().enumerate().rev() {

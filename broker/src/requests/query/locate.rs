@@ -1,4 +1,7 @@
-//! Finds the messages with a key in all topics that the caller may read, and among those that wait: code 31009.
+//! Finds messages by key or id across all topics that the caller may read, and reports the delivery state of each (code
+//! 31009). The search covers delayed, uncommitted, retried and dead-lettered messages, first in the commit log and then
+//! in the archive (tiered storage). The answer's `gaps` say what could not be searched, and `is_cut` that a limit was
+//! reached.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -30,7 +33,7 @@ const MAX_GROUP_STATES: usize = 10_000;
 const INDEX_WAIT: Duration = Duration::from_millis(500);
 /// Each topic costs a lookup in each index file, which is slow if the files are not cached.
 const INDEX_TIMEOUT: Duration = Duration::from_secs(4);
-/// A search of all topics holds an ordinary turn, so it must not wait long for the archive.
+/// A search of all topics holds one of the shared admin permits, so it must not wait long for the archive.
 const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(1);
 const ARCHIVE_TIMEOUT_OF_ONE_TOPIC: Duration = Duration::from_secs(8);
 /// The index rounds times down by up to this.
@@ -48,8 +51,8 @@ pub(crate) fn locate(broker: &Arc<Broker>, request: &Command, rights: &Rights) -
         group_states: 0,
     };
     let topics = search.topics();
-    let log_start = search.in_log(&topics)?;
-    search.in_archive(&topics, log_start)?;
+    let log_start = search.search_log(&topics)?;
+    search.search_archive(&topics, log_start)?;
     Ok(success(request).with_body(search.answer.to_wire()))
 }
 
@@ -68,7 +71,8 @@ impl Search<'_> {
         self.rights.allows([AccessLevel::Read.on_topic(topic)])
     }
 
-    /// The topics to look into. Those of groups and of waiting messages mix topics, so [`Self::add`] checks each record.
+    /// The topics to search. Retry, dead-letter and system topics hold messages of many topics, so [`Self::add`] checks
+    /// each record.
     fn topics(&self) -> Vec<String> {
         let mut others = self.broker.topics.names_where(|_| true);
         others.retain(|topic| {
@@ -80,7 +84,8 @@ impl Search<'_> {
         first.map(str::to_owned).chain(others).collect()
     }
 
-    /// Copies that were stored after the period still tell what became of the messages in it.
+    /// The end of the period to search in `topic`. It is unbounded for retries and dead letters, since later copies
+    /// show what became of a message from the period.
     fn end_ms(&self, topic: &str) -> i64 {
         if is_retry_or_dlq_topic(topic) || topic == name::SCHEDULE_TOPIC {
             i64::MAX
@@ -89,7 +94,8 @@ impl Search<'_> {
         }
     }
 
-    /// The log offsets of the newest records that may have the key. One more than the limit shows that there are more.
+    /// The log offsets of the newest records that may have the key. Returns up to `MAX_CANDIDATES + 1`, so that the
+    /// caller can detect truncation.
     fn candidates(&mut self, topics: &[String]) -> Result<BTreeSet<i64>, Refusal> {
         let store = &self.broker.store;
         let indexer = store.indexer().ok_or_else(|| {
@@ -125,8 +131,9 @@ impl Search<'_> {
         Ok(offsets)
     }
 
-    /// Returns the log offset from which on it has searched. The cleaner may delete files meanwhile.
-    fn in_log(&mut self, topics: &[String]) -> Result<i64, Refusal> {
+    /// Searches the commit log. Returns the lowest log offset that the search has covered, since the cleaner may delete
+    /// files meanwhile.
+    fn search_log(&mut self, topics: &[String]) -> Result<i64, Refusal> {
         let store = &self.broker.store;
         let candidates = self.candidates(topics)?;
         let mut oldest = i64::MAX;
@@ -143,7 +150,7 @@ impl Search<'_> {
         Ok(oldest.min(store.log().min_offset().get()))
     }
 
-    fn in_archive(&mut self, topics: &[String], log_start: i64) -> Result<(), Refusal> {
+    fn search_archive(&mut self, topics: &[String], log_start: i64) -> Result<(), Refusal> {
         let archive = &self.broker.archive_reads;
         let timeout = match self.topic {
             Some(topic) if archive.has_below(topic, log_start) => ARCHIVE_TIMEOUT_OF_ONE_TOPIC,
@@ -163,7 +170,7 @@ impl Search<'_> {
                 key: &self.query.key,
                 times: self.query.begin_ms..=self.end_ms(topic),
                 log: 0..log_start,
-                max: self.room() + 1,
+                max: self.remaining_capacity() + 1,
             };
             match archive.find_by_key_within(time_left, topic, query) {
                 Ok(records) => (records.into_iter().rev())
@@ -181,8 +188,8 @@ impl Search<'_> {
         Ok(())
     }
 
-    /// How many more messages the caller takes.
-    fn room(&self) -> usize {
+    /// How many more messages the answer may contain.
+    fn remaining_capacity(&self) -> usize {
         let max = usize::try_from(self.query.max).unwrap_or(0);
         max.min(MAX_CANDIDATES)
             .saturating_sub(self.answer.messages.len())
@@ -221,7 +228,7 @@ impl Search<'_> {
 
     fn list(&mut self, record: &MessageView, state: &RecordState<'_>, stage: Stage) {
         self.record_bytes += record.size();
-        self.answer.is_cut |= self.room() == 0
+        self.answer.is_cut |= self.remaining_capacity() == 0
             || self.record_bytes > MAX_RECORD_BYTES
             || self.group_states >= MAX_GROUP_STATES;
         if self.answer.is_cut {
@@ -243,8 +250,9 @@ impl Search<'_> {
     }
 }
 
-/// The index compares only hashes.
+/// Whether the record really has `key`. The index compares only hashes.
 fn has_key(record: &MessageView, key: &str) -> bool {
     let keys = record.keys().into_iter().flat_map(|keys| keys.split(' '));
-    keys.chain(record.unique_key()).any(|own| own == key)
+    keys.chain(record.unique_key())
+        .any(|candidate| candidate == key)
 }

@@ -1,4 +1,4 @@
-//! Messages by key and by offset in the log: codes 12 and 33.
+//! Requests that look up messages by key or by log offset, in the commit log and in the archive (tiered storage).
 
 use std::io;
 use std::sync::Arc;
@@ -16,17 +16,17 @@ use crate::services::Broker;
 
 use super::super::context::{Handled, success};
 
-/// Most bytes of messages in one answer: the largest frame, less its header.
-const MAX_ANSWER: usize = 16_000_000;
+/// Maximum bytes of messages in one answer: the largest frame, less its header.
+const MAX_ANSWER_BYTES: usize = 16_000_000;
 
-/// Code 12. The index holds only hashes, so the client has to compare the keys.
+/// Finds a topic's messages by key (code 12). The index holds only hashes, so the client has to compare the keys.
 pub(crate) fn by_key(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
     let header: QueryMessageRequest<'_> = request.header()?;
-    let wanted = match header.unique_key_query {
+    let requested = match header.unique_key_query {
         Some(true) => broker.config.get().store.default_query_max_num,
         _ => i64::from(header.max_num),
     };
-    let max = usize::try_from(wanted).unwrap_or(0);
+    let max = usize::try_from(requested).unwrap_or(0);
     let found = broker.store.query(
         header.topic,
         header.key,
@@ -59,7 +59,7 @@ pub(crate) fn by_key(broker: &Arc<Broker>, request: &Command, rights: &Rights) -
         .with_body(joined(&found.records)))
 }
 
-/// The archived records that fill up what the index has found to `max`.
+/// Searches the archive for older matches, up to a total of `max` with the `local` results.
 fn archived(
     broker: &Broker,
     header: &QueryMessageRequest<'_>,
@@ -71,7 +71,8 @@ fn archived(
             message.topic() == header.topic && message.unique_key() == Some(header.key)
         })
     };
-    // The copies of one message are close in time. Searching the whole archive for more is not worth its requests.
+    // The key is a message id, and was found locally. Copies of one message are close in time, so searching the archive
+    // is not worth its cost.
     if local.records.iter().any(has_id) {
         return Ok(Vec::new());
     }
@@ -90,7 +91,7 @@ fn archived(
         max: max.saturating_sub(local.records.len()),
     };
     match broker.archive_reads.find_by_key(header.topic, query) {
-        // The limit of segments cuts an answer short, as the limit of messages does.
+        // The search hit its limit of archive segments. Return the local results, as for any other truncated answer.
         Err(StoreError::Io { source, .. })
             if source.kind() == io::ErrorKind::QuotaExceeded && !local.records.is_empty() =>
         {
@@ -100,22 +101,22 @@ fn archived(
     }
 }
 
-/// The records one after the other, oldest first. If they are too many, only the newest.
+/// Concatenates the records, oldest first. If they exceed `MAX_ANSWER_BYTES`, keeps only the newest.
 fn joined(records: &[Bytes]) -> Bytes {
     let mut bytes = 0;
     let kept = records.iter().rev().take_while(|record| {
         bytes += record.len();
-        bytes <= MAX_ANSWER
+        bytes <= MAX_ANSWER_BYTES
     });
     let first = records.len() - kept.count();
-    let mut body = BytesMut::with_capacity(bytes.min(MAX_ANSWER));
+    let mut body = BytesMut::with_capacity(bytes.min(MAX_ANSWER_BYTES));
     for record in records.get(first..).unwrap_or_default() {
         body.extend_from_slice(record);
     }
     body.freeze()
 }
 
-/// Code 33.
+/// Returns the message at a log offset (code 33).
 pub(crate) fn view(broker: &Arc<Broker>, request: &Command) -> Handled {
     let header: ViewMessageRequest = request.header()?;
     let missing = |why: &str| {

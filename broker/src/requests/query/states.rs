@@ -1,5 +1,6 @@
-//! What has become of a stored record: whether it still waits, and what each group has done with it. All of this comes from the broker's
-//! tables, so it is also known for groups without members.
+//! Determines the delivery state of a stored record, for message searches: whether it is delayed, uncommitted, queued,
+//! being retried or a dead letter, and whether each group has consumed it. This comes from the broker's own tables, so
+//! it also works for offline groups.
 
 use std::collections::BTreeSet;
 
@@ -26,12 +27,12 @@ pub(super) const WAITING_TOPICS: [&str; 4] = [
 pub(super) struct RecordState<'r> {
     /// The topic to which the message was sent.
     pub(super) topic: &'r str,
-    /// `None` if the message has moved on from this record.
+    /// `None` if this record is no longer the message's current one, for example a timer that has fired.
     pub(super) stage: Option<Stage>,
     pub(super) due_ms: Option<i64>,
     /// The group of a retry or a dead letter.
     pub(super) owner: Option<&'r str>,
-    /// The state of the original in that group, unless there is a newer copy.
+    /// For a retry or a dead letter: the original message's state in the `owner` group. A newer copy supersedes it.
     pub(super) failure: Option<Consumption>,
 }
 
@@ -73,7 +74,7 @@ fn stage(broker: &Broker, record: &MessageView) -> Option<Stage> {
     match record.topic() {
         _ if broker.log.is_wait_over(record) == Some(true) => None,
         name::TIMER_TOPIC | name::SCHEDULE_TOPIC => Some(Stage::Timer),
-        // A check copies the half message to the end of its queue.
+        // A transaction check copies the half message to the end of its queue, so only an unchecked record is current.
         name::TRANS_HALF_TOPIC => {
             let unchecked =
                 WaitQueue::half_messages(&broker.store)?.waiting_offsets(broker.log.tables());
@@ -97,7 +98,8 @@ fn due_ms(broker: &Broker, record: &MessageView) -> Option<i64> {
     }
 }
 
-/// For a record in a group's retry topic or among its dead letters. A letter that was replayed has a newer copy.
+/// The state that a record in a group's retry or dead-letter topic implies. A replayed dead letter counts as discarded
+/// here; its newer copy has the real state.
 fn state_of_copy(
     broker: &Broker,
     group: &str,
@@ -118,7 +120,7 @@ fn state_of_copy(
     })
 }
 
-/// The states in those groups of the record's topic that the caller may see, by name.
+/// The record's state in each group of its topic that the caller may see, sorted by group name.
 pub(super) fn group_states(
     broker: &Broker,
     record: &MessageView,
