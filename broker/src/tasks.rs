@@ -14,7 +14,7 @@ use crate::base::{in_thread, sleep_unless_stopping};
 use crate::lag;
 use crate::requests::access::watch_access;
 use crate::requests::outgoing::{AttachmentCheck, adopt_readers, keep_precompiling, send_notices};
-use crate::requests::withdrawal::enforce_withdrawals;
+use crate::requests::revocation::enforce_revocations;
 use crate::retention::Tier;
 use crate::services::Broker;
 
@@ -43,7 +43,7 @@ impl Broker {
             Box::pin(sample_statistics(self.clone())),
             Box::pin(self.replication.clone().watch_machine_health()),
             Box::pin(watch_access(self.clone())),
-            Box::pin(enforce_withdrawals(self.clone())),
+            Box::pin(enforce_revocations(self.clone())),
         ]);
         self.start_log_tasks();
         let waiting = self.waiting.clone();

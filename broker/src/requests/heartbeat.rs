@@ -17,7 +17,7 @@ use crate::services::Broker;
 use crate::state::Change;
 
 use super::context::{PendingResponse, RequestContext, success};
-use super::sdk_client::note_sign_of_life;
+use super::sdk_client::record_client_activity;
 
 /// The client library's version from the request. Tools print it, so text that does not look like a version is ignored.
 fn library_version(request: &Command) -> Option<&str> {
@@ -67,7 +67,7 @@ pub(crate) fn heartbeat(
     request: &Command,
 ) -> Result<PendingResponse, Refusal> {
     let (broker, connection) = (cx.broker, cx.connection());
-    note_sign_of_life(broker, request);
+    record_client_activity(broker, request);
     let durability = broker.log.begin_change().synced().allow_without_slave();
     let versions = || (broker.topics.version(), broker.groups.version());
     let before = versions();

@@ -29,6 +29,7 @@ mod remains;
 pub(crate) mod replication;
 mod reset;
 mod retries;
+pub(crate) mod revocation;
 mod sdk;
 mod sdk_client;
 mod send;
@@ -39,6 +40,5 @@ mod timers;
 mod topics;
 mod transactions;
 mod users;
-pub(crate) mod withdrawal;
 
 pub(crate) use server::BrokerService;

@@ -15,7 +15,7 @@ use crate::services::Broker;
 use crate::state::Step;
 
 use super::context::{PendingResponse, success};
-use super::reset::{check_known, check_offset, check_queue, check_versions, tell};
+use super::reset::{check_known, check_offset, check_queue, check_versions, notify_members};
 
 /// The failure reason that is stored with a dead letter made by this request.
 const DEAD_LETTER_REASON: &str = "it blocked its queue, and an operator moved it here";
@@ -84,7 +84,7 @@ pub(crate) fn move_queue_offset(
         offset: None,
     };
     let body = ResetOffsetBody { offset_table }.to_wire();
-    tell(&members, &notice, &body);
+    notify_members(&members, &notice, &body);
     let from = header.from;
     let to = header.to;
     tracing::info!(group, topic, queue_id, from, to, "offset moved on request");

@@ -1,4 +1,5 @@
-//! Changes the quotas of accounts, and lists all quotas. Those of topics and groups change with their other attributes.
+//! Admin requests that change the rate quotas of accounts, and list all quotas. The quotas of topics and groups are
+//! changed as attributes of those.
 
 use std::sync::Arc;
 
@@ -14,7 +15,7 @@ use crate::services::Broker;
 use super::context::{Handled, success};
 use super::settings::SettingChange;
 
-/// Code 31085.
+/// Parses a request to change an account's quotas (code 31085).
 pub(super) fn update_account(_: &Broker, request: &Command) -> Result<SettingChange, Refusal> {
     let header: UpdateAccountQuotaRequest<'_> = request.header()?;
     let changes = attribute_changes(header.attributes).map_err(Refusal::error)?;
@@ -27,7 +28,7 @@ pub(super) fn update_account(_: &Broker, request: &Command) -> Result<SettingCha
     Ok(SettingChange::Quotas { account, changes })
 }
 
-/// Code 31086.
+/// Returns limit and usage of each quota that the caller may see (code 31086).
 pub(crate) fn list(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
     let mut list = QuotaList::default();
     list.quotas = broker.quotas.usage(|owner, name| match owner {

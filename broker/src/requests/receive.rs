@@ -1,4 +1,6 @@
-//! Checks the requests that receive, acknowledge and put off messages, and gives them to the worker of their group and topic.
+//! Handlers of receive mode (RocketMQ's pop), in which a delivered message stays invisible until it is acknowledged
+//! with its receipt handle, or times out. The handlers validate requests to receive, acknowledge and postpone messages,
+//! and submit them to the worker of their group and topic.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,11 +29,12 @@ use crate::services::Broker;
 use crate::state::MAX_QUEUES;
 
 use super::context::{Handled, PendingResponse, RequestContext, admit, success};
-use super::sdk_client::{note_sign_of_life, sdk_identity};
+use super::sdk_client::{record_client_activity, sdk_identity};
 
-const LONGEST_POLL_MS: i64 = 600_000;
+const MAX_POLL_MS: i64 = 600_000;
 
-/// A number in each handle, by which one of another group or topic is noticed. It is never 999, which stands for order in 5.x.
+/// A checksum of group and topic, carried in each receipt handle as `revive_qid`, to detect handles of another group or
+/// topic. It is never 999, which marks ordered consumption in RocketMQ 5.x.
 pub(super) fn checksum(group: &str, topic: &str) -> i32 {
     let mut sum = crc32fast::Hasher::new();
     [group, "@", topic]
@@ -40,19 +43,20 @@ pub(super) fn checksum(group: &str, topic: &str) -> i32 {
     (1000 + sum.finalize() % 1_000_000) as i32
 }
 
-fn within(field: &str, value: i64, least: i64, most: i64) -> Result<i64, Refusal> {
+fn check_range(field: &str, value: i64, min: i64, max: i64) -> Result<i64, Refusal> {
     let why = || {
         Refusal::new(
             response::INVALID_PARAMETER,
-            format!("{field} must be from {least} to {most}, not {value}"),
+            format!("{field} must be from {min} to {max}, not {value}"),
         )
     };
-    (least..=most)
+    (min..=max)
         .contains(&value)
         .then_some(value)
         .ok_or_else(why)
 }
 
+/// Where a group without an offset starts.
 fn start_of(request: &Command, header: &PopMessageRequest<'_>) -> Result<Start, Refusal> {
     if header.init_mode == 0 {
         return Ok(Start::Beginning);
@@ -72,7 +76,7 @@ fn start_of(request: &Command, header: &PopMessageRequest<'_>) -> Result<Start, 
     Ok(Start::EarlierEnds(ends))
 }
 
-/// Code 200050.
+/// Receives messages, with long polling (code 200050).
 pub(crate) fn receive(cx: &mut RequestContext<'_, '_>, request: &Command) -> Result<(), Refusal> {
     let broker = cx.broker;
     let header: PopMessageRequest<'_> = request.header()?;
@@ -81,13 +85,13 @@ pub(crate) fn receive(cx: &mut RequestContext<'_, '_>, request: &Command) -> Res
     if request.ext.contains(EXISTING_GROUP) {
         broker.metadata.check_group_exists(header.consumer_group)?;
     }
-    let count = within(
+    let count = check_range(
         "maxMsgNums",
         header.max_msg_nums.into(),
         1,
         MOST_RECEIVED.into(),
     )?;
-    let wanted = ReceiveRequest {
+    let receive_request = ReceiveRequest {
         connection: cx.connection().clone(),
         rights: cx.rights.clone(),
         queue_id: (header.queue_id >= 0).then_some(header.queue_id),
@@ -96,7 +100,7 @@ pub(crate) fn receive(cx: &mut RequestContext<'_, '_>, request: &Command) -> Res
         } else {
             count as usize
         },
-        invisible_ms: within(
+        invisible_ms: check_range(
             "invisibleTime",
             header.invisible_time,
             1,
@@ -126,12 +130,12 @@ pub(crate) fn receive(cx: &mut RequestContext<'_, '_>, request: &Command) -> Res
     };
     let admission = broker
         .pending_requests
-        .admit_filter(&wanted.filter, &broker.config.get())?;
+        .admit_filter(&receive_request.filter, &broker.config.get())?;
     let until =
-        Instant::now() + Duration::from_millis(header.poll_time.clamp(0, LONGEST_POLL_MS) as u64);
+        Instant::now() + Duration::from_millis(header.poll_time.clamp(0, MAX_POLL_MS) as u64);
     let names = (header.consumer_group, header.topic);
     let revive_qid = checksum(header.consumer_group, header.topic);
-    let invisible_ms = wanted.invisible_ms;
+    let invisible_ms = receive_request.invisible_ms;
     let responder = cx.answers.later(request.id()).held();
     let reply = move |outcome: Result<&ReceivedBatch, Refusal>| {
         drop(admission);
@@ -142,7 +146,7 @@ pub(crate) fn receive(cx: &mut RequestContext<'_, '_>, request: &Command) -> Res
     };
     broker
         .receives
-        .receive(names, wanted, until, Box::new(reply));
+        .receive(names, receive_request, until, Box::new(reply));
     Ok(())
 }
 
@@ -174,7 +178,8 @@ fn respond(responder: Responder, invisible_time: i64, revive_qid: i32, batch: &R
     responder.respond_head(response::SUCCESS, Some("FOUND"), Some(&header), records);
 }
 
-/// Stock clients read the header of 209 and 210 too.
+/// Sends a refusal with a pop header, which RocketMQ's clients read even for codes 209 and 210 (polling full, polling
+/// timeout).
 fn refuse(responder: Responder, invisible_time: i64, refusal: &Refusal) {
     let header = PopMessageResponse {
         invisible_time,
@@ -236,14 +241,15 @@ fn handle_of(broker: &Broker, header: &AckMessageRequest<'_>) -> Result<Delivery
     })
 }
 
-/// Gives jobs, and answers when their changes are durable. That includes an earlier acknowledgement of the same message.
+/// Submits jobs to the workers, and answers when their changes are durable. The wait also covers an earlier
+/// acknowledgement of the same message.
 fn settle(
     cx: &mut RequestContext<'_, '_>,
     request: &Command,
     jobs: impl FnOnce(&Arc<Broker>) -> Result<(Vec<SettleReceiver>, Admission), Refusal>,
     answer: impl FnOnce(Command, SettleResult) -> Result<Command, Refusal> + Send + 'static,
 ) -> Result<(), Refusal> {
-    note_sign_of_life(cx.broker, request);
+    record_client_activity(cx.broker, request);
     let id = request.id();
     let broker = cx.broker.clone();
     let durability = cx.broker.log.begin_change().allow_without_slave();
@@ -272,25 +278,26 @@ fn settle(
     Ok(())
 }
 
-const CAME_AGAIN: &str =
+const REDELIVERED: &str =
     "the receipt handle is stale: the message was handed out again after its invisible time";
 const NOT_IN_FLIGHT: &str = "the receipt handle is stale: the message is not in flight, since the group was reset, the topic deleted or the master changed";
 
-/// Stock clients expect 0 for a late acknowledgement, so a field and the remark say that it had no effect.
+/// RocketMQ's clients expect success for a late acknowledgement, so only a field and the remark say that it had no
+/// effect.
 fn with_stale(answer: Command, settled: SettleResult) -> Command {
     match settled.stale + settled.unknown {
         0 => answer,
         count => answer
             .with_ext(STALE, &count.to_string())
             .with_remark(if settled.stale > 0 {
-                CAME_AGAIN
+                REDELIVERED
             } else {
                 NOT_IN_FLIGHT
             }),
     }
 }
 
-/// Code 200051.
+/// Acknowledges one message (code 200051).
 pub(crate) fn acknowledge(
     cx: &mut RequestContext<'_, '_>,
     request: &Command,
@@ -311,7 +318,7 @@ pub(crate) fn acknowledge(
     })
 }
 
-/// Code 200151.
+/// Acknowledges a batch of messages (code 200151).
 pub(crate) fn acknowledge_batch(
     cx: &mut RequestContext<'_, '_>,
     request: &Command,
@@ -319,12 +326,12 @@ pub(crate) fn acknowledge_batch(
     let jobs = |broker: &Arc<Broker>| {
         let batch = BatchAckRequest::from_json(&request.body)
             .map_err(|error| Refusal::error(error.to_string()))?;
-        let mut lanes = BTreeMap::<_, Vec<DeliveryHandle>>::new();
+        let mut by_worker = BTreeMap::<_, Vec<DeliveryHandle>>::new();
         let mut left = MAX_ACKS_PER_REQUEST + 1;
         for item in &batch.acks {
             let names = (&*item.group, &*item.topic);
             check_origin(broker, names, &batch.broker_name, item.revive_qid)?;
-            let handles = lanes.entry(names).or_default();
+            let handles = by_worker.entry(names).or_default();
             for offset in item
                 .offsets()
                 .ok_or_else(|| wrong_handle("is damaged"))?
@@ -347,15 +354,18 @@ pub(crate) fn acknowledge_batch(
                 "the request names no message",
             )),
             _ => {
-                // In the request, each message is one bit.
-                let bytes = lanes.values().map(|handles| size_of_val(&**handles)).sum();
+                // Charge the decoded handles and not the request, in which each message takes only one bit.
+                let bytes = by_worker
+                    .values()
+                    .map(|handles| size_of_val(&**handles))
+                    .sum();
                 let admission = broker.pending_requests.admit(bytes, &broker.config.get())?;
-                let give = |(names, handles)| {
+                let submit = |(names, handles)| {
                     broker
                         .receives
                         .settle(names, handles, Settlement::Acknowledge)
                 };
-                Ok((lanes.into_iter().map(give).collect(), admission))
+                Ok((by_worker.into_iter().map(submit).collect(), admission))
             }
         }
     };
@@ -364,8 +374,8 @@ pub(crate) fn acknowledge_batch(
     })
 }
 
-/// Code 200053, by which a proxy says that its client has got an answer.
-pub(crate) fn passed_on(cx: &RequestContext<'_, '_>, request: &Command) -> Handled {
+/// A proxy confirms that it has delivered received messages to its client (code 200053 with a special field).
+pub(crate) fn confirm_delivery(cx: &RequestContext<'_, '_>, request: &Command) -> Handled {
     let header: AckMessageRequest<'_> = request.header()?;
     let first = handle_of(cx.broker, &header)?;
     let names = (header.consumer_group, header.topic);
@@ -373,7 +383,7 @@ pub(crate) fn passed_on(cx: &RequestContext<'_, '_>, request: &Command) -> Handl
     Ok(success(request))
 }
 
-/// Code 200053.
+/// Changes a message's invisible time or, with `outcome`, retries or rejects the message (code 200053).
 pub(crate) fn change_invisible_time(
     cx: &mut RequestContext<'_, '_>,
     request: &Command,
@@ -385,7 +395,7 @@ pub(crate) fn change_invisible_time(
         let header: AckMessageRequest<'_> = request.header()?;
         let change: ChangeInvisibleTimeRequest<'_> = request.header()?;
         let ms = || {
-            within(
+            check_range(
                 "invisibleTime",
                 change.invisible_time,
                 0,
@@ -425,7 +435,7 @@ pub(crate) fn change_invisible_time(
     };
     settle(cx, request, jobs, move |answer, settled| {
         let why = match settled {
-            SettleResult { stale: 1.., .. } => CAME_AGAIN,
+            SettleResult { stale: 1.., .. } => REDELIVERED,
             SettleResult { unknown: 1.., .. } => NOT_IN_FLIGHT,
             SettleResult { ended: 1.., .. } => {
                 "the receipt handle is stale: the message is acknowledged, or a dead letter"

@@ -1,4 +1,5 @@
-//! What operators see of a group that receives (code 31008), and how they move it.
+//! The admin request for the state of a consumer group in receive (pop) mode, in which messages are acknowledged
+//! individually.
 
 use std::sync::Arc;
 
@@ -11,7 +12,8 @@ use crate::services::Broker;
 
 use super::context::{Handled, success};
 
-/// Code 31008.
+/// Code 31008: for each queue, the messages in flight and waiting, the time of the oldest, and whether the group is at
+/// its in-flight limit.
 pub(crate) fn received_queues(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
     let group = request
         .header::<GetConsumerListByGroupRequest<'_>>()?
@@ -31,25 +33,30 @@ pub(crate) fn received_queues(broker: &Arc<Broker>, request: &Command, rights: &
             .unordered
             .lock()
             .contains(&(group.into(), topic.clone()));
-        for id in broker.log.tables().in_flight.look(group, &topic, |lane| {
-            lane.queues.keys().copied().collect::<Vec<_>>()
-        }) {
-            let Some(mut one) = broker.positions.receive_stats(group, &topic, id) else {
+        for id in broker
+            .log
+            .tables()
+            .in_flight
+            .look(group, &topic, |topic_state| {
+                topic_state.queues.keys().copied().collect::<Vec<_>>()
+            })
+        {
+            let Some(mut stats) = broker.positions.receive_stats(group, &topic, id) else {
                 continue;
             };
             let stored =
                 broker
                     .archive_reads
-                    .time_for_tools(&broker.store, &topic, id, one.oldest_offset);
-            one.oldest_timestamp = stored
+                    .time_for_tools(&broker.store, &topic, id, stats.oldest_offset);
+            stats.oldest_timestamp = stored
                 .ok()
                 .flatten()
-                .filter(|_| one.in_flight + one.waiting > 0)
+                .filter(|_| stats.in_flight + stats.waiting > 0)
                 .unwrap_or(0);
-            one.queue = MessageQueue::new(&*topic, &broker.identity.name, id);
-            one.unordered = unordered;
-            one.at_limit = at_limit;
-            queues.push(one);
+            stats.queue = MessageQueue::new(&*topic, &broker.identity.name, id);
+            stats.unordered = unordered;
+            stats.at_limit = at_limit;
+            queues.push(stats);
         }
     }
     Ok(success(request).with_body(ReceivedQueues { queues }.to_wire()))

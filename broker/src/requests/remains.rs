@@ -1,4 +1,6 @@
-//! Counts what would be lost without this set, or without some of its queues: code 31125.
+//! Counts the messages that would be lost if this broker set (a master and its slaves), or some of its queues, were
+//! removed (code 31125). These "remains" are unconsumed, in-flight, delayed, uncommitted, dead-lettered and archived
+//! messages.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -23,7 +25,7 @@ const DISPATCH_WAIT: Duration = Duration::from_secs(2);
 const ARCHIVE_WAIT: Duration = Duration::from_secs(3);
 const HOUR_MS: i64 = 3_600_000;
 
-/// By topic, the lowest queue id that counts.
+/// For each topic to count, the first queue id: all queues from that id up are counted.
 type FirstQueues = BTreeMap<String, i32>;
 
 pub(super) fn count(broker: &Arc<Broker>, request: &Command) -> Handled {
@@ -42,30 +44,30 @@ pub(super) fn count(broker: &Arc<Broker>, request: &Command) -> Handled {
         items: Vec::new(),
     };
     if query.only_lag {
-        counter.unconsumed(&topics);
+        counter.count_unconsumed(&topics);
     } else {
         topics.extend(topics_of_receivers(broker, &topics));
-        let is_wanted = |topic: &str, queue_id| {
+        let is_counted = |topic: &str, queue_id| {
             topics
                 .get(topic)
                 .map_or(is_whole_set, |first| queue_id >= *first)
         };
-        // A message may move meanwhile: from waiting to its queue, back to waiting as a retry, and to the dead letters. The counts follow
-        // it in that order, so they may see it twice, but do not miss it.
+        // A message may move during the count: from a delay queue to its topic, back to a delay queue as a retry, and
+        // to the dead letters. Counting in that order may see a message twice, but cannot miss it.
         let mut census = Census::default();
         wait_for_dispatch(broker)?;
-        broker.waiting.extend_census(&mut census, &is_wanted)?;
-        counter.unconsumed(&topics);
+        broker.waiting.extend_census(&mut census, &is_counted)?;
+        counter.count_unconsumed(&topics);
         wait_for_dispatch(broker)?;
-        broker.waiting.extend_census(&mut census, &is_wanted)?;
+        broker.waiting.extend_census(&mut census, &is_counted)?;
         counter.items.extend(census.into_items());
-        counter.kept(&topics)?;
+        counter.count_retained(&topics)?;
         if is_whole_set || topics.keys().any(|topic| needs_archive(broker, topic)) {
-            counter.unlisted_in_archive();
+            counter.check_unlisted_in_archive();
         }
         if is_whole_set {
-            counter.in_earlier_store();
-            counter.all_of(
+            counter.check_wiped_store();
+            counter.count_all(
                 RemainsKind::DeadLetters,
                 name::TRANS_CHECK_MAX_TIME_TOPIC,
                 0,
@@ -107,7 +109,8 @@ fn all_topics(broker: &Broker) -> FirstQueues {
         .collect()
 }
 
-/// A group that receives gets its retries and replays only from the sets that have their topic.
+/// The retry and dead-letter topics of the groups in receive (pop) mode that read a topic which is removed entirely.
+/// Such a group gets retries and replays only from sets that have the original topic.
 fn topics_of_receivers(broker: &Broker, topics: &FirstQueues) -> FirstQueues {
     let mut found = FirstQueues::new();
     for (topic, _) in topics.iter().filter(|(_, first)| **first == 0) {
@@ -123,7 +126,7 @@ fn topics_of_receivers(broker: &Broker, topics: &FirstQueues) -> FirstQueues {
 struct Counter<'b> {
     broker: &'b Broker,
     broadcasters: Broadcasters,
-    /// By topic, the number of queues that count even if the topic has fewer now.
+    /// The number of queues that the store has for each topic, including queues that were removed from the topic.
     stored_queues: BTreeMap<String, i32>,
     items: Vec<Remainder>,
 }
@@ -135,7 +138,7 @@ struct Queue {
 }
 
 impl Counter<'_> {
-    fn unconsumed(&mut self, topics: &FirstQueues) {
+    fn count_unconsumed(&mut self, topics: &FirstQueues) {
         for (topic, &first) in topics {
             let queues = self.queues(topic, first);
             if queues.is_empty() {
@@ -147,15 +150,15 @@ impl Counter<'_> {
             groups.sort();
             groups.dedup();
             for group in &groups {
-                self.of_group(group, topic, &queues);
+                self.count_group(group, topic, &queues);
             }
             if groups.is_empty() && !topic.starts_with(name::DLQ_PREFIX) {
-                self.all_of(kind_of_lag(topic), topic, first);
+                self.count_all(kind_of_lag(topic), topic, first);
             }
         }
     }
 
-    fn of_group(&mut self, group: &str, topic: &str, queues: &[Queue]) {
+    fn count_group(&mut self, group: &str, topic: &str, queues: &[Queue]) {
         let Broker {
             positions,
             log,
@@ -202,8 +205,8 @@ impl Counter<'_> {
         self.add(in_flight);
     }
 
-    /// The messages that stay needed although no consumer waits for them.
-    fn kept(&mut self, topics: &FirstQueues) -> Result<(), Refusal> {
+    /// Counts the messages that must be kept although no consumer waits for them: dead letters and archived topics.
+    fn count_retained(&mut self, topics: &FirstQueues) -> Result<(), Refusal> {
         for (topic, &first) in topics {
             if let Some(group) = name::group_of_dlq_topic(topic) {
                 let open = self.broker.retries.unhandled_letters(group)?;
@@ -216,15 +219,16 @@ impl Counter<'_> {
                     .and_then(|last| self.expiry_ms(topic, 0, last.end - 1));
                 self.add(remainder);
                 // Brokers use only the first queue, but a producer may have sent to others.
-                self.all_of(RemainsKind::DeadLetters, topic, 1);
+                self.count_all(RemainsKind::DeadLetters, topic, 1);
             } else if needs_archive(self.broker, topic) && !topic.starts_with(name::RETRY_PREFIX) {
-                self.all_of(RemainsKind::Archived, topic, first);
+                self.count_all(RemainsKind::Archived, topic, first);
             }
         }
         Ok(())
     }
 
-    fn unlisted_in_archive(&mut self) {
+    /// Reports an unknown count if the archive may hold messages that this broker's tables do not list.
+    fn check_unlisted_in_archive(&mut self) {
         if block_on(
             self.broker
                 .archiver
@@ -234,7 +238,8 @@ impl Counter<'_> {
         }
     }
 
-    fn in_earlier_store(&mut self) {
+    /// Reports an unknown count if this set's store was wiped, since the former store may have had unconsumed messages.
+    fn check_wiped_store(&mut self) {
         let Broker { log, identity, .. } = self.broker;
         if log
             .tables()
@@ -253,7 +258,7 @@ impl Counter<'_> {
         self.items.push(remainder);
     }
 
-    fn all_of(&mut self, kind: RemainsKind, topic: &str, first: i32) {
+    fn count_all(&mut self, kind: RemainsKind, topic: &str, first: i32) {
         let queues = self.queues(topic, first);
         let mut remainder = Remainder::default();
         remainder.kind = kind;

@@ -1,4 +1,5 @@
-//! Requests about roles and replication: a promotion (code 31022), a handover to a successor (31024), and the state (907).
+//! Requests about roles and replication: promoting a slave, the steps of a master's handover to its successor, and the
+//! replication status.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,9 +17,9 @@ use crate::services::Broker;
 use super::context::{Handled, RequestContext, success};
 
 /// How long sends stay paused while the master waits for a slave to take over.
-const PAUSE: Duration = Duration::from_secs(CATCH_UP.as_secs() * 2);
+const HANDOVER_PAUSE: Duration = Duration::from_secs(CATCH_UP.as_secs() * 2);
 
-/// Code 31024.
+/// Handles one step of a handover in a separate task (code 31024).
 pub(crate) fn hand_over(cx: &mut RequestContext<'_, '_>, command: Command) -> Result<(), Refusal> {
     let responder = cx.audited_responder(&command);
     let broker = cx.broker.clone();
@@ -29,7 +30,7 @@ pub(crate) fn hand_over(cx: &mut RequestContext<'_, '_>, command: Command) -> Re
     Ok(())
 }
 
-/// Answers with the end of the log.
+/// Applies the role change that the step asks for, and answers with the end offset of the log.
 pub(crate) async fn take_step(broker: &Arc<Broker>, command: &Command) -> Handled {
     let header: HandOverRequest<'_> = command.header()?;
     if header.broker_name != broker.identity.name {
@@ -44,7 +45,7 @@ pub(crate) async fn take_step(broker: &Arc<Broker>, command: &Command) -> Handle
     };
     let event = match header.step {
         "pause" => Event::Pause {
-            time: PAUSE,
+            time: HANDOVER_PAUSE,
             for_master: master.clients,
         },
         "resume" => Event::Resume,
@@ -74,7 +75,7 @@ pub(crate) async fn take_step(broker: &Arc<Broker>, command: &Command) -> Handle
     Ok(success(command).with_header(&HandOverResponse { log_end }))
 }
 
-/// Code 31022.
+/// Promotes this broker to master (code 31022).
 pub(crate) fn elect_master(
     cx: &mut RequestContext<'_, '_>,
     command: Command,
@@ -103,7 +104,7 @@ pub(crate) fn elect_master(
     Ok(())
 }
 
-/// Answers request code 907.
+/// Returns the replication status (code 907).
 pub(super) fn status(broker: &Arc<Broker>, request: &Command) -> Handled {
     Ok(success(request).with_body(broker.replication.status().to_wire()))
 }

@@ -1,5 +1,6 @@
-//! Resetting a group's offsets to a time (code 222), and asking its clients for theirs (code 223). Clients that pull reset
-//! their offsets, which this broker computes and sends. A group that receives is reset here.
+//! Admin requests that reset a consumer group's offsets, and that ask its clients for their offsets. For a group in
+//! pull mode, the broker computes the new offsets and sends them to the clients, which apply them. A group in receive
+//! (pop) mode is reset at the broker.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,7 +20,7 @@ use super::context::{Handled, PendingResponse, success};
 use super::offsets::unreadable;
 
 /// First client version that knows these requests (V3_0_7_SNAPSHOT).
-const SINCE_VERSION: i32 = 28;
+const MIN_CLIENT_VERSION: i32 = 28;
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 
 fn too_old(version: i32) -> Refusal {
@@ -41,16 +42,19 @@ pub(super) fn check_known(broker: &Broker, group: &str) -> Result<(), Refusal> {
     }
 }
 
-/// Refuses members that cannot be told new offsets.
+/// Fails if any member is too old to support an offset reset.
 pub(super) fn check_versions(members: &[Member]) -> Result<(), Refusal> {
-    match members.iter().find(|member| member.version < SINCE_VERSION) {
+    match members
+        .iter()
+        .find(|member| member.version < MIN_CLIENT_VERSION)
+    {
         Some(member) => Err(too_old(member.version)),
         None => Ok(()),
     }
 }
 
 /// Sends new offsets to the members (code 220).
-pub(super) fn tell(members: &[Member], header: &ResetOffsetRequest<'_>, offsets: &[u8]) {
+pub(super) fn notify_members(members: &[Member], header: &ResetOffsetRequest<'_>, offsets: &[u8]) {
     for member in members {
         let notice = Command::request_with(request::RESET_CONSUMER_CLIENT_OFFSET, header)
             .with_body(offsets.to_vec())
@@ -88,8 +92,8 @@ pub(super) fn check_offset(
     Ok((min, max))
 }
 
-/// The tools of 5.x send -1 when they reset to a time.
-fn named_offset(header: &ResetOffsetRequest<'_>) -> Option<i64> {
+/// The explicit target offset, if any. The tools of RocketMQ 5.x send -1 when they reset to a time.
+fn explicit_offset(header: &ResetOffsetRequest<'_>) -> Option<i64> {
     header.offset.filter(|offset| *offset != -1)
 }
 
@@ -100,8 +104,8 @@ fn new_offset(
     queue_id: i32,
 ) -> Result<i64, Refusal> {
     let topic = header.topic;
-    // The stock tool never sets `isForce` with an offset, not even for a move forward.
-    if let Some(offset) = named_offset(header) {
+    // An explicit offset ignores `isForce`: RocketMQ's tool never sets it then, not even for a move forward.
+    if let Some(offset) = explicit_offset(header) {
         check_offset(broker, topic, queue_id, offset)?;
         return Ok(offset);
     }
@@ -119,7 +123,7 @@ fn new_offset(
     Ok(target.min(broker.positions.position(header.group, topic, queue_id)))
 }
 
-/// Code 222.
+/// Resets a group in a topic to a time, or in one queue to an offset (code 222).
 pub(crate) fn reset(broker: &Arc<Broker>, command: &Command) -> Result<PendingResponse, Refusal> {
     let durability = broker.log.begin_change();
     let header: ResetOffsetRequest<'_> = command.header()?;
@@ -139,7 +143,7 @@ pub(crate) fn reset(broker: &Arc<Broker>, command: &Command) -> Result<PendingRe
             check_queue(broker, name, queue_id)?;
             queue_id..queue_id + 1
         }
-        None if named_offset(&header).is_some() => {
+        None if explicit_offset(&header).is_some() => {
             return Err(Refusal::error(
                 "an offset belongs to one queue: name that queue in queueId",
             ));
@@ -151,9 +155,9 @@ pub(crate) fn reset(broker: &Arc<Broker>, command: &Command) -> Result<PendingRe
         let queue = MessageQueue::new(name, &broker.identity.name, queue_id);
         table.insert(queue, new_offset(broker, &header, queue_id)?);
     }
-    let is_set = broker.receives.receive_mode(group, name).is_some();
+    let is_receive_mode = broker.receives.receive_mode(group, name).is_some();
     let mut end = None;
-    if is_set || broker.log.tables().receives(group, name) {
+    if is_receive_mode || broker.log.tables().receives(group, name) {
         let steps = table
             .iter()
             .map(|(queue, offset)| (queue.queue_id, Step::Reset((*offset).max(0))));
@@ -163,7 +167,7 @@ pub(crate) fn reset(broker: &Arc<Broker>, command: &Command) -> Result<PendingRe
                 .move_received(group, name, steps.collect())?,
         );
     } else if members.is_empty() && only_queue.is_some() {
-        // For a single queue, the stock tool takes "not online" for a failure.
+        // Store the offset here: for a single queue, RocketMQ's tool treats "not online" as a failure.
         let mut writer = broker.log.writer()?;
         for (queue, offset) in &table {
             broker
@@ -188,13 +192,13 @@ pub(crate) fn reset(broker: &Arc<Broker>, command: &Command) -> Result<PendingRe
     } else {
         body.to_wire()
     };
-    tell(&members, &header, &bytes);
+    notify_members(&members, &header, &bytes);
     tracing::info!(
         group,
         topic = name,
         timestamp = header.timestamp,
         queue_id = only_queue,
-        offset = named_offset(&header),
+        offset = explicit_offset(&header),
         "offsets reset"
     );
     let answer = success(command).with_body(bytes);
@@ -204,7 +208,7 @@ pub(crate) fn reset(broker: &Arc<Broker>, command: &Command) -> Result<PendingRe
     })
 }
 
-/// Code 223.
+/// Collects the current offsets from a group's clients (code 223).
 pub(crate) fn consumer_status(broker: &Arc<Broker>, command: &Command) -> Handled {
     let header: GetConsumerStatusRequest<'_> = command.header()?;
     let members = broker.clients.members_of(header.group);
@@ -219,11 +223,11 @@ pub(crate) fn consumer_status(broker: &Arc<Broker>, command: &Command) -> Handle
     for member in members {
         if header
             .client_addr
-            .is_some_and(|wanted| !wanted.is_empty() && *wanted != *member.client_id)
+            .is_some_and(|requested| !requested.is_empty() && *requested != *member.client_id)
         {
             continue;
         }
-        if member.version < SINCE_VERSION {
+        if member.version < MIN_CLIENT_VERSION {
             return Err(too_old(member.version));
         }
         let question = Command::request_with(request::GET_CONSUMER_STATUS_FROM_CLIENT, &header)

@@ -1,4 +1,5 @@
-//! Messages that consumers send back (code 36), and dead letters (codes 31005 and 31006).
+//! Requests about messages whose consumption has failed: consumers send them back for a retry, and operators list and
+//! handle dead letters.
 
 use std::sync::Arc;
 
@@ -16,7 +17,7 @@ use crate::services::Broker;
 
 use super::context::{Handled, PendingResponse, success};
 
-/// Code 36.
+/// Schedules a retry of a failed message, or makes it a dead letter (code 36).
 pub(super) fn send_back(
     broker: &Arc<Broker>,
     request: &Command,
@@ -37,14 +38,14 @@ pub(super) fn send_back(
     Ok(PendingResponse::after(change, success(request)))
 }
 
-/// Code 31005.
+/// Returns the offset ranges of a group's unhandled dead letters (code 31005).
 pub(super) fn dead_letters(broker: &Arc<Broker>, request: &Command) -> Handled {
     let header: GetDeadLettersRequest<'_> = request.header()?;
     let open = broker.retries.unhandled_letters(header.group)?;
     Ok(success(request).with_body(ranges_text(&open)))
 }
 
-/// Code 31006.
+/// Replays or discards dead letters (code 31006).
 pub(super) fn handle_dead_letters(
     broker: &Arc<Broker>,
     request: &Command,

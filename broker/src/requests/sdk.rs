@@ -1,4 +1,5 @@
-//! Code 31040: tells a proxy what its client needs to know about a topic or a group, and creates them on their first use.
+//! Serves the proxy for gRPC (SDK) clients, code 31040: returns the settings that a client needs of a topic or a
+//! consumer group, such as message type and retry backoffs. Creates topic and group on first use.
 
 use std::sync::Arc;
 
@@ -19,10 +20,10 @@ use crate::services::Broker;
 use super::context::{Handled, PendingResponse, RequestContext, success};
 use super::outgoing::copy_missing_group;
 
-/// The queues of a new topic, as many as stock producers ask for.
-const QUEUES: i32 = 4;
-/// The pauses of so many attempts are listed.
-const MOST_PAUSES: i32 = 64;
+/// The queue count of an auto-created topic: the default of RocketMQ's producers.
+const DEFAULT_QUEUES: i32 = 4;
+/// Maximum number of retry backoffs in the answer, one for each attempt.
+const MAX_BACKOFFS: i32 = 64;
 
 pub(crate) fn serve(cx: &mut RequestContext<'_, '_>, request: Command) -> Result<(), Refusal> {
     if request.ext.contains(GROUP_SETTINGS) {
@@ -32,7 +33,7 @@ pub(crate) fn serve(cx: &mut RequestContext<'_, '_>, request: Command) -> Result
     }
 }
 
-/// For another broker, which lacks the group.
+/// Returns a group's full settings to another broker, which lacks the group.
 fn group_settings(cx: &RequestContext<'_, '_>, request: &Command) -> Handled {
     let group = request.ext.get("consumerGroup").unwrap_or_default();
     match cx.broker.groups.entry(group) {
@@ -55,7 +56,7 @@ fn describe(broker: &Arc<Broker>, request: &Command) -> Result<PendingResponse, 
         broker.metadata.topic_for_send(Wanted {
             topic,
             default_topic: name::AUTO_CREATE_TOPIC,
-            queues: QUEUES,
+            queues: DEFAULT_QUEUES,
             unit_mode: false,
         })?;
     }
@@ -67,7 +68,7 @@ fn describe(broker: &Arc<Broker>, request: &Command) -> Result<PendingResponse, 
         message_type: topic.extras.message_type(),
         ..Default::default()
     };
-    let pauses;
+    let backoffs;
     if let Some(group) = header.consumer_group {
         if !broker.groups.contains(group)
             && !broker.catalog.is_enabled()
@@ -76,7 +77,7 @@ fn describe(broker: &Arc<Broker>, request: &Command) -> Result<PendingResponse, 
             let copy = copy_missing_group(&broker.metadata, &broker.client, group, &caller);
             Handle::current().block_on(copy)?;
         }
-        let made = broker.metadata.group_or_create(group).ok_or_else(|| {
+        let created = broker.metadata.group_or_create(group).ok_or_else(|| {
             let missing = format!(
                 "group {group} does not exist: create it with `mqadmin group create {group}`"
             );
@@ -85,21 +86,21 @@ fn describe(broker: &Arc<Broker>, request: &Command) -> Result<PendingResponse, 
         let settings = broker
             .groups
             .entry(group)
-            .unwrap_or_else(|| (*made).clone().into());
+            .unwrap_or_else(|| (*created).clone().into());
         answer.in_order = settings.extras.consume_message_orderly == Some(true);
         answer.attempts = settings.retry_max_times.max(0).saturating_add(1);
-        let pause =
+        let backoff =
             |attempt| retry_backoff_ms(&settings, &broker.delay_levels, attempt as u32).to_string();
-        pauses = (1..=answer.attempts.min(MOST_PAUSES))
-            .map(pause)
+        backoffs = (1..=answer.attempts.min(MAX_BACKOFFS))
+            .map(backoff)
             .collect::<Vec<_>>()
             .join(",");
-        answer.pauses = Some(&pauses);
+        answer.pauses = Some(&backoffs);
     }
-    let largest_body = broker.config.get().store.max_message_size.to_string();
+    let max_body_size = broker.config.get().store.max_message_size.to_string();
     let mut answer = success(request)
         .with_header(&answer)
-        .with_ext(LARGEST_BODY, &largest_body);
+        .with_ext(LARGEST_BODY, &max_body_size);
     if let Some(seconds) = DEDUP_WINDOW.number_in(&topic.extras.attributes) {
         answer.ext.push(WINDOW_FIELD, &seconds.to_string());
     }

@@ -1,4 +1,6 @@
-//! From a request code to its handler.
+//! Connects the broker to the remoting server: checks each request's rights, and dispatches it to the handler of its
+//! code. One socket read can contain many requests. Sends, and requests that must wait, are collected and handled in
+//! `end_of_read`.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -22,22 +24,22 @@ use super::context::RequestContext;
 use super::{
     access, admin, archive, assignment, catalog, catching_up, clients, expiry, filter_servers,
     filters, groups, heartbeat, locks, offsets, one_queue, pull, query, quotas, receive,
-    received_queues, remains, replication, reset, retries, sdk, send, settings, statistics, timers,
-    topics, transactions, users, withdrawal,
+    received_queues, remains, replication, reset, retries, revocation, sdk, send, settings,
+    statistics, timers, topics, transactions, users,
 };
 
-/// The broker as a service.
+/// The broker's implementation of the remoting server's `Service`.
 pub(crate) struct BrokerService {
     broker: Arc<Broker>,
 }
 
 impl BrokerService {
-    /// Serves this broker.
     pub(crate) fn new(broker: Arc<Broker>) -> Self {
         Self { broker }
     }
 
-    /// Rights are checked after the wait, so that the first answer obeys the catalog.
+    /// Serves the requests that were held until the broker has caught up with the catalog (the cluster-wide metadata).
+    /// Rights are checked after the wait, so that the catalog's users apply.
     async fn serve_held(&self, session: &mut Session, answers: &mut Answers<'_>) {
         let held = session.held.take().unwrap_or_default();
         if !held.is_empty() {
@@ -56,7 +58,8 @@ impl BrokerService {
         }
     }
 
-    /// Serves each queued request after the sends before it. The sends after the last one stay collected.
+    /// Serves each queued request after appending the sends that arrived before it. Sends that arrived after the last
+    /// queued request stay in the session.
     async fn serve_queued(&self, session: &mut Session, answers: &mut Answers<'_>) {
         let mut sends = std::mem::take(&mut session.sends.requests).into_iter();
         let mut served = 0;
@@ -108,7 +111,8 @@ impl Service for BrokerService {
 
     fn request(&self, session: &mut Session, mut command: Command, answers: &mut Answers<'_>) {
         command.code = whole_code(&command);
-        // A client of another cluster has no account here.
+        // Answered without authentication: the client may have reached another cluster's broker, where it has no
+        // account.
         if command.code == request::GET_BROKER_FINGERPRINT {
             let answer = Command::response_to(&command, response::SUCCESS)
                 .with_ext(FINGERPRINT_FIELD, &self.broker.identity.fingerprint);
@@ -148,14 +152,14 @@ impl Service for BrokerService {
             Box::pin(self.serve_held(session, answers)).await;
         }
         if !session.queued.is_empty() {
-            // Boxed, like the rare future below.
+            // Boxed, so that this rarely used future does not enlarge every connection's task.
             Box::pin(self.serve_queued(session, answers)).await;
         }
         if !session.sends.is_empty() {
             send::append_collected(&self.broker, session, answers).await;
         }
         if !session.forwarded.is_empty() {
-            // Boxed, because the task of every connection would otherwise have room for this rare future.
+            // Boxed for the same reason.
             for query in Box::pin(session.forwarded.forward_all(&self.broker, answers)).await {
                 answers.answers_to(query.code);
                 let mut cx = RequestContext {
@@ -185,15 +189,16 @@ impl Service for BrokerService {
     }
 }
 
-/// One arm a code, by families in the order of the codes' table.
+/// Calls the handler of the request's code. The arms are grouped by feature.
 fn dispatch(cx: &mut RequestContext<'_, '_>, command: Command) -> Result<(), Refusal> {
     match command.code {
         request::SEND_MESSAGE | request::SEND_MESSAGE_V2 | request::SEND_BATCH_MESSAGE => {
             cx.session.sends.push(command);
             Ok(())
         }
-        // Nobody answers an end that decides nothing, so it is not passed on.
-        request::END_TRANSACTION if !transactions::decides(&command) => {
+        // An `END_TRANSACTION` that neither commits nor rolls back gets no answer, so it must not be forwarded to the
+        // master.
+        request::END_TRANSACTION if !transactions::is_commit_or_rollback(&command) => {
             transactions::end(cx, &command)
         }
         code if Trait::Forwarded.applies_to(code)
@@ -209,7 +214,7 @@ fn dispatch(cx: &mut RequestContext<'_, '_>, command: Command) -> Result<(), Ref
         request::ACK_MESSAGE => receive::acknowledge(cx, &command),
         request::BATCH_ACK_MESSAGE => receive::acknowledge_batch(cx, &command),
         request::CHANGE_MESSAGE_INVISIBLETIME if command.ext.contains(SDK_PASSED_ON) => {
-            cx.run_inline(&command, receive::passed_on)
+            cx.run_inline(&command, receive::confirm_delivery)
         }
         request::CHANGE_MESSAGE_INVISIBLETIME => receive::change_invisible_time(cx, &command),
         request::DESCRIBE_FOR_SDK => sdk::serve(cx, command),
@@ -237,7 +242,7 @@ fn dispatch(cx: &mut RequestContext<'_, '_>, command: Command) -> Result<(), Ref
         request::MOVE_QUEUE_OFFSET => cx.run_blocking(command, one_queue::move_queue_offset),
         request::CLONE_GROUP_OFFSET => cx.run_blocking(command, offsets::clone_group),
         request::HEART_BEAT if command.ext.contains(WATCH_RIGHTS) => {
-            withdrawal::watch_rights(cx, &command)
+            revocation::watch_rights(cx, &command)
         }
         request::HEART_BEAT => cx.run_inline(&command, heartbeat::heartbeat),
         request::UNREGISTER_CLIENT => cx.run_inline(&command, clients::unregister),
@@ -292,7 +297,7 @@ fn dispatch(cx: &mut RequestContext<'_, '_>, command: Command) -> Result<(), Ref
         request::GET_BROKER_CONFIG => cx.run_blocking(command, admin::get_config),
         request::GET_BROKER_RUNTIME_INFO => cx.run_blocking(command, admin::runtime_info),
         request::VIEW_BROKER_STATS_DATA => {
-            cx.run_blocking_with_rights(command, statistics::view_as)
+            cx.run_blocking_with_rights(command, statistics::view_with_rights)
         }
         request::GET_TOPIC_STATS_INFO => cx.run_blocking(command, admin::topic_stats),
         request::GET_CONSUME_STATS => cx.run_blocking_with_rights(command, admin::consume_stats),

@@ -1,5 +1,6 @@
-//! The write path of all settings that the journal keeps. Handlers only say what is to change. Here it is decided whether the change
-//! goes through the cluster's catalog, or straight into this set's journal.
+//! The common write path for changes of topics, groups, quotas and filters. Handlers only parse their request into a
+//! `SettingChange`. This file writes it either to the catalog (the cluster-wide metadata on the name servers), or
+//! directly to the journal (the metadata log of this broker set: a master and its slaves).
 
 use std::sync::Arc;
 
@@ -18,11 +19,11 @@ use super::context::{
     AuthorizedRequest, PendingResponse, Removal, RequestContext, success, success_default_remark,
 };
 
-/// Attributes are changes, whose keys have signs.
+/// A requested change. Attributes in it are edits: `+key` sets and `-key` removes.
 pub(super) enum SettingChange {
     Topics {
         topics: Vec<FullTopic>,
-        /// Those that get the placements, if not this one.
+        /// The broker sets that are to host the topics. `None` means this set.
         sets: Option<Vec<String>>,
     },
     DeleteTopic {
@@ -60,15 +61,15 @@ pub(super) enum SettingChange {
 }
 
 /// Reads the change that a request asks for.
-type ReadChange = fn(&Broker, &Command) -> Result<SettingChange, Refusal>;
+type ParseChange = fn(&Broker, &Command) -> Result<SettingChange, Refusal>;
 
 pub(super) fn serve(
     cx: &mut RequestContext<'_, '_>,
     command: Command,
-    read: ReadChange,
+    parse: ParseChange,
 ) -> Result<(), Refusal> {
     cx.run_blocking_with_rights(command, move |broker, request, rights| {
-        read(broker, request)?.write(broker, request, rights)
+        parse(broker, request)?.write(broker, request, rights)
     })
 }
 
@@ -149,8 +150,8 @@ impl SettingChange {
     ) -> Result<PendingResponse, Refusal> {
         let catalog = &broker.catalog;
         let after = |change| PendingResponse::after(change, answer.clone());
-        // These limit the threads that wait for filter servers.
-        let turns = broker.peer_turns.semaphore(Peer::FilterServers);
+        // These permits limit the threads that wait for filter servers.
+        let permits = broker.peer_turns.semaphore(Peer::FilterServers);
         Ok(match self {
             Self::Topics { topics, sets } => {
                 let (remark, change) = catalog.set_topics(topics, sets, sender).await?;
@@ -192,7 +193,7 @@ impl SettingChange {
                 )
             }
             Self::DeployFilter { name, version } => {
-                let _turn = turns.acquire().await;
+                let _permit = permits.acquire().await;
                 let module = &sender.request.body;
                 let version = may_block(|| broker.filters.new_version(name, version, module));
                 after(catalog.deploy_filter(&version, module, sender).await?)
@@ -201,7 +202,7 @@ impl SettingChange {
                 after(catalog.delete_filter(&name, version, sender).await?)
             }
             Self::AttachFilter(attachment) => {
-                let _turn = turns.acquire().await;
+                let _permit = permits.acquire().await;
                 after(catalog.attach_filter(attachment, sender).await?)
             }
             Self::DetachFilter { group, topic } => {

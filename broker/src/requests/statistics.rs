@@ -1,4 +1,5 @@
-//! One item of the statistics: code 315.
+//! The request for one statistics counter, by name and key, with its sum and rate over the last minute, hour and day
+//! (code 315).
 
 use std::sync::Arc;
 
@@ -12,8 +13,8 @@ use crate::statistics::NEVER_FED;
 
 use super::context::success;
 
-/// Code 315, for a caller who may see only some topics and groups.
-pub(super) fn view_as(
+/// Answers code 315 after checking that the caller may see the key's topic and group.
+pub(super) fn view_with_rights(
     broker: &Arc<Broker>,
     request: &Command,
     rights: &Rights,
@@ -41,12 +42,12 @@ pub fn view(broker: &Arc<Broker>, request: &Command) -> Result<Command, Refusal>
     Ok(success(request).with_body(found.to_wire()))
 }
 
-/// A key is `topic` or `topic@group`, except for the totals of the broker.
+/// Requires the rights on what `key` names: `topic` or `topic@group`. Broker-wide counters need none.
 fn require_key(rights: &Rights, name: &str, key: &str) -> Result<(), Refusal> {
     if name.starts_with("BROKER_") {
         return Ok(());
     }
-    // The times of reads may have a queue id in front.
+    // A key of `GROUP_GET_LATENCY` may be `queueId@topic@group`.
     let key = match key.split_once('@') {
         Some((_, rest)) if name == "GROUP_GET_LATENCY" && rest.contains('@') => rest,
         _ => key,

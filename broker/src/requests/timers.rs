@@ -1,4 +1,4 @@
-//! Recalls and lists timed messages: codes 370 and 31004.
+//! Requests about timed (scheduled) messages that are not delivered yet.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use crate::services::Broker;
 
 use super::context::{Handled, PendingResponse, success};
 
-/// Code 370.
+/// Recalls a timed message, so that it is never delivered (code 370).
 pub(super) fn recall(broker: &Arc<Broker>, request: &Command) -> Result<PendingResponse, Refusal> {
     let (change, id) = broker.waiting.recall(&request.header()?)?;
     // The stock client traces a recall only if the answer names the region (`DefaultRecallMessageTraceHook` of RocketMQ 5.5.0).
@@ -24,7 +24,7 @@ pub(super) fn recall(broker: &Arc<Broker>, request: &Command) -> Result<PendingR
     Ok(PendingResponse::after(change, answer))
 }
 
-/// Code 31004.
+/// Lists a topic's pending messages that the caller may read (code 31004).
 pub(super) fn list(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
     let header: GetWaitingMessagesRequest<'_> = request.header()?;
     let mut list = broker.waiting.list(&header)?;

@@ -1,5 +1,5 @@
-//! Requests to create, change, delete and show topics: codes 17 and 215 (`AdminBrokerProcessor` of RocketMQ 4.9.8), and
-//! 18 and 351 of 5.x. Code 31070 purges one.
+//! Admin requests that create, change, delete, purge and show topics (`AdminBrokerProcessor` of RocketMQ). A "set" is a
+//! master and its slaves, and the catalog is the cluster-wide metadata.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,7 +26,7 @@ use super::settings::SettingChange;
 /// How long a purge by time waits until the queues have the messages that were stored before it.
 const DISPATCH_WAIT: Duration = Duration::from_secs(5);
 
-/// Code 17.
+/// Parses a request to create or update one topic (code 17).
 pub(super) fn set(broker: &Broker, request: &Command) -> Result<SettingChange, Refusal> {
     broker.log.refuse_on_slave()?;
     let header: CreateTopicRequest<'_> = request.header()?;
@@ -49,7 +49,7 @@ pub(super) fn set(broker: &Broker, request: &Command) -> Result<SettingChange, R
     Ok(set_all(vec![topic], request))
 }
 
-/// Code 18.
+/// Parses a request to create or update several topics (code 18 of RocketMQ 5.x).
 pub(super) fn set_list(broker: &Broker, request: &Command) -> Result<SettingChange, Refusal> {
     broker.log.refuse_on_slave()?;
     let list = TopicsToSet::from_json(&request.body)
@@ -57,7 +57,7 @@ pub(super) fn set_list(broker: &Broker, request: &Command) -> Result<SettingChan
     Ok(set_all(list.topics, request))
 }
 
-/// Code 215.
+/// Deletes a topic from this set or, if the request asks for that, from all sets (code 215).
 pub(crate) fn delete(
     broker: &Arc<Broker>,
     request: &Command,
@@ -67,8 +67,9 @@ pub(crate) fn delete(
     let at_all_sets = request.ext.contains(TOMBSTONE_FIELD);
     if let Err(not_master) = broker.log.refuse_on_slave() {
         broker.metadata.check_name(topic)?;
-        // The tools of 5.x ask every member of a set, in any order, and stop at the first error. The deletion comes from the master,
-        // so a slave only agrees. The remark and the kind of the refusal stay, for a client that has taken it for the master.
+        // The tools of RocketMQ 5.x send this to the master and every slave, in any order, and stop at the first error.
+        // So a slave reports success, and gets the deletion by replication. The refusal's remark and kind stay in the
+        // answer, for a client that has mistaken this slave for the master.
         let mut answer = not_master.to_answer(request.id());
         if !at_all_sets && may_leave_to_master(broker) {
             answer.code = response::SUCCESS;
@@ -79,7 +80,7 @@ pub(crate) fn delete(
     SettingChange::DeleteTopic { topic, at_all_sets }.write(broker, request, rights)
 }
 
-/// Code 31070.
+/// Removes a topic's messages: all, or those before a time (code 31070).
 pub(crate) fn purge(broker: &Arc<Broker>, request: &Command) -> Result<PendingResponse, Refusal> {
     broker.log.refuse_on_slave()?;
     let header: PurgeTopicRequest<'_> = request.header()?;
@@ -99,7 +100,7 @@ pub(crate) fn purge(broker: &Arc<Broker>, request: &Command) -> Result<PendingRe
     )
 }
 
-/// Code 351.
+/// Returns a topic's settings (code 351 of RocketMQ 5.x). With `SETS_FIELD`, returns its catalog entry instead.
 pub(crate) fn get(broker: &Arc<Broker>, request: &Command) -> Handled {
     let header: GetTopicConfigRequest<'_> = request.header()?;
     let body = if request.ext.contains(SETS_FIELD) {

@@ -1,4 +1,4 @@
-//! Ends a transaction (code 37), and brings back one that was given up (code 323).
+//! Requests that commit or roll back a transactional message, and that resume the checks of an abandoned transaction.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use crate::transaction::EndOutcome;
 use super::context::{PendingResponse, RequestContext, success, success_default_remark};
 
 /// Whether a request commits or rolls back.
-pub(crate) fn decides(command: &Command) -> bool {
+pub(crate) fn is_commit_or_rollback(command: &Command) -> bool {
     let how = command
         .ext
         .get("commitOrRollback")
@@ -23,7 +23,8 @@ pub(crate) fn decides(command: &Command) -> bool {
     matches!(how, Some(TRANSACTION_COMMIT | TRANSACTION_ROLLBACK))
 }
 
-/// Code 37. Blocks this thread if the log has to wait for its next file.
+/// Ends a transaction (code 37). If it had ended before, the answer says whether the outcomes conflict. Blocks this
+/// thread if the log has to wait for its next file.
 pub(super) fn end(cx: &mut RequestContext<'_, '_>, command: &Command) -> Result<(), Refusal> {
     let (broker, id) = (cx.broker, command.id());
     let header: EndTransactionRequest<'_> = command.header()?;
@@ -56,7 +57,7 @@ pub(super) fn end(cx: &mut RequestContext<'_, '_>, command: &Command) -> Result<
     Ok(())
 }
 
-/// Code 323.
+/// Resumes the checks of a transaction that the broker had abandoned as undecided (code 323).
 pub(super) fn resume(broker: &Arc<Broker>, request: &Command) -> Result<PendingResponse, Refusal> {
     broker.log.refuse_on_slave()?;
     let header: ResumeCheckHalfMessageRequest<'_> = request.header()?;

@@ -83,7 +83,7 @@ impl<'c> QuotaCheck<'c> {
     }
 
     fn check(&mut self, flag: i32, header: &SendMessageRequest<'_>) -> Result<(), Exceeded> {
-        // A slave passes the send on, or refuses it as a slave.
+        // A slave applies no quota: it either forwards the send to its master or refuses it anyway.
         if self.broker.config.get().is_slave() {
             return Ok(());
         }
@@ -131,7 +131,7 @@ impl<'c> QuotaCheck<'c> {
     }
 }
 
-/// Checks and counts the reply to a request. Returns the refusal, if there is one.
+/// Applies the quotas to the reply of a request-reply call. Returns the refusal, if there is one.
 pub(super) fn limit_reply(
     broker: &Broker,
     command: &Command,

@@ -25,7 +25,7 @@ use super::quota::{REFUSAL_DELAY, limit_reply};
 /// Message id of a reply that was pushed and not stored.
 const NOT_STORED: &str = "0";
 
-/// Codes 324 and 325.
+/// Validates a reply, pushes it to the requester, stores it, and answers the replying client.
 pub(crate) fn reply(cx: &mut RequestContext<'_, '_>, mut command: Command) -> Result<(), Refusal> {
     let broker = cx.broker.clone();
     let peer = cx.connection().peer();

@@ -1,7 +1,9 @@
-//! Takes a change of users to the master. Tools send it to each member, so a slave forwards it.
+//! Routes changes of users and policies to the master. Admin tools send the same change to each member of a broker set
+//! (a master and its slaves), so a slave forwards it, and repeats must be harmless. The master writes the change to its
+//! own users, or to the catalog (the cluster-wide metadata) if it follows one.
 //!
-//! Request 31051 has the client's whole frame as its body. The master checks that client by its own users, since the slave's may
-//! be outdated.
+//! The forwarding request (code 31051) has the client's whole frame as its body. The master authorises that client
+//! against its own users, since the slave's may be outdated.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -32,7 +34,7 @@ const MASTER_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long the change may then take to reach this slave.
 const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Codes 3001 to 3003, 3006 to 3008, 31052 and 31053.
+/// Handles the requests that create, update, delete or copy users and policies.
 pub(crate) fn change(cx: &mut RequestContext<'_, '_>, command: Command) -> Result<(), Refusal> {
     let address = cx.session.source();
     if cx.broker.config.get().is_slave() {
@@ -42,7 +44,7 @@ pub(crate) fn change(cx: &mut RequestContext<'_, '_>, command: Command) -> Resul
                 request,
                 address,
             };
-            Box::pin(change.make_as_slave())
+            Box::pin(change.apply_as_slave())
         });
     }
     cx.run_blocking(command, move |broker, request| {
@@ -55,7 +57,7 @@ pub(crate) fn change(cx: &mut RequestContext<'_, '_>, command: Command) -> Resul
     })
 }
 
-/// Code 31051.
+/// On the master: handles a change that a slave has forwarded (code 31051).
 pub(crate) fn change_for_slave(
     broker: &Arc<Broker>,
     envelope: &Command,
@@ -75,7 +77,7 @@ pub(crate) fn change_for_slave(
     let Some(users) = broker.replication.users.clone() else {
         return Ok(success(envelope).into());
     };
-    // Anybody else could name an address that is not the client's.
+    // Only an admin is trusted to report the client's address.
     if !control(broker)?.is_signed_by_admin(envelope) {
         return Err(UserError::from("only a Super user may forward a change".to_owned()).into());
     }
@@ -90,14 +92,16 @@ pub(crate) fn change_for_slave(
     })
 }
 
-/// Whether a request that access control refuses goes to [`change`] all the same, which checks it again. A tool that changes its
-/// own password still signs with the old one at the next member.
+/// Whether a request may repeat a change that has already been applied. It then goes to [`change`] even if access
+/// control refuses it, and is checked again there. A tool that has changed its own password still signs with the old
+/// password at the next member.
 pub(crate) fn may_be_repeat(broker: &Broker, request: &Command) -> bool {
     let users = broker.replication.users.as_ref();
     users.is_some_and(|users| hash_of(request).is_some_and(|hash| users.was_changed_by(hash)))
 }
 
-/// `None` for a request that tools do not send to each member, or that cannot withdraw a right.
+/// A hash by which a repeated request is recognised. `None` for a request that tools do not send to each member, or
+/// that cannot revoke a right.
 fn hash_of(request: &Command) -> Option<RequestHash> {
     if !matches!(
         request.code,
@@ -122,32 +126,33 @@ struct ClientChange<'a> {
 }
 
 impl ClientChange<'_> {
-    /// Makes the change on a master, and answers `asked`. `complete` adds to the answer once the change is made.
+    /// Applies the change on a master, and answers `outer_request`: the client's request or the slave's envelope.
+    /// `complete` adds to the answer after the change.
     fn write(
         &self,
-        asked: &Command,
+        outer_request: &Command,
         complete: impl FnOnce(&mut Command) + Send + 'static,
     ) -> Result<PendingResponse, Refusal> {
-        let mut answer = success(asked);
+        let mut answer = success(outer_request);
         if !self.broker.catalog.is_enabled() {
-            let pending = self.make_as_master(&mut answer)?;
+            let pending = self.apply_as_master(&mut answer)?;
             complete(&mut answer);
             return Ok(PendingResponse::after(pending, answer));
         }
         let (broker, request, address) = (self.broker.clone(), self.request.clone(), self.address);
-        Ok(PendingResponse::deferred(asked, async move {
+        Ok(PendingResponse::deferred(outer_request, async move {
             let change = ClientChange {
                 broker: &broker,
                 request: &request,
                 address,
             };
-            let pending = change.make_in_catalog(&mut answer).await?;
+            let pending = change.apply_in_catalog(&mut answer).await?;
             complete(&mut answer);
             Ok(PendingResponse::after(pending, answer))
         }))
     }
 
-    fn make_as_master(&self, answer: &mut Command) -> Result<PendingChange, Refusal> {
+    fn apply_as_master(&self, answer: &mut Command) -> Result<PendingChange, Refusal> {
         let edit = self.edit()?;
         let hash = hash_of(self.request).filter(|_| edit.allows_repeat);
         self.broker
@@ -155,23 +160,24 @@ impl ClientChange<'_> {
             .change_users(hash, |users| self.apply(&edit, users, answer))
     }
 
-    async fn make_in_catalog(&self, answer: &mut Command) -> Result<PendingChange, Refusal> {
+    async fn apply_in_catalog(&self, answer: &mut Command) -> Result<PendingChange, Refusal> {
         let Broker {
             replication,
             catalog,
             log,
             ..
         } = &**self.broker;
-        let own = replication
+        let local_users = replication
             .users
             .as_ref()
             .ok_or_else(UserError::switched_off)?;
         let hash = hash_of(self.request);
-        // The name servers have the change. The wait is only for connected slaves to obey it.
+        // The name servers make the change durable. This wait is only for the connected slaves to apply it.
         let durability = log.begin_change().allow_without_slave();
         let changed = catalog.change_users(|users, member_accounts| {
-            // Any other repeat is carried out, since another set may have undone the first request.
-            if own.is_repeat(hash)
+            // Skip a repeat only if its sender has lost access. Any other repeat is applied, since another set may have
+            // undone the first request.
+            if local_users.is_repeat(hash)
                 && access::check(self.broker, self.address, self.request).is_err()
             {
                 return Ok(false);
@@ -182,11 +188,11 @@ impl ClientChange<'_> {
                 ..self.edit()?
             };
             self.apply(&edit, users, answer)?;
-            own.begin_change(hash);
+            local_users.begin_change(hash);
             Ok(true)
         });
         if changed.await? {
-            own.end_change(hash);
+            local_users.end_change(hash);
         }
         Ok(durability.until(log.end()))
     }
@@ -211,13 +217,13 @@ impl ClientChange<'_> {
         Ok(())
     }
 
-    /// Returns when the change is in force here too.
-    async fn make_as_slave(self) -> Handled {
+    /// Forwards the change to the master, and waits until it has been replicated to this slave.
+    async fn apply_as_slave(self) -> Handled {
         let ha = &self.broker.replication;
         let users = ha.users.as_ref().ok_or_else(UserError::switched_off)?;
         let mut answer = success(self.request);
-        let of_master = self.forward().await?;
-        let Some(revision) = of_master
+        let master_answer = self.forward().await?;
+        let Some(revision) = master_answer
             .ext
             .get(REVISION)
             .and_then(|text| text.parse().ok())
@@ -233,7 +239,7 @@ impl ClientChange<'_> {
         };
         let arrival = tokio::time::timeout(ARRIVAL_TIMEOUT, users.wait_for_revision(revision));
         match self.broker.stopping.run_until_cancelled(arrival).await {
-            Some(Ok(())) => Ok(answer.with_body(of_master.body)),
+            Some(Ok(())) => Ok(answer.with_body(master_answer.body)),
             _ => Err(Refusal::unavailable(
                 RefusalKind::Unconfirmed,
                 "The master has made the change, but it has not reached this slave: see mqadmin broker replicas",

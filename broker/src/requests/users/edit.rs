@@ -1,4 +1,4 @@
-//! What each request does to the users.
+//! Applies one ACL 2.0 admin request to a table of users and policies. The caller persists and replicates the result.
 
 use minimq_common::acl::AccessControl;
 use minimq_common::acl::internal::{UserError, Users};
@@ -14,9 +14,10 @@ use crate::base::Refusal;
 pub(super) struct Edit<'a> {
     pub(super) control: &'a AccessControl,
     pub(super) request: &'a Command,
-    /// Tools send a change to each member of a set. So there, a request whose result already holds succeeds.
+    /// Whether a request succeeds if its result already holds. Needed because tools send each change to the master and
+    /// to every slave.
     pub(super) allows_repeat: bool,
-    /// The accounts with which the members of this set sign.
+    /// The accounts with which the master and its slaves sign their own requests.
     pub(super) member_accounts: Vec<String>,
 }
 
@@ -38,7 +39,7 @@ impl Edit<'_> {
             request::AUTH_CREATE_ACL | request::AUTH_UPDATE_ACL => self.merge_acl(users)?,
             request::AUTH_DELETE_ACL => self.delete_acl(users)?,
             request::COPY_USERS => {
-                return self.each(
+                return self.apply_each(
                     |user: &UserInfo| &user.username,
                     |user| {
                         if !users.contains(&user.username) {
@@ -49,7 +50,7 @@ impl Edit<'_> {
                 );
             }
             request::COPY_ACLS => {
-                return self.each(|acl: &AclInfo| &acl.subject, |acl| users.merge_acl(acl));
+                return self.apply_each(|acl: &AclInfo| &acl.subject, |acl| users.merge_acl(acl));
             }
             code => {
                 return Err(Refusal::error(format!(
@@ -63,16 +64,17 @@ impl Edit<'_> {
     fn create(&self, users: &mut Users, by_super: bool) -> Result<(), Refusal> {
         let user = self.user()?;
         self.refuse_plain_account(&user.username)?;
-        let mut alone = Users::default();
-        let is_done =
-            alone.create(&user, by_super).is_ok() && alone.has_same_login(users, &user.username);
+        let mut only_new_user = Users::default();
+        let is_done = only_new_user.create(&user, by_super).is_ok()
+            && only_new_user.has_same_login(users, &user.username);
         if !(is_done && self.allows_repeat) {
             users.create(&user, by_super)?;
         }
         Ok(())
     }
 
-    /// Changes one user, unless that would lock out a member. Stock tools would not show a mere warning.
+    /// Changes one user, but refuses to alter the login with which brokers sign. It is an error because RocketMQ's
+    /// tools would not show a warning.
     fn change_login(
         &self,
         users: &mut Users,
@@ -113,7 +115,7 @@ impl Edit<'_> {
     }
 
     /// Applies each item of the body's list. Returns a table of those that are refused, with the reasons.
-    fn each<T: FromValue>(
+    fn apply_each<T: FromValue>(
         &self,
         name_of: fn(&T) -> &String,
         mut apply: impl FnMut(&T) -> Result<(), UserError>,
@@ -139,7 +141,8 @@ impl Edit<'_> {
         Ok(user)
     }
 
-    /// A new user would take the place of such an account, and a deleted one would bring it back.
+    /// Refuses the name of an ACL 1.0 account in `aclFile`. A new user would shadow that account, and deleting the user
+    /// would reactivate it.
     fn refuse_plain_account(&self, name: &str) -> Result<(), UserError> {
         if self.control.has_plain_account(name) {
             return Err(format!(

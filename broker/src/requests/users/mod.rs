@@ -1,5 +1,5 @@
-//! Requests about users and policies: 3001 to 3010 (`AdminBrokerProcessor` of RocketMQ 5.5), and our own 31050 to 31053.
-//! This file has those that only read.
+//! Admin requests for the users and policies of ACL 2.0: codes 3001 to 3010 (`AdminBrokerProcessor` of RocketMQ 5.5),
+//! and mini-MQ's 31050 to 31053. This file has the read-only requests.
 
 mod change;
 mod edit;
@@ -27,19 +27,19 @@ fn control(broker: &Broker) -> Result<&AccessControl, UserError> {
     broker.access.as_deref().ok_or_else(UserError::switched_off)
 }
 
-/// If nothing is found, the answer has no body.
-fn found(request: &Command, body: Option<impl ToJson>) -> Command {
+/// A successful answer with `body` as JSON, or with an empty body for `None`.
+fn json_answer(request: &Command, body: Option<impl ToJson>) -> Command {
     let body = body.map(|body| json::encode(&body, Flavour::Fastjson));
     success(request).with_body(body.unwrap_or_default())
 }
 
-/// Code 3004.
+/// Returns one user (code 3004).
 pub(super) fn get(broker: &Arc<Broker>, request: &Command) -> Handled {
     let user = control(broker)?.users()?.get(username(request)?)?;
-    Ok(found(request, user))
+    Ok(json_answer(request, user))
 }
 
-/// Code 3005.
+/// Lists users (code 3005). A Super user may ask for their passwords too.
 pub(super) fn list(broker: &Arc<Broker>, request: &Command) -> Handled {
     let control = control(broker)?;
     let header: ListUsersRequest<'_> = request.header()?;
@@ -47,36 +47,37 @@ pub(super) fn list(broker: &Arc<Broker>, request: &Command) -> Handled {
     if with_passwords && !control.is_signed_by_admin(request) {
         return Err(UserError::from("only a Super user may copy users".to_owned()).into());
     }
-    // A first password that the set has retired must not reveal that of the brokers.
+    // A broker that lacks the current users may still accept an initial password that has since been changed. That
+    // password must not reveal the brokers' own.
     if with_passwords && let Some(reason) = broker.replication.missing_users_problem() {
         return Err(UserError::from(reason).into());
     }
     let users = control
         .users()?
         .list(header.filter.unwrap_or_default(), with_passwords);
-    Ok(found(request, (!users.is_empty()).then_some(users)))
+    Ok(json_answer(request, (!users.is_empty()).then_some(users)))
 }
 
-/// Code 3009.
+/// Returns the policies of one subject (code 3009).
 pub(super) fn get_acl(broker: &Arc<Broker>, request: &Command) -> Handled {
     let header: AclRequest<'_> = request.header()?;
     let acl = control(broker)?
         .users()?
         .acl(header.subject.unwrap_or_default())?;
-    Ok(found(request, acl))
+    Ok(json_answer(request, acl))
 }
 
-/// Code 3010.
+/// Lists policies, filtered by subject and resource (code 3010).
 pub(super) fn list_acls(broker: &Arc<Broker>, request: &Command) -> Handled {
     let header: ListAclsRequest<'_> = request.header()?;
     let acls = control(broker)?.users()?.acls(
         header.subject_filter.unwrap_or_default(),
         header.resource_filter.unwrap_or_default(),
     );
-    Ok(found(request, (!acls.is_empty()).then_some(acls)))
+    Ok(json_answer(request, (!acls.is_empty()).then_some(acls)))
 }
 
-/// Code 31050.
+/// Explains whether a given access would be allowed (code 31050).
 pub(super) fn check_access(broker: &Arc<Broker>, request: &Command) -> Handled {
     let header: CheckAccessRequest<'_> = request.header()?;
     let Some(control) = &broker.access else {

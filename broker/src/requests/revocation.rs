@@ -1,4 +1,5 @@
-//! Ends what a client has at this broker when its right is withdrawn: what waits for it, and its places in groups.
+//! Enforces revoked rights on clients that are already connected: refuses their long polls, removes them from their
+//! groups, and disconnects filter servers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,28 +17,29 @@ use crate::services::Broker;
 use super::clients::consumer_group_left;
 use super::context::{RequestContext, admit, success};
 
-/// A request that was allowed just before a change may begin to wait just after it. So the search is repeated after this time.
-const SECOND_LOOK: Duration = Duration::from_millis(500);
-const LONGEST_WATCH_MS: u64 = 600_000;
+/// A request that was authorised just before a change may start to wait just after it. So the sweep is repeated after
+/// this time.
+const RECHECK_DELAY: Duration = Duration::from_millis(500);
+const MAX_WATCH_MS: u64 = 600_000;
 
-/// Runs until the broker stops.
-pub(crate) async fn enforce_withdrawals(broker: Arc<Broker>) {
+/// Sweeps the clients after each change of the access rules, until the broker stops.
+pub(crate) async fn enforce_revocations(broker: Arc<Broker>) {
     let Some(control) = &broker.access else {
         return;
     };
     let mut changes = control.changes();
     let enforcing = async {
         while changes.changed().await.is_ok() {
-            may_block(|| end_without_right(&broker));
-            tokio::time::sleep(SECOND_LOOK).await;
-            may_block(|| end_without_right(&broker));
+            may_block(|| evict_unauthorized(&broker));
+            tokio::time::sleep(RECHECK_DELAY).await;
+            may_block(|| evict_unauthorized(&broker));
         }
     };
     broker.stopping.run_until_cancelled(enforcing).await;
 }
 
 /// Queue locks are left to expire, because their holder may still be working on messages.
-fn end_without_right(broker: &Broker) {
+fn evict_unauthorized(broker: &Broker) {
     broker.pulls.refuse_unauthorized_polls();
     broker.receives.workers.check_rights();
     let clients = &broker.clients;
@@ -70,7 +72,8 @@ fn end_without_right(broker: &Broker) {
     }
 }
 
-/// Code 34 with [`WATCH_RIGHTS`]. A proxy has no accounts, and learns of a withdrawal in this way.
+/// Handles a heartbeat with [`WATCH_RIGHTS`]: a long poll that is refused as soon as the client loses a right that the
+/// heartbeat needs. A proxy does not know the accounts, and learns of revocations in this way.
 pub(super) fn watch_rights(
     cx: &mut RequestContext<'_, '_>,
     request: &Command,
@@ -80,8 +83,8 @@ pub(super) fn watch_rights(
         .ext
         .get(WATCH_RIGHTS)
         .and_then(|text| text.parse().ok());
-    let Some(millis) = millis.filter(|millis| *millis <= LONGEST_WATCH_MS) else {
-        let why = format!("{WATCH_RIGHTS} must be from 0 to {LONGEST_WATCH_MS}");
+    let Some(millis) = millis.filter(|millis| *millis <= MAX_WATCH_MS) else {
+        let why = format!("{WATCH_RIGHTS} must be from 0 to {MAX_WATCH_MS}");
         return Err(Refusal::error(why));
     };
     let admission = admit(cx.broker, request)?;
@@ -98,8 +101,8 @@ pub(super) fn watch_rights(
     let responder = cx.answers.later(id).held();
     spawn(async move {
         let _admission = admission;
-        let withdrawn = rights.wait_until_denied(|rights| rights.require_named(&heartbeat));
-        let watching = timeout(Duration::from_millis(millis), withdrawn);
+        let revoked = rights.wait_until_denied(|rights| rights.require_named(&heartbeat));
+        let watching = timeout(Duration::from_millis(millis), revoked);
         responder.respond(match ended.run_until_cancelled(watching).await {
             Some(Ok(denied)) => Refusal::from(denied).to_answer(id),
             Some(Err(_)) | None => still_allowed,
