@@ -277,7 +277,7 @@ pub(crate) fn assemble(parts: Parts, overrides: RemoteOverrides) -> Arc<Broker> 
         registered_filters: tables.filters.clone(),
         copies_waiting: CopiesWaiting,
         admin_permits: Arc::new(Semaphore::new(keys.admin_concurrency)),
-        peer_turns: PeerPermits::new(keys.admin_concurrency),
+        peer_permits: PeerPermits::new(keys.admin_concurrency),
         node_problems: std::sync::OnceLock::new(),
         proxy: std::sync::OnceLock::new(),
         timings,

@@ -1,5 +1,5 @@
-//! A running broker: its services, and the parts that they share. `assembly` builds it, and the handlers in `requests` call its
-//! services. Nothing below this file knows it.
+//! The `Broker` struct, which holds all services of a running broker and their shared state. `assembly` builds it, and
+//! the handlers in `requests` call its services. The services themselves do not depend on `Broker`.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -45,7 +45,7 @@ use crate::waiting::Waiting;
 
 /// A running broker's state.
 pub struct Broker {
-    /// All keys, readable without a lock.
+    /// The configuration, readable without a lock.
     #[doc(hidden)]
     pub config: Arc<Config<BrokerConfig>>,
     /// Names and addresses of this broker.
@@ -54,17 +54,17 @@ pub struct Broker {
     /// Wall clock.
     #[doc(hidden)]
     pub clock: Clock,
-    /// Waits that no key sets.
+    /// Intervals and timeouts that have no configuration key.
     pub(crate) timings: Timings,
-    /// When it started, ms since 1970.
+    /// When the broker started, ms since 1970.
     #[doc(hidden)]
     pub started_ms: i64,
-    /// Messages.
+    /// The message store.
     #[doc(hidden)]
     pub store: Arc<Store>,
-    /// Whether its set has worked since this start.
+    /// Whether this broker has been able to store messages at any time since it started.
     pub(crate) has_worked: AtomicBool,
-    /// How far the store is checked, and what was found.
+    /// Progress and findings of the background scan for corruption.
     pub(crate) scrub: Scrub,
     pub(crate) lag_history: LagHistory,
     /// Whether requests are passed on to a new master.
@@ -84,7 +84,7 @@ pub struct Broker {
     /// Groups whose members must be notified of changes.
     #[doc(hidden)]
     pub notices: Arc<Notices>,
-    /// Pulls that wait.
+    /// The waiting long polls.
     #[doc(hidden)]
     pub held: Arc<HeldPulls>,
     /// The budget for pulls of old messages.
@@ -102,11 +102,12 @@ pub struct Broker {
     /// SQL filters registered by heartbeats.
     #[doc(hidden)]
     pub registered_filters: Arc<RegisteredFilters>,
+    /// The deployed filter modules, and the groups that use them.
     pub(crate) deployed: Arc<DeployedFilterTable>,
     /// Chooses the producer that is asked about a transaction.
     #[doc(hidden)]
     pub asker: Arc<Asker>,
-    /// Holds nothing. Released programs may name it.
+    /// Empty; kept for API compatibility.
     #[doc(hidden)]
     pub copies_waiting: CopiesWaiting,
     /// Statistics of messages.
@@ -121,15 +122,15 @@ pub struct Broker {
     /// The slaves that copy this broker.
     #[doc(hidden)]
     pub slaves: Arc<Slaves>,
-    /// Whom this broker copies, if it is a slave.
+    /// The master that this broker replicates, if it is a slave.
     #[doc(hidden)]
     pub master: Arc<Master>,
-    /// Whether it is a master or a slave.
+    /// Whether this broker is a master or a slave.
     pub(crate) role: Arc<Role>,
     /// Registration with the name servers.
     #[doc(hidden)]
     pub registration: Arc<Registration>,
-    /// Its account at others.
+    /// The credentials with which this broker signs its requests to other servers.
     #[doc(hidden)]
     pub account: Option<Credentials>,
     /// Calls to name servers and to a slave's master.
@@ -138,7 +139,8 @@ pub struct Broker {
     /// Limits the number of administration requests that run at the same time.
     #[doc(hidden)]
     pub admin_permits: Arc<Semaphore>,
-    pub(crate) peer_turns: PeerPermits,
+    /// Limits the number of requests that wait for other processes.
+    pub(crate) peer_permits: PeerPermits,
     pub(crate) pending_requests: Arc<PendingRequests>,
     /// Notified when settings have changed, so that intervals start again.
     #[doc(hidden)]
@@ -146,23 +148,25 @@ pub struct Broker {
     /// Cancelled when the broker starts to stop.
     #[doc(hidden)]
     pub stopping: CancellationToken,
-    /// Cancelled when the broker must be restarted: because the log of a slave has to be cut, or because a change of its role
+    /// Cancelled when the broker must be restarted: because a slave's log has to be truncated, or because a role change
     /// has failed.
     #[doc(hidden)]
     pub start_again: CancellationToken,
-    /// What keeps the node of this broker from being ready, if it runs in one.
+    /// Health problems of the `minimq node` process that hosts this broker, if any.
     pub(crate) node_problems: std::sync::OnceLock<
         tokio::sync::watch::Receiver<minimq_protocol::internal::health::ProblemList>,
     >,
-    /// The proxy in this process. Its figures are served with the broker's.
+    /// The proxy in this process. Its metrics are served with the broker's.
     pub(crate) proxy: std::sync::OnceLock<Option<Arc<dyn minimq_common::monitoring::Monitored>>>,
     pub(crate) log: Arc<Log>,
     pub(crate) metadata: Arc<Metadata>,
+    /// Delivers delayed and timed messages.
     pub(crate) waiting: Arc<Waiting>,
     pub(crate) transactions: Arc<Transactions>,
     pub(crate) sends: Arc<Sends>,
     pub(crate) quotas: Arc<Quotas>,
     pub(crate) locking: Arc<Locking>,
+    /// Commits and looks up consumer offsets.
     pub(crate) positions: Arc<Positions>,
     pub(crate) archiver: Arc<Archiver>,
     pub(crate) archive_reads: Arc<ArchiveReads>,
@@ -170,15 +174,17 @@ pub struct Broker {
     pub(crate) retries: Arc<Retries>,
     pub(crate) filters: Arc<Filters>,
     pub(crate) pulls: Arc<Pulls>,
+    /// Serves receive (pop) mode.
     pub(crate) receives: Arc<ReceiveService>,
     pub(crate) replication: Arc<Replication>,
     pub(crate) registrar: Arc<Registrar>,
+    /// Applies the cluster-wide metadata from the name servers.
     pub(crate) catalog: Arc<Catalog>,
     /// Background tasks.
     #[doc(hidden)]
     pub tasks: TaskTracker,
 }
 
-/// The type of a released field of the broker. The journal has what it stood for.
+/// An empty type, kept so that the public field `Broker::copies_waiting` still compiles.
 #[derive(Debug, Default)]
 pub struct CopiesWaiting;

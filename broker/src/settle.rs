@@ -1,4 +1,5 @@
-//! Waits for the work that a broker does after it has answered a request.
+//! `Broker::settle` waits until the broker's pending background work is done, so that a caller such as a test sees all
+//! effects of earlier requests.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,16 +7,16 @@ use std::time::Duration;
 use crate::retention::Tier;
 use crate::services::Broker;
 
-/// How often a thread that waits for the store looks whether the broker stops.
-const STOP_CHECK: Duration = Duration::from_millis(100);
+/// How often a thread that waits for the store checks for shutdown.
+const STOP_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Broker {
     /// Returns when the background work that is due now is done, or when the broker stops:
     ///
     /// * every stored message can be pulled and found by its key, unless it is hidden until slaves have it;
     /// * a master has tried to deliver every delayed or timed message that is due by its clock;
-    /// * a master has removed the expired messages of topics that begin on its own disk;
-    /// * the journal of a master has all commits, and a slave has applied what its master has confirmed;
+    /// * a master has removed the expired messages of topics whose oldest messages are on its local disk;
+    /// * a master has persisted all offset commits, and a slave has applied what its master has confirmed;
     /// * the name servers that answer know all changes of topics.
     ///
     /// It does not wait for slaves, flushes or transaction checks. While the disk refuses queue entries, it keeps waiting.
@@ -25,7 +26,7 @@ impl Broker {
             self.dispatched_and_indexed().await;
             self.delay.next_round().await;
             let broker = self.clone();
-            // What fails here is logged by the next tick.
+            // Errors are ignored here: the periodic journal task retries and logs them.
             let _ = tokio::task::spawn_blocking(move || {
                 broker.retention.expire(Tier::Local);
                 broker.replication.maintain_journal()
@@ -45,12 +46,12 @@ impl Broker {
             let is_done = || {
                 let end = appended.min(store.log().dispatch_limit());
                 let index = store.indexer();
-                store.dispatcher().wait_for(end, STOP_CHECK)
-                    && index.is_none_or(|index| index.wait_for(end, STOP_CHECK))
+                store.dispatcher().wait_for(end, STOP_CHECK_INTERVAL)
+                    && index.is_none_or(|index| index.wait_for(end, STOP_CHECK_INTERVAL))
             };
             while !broker.stopping.is_cancelled() && !is_done() {}
         });
-        // It fails only if the runtime ends.
+        // The join fails only if the runtime shuts down.
         let _ = waiting.await;
     }
 }

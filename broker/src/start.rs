@@ -25,12 +25,12 @@ use crate::services::Broker;
 use crate::{archiver, ha, metrics, start_check};
 
 /// How long in-flight requests may take when the broker stops.
-const DRAIN: Duration = Duration::from_secs(5);
-/// How long sends may still wait for a slave during that time. The rest must be more than the 2 s that a producer gets
-/// to read its last answers, or its connection would count as cut off.
-const SLAVE_PATIENCE: Duration = Duration::from_secs(2);
-/// How long a master waits for the catalog before it first registers its topics.
-const CATALOG_PATIENCE: Duration = Duration::from_secs(2);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long sends may still wait for a slave during the drain. The rest of `DRAIN_TIMEOUT` must exceed the 2 s that a
+/// producer gets to read its last answers, or its connection would count as cut off.
+const SLAVE_DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a master waits for the catalog (the cluster-wide metadata) before it first registers its topics.
+const CATALOG_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A started broker: its state and its sockets.
 pub struct Running {
@@ -102,7 +102,7 @@ impl Broker {
         config.get().check().map_err(StartError::Setting)?;
         start_check::refuse_dledger(&config.get())?;
         archiver::refuse_unfinished_restore(&config.get())?;
-        let archive_place = archiver::open_storage(&config.get(), &environment)?;
+        let archive_storage = archiver::open_storage(&config.get(), &environment)?;
         let slaves_tls = Acceptor::new(config.get().server_tls())?;
         let role_files = RoleFiles::open(&config.to_arc())
             .map_err(|error| StartError::Setting(error.to_string()))?;
@@ -113,21 +113,21 @@ impl Broker {
         let starting = Arc::new(Starting::default());
         let monitoring = metrics::monitor(&keys, starting.clone())
             .map_err(|error| StartError::Setting(error.to_string()))?;
-        let mut progress = move |now| {
-            starting.set_progress(now);
-            progress(now);
+        let mut progress = move |recovery| {
+            starting.set_progress(recovery);
+            progress(recovery);
         };
         let clock = environment.clock.clone();
         let timings = environment.timings;
         let node_problems = environment.node_problems.clone();
         let now_ms = clock.now_ms();
-        let own_keys = keys.clone();
+        let opener_keys = keys.clone();
         let opened = tokio::task::spawn_blocking(move || {
             let mut opener = Opener {
-                keys: &own_keys,
-                store_config: own_keys.store_config(),
+                keys: &opener_keys,
+                store_config: opener_keys.store_config(),
                 environment: &environment,
-                peers: &RemotePeers(client_of(&own_keys)?),
+                peers: &RemotePeers(client_of(&opener_keys)?),
                 progress: &mut progress,
             };
             opener.open()
@@ -153,7 +153,7 @@ impl Broker {
             opened,
             role_files,
             access,
-            archive_storage: archive_place,
+            archive_storage,
         };
         let broker = assemble(parts, RemoteOverrides::default());
         if let Some(problems) = node_problems {
@@ -174,7 +174,7 @@ impl Broker {
             ha::port::request_release(*addr).await;
         }
         let starting = broker.clone();
-        // What cannot be written now is reported, and tried again, by the journal's first tick.
+        // Write the pending metadata before serving. On failure, the periodic journal task reports and retries it.
         let _ = tokio::task::spawn_blocking(move || starting.replication.maintain_journal()).await;
         let server = listeners.serve(&broker, &keys, latencies.clone())?;
         let stop_on_drop = StopOnDrop(broker.clone());
@@ -198,12 +198,17 @@ impl Broker {
             Err(reason) => broker.replication.report_no_slave_port(reason),
         }
         if !broker.config.get().is_slave() {
-            broker.catalog.wait_until_caught_up(CATALOG_PATIENCE).await;
+            broker.catalog.wait_until_caught_up(CATALOG_TIMEOUT).await;
         }
         broker.registrar.wait_for_first_registration().await;
-        // Until the other sets have answered, a new group would start at the first message.
-        let told = broker.registration.registered.get();
-        broker.positions.new_sets.wait_for_discovery(told).await;
+        // Wait briefly to learn from the other masters which groups exist. Until then, a new group would start at the
+        // first message.
+        let registered = broker.registration.registered.get();
+        broker
+            .positions
+            .new_sets
+            .wait_for_discovery(registered)
+            .await;
         if let (Some(monitoring), Some(latencies)) = (&monitoring, latencies) {
             monitoring.show(Served::new(&broker, latencies));
         }
@@ -251,8 +256,8 @@ impl Running {
         broker.registrar.unregister().await;
         broker.pulls.release_pulls();
         let cut_off = tokio::select! {
-            cut_off = self.server.shutdown(DRAIN) => cut_off,
-            never = broker.slaves.fail_sends_during_shutdown(SLAVE_PATIENCE) => match never {},
+            cut_off = self.server.shutdown(DRAIN_TIMEOUT) => cut_off,
+            never = broker.slaves.fail_sends_during_shutdown(SLAVE_DRAIN_TIMEOUT) => match never {},
         };
         if cut_off > 0 {
             tracing::warn!(
@@ -261,7 +266,7 @@ impl Running {
             );
         }
         let last = broker.clone();
-        // If this fails, consumers get their last messages again.
+        // Persist the last offset commits. If this fails, consumers get their last messages again.
         let _ =
             tokio::task::spawn_blocking(move || last.log.journal.writer()?.write_buffered()).await;
         broker.slaves.finish(broker.log.end()).await;

@@ -64,7 +64,8 @@ pub(crate) async fn check(config: &Config<BrokerConfig>) -> Result<(), StartErro
     identity(&keys, listeners.port, ha_port).await.map(drop)
 }
 
-/// DLedger keeps its log in a folder and a format of its own. A start would take the store for one that has lost its log.
+/// Refuses a store of RocketMQ's DLedger mode. DLedger keeps its log in its own folder and format, so the store would
+/// look as if it had lost its log.
 pub(crate) fn refuse_dledger(keys: &BrokerConfig) -> Result<(), StartError> {
     let root = &keys.store.store_path_root_dir;
     let named = keys
@@ -78,7 +79,7 @@ pub(crate) fn refuse_dledger(keys: &BrokerConfig) -> Result<(), StartError> {
                 .is_some_and(|name| name.to_string_lossy().starts_with("dledger-"))
         })
         .chain(named.map(|folder| PathBuf::from(folder.trim())));
-    // Only mini-MQ writes this file, so the store is in use without DLedger already.
+    // Only mini-MQ writes the file `queues`. If it exists, the store is already in use without DLedger.
     match folders
         .find(|folder| has_file(folder))
         .filter(|_| !root.join("queues").exists())

@@ -1,4 +1,5 @@
-//! The tasks that a broker runs beside its requests. Each ends when the broker stops.
+//! Starts the broker's background tasks, and defines the small periodic ones. Each ends when the broker stops. The
+//! journal is the sequence of metadata records in the commit log.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -18,10 +19,10 @@ use crate::requests::revocation::enforce_revocations;
 use crate::retention::Tier;
 use crate::services::Broker;
 
-/// How long commits of offsets are gathered.
+/// Interval of the journal task, which writes offset commits in batches.
 const JOURNAL_TICK: Duration = Duration::from_millis(100);
-/// Interval between searches for clients and filter servers that have fallen silent.
-const SCAN: Duration = Duration::from_secs(10);
+/// Interval of the periodic scans: for expired clients and filter servers, lost messages and consumer lag.
+const SCAN_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Boxed, so that the code of a task is compiled once for all of them.
 type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
@@ -50,10 +51,10 @@ impl Broker {
         self.tasks.spawn_blocking(move || waiting.deliver_delayed());
     }
 
-    /// Starts the tasks that decide what the log holds. The simulation runs them too.
+    /// Starts the tasks that affect the content of the commit log. The simulation test runs these too.
     pub(crate) fn start_log_tasks(self: &Arc<Self>) {
         self.spawn_all([
-            Box::pin(keep_journal(self.clone())),
+            Box::pin(maintain_journal(self.clone())),
             Box::pin(self.log.clone().run_expiry_clock(self.stopping.clone())),
             Box::pin(adopt_readers(self.clone(), self.registrar.peers.clone())),
             Box::pin(self.archiver.clone().run()),
@@ -94,9 +95,9 @@ impl Broker {
     }
 }
 
-/// Moves the limit of retention, and does what is due in the journal.
-async fn keep_journal(broker: Arc<Broker>) {
-    let mut hold = RetentionHold::new(broker.archiver.clone());
+/// Periodically advances the offset up to which the log may be deleted, and does the journal's pending work.
+async fn maintain_journal(broker: Arc<Broker>) {
+    let mut archive_hold = RetentionHold::new(broker.archiver.clone());
     let mut ticks = tokio::time::interval(JOURNAL_TICK);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     while broker
@@ -105,9 +106,11 @@ async fn keep_journal(broker: Arc<Broker>) {
         .await
         .is_some()
     {
-        // A slave gets the cluster's keys with the journal. They say what retention may delete.
+        // A slave gets the cluster-wide settings through the journal. Refresh them first, since they determine what
+        // retention may delete.
         broker.catalog.keys.refresh();
-        hold.advance(broker.config.get().is_slave() && broker.master.writes_journal())
+        archive_hold
+            .advance(broker.config.get().is_slave() && broker.master.writes_journal())
             .await;
         broker.waiting.advance_retention();
         if broker.has_journal_work() {
@@ -155,24 +158,24 @@ async fn sample_statistics(broker: Arc<Broker>) {
 
 /// Counts the messages that groups have lost, until the broker stops.
 async fn count_losses(broker: Arc<Broker>) {
-    while sleep_unless_stopping(&broker.stopping, SCAN).await {
+    while sleep_unless_stopping(&broker.stopping, SCAN_INTERVAL).await {
         let positions = broker.positions.clone();
-        // It fails only if the runtime ends.
+        // The join fails only if the runtime shuts down.
         let _ = in_thread(move || positions.count_all_deleted()).await;
     }
 }
 
 async fn sample_lags(broker: Arc<Broker>) {
-    while sleep_unless_stopping(&broker.stopping, SCAN).await {
+    while sleep_unless_stopping(&broker.stopping, SCAN_INTERVAL).await {
         let broker = broker.clone();
-        // It fails only if the runtime ends.
+        // The join fails only if the runtime shuts down.
         let _ = in_thread(move || lag::sample_all(&broker)).await;
     }
 }
 
 /// Removes clients without heartbeats, old locks and the meters of removed quotas, until the broker stops.
 async fn expire_clients(broker: Arc<Broker>) {
-    while sleep_unless_stopping(&broker.stopping, SCAN).await {
+    while sleep_unless_stopping(&broker.stopping, SCAN_INTERVAL).await {
         let now_ms = broker.clock.now_ms();
         broker.locking.free_expired_locks();
         broker.quotas.forget_removed();
@@ -188,7 +191,7 @@ async fn expire_clients(broker: Arc<Broker>) {
 /// The periodic scan for silent filter servers; ends when the broker stops.
 async fn expire_filter_servers(broker: Arc<Broker>) {
     let expiry = Duration::from_millis(broker.config.get().filter_server_expiry);
-    while sleep_unless_stopping(&broker.stopping, SCAN.min(expiry / 3)).await {
+    while sleep_unless_stopping(&broker.stopping, SCAN_INTERVAL.min(expiry / 3)).await {
         for (connection, address) in broker.filter_servers.expire(expiry) {
             tracing::warn!(address, ?expiry, "filter server silent, forgotten");
             connection.close(CloseReason::Requested("silent for too long"));
@@ -197,10 +200,10 @@ async fn expire_filter_servers(broker: Arc<Broker>) {
     }
 }
 
-/// Removes slaves that fall behind from the in-sync set, and answers held pulls as soon as consumers may read messages that
-/// were hidden after a restart. Ends when the broker stops.
+/// Removes lagging slaves from the in-sync set. After a restart, unconfirmed messages are hidden from consumers; this
+/// task wakes the long polls when they become visible. Ends when the broker stops.
 async fn watch_slaves(broker: Arc<Broker>) {
-    let mut hides = broker.store.hides_messages();
+    let mut hides_messages = broker.store.hides_messages();
     loop {
         let max_lag = broker.config.get().store.ha_max_time_slave_not_catchup;
         let period = Duration::from_millis((max_lag / 8).min(500));
@@ -212,13 +215,14 @@ async fn watch_slaves(broker: Arc<Broker>) {
         broker.slaves.refresh(&broker.config.get());
         broker.replication.report_in_sync_change();
         broker.update_has_worked();
-        if std::mem::replace(&mut hides, broker.store.hides_messages()) && !hides {
+        if std::mem::replace(&mut hides_messages, broker.store.hides_messages()) && !hides_messages
+        {
             broker.pulls.release_pulls();
         }
         let broker = broker.clone();
         // If this fails, the next round tries again.
         let _ = in_thread(move || {
-            if !hides {
+            if !hides_messages {
                 broker.store.log_store().forget_shown()?;
             }
             broker.replication.check_restore_timeout()?;

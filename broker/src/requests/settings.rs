@@ -151,7 +151,7 @@ impl SettingChange {
         let catalog = &broker.catalog;
         let after = |change| PendingResponse::after(change, answer.clone());
         // These permits limit the threads that wait for filter servers.
-        let permits = broker.peer_turns.semaphore(Peer::FilterServers);
+        let permits = broker.peer_permits.semaphore(Peer::FilterServers);
         Ok(match self {
             Self::Topics { topics, sets } => {
                 let (remark, change) = catalog.set_topics(topics, sets, sender).await?;

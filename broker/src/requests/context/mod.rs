@@ -234,7 +234,7 @@ impl RequestContext<'_, '_> {
         let responder = self.audited_responder(&request);
         let broker = self.broker.clone();
         spawn(async move {
-            let Ok(_permit) = broker.peer_turns.semaphore(peer).acquire_owned().await else {
+            let Ok(_permit) = broker.peer_permits.semaphore(peer).acquire_owned().await else {
                 return;
             };
             let handled = work(&broker, &request).await;

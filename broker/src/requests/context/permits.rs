@@ -13,7 +13,7 @@ use crate::services::Broker;
 
 pub(super) fn semaphore_for(broker: &Broker, command: &Command) -> Arc<Semaphore> {
     match awaited_peer(broker, command) {
-        Some(peer) => broker.peer_turns.semaphore(peer),
+        Some(peer) => broker.peer_permits.semaphore(peer),
         None => broker.admin_permits.clone(),
     }
 }
