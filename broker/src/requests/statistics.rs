@@ -9,7 +9,7 @@ use minimq_protocol::header::ViewBrokerStatsDataRequest;
 
 use crate::base::Refusal;
 use crate::services::Broker;
-use crate::statistics::NEVER_FED;
+use crate::statistics::UNUSED_STATS_NAMES;
 
 use super::context::success;
 
@@ -32,7 +32,7 @@ pub fn view(broker: &Arc<Broker>, request: &Command) -> Result<Command, Refusal>
     let name = header.stats_name;
     let key = header.stats_key;
     let found = broker.stats.view(name, key).ok_or_else(|| {
-        let hint = if NEVER_FED.contains(&name) {
+        let hint = if UNUSED_STATS_NAMES.contains(&name) {
             ": nothing is counted under this name"
         } else {
             ""

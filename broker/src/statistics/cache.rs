@@ -1,4 +1,6 @@
-//! The counters that a connection uses, remembered so that counting needs no lock and formats no text.
+//! Per-connection caches of statistics counters (`Item`), so that counting a send ("put") or a pull ("get") takes no
+//! lock and formats no key. A cache is cleared when the generation of `Stats` changes, which means that counters were
+//! removed.
 
 use std::collections::BTreeMap;
 use std::collections::HashMap;
@@ -8,7 +10,7 @@ use minimq_protocol::name;
 
 use super::{Item, Kind, MessageType, PullProgress, Puts, Sizes, Stats};
 
-/// Maximum number of names that a connection remembers. If there are more, it forgets all of them.
+/// Maximum number of entries in a cache. A full cache is cleared.
 const MAX_NAMES: usize = 4000;
 
 #[derive(Debug)]
@@ -16,8 +18,8 @@ struct PutItems {
     nums: Arc<Item>,
     size: Arc<Item>,
     puts: Arc<Puts>,
-    /// What all messages of the topic are sent for, if that follows from the topic.
-    all: Option<MessageType>,
+    /// The type of all messages in the topic, if it is a system topic for one type.
+    fixed_type: Option<MessageType>,
 }
 
 impl PutItems {
@@ -26,7 +28,7 @@ impl PutItems {
             nums: stats.item(Kind::TopicPutNums, topic),
             size: stats.item(Kind::TopicPutSize, topic),
             puts: stats.puts.of(topic),
-            all: match topic {
+            fixed_type: match topic {
                 name::SCHEDULE_TOPIC | name::TIMER_TOPIC => Some(MessageType::Delay),
                 name::TRANS_HALF_TOPIC => Some(MessageType::Transaction),
                 _ => None,
@@ -37,16 +39,17 @@ impl PutItems {
     fn count(&self, stored: &StoredMessages<'_>) {
         self.nums.add(stored.messages(), stored.calls);
         self.size.add(stored.bytes(), stored.calls);
-        let usual = if stored.ordered {
+        let sent_type = if stored.ordered {
             MessageType::Fifo
         } else {
             MessageType::Normal
         };
-        self.puts.add(self.all.unwrap_or(usual), &stored.sizes);
+        self.puts
+            .add(self.fixed_type.unwrap_or(sent_type), &stored.sizes);
     }
 }
 
-/// Topics a connection sends to.
+/// The counters of the topics that a connection sends to.
 #[derive(Debug, Default)]
 pub struct PutCache {
     generation: u64,
@@ -101,13 +104,13 @@ impl PutCache {
 /// Messages stored one after the other in one queue, by their number and total size.
 #[derive(Debug, Clone, Copy)]
 pub struct Stored<'a> {
-    /// Topic as written.
+    /// The topic under which the messages are stored.
     pub topic: &'a str,
-    /// Queue as written.
+    /// The queue in which the messages are stored.
     pub queue_id: i32,
-    /// Messages.
+    /// The number of messages.
     pub count: i64,
-    /// Sends.
+    /// The number of send requests.
     pub calls: i64,
     /// Bytes of the records.
     pub bytes: i64,
@@ -116,15 +119,15 @@ pub struct Stored<'a> {
 /// Messages stored one after the other in one queue, by their type and sizes.
 #[derive(Debug, Clone, Copy)]
 pub struct StoredMessages<'a> {
-    /// Topic as written.
+    /// The topic under which the messages are stored.
     pub topic: &'a str,
-    /// Queue as written.
+    /// The queue in which the messages are stored.
     pub queue_id: i32,
-    /// Sends.
+    /// The number of send requests.
     pub calls: i64,
     /// Whether they have a sharding key.
     pub ordered: bool,
-    /// The messages.
+    /// The histogram of the messages' sizes.
     pub sizes: Sizes,
 }
 
@@ -138,7 +141,7 @@ impl StoredMessages<'_> {
     }
 }
 
-/// What the pulls of one group from one queue count to.
+/// The counters for one group's pulls from one queue.
 #[derive(Debug)]
 pub struct GetItems {
     nums: Arc<Item>,
@@ -170,13 +173,13 @@ impl Stats {
         Some(pulled.next())
     }
 
-    /// The first offset from `offset` on whose message the group's pulls are not known to have dropped.
+    /// Advances `offset` past the messages that the group's filters are known to have dropped.
     pub(crate) fn skip_dropped(&self, group: &str, topic: &str, queue_id: i32, offset: i64) -> i64 {
         let pulled = self.pulled.get(&queue_key(group, topic, queue_id));
         pulled.map_or(offset, |pulled| pulled.skip_dropped(offset))
     }
 
-    /// Messages were given to consumers.
+    /// Counts messages that were delivered to a consumer.
     pub fn got(&self, items: &GetItems, count: usize, bytes: usize) {
         items.nums.add(count as i64, 1);
         items.size.add(bytes as i64, 1);
@@ -186,11 +189,11 @@ impl Stats {
 
 type QueuesOfTopic = HashMap<Box<str>, BTreeMap<i32, Arc<GetItems>>>;
 
-/// Groups a connection pulls for.
+/// The counters of the groups and queues that a connection pulls for.
 #[derive(Debug, Default)]
 pub struct GetCache {
     generation: u64,
-    known: usize,
+    entry_count: usize,
     groups: HashMap<Box<str>, QueuesOfTopic>,
 }
 
@@ -206,7 +209,7 @@ impl GetCache {
     ) -> Arc<GetItems> {
         let generation = stats.generation();
         if self.generation != generation {
-            self.forget();
+            self.clear();
             self.generation = generation;
         }
         let known = self.groups.get(group).and_then(|topics| topics.get(topic));
@@ -222,19 +225,19 @@ impl GetCache {
             latency: stats.item(Kind::GroupGetLatency, latency_key),
             pulled: stats.pulled.of(&queue_key),
         });
-        if self.known >= MAX_NAMES {
-            self.forget();
+        if self.entry_count >= MAX_NAMES {
+            self.clear();
         }
         let topics = self.groups.entry(group.into()).or_default();
         let queues = topics.entry(topic.into()).or_default();
         queues.insert(queue_id, items.clone());
-        self.known += 1;
+        self.entry_count += 1;
         items
     }
 
-    fn forget(&mut self) {
+    fn clear(&mut self) {
         self.groups.clear();
-        self.known = 0;
+        self.entry_count = 0;
     }
 }
 
@@ -262,7 +265,7 @@ mod tests {
             };
             puts.count_messages(&stats, &stored);
             gets.items(&stats, "group", topic, 0, false);
-            (puts.topics.len(), gets.known)
+            (puts.topics.len(), gets.entry_count)
         };
         for topic in others.iter().chain(others) {
             use_topic(topic);

@@ -20,7 +20,7 @@ pub enum Period {
 
 impl Period {
     /// Returns the interval between samples in ms, and the number of samples to keep.
-    fn shape(self) -> (i64, usize) {
+    fn sampling(self) -> (i64, usize) {
         match self {
             Self::Minute => (10_000, 7),
             Self::Hour => (600_000, 7),
@@ -58,7 +58,7 @@ impl Item {
 
     /// Takes a sample.
     pub fn sample(&self, period: Period, now_ms: i64) {
-        let (interval_ms, kept) = period.shape();
+        let (interval_ms, kept) = period.sampling();
         let mut samples = self.samples.lock();
         let list = &mut samples[period as usize];
         if list.is_empty() {
@@ -78,7 +78,8 @@ impl Item {
         }
     }
 
-    /// The figures between the first and the last sample kept.
+    /// The sum, the rate per second (`tps`) and the average per addition (`avgpt`) between the period's oldest and
+    /// newest sample.
     pub fn figures(&self, period: Period) -> BrokerStatsItem {
         let samples = self.samples.lock();
         let list = &samples[period as usize];
@@ -86,9 +87,9 @@ impl Item {
             return BrokerStatsItem::default();
         };
         let sum = last.value - first.value;
-        let ratio = |below: i64, factor: f64| {
-            if below > 0 {
-                sum as f64 * factor / below as f64
+        let ratio = |divisor: i64, factor: f64| {
+            if divisor > 0 {
+                sum as f64 * factor / divisor as f64
             } else {
                 0.0
             }

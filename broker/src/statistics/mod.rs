@@ -1,8 +1,8 @@
 //! Counts and sizes of messages by topic, group and queue, for the last minute, hour and day (`BrokerStatsManager` of
-//! RocketMQ 4.9.8), and the statistics of the store for request 28 ([`StoreFigures`]).
+//! RocketMQ 4.9.8), and the store's rates and latencies ([`StoreFigures`]).
 //!
-//! Counters are atomics, and all messages of a read are added at once. Each connection remembers its counters
-//! ([`PutCache`], [`GetCache`]), so a name is only looked up, under a lock, when it is new to the connection.
+//! Counters ([`Item`]) are atomics, and all messages of a socket read are added at once. Each connection caches its
+//! counters ([`PutCache`], [`GetCache`]), so a key is looked up under a lock only when it is new to the connection.
 
 mod cache;
 mod item;
@@ -10,7 +10,7 @@ mod pull_progress;
 mod puts;
 mod sampling;
 mod stages;
-mod store_figures;
+mod store_stats;
 mod table;
 mod transactions;
 
@@ -27,13 +27,13 @@ pub use item::{Item, Period};
 use pull_progress::PullProgress;
 pub use puts::{MessageType, Puts, SIZE_ENDS, Sizes};
 pub use stages::{ReadTimer, SendStages};
-pub use store_figures::{Rate, StoreFigures, Totals};
+pub use store_stats::{Rate, StoreFigures, Totals};
 pub use table::Table;
 pub use transactions::{Ending, FINISH_ENDS_S, Transactions};
 
 /// Group under which delayed messages are counted when they are delivered.
 const SCHEDULE_GROUP: &str = "SCHEDULE_CONSUMER";
-/// Most keys of one kind; all further ones share a counter that is not shown.
+/// Maximum number of keys of one kind. All further keys share a counter that is not reported.
 const MAX_KEYS: usize = 500_000;
 
 macro_rules! kinds {
@@ -77,8 +77,8 @@ kinds! {
     QueueGetSize = "QUEUE_GET_SIZE",
 }
 
-/// Names that exist and are never fed, as in 4.9.8.
-pub(crate) const NEVER_FED: [&str; 4] = [
+/// Statistics names that exist but are never updated, as in RocketMQ 4.9.8.
+pub(crate) const UNUSED_STATS_NAMES: [&str; 4] = [
     "GROUP_GET_FROM_DISK_NUMS",
     "GROUP_GET_FROM_DISK_SIZE",
     "BROKER_GET_FROM_DISK_NUMS",
@@ -98,7 +98,7 @@ struct DelayItems {
 #[derive(Debug)]
 pub struct Stats {
     kinds: Vec<Table<Item>>,
-    /// Changes when items are dropped: connections then forget the counters that they remember.
+    /// Incremented when counters are removed, to invalidate the connections' caches.
     generation: AtomicU64,
     broker_put: Arc<Item>,
     broker_get: Arc<Item>,
@@ -116,7 +116,7 @@ pub struct Stats {
 }
 
 impl Stats {
-    /// Nothing counted yet.
+    /// Creates empty statistics.
     pub fn new(cluster: &str, levels: &DelayLevels, now_ms: i64) -> Self {
         let mut stats = Self {
             kinds: Kind::ALL.iter().map(|_| Table::default()).collect(),
@@ -162,7 +162,7 @@ impl Stats {
         items.map(|(key, item)| (key, sum(&item))).collect()
     }
 
-    /// Figures of a key; `None` if nothing was counted under it.
+    /// The minute, hour and day statistics of a key; `None` if nothing was counted under it.
     pub fn view(&self, stats_name: &str, key: &str) -> Option<BrokerStatsData> {
         let (kind, _) = Kind::ALL.iter().find(|(_, name)| *name == stats_name)?;
         let item = self.table(*kind).get(key)?;
@@ -201,7 +201,7 @@ impl Stats {
             .add(1, 1);
     }
 
-    /// A message that a group could not consume was put aside.
+    /// Counts a message that became a dead letter of `group`.
     pub fn became_dead_letter(&self, topic: &str, group: &str) {
         self.item(Kind::DeadLetters, &format!("{topic}@{group}"))
             .add(1, 1);
@@ -215,7 +215,7 @@ impl Stats {
     /// Counts messages of one type that the broker itself stored.
     pub fn stored_by_broker_as(
         &self,
-        of: MessageType,
+        message_type: MessageType,
         messages: &[AppendMessage<'_>],
         outcomes: &[AppendOutcome],
     ) {
@@ -226,7 +226,7 @@ impl Stats {
             self.item(Kind::TopicPutSize, message.topic).add(bytes, 1);
             let mut sizes = Sizes::default();
             sizes.add(result.size);
-            self.puts.of(message.topic).add(of, &sizes);
+            self.puts.of(message.topic).add(message_type, &sizes);
             self.broker_put.add(1, 1);
             self.delayed(message.topic, message.queue_id, 1, bytes);
         }
@@ -239,18 +239,18 @@ impl Stats {
         }
         let items = usize::try_from(queue_id)
             .ok()
-            .and_then(|at| self.delay.get(at));
+            .and_then(|index| self.delay.get(index));
         if let Some(items) = items {
             items.put_nums.add(count, 1);
             items.put_size.add(bytes, 1);
         }
     }
 
-    /// Delayed messages were delivered.
+    /// Counts delayed messages that were delivered from a delay level's queue.
     pub fn delivered(&self, queue_id: i32, count: usize, bytes: usize) {
         let items = usize::try_from(queue_id)
             .ok()
-            .and_then(|at| self.delay.get(at));
+            .and_then(|index| self.delay.get(index));
         if let Some(items) = items.filter(|_| count > 0) {
             items.get_nums.add(count as i64, 1);
             items.get_size.add(bytes as i64, 1);
@@ -267,16 +267,16 @@ impl Stats {
         self.drop_keys(|key| key.rsplit_once('@').is_some_and(|(_, last)| last == group));
     }
 
-    fn drop_keys(&self, gone: impl Fn(&str) -> bool) {
+    fn drop_keys(&self, should_remove: impl Fn(&str) -> bool) {
         let cluster_wide = [Kind::BrokerPutNums as usize, Kind::BrokerGetNums as usize];
-        for (at, table) in self.kinds.iter().enumerate() {
-            if !cluster_wide.contains(&at) {
-                table.forget(&gone);
+        for (index, table) in self.kinds.iter().enumerate() {
+            if !cluster_wide.contains(&index) {
+                table.forget(&should_remove);
             }
         }
-        self.puts.forget(&gone);
-        self.pulled.forget(&gone);
-        self.transactions.forget(&gone);
+        self.puts.forget(&should_remove);
+        self.pulled.forget(&should_remove);
+        self.transactions.forget(&should_remove);
         self.generation.fetch_add(1, Ordering::Release);
     }
 
@@ -300,8 +300,8 @@ mod tests {
 
     #[test]
     fn kinds_are_listed_in_the_order_of_their_numbers() {
-        for (at, (kind, _)) in Kind::ALL.iter().enumerate() {
-            assert_eq!(*kind as usize, at);
+        for (index, (kind, _)) in Kind::ALL.iter().enumerate() {
+            assert_eq!(*kind as usize, index);
         }
     }
 

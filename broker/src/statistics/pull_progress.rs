@@ -1,6 +1,7 @@
 //! How far a group has pulled from a queue, and which messages its filters have dropped on the way.
 //!
-//! Some consumers commit only after a message that they got. Their offset then rests before dropped messages, which wait for nobody.
+//! Some consumers commit only after receiving a message. Their offset then stays before filtered-out messages, which
+//! must not make the group's lag look old.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -18,7 +19,7 @@ pub(crate) struct PullProgress {
 #[derive(Debug, Default)]
 struct DroppedRuns {
     latest: Range<i64>,
-    /// An earlier run, in which the committed offset was when the next run began.
+    /// An earlier run that contained the committed offset when the next run started.
     at_commit: Range<i64>,
 }
 
@@ -31,7 +32,8 @@ impl PullProgress {
         self.next.store(offset, Ordering::Relaxed);
     }
 
-    /// Records the offsets that a pull has read. A consumer that goes back may have another filter.
+    /// Records the offsets that a pull has read. A rewind clears the dropped runs, since the consumer may have another
+    /// filter now.
     pub(crate) fn record_read(&self, offsets: Range<i64>) {
         if offsets.start < self.next() {
             *self.dropped.lock() = DroppedRuns::default();
@@ -51,6 +53,7 @@ impl PullProgress {
         }
     }
 
+    /// The end of the dropped run that contains `offset`, or `offset` itself.
     pub(super) fn skip_dropped(&self, offset: i64) -> i64 {
         let runs = self.dropped.lock();
         let run = [&runs.at_commit, &runs.latest]

@@ -4,14 +4,14 @@
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Upper limits of the size classes, bytes. A further class has all larger messages.
+/// Upper bounds of the size histogram's buckets, in bytes. One more bucket has all larger messages.
 pub const SIZE_ENDS: [i32; 6] = [1 << 10, 4 << 10, 512 << 10, 1 << 20, 2 << 20, 4 << 20];
-const CLASSES: usize = SIZE_ENDS.len() + 1;
+const BUCKETS: usize = SIZE_ENDS.len() + 1;
 
-/// What a message is sent for.
+/// The type of a message, as a metric label.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MessageType {
-    /// Nothing special.
+    /// A plain message.
     Normal,
     /// To be consumed in order with those of the same sharding key.
     Fifo,
@@ -22,7 +22,7 @@ pub enum MessageType {
 }
 
 impl MessageType {
-    /// All of them with their names.
+    /// All types with their label values.
     pub const ALL: [(Self, &'static str); 4] = [
         (Self::Normal, "normal"),
         (Self::Fifo, "fifo"),
@@ -31,12 +31,12 @@ impl MessageType {
     ];
 }
 
-/// Messages by the size of their records.
+/// A histogram of record sizes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Sizes {
-    /// Number of messages in each class. Each message is only in one class.
-    pub classes: [u64; CLASSES],
-    /// Bytes of all of them.
+    /// The number of messages in each bucket. The counts are not cumulative.
+    pub classes: [u64; BUCKETS],
+    /// The total size of all messages.
     pub bytes: u64,
 }
 
@@ -48,14 +48,14 @@ impl Sizes {
 
     /// Counts `records` records that each have `size` bytes.
     pub fn add_equal(&mut self, records: u64, size: i32) {
-        let class = SIZE_ENDS.iter().filter(|end| size > **end).count();
-        if let Some(count) = self.classes.get_mut(class) {
+        let bucket = SIZE_ENDS.iter().filter(|end| size > **end).count();
+        if let Some(count) = self.classes.get_mut(bucket) {
             *count += records;
         }
         self.bytes += records * u64::try_from(size).unwrap_or(0);
     }
 
-    /// Counts what another has counted.
+    /// Merges another histogram into this one.
     pub fn join(&mut self, other: &Self) {
         for (count, more) in self.classes.iter_mut().zip(other.classes) {
             *count += more;
@@ -63,7 +63,7 @@ impl Sizes {
         self.bytes += other.bytes;
     }
 
-    /// Messages of all classes.
+    /// The total number of messages.
     pub fn messages(&self) -> u64 {
         self.classes.iter().sum()
     }
@@ -71,25 +71,25 @@ impl Sizes {
 
 #[derive(Debug, Default)]
 struct Counters {
-    classes: [AtomicU64; CLASSES],
+    buckets: [AtomicU64; BUCKETS],
     bytes: AtomicU64,
 }
 
-/// What one topic got.
+/// The size histograms of one topic's stored messages.
 #[derive(Debug, Default)]
 pub struct Puts {
-    /// By type; a topic rarely has more than one.
+    /// Indexed by `MessageType`. Allocated on first use, since a topic rarely has more than one type.
     types: [OnceLock<Box<Counters>>; MessageType::ALL.len()],
 }
 
 impl Puts {
-    /// Messages were stored.
-    pub fn add(&self, of: MessageType, sizes: &Sizes) {
-        let Some(counters) = self.types.get(of as usize) else {
+    /// Counts stored messages of one type.
+    pub fn add(&self, message_type: MessageType, sizes: &Sizes) {
+        let Some(counters) = self.types.get(message_type as usize) else {
             return;
         };
         let counters = counters.get_or_init(Box::default);
-        for (counter, count) in counters.classes.iter().zip(sizes.classes) {
+        for (counter, count) in counters.buckets.iter().zip(sizes.classes) {
             if count > 0 {
                 counter.fetch_add(count, Ordering::Relaxed);
             }
@@ -97,7 +97,7 @@ impl Puts {
         counters.bytes.fetch_add(sizes.bytes, Ordering::Relaxed);
     }
 
-    /// All that was stored, by the name of its type.
+    /// The histogram of each type that has occurred, with the type's name.
     pub fn by_type(&self) -> impl Iterator<Item = (&'static str, Sizes)> {
         let types = self.types.iter().zip(MessageType::ALL);
         types.filter_map(|(counters, (_, name))| {
@@ -106,7 +106,7 @@ impl Puts {
                 bytes: counters.bytes.load(Ordering::Relaxed),
                 ..Sizes::default()
             };
-            for (count, counter) in sizes.classes.iter_mut().zip(&counters.classes) {
+            for (count, counter) in sizes.classes.iter_mut().zip(&counters.buckets) {
                 *count = counter.load(Ordering::Relaxed);
             }
             Some((name, sizes))

@@ -1,4 +1,5 @@
-//! When samples of the statistics are taken.
+//! The background task that samples the statistics counters, from which the rates over the last minute, hour and day
+//! are computed.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -9,15 +10,15 @@ use tokio_util::sync::CancellationToken;
 
 use super::{Period, Stats};
 
-/// How often the minute is sampled.
-const MINUTE_SAMPLE: Duration = Duration::from_secs(10);
-/// Minute samples between two of the hour.
-const HOUR_EVERY: u64 = 60;
-/// Minute samples between two of the day.
-const DAY_EVERY: u64 = 360;
+/// Sampling interval of the last-minute statistics.
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
+/// The last-hour statistics take every 60th sample: one in 10 minutes.
+const HOUR_STRIDE: u64 = 60;
+/// The last-day statistics take every 360th sample: one in an hour.
+const DAY_STRIDE: u64 = 360;
 
 impl Stats {
-    /// Samples all statistics in time; ends when the broker stops.
+    /// Samples all statistics periodically, until the broker stops.
     pub(crate) async fn keep_sampling(
         &self,
         store: &Store,
@@ -34,13 +35,13 @@ impl Stats {
             let now_ms = clock.now_ms();
             let appended = &store.log_store().counters().appended_messages;
             self.store.tick(now_ms, appended.load(Ordering::Relaxed));
-            if second.is_multiple_of(MINUTE_SAMPLE.as_secs()) {
-                let sample = second / MINUTE_SAMPLE.as_secs();
+            if second.is_multiple_of(SAMPLE_INTERVAL.as_secs()) {
+                let sample = second / SAMPLE_INTERVAL.as_secs();
                 self.sample(Period::Minute, now_ms);
-                if sample.is_multiple_of(HOUR_EVERY) {
+                if sample.is_multiple_of(HOUR_STRIDE) {
                     self.sample(Period::Hour, now_ms);
                 }
-                if sample.is_multiple_of(DAY_EVERY) {
+                if sample.is_multiple_of(DAY_STRIDE) {
                     self.sample(Period::Day, now_ms);
                 }
             }

@@ -1,5 +1,6 @@
-//! How long the stages of a send take outside the store: one read in [`TIME_ONE_IN`] of each connection is timed (request
-//! 28, keys `send.…`).
+//! Samples how long the stages of handling sends take: parse, append, build the answers, and write them. The unit is
+//! one socket read, which may contain many sends. Each connection times one read in [`TIME_ONE_IN`]. The sums appear in
+//! the broker's runtime stats as `send.…`.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -22,14 +23,14 @@ pub struct SendStages {
 impl SendStages {
     /// All names with their values now.
     pub fn snapshot(&self) -> [(&'static str, u64); 6] {
-        let of = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
+        let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         [
-            ("timed_reads", of(&self.reads)),
-            ("timed_messages", of(&self.messages)),
-            ("parse_nanos", of(&self.parse)),
-            ("append_nanos", of(&self.append)),
-            ("answer_nanos", of(&self.answer)),
-            ("write_nanos", of(&self.write)),
+            ("timed_reads", load(&self.reads)),
+            ("timed_messages", load(&self.messages)),
+            ("parse_nanos", load(&self.parse)),
+            ("append_nanos", load(&self.append)),
+            ("answer_nanos", load(&self.answer)),
+            ("write_nanos", load(&self.write)),
         ]
     }
 }
@@ -38,15 +39,15 @@ impl SendStages {
 #[derive(Debug, Default)]
 pub struct ReadTimer {
     reads: u32,
-    running: Option<Running>,
+    running: Option<TimedRead>,
 }
 
 #[derive(Debug)]
-struct Running {
+struct TimedRead {
     last: Instant,
     /// Nanoseconds of parse, append, answer.
     stages: [u64; 3],
-    at: usize,
+    current_stage: usize,
     messages: usize,
 }
 
@@ -54,10 +55,10 @@ impl ReadTimer {
     /// Starts the stage in which frames are parsed.
     pub fn begin(&mut self) {
         self.reads = self.reads.wrapping_add(1);
-        self.running = self.reads.is_multiple_of(TIME_ONE_IN).then(|| Running {
+        self.running = self.reads.is_multiple_of(TIME_ONE_IN).then(|| TimedRead {
             last: Instant::now(),
             stages: [0; 3],
-            at: 0,
+            current_stage: 0,
             messages: 0,
         });
     }
@@ -66,10 +67,10 @@ impl ReadTimer {
     pub fn stage(&mut self) {
         if let Some(running) = &mut self.running {
             let nanos = lap(&mut running.last);
-            if let Some(stage) = running.stages.get_mut(running.at) {
+            if let Some(stage) = running.stages.get_mut(running.current_stage) {
                 *stage = nanos;
             }
-            running.at += 1;
+            running.current_stage += 1;
         }
     }
 
@@ -85,16 +86,16 @@ impl ReadTimer {
         }
     }
 
-    /// The answers have been written. A read without sends does not count.
+    /// Ends the write stage, and adds the read's times to `sums`. A read without sends is not counted.
     pub fn written(&mut self, sums: &SendStages) {
         let Some(mut running) = self.running.take() else {
             return;
         };
         let [parse, append, answer] = running.stages;
-        if running.at != running.stages.len() || running.messages == 0 {
+        if running.current_stage != running.stages.len() || running.messages == 0 {
             return;
         }
-        for (sum, by) in [
+        for (sum, amount) in [
             (&sums.reads, 1),
             (&sums.messages, running.messages as u64),
             (&sums.parse, parse),
@@ -102,7 +103,7 @@ impl ReadTimer {
             (&sums.answer, answer),
             (&sums.write, lap(&mut running.last)),
         ] {
-            sum.fetch_add(by, Ordering::Relaxed);
+            sum.fetch_add(amount, Ordering::Relaxed);
         }
     }
 }

@@ -2,13 +2,13 @@
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
-/// Upper limits of the time classes, s. A further class has all longer times.
+/// Upper bounds of the buckets of the commit latency histogram, in seconds. One more bucket has all longer times.
 pub const FINISH_ENDS_S: [u64; 6] = [5, 60, 600, 3600, 43_200, 86_400];
 
 /// How a transaction ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Ending {
-    /// Its message can be consumed.
+    /// The message was committed, and can be consumed.
     Commit,
     /// The message was rolled back.
     Rollback,
@@ -20,7 +20,7 @@ pub enum Ending {
 #[derive(Debug, Default)]
 pub struct Transactions {
     open: AtomicI64,
-    /// Rolled back.
+    /// The number of transactions that were rolled back.
     pub rolled_back: AtomicU64,
     /// Committed transactions, by the time since their message was stored.
     pub committed: [AtomicU64; FINISH_ENDS_S.len() + 1],
@@ -46,8 +46,8 @@ impl Transactions {
             }
             Ending::Commit => {
                 let seconds = u64::try_from(age_ms / 1000).unwrap_or(0);
-                let class = FINISH_ENDS_S.iter().filter(|end| seconds > **end).count();
-                if let Some(count) = self.committed.get(class) {
+                let bucket = FINISH_ENDS_S.iter().filter(|end| seconds > **end).count();
+                if let Some(count) = self.committed.get(bucket) {
                     count.fetch_add(1, Ordering::Relaxed);
                 }
                 self.seconds.fetch_add(seconds, Ordering::Relaxed);
@@ -55,7 +55,7 @@ impl Transactions {
         }
     }
 
-    /// Those that have not ended.
+    /// The number of transactions that have not ended.
     pub fn open(&self) -> i64 {
         self.open.load(Ordering::Relaxed).max(0)
     }

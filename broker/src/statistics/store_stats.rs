@@ -1,4 +1,6 @@
-//! Rates and latencies of the store's writes and reads, for request 28 (`AdminBrokerProcessor` of RocketMQ 4.9.8).
+//! Rates and latencies of the store's writes ("puts") and reads ("gets"), for the broker's runtime stats: request 28
+//! (`AdminBrokerProcessor` of RocketMQ 4.9.8). Put latency has two histograms: RocketMQ's coarse buckets, and fine
+//! log-linear buckets for quantiles.
 
 use std::collections::VecDeque;
 use std::fmt::Write;
@@ -10,7 +12,7 @@ use crate::base::Mutex;
 /// How many seconds of counts are kept. The longest rate covers 600 s.
 const KEPT_SECONDS: usize = 601;
 /// Upper bounds of the latency buckets in ms, with their names.
-const CLASSES: [(u64, &str); 13] = [
+const COARSE_BUCKETS: [(u64, &str); 13] = [
     (0, "[<=0ms]"),
     (10, "[0~10ms]"),
     (50, "[10~50ms]"),
@@ -28,15 +30,16 @@ const CLASSES: [(u64, &str); 13] = [
 /// Number of fine buckets per power of two.
 const STEPS: u64 = 8;
 /// Number of fine buckets; they reach 2^40 µs.
-const FINE: usize = 40 * STEPS as usize;
+const FINE_BUCKETS: usize = 40 * STEPS as usize;
 
+/// The cumulative counters, sampled once a second.
 #[derive(Debug, Clone, Copy, Default)]
-struct Second {
+struct Sample {
     at_ms: i64,
     put: u64,
     found: u64,
     missed: u64,
-    given: u64,
+    delivered: u64,
 }
 
 /// The rates that request 28 reports.
@@ -56,18 +59,19 @@ pub enum Rate {
 
 #[derive(Debug)]
 struct History {
-    seconds: VecDeque<Second>,
-    /// Day to whose start the totals at midnight belong, counted from 1970 in local time.
+    seconds: VecDeque<Sample>,
+    /// The current day, counted from 1970 in local time. The next two fields have the totals at the start of the day
+    /// before and of this day.
     day: i64,
     put_at_midnight: [u64; 2],
-    given_at_midnight: [u64; 2],
+    delivered_at_midnight: [u64; 2],
     minute_began_ms: i64,
-    last_minute: Option<Minute>,
+    last_minute: Option<MinuteHistograms>,
 }
 
 #[derive(Debug, Clone)]
-struct Minute {
-    classes: [u64; CLASSES.len()],
+struct MinuteHistograms {
+    coarse: [u64; COARSE_BUCKETS.len()],
     fine: Vec<u64>,
 }
 
@@ -76,10 +80,10 @@ struct Minute {
 pub struct StoreFigures {
     found: AtomicU64,
     missed: AtomicU64,
-    given: AtomicU64,
+    delivered: AtomicU64,
     put_longest_ms: AtomicI64,
     get_longest_ms: AtomicI64,
-    classes: [AtomicU64; CLASSES.len()],
+    coarse: [AtomicU64; COARSE_BUCKETS.len()],
     fine: Vec<AtomicU64>,
     history: Mutex<History>,
 }
@@ -101,24 +105,24 @@ fn local_day(now_ms: i64) -> i64 {
     (now_ms / 1000 + i64::from(offset)).div_euclid(86_400)
 }
 
-fn fine_class(micros: u64) -> usize {
+fn fine_bucket(micros: u64) -> usize {
     if micros < STEPS {
         return micros as usize;
     }
-    let doubling = u64::from(micros.ilog2());
-    let step = ((micros - (1 << doubling)) * STEPS) >> doubling;
-    (((doubling - 2) * STEPS + step) as usize).min(FINE - 1)
+    let exponent = u64::from(micros.ilog2());
+    let step = ((micros - (1 << exponent)) * STEPS) >> exponent;
+    (((exponent - 2) * STEPS + step) as usize).min(FINE_BUCKETS - 1)
 }
 
 /// The upper bound of a fine bucket, µs.
-fn fine_end(class: usize) -> u64 {
-    let class = class as u64;
-    if class < STEPS {
-        return class;
+fn fine_upper_bound(bucket: usize) -> u64 {
+    let bucket = bucket as u64;
+    if bucket < STEPS {
+        return bucket;
     }
-    let doubling = class / STEPS + 2;
-    let step = class % STEPS;
-    (1 << doubling) + ((step + 1) << doubling) / STEPS
+    let exponent = bucket / STEPS + 2;
+    let step = bucket % STEPS;
+    (1 << exponent) + ((step + 1) << exponent) / STEPS
 }
 
 impl StoreFigures {
@@ -126,16 +130,16 @@ impl StoreFigures {
         Self {
             found: AtomicU64::new(0),
             missed: AtomicU64::new(0),
-            given: AtomicU64::new(0),
+            delivered: AtomicU64::new(0),
             put_longest_ms: AtomicI64::new(0),
             get_longest_ms: AtomicI64::new(0),
-            classes: Default::default(),
-            fine: (0..FINE).map(|_| AtomicU64::new(0)).collect(),
+            coarse: Default::default(),
+            fine: (0..FINE_BUCKETS).map(|_| AtomicU64::new(0)).collect(),
             history: Mutex::new(History {
                 seconds: VecDeque::with_capacity(KEPT_SECONDS),
                 day: local_day(now_ms),
                 put_at_midnight: [0; 2],
-                given_at_midnight: [0; 2],
+                delivered_at_midnight: [0; 2],
                 minute_began_ms: now_ms,
                 last_minute: None,
             }),
@@ -145,50 +149,53 @@ impl StoreFigures {
     /// Records how long it took to store messages.
     pub fn put_took(&self, messages: u64, time: Duration) {
         let ms = time.as_millis() as u64;
-        let class = CLASSES.iter().position(|(end, _)| ms <= *end).unwrap_or(0);
-        self.classes[class].fetch_add(messages, Ordering::Relaxed);
-        if let Some(fine) = self.fine.get(fine_class(time.as_micros() as u64)) {
+        let bucket = COARSE_BUCKETS
+            .iter()
+            .position(|(end, _)| ms <= *end)
+            .unwrap_or(0);
+        self.coarse[bucket].fetch_add(messages, Ordering::Relaxed);
+        if let Some(fine) = self.fine.get(fine_bucket(time.as_micros() as u64)) {
             fine.fetch_add(messages, Ordering::Relaxed);
         }
-        raise(&self.put_longest_ms, ms as i64);
+        update_max(&self.put_longest_ms, ms as i64);
     }
 
     /// Records a read of a queue, with the number of messages found.
     pub fn get_took(&self, messages: usize, time: Duration) {
         if messages > 0 {
             self.found.fetch_add(1, Ordering::Relaxed);
-            self.given.fetch_add(messages as u64, Ordering::Relaxed);
+            self.delivered.fetch_add(messages as u64, Ordering::Relaxed);
         } else {
             self.missed.fetch_add(1, Ordering::Relaxed);
         }
-        raise(&self.get_longest_ms, time.as_millis() as i64);
+        update_max(&self.get_longest_ms, time.as_millis() as i64);
     }
 
     /// Takes a sample; called once a second.
     pub(super) fn tick(&self, now_ms: i64, put: u64) {
-        let given = self.given.load(Ordering::Relaxed);
+        let delivered = self.delivered.load(Ordering::Relaxed);
         let mut history = self.history.lock();
         if history.seconds.len() >= KEPT_SECONDS {
             history.seconds.pop_front();
         }
-        history.seconds.push_back(Second {
+        history.seconds.push_back(Sample {
             at_ms: now_ms,
             put,
             found: self.found.load(Ordering::Relaxed),
             missed: self.missed.load(Ordering::Relaxed),
-            given,
+            delivered,
         });
         let day = local_day(now_ms);
         if day != history.day {
             history.day = day;
             history.put_at_midnight = [history.put_at_midnight[1], put];
-            history.given_at_midnight = [history.given_at_midnight[1], given];
+            history.delivered_at_midnight = [history.delivered_at_midnight[1], delivered];
         }
         if now_ms - history.minute_began_ms >= 60_000 {
             history.minute_began_ms = now_ms;
             let take = |count: &AtomicU64| count.swap(0, Ordering::Relaxed);
-            history.last_minute = Some(Minute {
-                classes: std::array::from_fn(|class| take(&self.classes[class])),
+            history.last_minute = Some(MinuteHistograms {
+                coarse: std::array::from_fn(|bucket| take(&self.coarse[bucket])),
                 fine: self.fine.iter().map(take).collect(),
             });
         }
@@ -196,12 +203,12 @@ impl StoreFigures {
 
     /// A rate over the last 10, 60 and 600 s; a window that is not full yet is empty.
     pub fn rates(&self, rate: Rate) -> String {
-        let count = |second: &Second| match rate {
+        let count = |second: &Sample| match rate {
             Rate::Put => second.put,
             Rate::Found => second.found,
             Rate::Missed => second.missed,
             Rate::Gets => second.found + second.missed,
-            Rate::Given => second.given,
+            Rate::Given => second.delivered,
         };
         let history = self.history.lock();
         let windows = [10, 60, 600].map(|window| {
@@ -220,15 +227,15 @@ impl StoreFigures {
         windows.join(" ")
     }
 
-    /// Messages stored until the midnights and now.
+    /// The totals of stored messages at the last two midnights, with `now` as the current total.
     pub fn put_totals(&self, now: u64) -> Totals {
         totals(self.history.lock().put_at_midnight, now)
     }
 
     /// Messages sent to consumers until the last midnights and until now.
     pub fn given_totals(&self) -> Totals {
-        let now = self.given.load(Ordering::Relaxed);
-        totals(self.history.lock().given_at_midnight, now)
+        let now = self.delivered.load(Ordering::Relaxed);
+        totals(self.history.lock().delivered_at_midnight, now)
     }
 
     /// The longest put, ms.
@@ -246,15 +253,15 @@ impl StoreFigures {
         let history = self.history.lock();
         let minute = history.last_minute.as_ref()?;
         let mut text = String::new();
-        for ((_, class), count) in CLASSES.iter().zip(minute.classes) {
+        for ((_, bucket), count) in COARSE_BUCKETS.iter().zip(minute.coarse) {
             // Writing to a string does not fail.
-            let _ = write!(text, "{class}:{count} ");
+            let _ = write!(text, "{bucket}:{count} ");
         }
         Some(text)
     }
 
     /// The latency of the last minute's puts at this quantile (0 to 1), ms.
-    pub fn put_latency_ms(&self, share: f64) -> f64 {
+    pub fn put_latency_ms(&self, quantile: f64) -> f64 {
         let history = self.history.lock();
         let counts: Vec<u64> = match &history.last_minute {
             Some(minute) => minute.fine.clone(),
@@ -265,19 +272,19 @@ impl StoreFigures {
                 .collect(),
         };
         let all: u64 = counts.iter().sum();
-        let wanted = (all as f64 * share).ceil() as u64;
+        let rank = (all as f64 * quantile).ceil() as u64;
         let mut seen = 0;
-        for (class, count) in counts.iter().enumerate() {
+        for (bucket, count) in counts.iter().enumerate() {
             seen += count;
-            if *count > 0 && seen >= wanted {
-                return fine_end(class) as f64 / 1000.0;
+            if *count > 0 && seen >= rank {
+                return fine_upper_bound(bucket) as f64 / 1000.0;
             }
         }
         0.0
     }
 }
 
-fn raise(longest: &AtomicI64, ms: i64) {
+fn update_max(longest: &AtomicI64, ms: i64) {
     if ms > longest.load(Ordering::Relaxed) {
         longest.fetch_max(ms, Ordering::Relaxed);
     }
