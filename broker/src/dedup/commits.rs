@@ -8,7 +8,7 @@ use minimq_protocol::name::TRANS_HALF_TOPIC;
 use minimq_store::{AppendMessage, AppendResult};
 
 use crate::base::may_block;
-use crate::transaction::{Repeats, Twins};
+use crate::transaction::{CommitDedup, DuplicateTransactions};
 
 use super::Dedup;
 use super::append::MAX_COMPARED;
@@ -24,8 +24,8 @@ fn identity_of(half: &MessageView) -> Option<Identity<'_>> {
     })
 }
 
-impl Repeats for Dedup {
-    fn twins_of(&self, topic: &str, half: &MessageView) -> Option<Twins> {
+impl CommitDedup for Dedup {
+    fn duplicates_of(&self, topic: &str, half: &MessageView) -> Option<DuplicateTransactions> {
         let window_ms = self.window_ms_of(topic)?;
         let identity = identity_of(half)?;
         let hash = identity.hash(&self.hasher);
@@ -42,7 +42,7 @@ impl Repeats for Dedup {
                 .filter(|log_offset| *log_offset != half.physical_offset());
             matches.extend(others.take(MAX_COMPARED));
         }
-        let mut duplicates = Twins::default();
+        let mut duplicates = DuplicateTransactions::default();
         for log_offset in matches {
             match may_block(|| self.same_message_at(identity, log_offset)) {
                 Some(record) if record.topic() == TRANS_HALF_TOPIC => {
@@ -57,7 +57,7 @@ impl Repeats for Dedup {
         Some(duplicates)
     }
 
-    fn note_commit(&self, half: &MessageView, position: &AppendResult) {
+    fn record_commit(&self, half: &MessageView, position: &AppendResult) {
         if let Some(identity) = identity_of(half) {
             let entry = Entry::new(
                 identity.hash(&self.hasher),

@@ -15,7 +15,7 @@ use minimq_protocol::timer;
 use minimq_store::AppendMessage;
 
 use crate::log::records::copy_of;
-use crate::transaction::BEGUN_MS;
+use crate::transaction::STARTED_MS_PROPERTY;
 
 /// The property that tells apart the messages of a batch that has one id for all of them.
 pub(crate) const BATCH_INDEX: &str = "DEDUP_BATCH_INDEX";
@@ -31,7 +31,7 @@ const TRANSPORT_PROPERTIES: [&str; 8] = [
     property::REAL_QID,
     property::TRANSACTION_CHECK_TIMES,
     property::TRAN_PREPARED_QUEUE_OFFSET,
-    BEGUN_MS,
+    STARTED_MS_PROPERTY,
     SDK_BORN_TIMESTAMP,
 ];
 /// The proxy stores the time of an SDK's attempt under this name.

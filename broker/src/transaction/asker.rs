@@ -1,16 +1,17 @@
-//! Which producer is asked next.
+//! Round-robin choice of the producer that gets the next transaction check, the broker's request for the outcome of an
+//! open transaction.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// Chooses the producer of a group that is asked next.
+/// A round-robin counter, shared by all producer groups.
 #[derive(Debug, Default)]
 pub struct Asker {
-    turn: AtomicUsize,
+    counter: AtomicUsize,
 }
 
 impl Asker {
-    /// Counts the questions.
-    pub(crate) fn next_turn(&self) -> usize {
-        self.turn.fetch_add(1, Ordering::Relaxed)
+    /// Returns the counter and increments it. The caller takes it modulo the number of producers.
+    pub(crate) fn next_index(&self) -> usize {
+        self.counter.fetch_add(1, Ordering::Relaxed)
     }
 }

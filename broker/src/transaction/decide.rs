@@ -1,4 +1,6 @@
-//! Decides what a round does with one half message.
+//! Decides what a check round does with one half message: the stored message of a transaction that is still open. A
+//! round scans the queue of half messages in order, and asks their producers for the outcomes. The "immunity time" is
+//! the age below which a message is not checked.
 
 use minimq_protocol::message::MessageView;
 use minimq_protocol::properties::name as property;
@@ -12,11 +14,11 @@ pub(super) struct Rules {
     pub(super) start_ms: i64,
     /// Now.
     pub(super) now_ms: i64,
-    /// Age before the first question.
+    /// The default immunity time.
     pub(super) immunity_ms: i64,
-    /// Questions before a message is put aside.
+    /// The number of checks after which a message is discarded.
     pub(super) max_checks: i64,
-    /// Age at which it is put aside anyway.
+    /// The age at which a message is discarded, whatever its number of checks.
     pub(super) max_age_ms: i64,
 }
 
@@ -26,11 +28,11 @@ pub(super) struct Half {
     pub(super) born_ms: i64,
     pub(super) stored_ms: i64,
     pub(super) checks: i64,
-    /// Its own immunity, of the property; `None` without one.
+    /// The message's own immunity time, from `CHECK_IMMUNITY_TIME_IN_SECONDS`.
     pub(super) own_immunity_ms: Option<i64>,
 }
 
-/// What is to be done.
+/// What the round does with a half message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Decision {
     /// Discard it, because it is too old or its producer was asked too often.
@@ -46,7 +48,7 @@ pub(super) enum Decision {
 impl Half {
     pub(super) fn of(message: &MessageView, default_immunity_ms: i64) -> Self {
         let properties = message.properties();
-        let own = properties
+        let own_immunity_ms = properties
             .get(property::CHECK_IMMUNITY_TIME_IN_SECONDS)
             .map(|text| match text.trim().parse::<i64>() {
                 Ok(seconds) if seconds != -1 => seconds.saturating_mul(1000),
@@ -55,8 +57,9 @@ impl Half {
         Self {
             born_ms: message.born_timestamp(),
             stored_ms: message.store_timestamp(),
-            checks: half::number(properties, property::TRANSACTION_CHECK_TIMES).unwrap_or(0),
-            own_immunity_ms: own,
+            checks: half::numeric_property(properties, property::TRANSACTION_CHECK_TIMES)
+                .unwrap_or(0),
+            own_immunity_ms,
         }
     }
 
@@ -68,7 +71,8 @@ impl Half {
         if (rules.start_ms..=rules.now_ms).contains(&self.stored_ms) {
             return Decision::End;
         }
-        // A faster clock has stored it. Its copy counts the time by this clock, and does not hold up later messages.
+        // The message was stored under a clock that was ahead. Its copy ages by this broker's clock, and does not block
+        // later messages.
         if age_ms < 0 {
             return Decision::Wait;
         }

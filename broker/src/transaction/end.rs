@@ -1,6 +1,9 @@
-//! A producer ends its transactions (`EndTransactionProcessor` of RocketMQ 4.9.8). The message of a commit and its op
-//! message are appended together. The first end of a transaction counts. A later one changes nothing, and is refused if it
-//! contradicts the first. The journal only knows that a transaction has ended, so the op message of a rollback has a key in the index.
+//! Commits and rolls back transactions (`EndTransactionProcessor` of RocketMQ 4.9.8). Either "end" appends an op
+//! message, which marks the half (prepared) message as done. A commit appends the real message together with it.
+//!
+//! Only the first end of a transaction takes effect. A later end is refused if it contradicts the first. The broker's
+//! tables record only that a transaction has ended, so a rollback's op message gets a key by which the index finds it.
+//! Checks copy half messages, so a transaction is identified by `first`, the queue offset of its original half message.
 
 use std::time::Duration;
 
@@ -25,18 +28,18 @@ use crate::statistics::{Ending, MessageType};
 
 use super::{Transactions, half};
 
-/// How long a repeated end waits until the index has the first one.
+/// How long a repeated end waits until the key index covers the first end.
 const INDEX_WAIT: Duration = Duration::from_secs(2);
-/// The most records that are looked at for one key. Other keys may have the same hash.
-const MOST_RECORDS: usize = 1024;
+/// Maximum number of records that are read for one key. Other keys may have the same hash.
+const MAX_RECORDS: usize = 1024;
 
-/// A half message that is to be ended.
-struct End {
+/// A validated commit or rollback.
+struct EndPlan {
     half: MessageView,
     commit: bool,
-    /// Texts of the message to be stored, if it is a commit.
+    /// For a commit: the encoded properties of the message to store.
     properties: Vec<u8>,
-    /// The topic under which it will be stored: its own topic, or that of delayed messages.
+    /// For a commit: the message's real topic, or the system topic of delayed messages.
     topic: String,
     queue_id: i32,
 }
@@ -55,7 +58,7 @@ pub(crate) enum EndOutcome {
     Repeated(RepeatedEnd),
 }
 
-/// The end of a transaction that has ended before.
+/// A commit or rollback of a transaction that has already ended.
 pub(crate) struct RepeatedEnd {
     half: MessageView,
     commit: bool,
@@ -68,12 +71,12 @@ impl Transactions {
         &self,
         header: &EndTransactionRequest<'_>,
     ) -> Result<MessageView, Refusal> {
-        let at = header.commit_log_offset;
-        half::moved_copy(self, at, header.tran_state_table_offset)?
-            .map_or_else(|| read(self, at), Ok)
+        let log_offset = header.commit_log_offset;
+        half::moved_copy(self, log_offset, header.tran_state_table_offset)?
+            .map_or_else(|| read(self, log_offset), Ok)
     }
 
-    /// Blocks this thread if the log has to wait for its next file.
+    /// Commits or rolls back a transaction. Blocks this thread if the log has to wait for its next file.
     pub(crate) fn end(
         &self,
         header: &EndTransactionRequest<'_>,
@@ -95,12 +98,13 @@ impl Transactions {
     }
 }
 
+/// Validates the request. `None` if it neither commits nor rolls back.
 fn plan(
     transactions: &Transactions,
     config: &BrokerConfig,
     header: &EndTransactionRequest<'_>,
     is_sdk: bool,
-) -> Result<Option<End>, Refusal> {
+) -> Result<Option<EndPlan>, Refusal> {
     if config.is_slave() {
         let remark = "Message store is slave mode, so end transaction is forbidden. ";
         return Err(
@@ -112,11 +116,11 @@ fn plan(
         TRANSACTION_ROLLBACK => false,
         _ => return Ok(None),
     };
-    let at = header.commit_log_offset;
+    let log_offset = header.commit_log_offset;
     let offset = header.tran_state_table_offset;
-    let moved = half::moved_copy(transactions, at, offset)?;
+    let moved = half::moved_copy(transactions, log_offset, offset)?;
     let is_moved = moved.is_some();
-    let half = moved.map_or_else(|| read(transactions, at), Ok)?;
+    let half = moved.map_or_else(|| read(transactions, log_offset), Ok)?;
     let properties = half.properties();
     if properties.get(property::PGROUP).unwrap_or_default() != header.producer_group {
         return Err(Refusal::error("The producer group wrong"));
@@ -124,15 +128,15 @@ fn plan(
     if !is_moved && half.queue_offset() != offset {
         return Err(Refusal::error("The transaction state table offset wrong"));
     }
-    if !is_moved && half.physical_offset() != at {
+    if !is_moved && half.physical_offset() != log_offset {
         return Err(Refusal::error("The commit log offset wrong"));
     }
-    if !is_named(&half, at, header.msg_id, is_sdk) {
+    if !matches_id(&half, log_offset, header.msg_id, is_sdk) {
         return Err(Refusal::error(
             "The transaction id is that of another message",
         ));
     }
-    let mut end = End {
+    let mut end = EndPlan {
         commit,
         properties: Vec::new(),
         topic: String::new(),
@@ -145,9 +149,10 @@ fn plan(
     Ok(Some(end))
 }
 
-/// Whether a request with this id means this half message. After a failover that lost messages, another one may have the offsets that
-/// the producer knows. Clients of the remoting protocol may send messages without an id, or name them by their place in the log.
-fn is_named(half: &MessageView, at: i64, id: &str, is_sdk: bool) -> bool {
+/// Whether the request's message id matches this half message. After a failover that lost messages, another half
+/// message may have the offsets that the producer knows. Unlike gRPC (SDK) clients, remoting clients may send no id, or
+/// an id that contains the log offset.
+fn matches_id(half: &MessageView, log_offset: i64, id: &str, is_sdk: bool) -> bool {
     match half.unique_key() {
         Some(key) if key == id => true,
         _ if is_sdk => false,
@@ -155,7 +160,7 @@ fn is_named(half: &MessageView, at: i64, id: &str, is_sdk: bool) -> bool {
             id.is_empty()
                 || id.parse::<OffsetId>().is_ok_and(|id| {
                     id == OffsetId {
-                        physical_offset: at,
+                        physical_offset: log_offset,
                         ..half.message_id()
                     }
                 })
@@ -193,9 +198,9 @@ fn is_rolled_back(store: &Store, half: &MessageView, log_end: i64) -> Result<boo
     let key = rollback_key(first);
     let found = store
         .reader()
-        .query_unlimited(topic, &key, MOST_RECORDS, 0, i64::MAX)?
+        .query_unlimited(topic, &key, MAX_RECORDS, 0, i64::MAX)?
         .records;
-    let is_complete = found.len() < MOST_RECORDS;
+    let is_complete = found.len() < MAX_RECORDS;
     let mut records = found
         .into_iter()
         .filter_map(|record| MessageView::parse(record).ok());
@@ -212,12 +217,12 @@ fn is_rolled_back(store: &Store, half: &MessageView, log_end: i64) -> Result<boo
 }
 
 /// Reads the half message at an offset of the log. Refuses other messages.
-fn read(transactions: &Transactions, at: i64) -> Result<MessageView, Refusal> {
+fn read(transactions: &Transactions, log_offset: i64) -> Result<MessageView, Refusal> {
     let missing = || Refusal::error("Find prepared transaction message failed");
     let reader = transactions.store.reader();
-    let record = match reader.record(PhysicalOffset(at), Blocking::Refused) {
+    let record = match reader.record(PhysicalOffset(log_offset), Blocking::Refused) {
         Err(ReadError::WouldBlock) => {
-            may_block(|| reader.record(PhysicalOffset(at), Blocking::Allowed))
+            may_block(|| reader.record(PhysicalOffset(log_offset), Blocking::Allowed))
         }
         read => read,
     };
@@ -231,8 +236,8 @@ fn read(transactions: &Transactions, at: i64) -> Result<MessageView, Refusal> {
     Ok(half)
 }
 
-impl End {
-    /// The message is stored under its own topic; a delay level counts from now on.
+impl EndPlan {
+    /// Chooses the topic and queue of the committed message. A delay level counts from the commit.
     fn plan_commit(&mut self, transactions: &Transactions) -> Result<(), Refusal> {
         let properties = self.half.properties();
         let (topic, queue_id) = half::real_queue(properties).ok_or_else(|| {
@@ -243,10 +248,10 @@ impl End {
                 .metadata
                 .keep_topic_of_lost_master(&self.half, topic, queue_id);
         }
-        let level = half::number(properties, property::DELAY).unwrap_or(0);
+        let level = half::numeric_property(properties, property::DELAY).unwrap_or(0);
         self.topic = topic.to_owned();
         self.queue_id = queue_id;
-        let Some(place) = delay_target(
+        let Some(delay_queue) = delay_target(
             &transactions.delay_levels,
             level.clamp(0, i32::MAX.into()) as i32,
         ) else {
@@ -254,11 +259,11 @@ impl End {
             self.properties = properties.as_bytes().to_vec();
             return Ok(());
         };
-        let text = place.level.to_string();
+        let text = delay_queue.level.to_string();
         let delayed = with_properties(properties, &[(property::DELAY, &text)]);
         self.properties = delayed.into_string().into_bytes();
-        self.topic = place.topic.to_owned();
-        self.queue_id = place.queue_id;
+        self.topic = delay_queue.topic.to_owned();
+        self.queue_id = delay_queue.queue_id;
         Ok(())
     }
 
@@ -273,7 +278,7 @@ impl End {
         }
     }
 
-    /// Ends the transaction unless it has ended.
+    /// Appends the records that end the transaction, unless it has already ended.
     fn store(&self, transactions: &Transactions, config: &BrokerConfig) -> Result<Stored, Refusal> {
         let first = first_half_offset(&self.half);
         let body = self.half.queue_offset().to_string();
@@ -283,18 +288,22 @@ impl End {
             rollback_properties(first)
         };
         let queue_id = self.half.queue_id();
-        let op = half::op(transactions, first, queue_id, &body, &properties);
+        let op = half::op_message(transactions, first, queue_id, &body, &properties);
         let mut writer = transactions.log.writer_for_copies()?;
         if transactions.log.tables().ended_transactions.contains(first) {
             return Ok(Stored::Before);
         }
-        let mut twins = None;
+        let mut duplicates = None;
         if self.commit {
             half::refuse_deleted_topic(transactions, &self.half)?;
             let topic = self.half.properties().get(property::REAL_TOPIC);
-            twins = topic.and_then(|topic| transactions.repeats.twins_of(topic, &self.half));
+            duplicates =
+                topic.and_then(|topic| transactions.repeats.duplicates_of(topic, &self.half));
         }
-        let delivers = self.commit && !twins.as_ref().is_some_and(|twins| twins.has_committed);
+        let delivers = self.commit
+            && !duplicates
+                .as_ref()
+                .is_some_and(|duplicates| duplicates.has_committed);
         let op = AppendMessage {
             joins_previous: delivers,
             ..op
@@ -306,10 +315,10 @@ impl End {
             return Err(append_refusal(&transactions.store, config, error));
         }
         if delivers {
-            if let (Some(twins), Some(Ok(place))) = (twins, outcomes.first()) {
-                transactions.repeats.note_commit(&self.half, place);
-                for twin in &twins.halves {
-                    end_twin(transactions, &mut writer, twin);
+            if let (Some(duplicates), Some(Ok(position))) = (duplicates, outcomes.first()) {
+                transactions.repeats.record_commit(&self.half, position);
+                for duplicate in &duplicates.halves {
+                    end_duplicate(transactions, &mut writer, duplicate);
                 }
             }
             transactions.stats.stored_by_broker_as(
@@ -318,7 +327,7 @@ impl End {
                 &outcomes[..1],
             );
         }
-        half::ended(
+        half::count_end(
             transactions,
             &self.half,
             if self.commit {
@@ -331,18 +340,23 @@ impl End {
     }
 }
 
-/// Ends a transaction whose message another one has committed. Its own check could come after the window, and store a double.
-fn end_twin(transactions: &Transactions, writer: &mut Writer<'_, StoreLog>, twin: &MessageView) {
-    let first = first_half_offset(twin);
+/// Ends a transaction whose message a duplicate transaction has just committed. If left open, it could be committed
+/// after the deduplication window, and store the message twice.
+fn end_duplicate(
+    transactions: &Transactions,
+    writer: &mut Writer<'_, StoreLog>,
+    duplicate: &MessageView,
+) {
+    let first = first_half_offset(duplicate);
     if transactions.log.tables().ended_transactions.contains(first) {
         return;
     }
-    let body = twin.queue_offset().to_string();
+    let body = duplicate.queue_offset().to_string();
     let properties = half::op_properties();
-    let op = half::op(transactions, first, half::QUEUE, &body, &properties);
+    let op = half::op_message(transactions, first, half::QUEUE, &body, &properties);
     // After a failure the transaction stays open, and is checked like any other.
     if let Ok([Ok(_)]) = transactions.log.append_copies(writer, &[op]).as_deref() {
-        half::ended(transactions, twin, Ending::Commit);
+        half::count_end(transactions, duplicate, Ending::Commit);
     }
 }
 
@@ -367,7 +381,7 @@ impl RepeatedEnd {
                 "The transaction was committed before, perhaps by the answer to a check, so its message is delivered"
             }
         };
-        // Stock clients do not read the answer.
+        // Log the conflict, because RocketMQ's clients do not read the answer.
         tracing::warn!(
             topic = self.half.properties().get(property::REAL_TOPIC),
             key = self.half.unique_key(),

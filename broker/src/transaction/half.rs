@@ -1,4 +1,6 @@
-//! Half messages and the records made of them.
+//! Helpers for the records of transactions. A half message holds an uncommitted message, and an op message marks it as
+//! committed or rolled back. Each check of an open transaction appends a copy of its half message. So a transaction is
+//! identified by `first`, the queue offset of its original half message.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -20,19 +22,19 @@ use crate::waiting::WaitQueue;
 use super::Transactions;
 use super::end::rollback_properties;
 
-/// Queue of all half messages, op messages and messages put aside.
+/// The only queue of the topics for half messages, op messages and discarded half messages.
 pub(super) const QUEUE: i32 = 0;
 /// How long the end of a transaction waits until the newest half messages are in their queue.
 const DISPATCH_WAIT: Duration = Duration::from_secs(2);
 /// Tag of an op message.
 const OP_TAG: &str = "d";
-/// Property of a copy: [`begun_ms`] of the half message, if that is not its born time.
-pub(crate) const BEGUN_MS: &str = "TRANSACTION_BEGUN_MS";
+/// A property of a copy: when the transaction started, if that differs from the message's born time.
+pub(crate) const STARTED_MS_PROPERTY: &str = "TRANSACTION_BEGUN_MS";
 /// Half messages read at once.
 pub(super) const BATCH: usize = 32;
 
-/// A number in a property; `None` if it is absent or none.
-pub(super) fn number(properties: Properties<'_>, name: &str) -> Option<i64> {
+/// Parses a numeric property. `None` if it is absent or not a number.
+pub(super) fn numeric_property(properties: Properties<'_>, name: &str) -> Option<i64> {
     properties.get(name)?.trim().parse().ok()
 }
 
@@ -42,8 +44,9 @@ pub(crate) fn real_queue<'m>(properties: Properties<'m>) -> Option<(&'m str, i32
     Some((topic, properties.get(property::REAL_QID)?.parse().ok()?))
 }
 
-/// What marks the half message at `body` (its queue offset, as text) as done, and ends the transaction that began with `first`.
-pub(super) fn op<'m>(
+/// Builds the op message that ends the transaction `first`. `body` is the queue offset of the half message to mark as
+/// done, as text.
+pub(super) fn op_message<'m>(
     transactions: &Transactions,
     first: i64,
     queue_id: i32,
@@ -68,7 +71,7 @@ pub(super) fn op_properties() -> PropertiesBuf {
     properties
 }
 
-/// The half message that an op message marks; `None` for what is no op message.
+/// The queue offset of the half message that `op` marks as done. `None` if the record is no op message.
 pub(super) fn marked_by(op: &MessageView) -> Option<i64> {
     if op.tags() != Some(OP_TAG) {
         return None;
@@ -76,12 +79,12 @@ pub(super) fn marked_by(op: &MessageView) -> Option<i64> {
     std::str::from_utf8(op.body()).ok()?.trim().parse().ok()
 }
 
-/// When a transaction began. A broker whose clock is behind the producer's counts from when it stored the message.
-pub(super) fn begun_ms(half: &MessageView) -> i64 {
+/// When a transaction started: the message's born time, or its first store time if the producer's clock is ahead.
+pub(super) fn started_ms(half: &MessageView) -> i64 {
     let is_copy = matches!(Origin::of(half), Some(Origin::ContinuesTransaction(_)));
-    let noted = number(half.properties(), BEGUN_MS).filter(|_| is_copy);
-    let own = half.born_timestamp().min(half.store_timestamp());
-    own.min(noted.unwrap_or(own))
+    let recorded = numeric_property(half.properties(), STARTED_MS_PROPERTY).filter(|_| is_copy);
+    let of_record = half.born_timestamp().min(half.store_timestamp());
+    of_record.min(recorded.unwrap_or(of_record))
 }
 
 /// Refuses to commit or copy a half message whose topic was deleted. See [`is_topic_deleted`].
@@ -99,7 +102,7 @@ pub(super) fn refuse_deleted_topic(
     Err(Refusal::new(response::TOPIC_NOT_EXIST, remark))
 }
 
-/// The copy that stands for the first half message of a transaction, if retention has deleted that one from log offset `at`.
+/// If retention has deleted the original half message from log offset `at`, finds its current copy.
 pub(super) fn moved_copy(
     transactions: &Transactions,
     at: i64,
@@ -111,7 +114,8 @@ pub(super) fn moved_copy(
     };
     let store = &transactions.store;
     let waiting = queue.waiting_offsets(transactions.log.tables());
-    // A round passes a half message as soon as its copy is in the log, which may be before the copy is in the queue.
+    // Also search the undispatched tail: a check round moves past a half message once its copy is in the log, perhaps
+    // before the copy is in the consume queue.
     let stored = store
         .log_store()
         .next_queue_offset(name::TRANS_HALF_TOPIC, QUEUE);
@@ -172,7 +176,7 @@ impl Transactions {
         let first = first_half_offset(half);
         let body = half.queue_offset().to_string();
         let properties = rollback_properties(first);
-        let op = op(self, first, QUEUE, &body, &properties);
+        let op = op_message(self, first, QUEUE, &body, &properties);
         let mut writer = self.log.journal.writer()?;
         if self.log.tables().ended_transactions.contains(first) {
             return Ok(());
@@ -181,7 +185,7 @@ impl Transactions {
             return Err(Refusal::from_append_error(&self.store, error));
         }
         drop(writer);
-        ended(self, half, Ending::Rollback);
+        count_end(self, half, Ending::Rollback);
         tracing::warn!(
             topic = half
                 .properties()
@@ -195,10 +199,10 @@ impl Transactions {
 }
 
 /// Counts the end of a half message's transaction.
-pub(super) fn ended(transactions: &Transactions, half: &MessageView, ending: Ending) {
+pub(super) fn count_end(transactions: &Transactions, half: &MessageView, ending: Ending) {
     let (topic, _) = real_queue(half.properties()).unwrap_or_default();
     let born_ms = half.born_timestamp();
     let age_ms = transactions.clock.now_ms() - born_ms;
-    let counted = transactions.stats.transactions.of(topic);
-    counted.ended(ending, age_ms, born_ms >= transactions.started_ms);
+    let stats = transactions.stats.transactions.of(topic);
+    stats.ended(ending, age_ms, born_ms >= transactions.started_ms);
 }

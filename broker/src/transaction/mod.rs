@@ -1,10 +1,12 @@
-//! Transactions (`TransactionalMessageServiceImpl` of RocketMQ 4.9.8). Half messages are stored in
-//! `RMQ_SYS_TRANS_HALF_TOPIC`, where consumers do not see them. The producer ends a transaction (`end`). A commit
+//! Transactions (`TransactionalMessageServiceImpl` of RocketMQ 4.9.8). An uncommitted *half message* is stored in
+//! `RMQ_SYS_TRANS_HALF_TOPIC`, where consumers do not see it. The producer ends the transaction (`end`). A commit
 //! stores the message again under its own topic. After a commit or rollback, an *op message* marks the half message as
-//! done. The producer is asked about half messages without an op message (`round`). After too many questions they are
-//! moved to `TRANS_CHECK_MAX_TIME_TOPIC`, from where request 323 can bring them back.
+//! done.
 //!
-//! A transaction ends once: the journal knows which have ended, also if the producer answers for a copy of the half message.
+//! The broker periodically checks half messages without an op message, by copying them and asking their producers
+//! (`round`). After too many checks they are moved to `TRANS_CHECK_MAX_TIME_TOPIC`, from where an operator can bring
+//! them back (`resume`). The metadata journal records which transactions have ended, so each ends only once, whichever
+//! copy the producer answers for.
 
 mod asker;
 mod decide;
@@ -34,7 +36,7 @@ use crate::waiting::Waiting;
 
 pub(crate) use asker::Asker;
 pub(crate) use end::EndOutcome;
-pub(crate) use half::{BEGUN_MS, real_queue};
+pub(crate) use half::{STARTED_MS_PROPERTY, real_queue};
 
 /// Ends and checks transactions.
 pub(crate) struct Transactions {
@@ -50,23 +52,25 @@ pub(crate) struct Transactions {
     pub(crate) metadata: Arc<Metadata>,
     pub(crate) waiting: Arc<Waiting>,
     pub(crate) producers: Arc<dyn Producers>,
-    pub(crate) repeats: Arc<dyn Repeats>,
-    pub(crate) unasked: Mutex<unasked::Unasked>,
+    pub(crate) repeats: Arc<dyn CommitDedup>,
+    /// The producer groups that have open transactions but no reachable producer.
+    pub(crate) unasked: Mutex<unasked::UnreachableGroups>,
     pub(crate) stopping: CancellationToken,
 }
 
-/// Knows which transactions have the same message. It is called with the journal's writer, so commits see each other.
-pub(crate) trait Repeats: Send + Sync {
-    /// `None`: this message for `topic` is not deduplicated.
-    fn twins_of(&self, topic: &str, half: &MessageView) -> Option<Twins>;
+/// Finds transactions that carry the same message, because a producer retried its send. Called while the journal's
+/// writer is held, so commits are serialised.
+pub(crate) trait CommitDedup: Send + Sync {
+    /// The duplicates of `half`. `None` if the message is not deduplicated in `topic`.
+    fn duplicates_of(&self, topic: &str, half: &MessageView) -> Option<DuplicateTransactions>;
 
-    /// The commit of this half message has stored its message.
-    fn note_commit(&self, half: &MessageView, place: &AppendResult);
+    /// Records that committing `half` has stored its message at `position`.
+    fn record_commit(&self, half: &MessageView, position: &AppendResult);
 }
 
-/// The transactions that have the same message as one that commits.
+/// The other transactions with the same message as the transaction being committed.
 #[derive(Default)]
-pub(crate) struct Twins {
+pub(crate) struct DuplicateTransactions {
     /// One of them has stored the message.
     pub(crate) has_committed: bool,
     /// Their half messages. Some may have ended.
@@ -75,7 +79,7 @@ pub(crate) struct Twins {
 
 /// The producers that are asked about their transactions.
 pub(crate) trait Producers: Send + Sync {
-    /// Whether a question about this half message would reach a producer.
+    /// Whether a producer that may be asked about this half message is connected.
     fn can_be_asked(&self, half: &MessageView) -> bool;
 
     /// Asks one producer of the message's group about the copy of a half message that was just stored, with these properties. If no

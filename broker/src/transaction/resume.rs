@@ -1,4 +1,6 @@
-//! Brings back a half message that was discarded (`AdminBrokerProcessor` of RocketMQ 4.9.8).
+//! Resumes a transaction that the broker abandoned as undecided (`AdminBrokerProcessor` of RocketMQ 4.9.8). Its half
+//! (uncommitted) message is appended to the half topic again with a check count of 0, so that the producer is asked
+//! again.
 
 use minimq_protocol::message_id::OffsetId;
 use minimq_protocol::name;
@@ -13,7 +15,7 @@ use crate::log::{DiskAllowance, PendingChange};
 use super::{Transactions, half};
 
 impl Transactions {
-    /// `id` is the offset id of the message.
+    /// Resumes the checks of the message with this offset id: the message id that contains its log offset.
     pub(crate) fn resume(&self, id: Option<&str>) -> Result<PendingChange, Refusal> {
         let durability = self.log.begin_change();
 
@@ -33,10 +35,11 @@ impl Transactions {
                 message.topic()
             )));
         }
-        let unasked = [(property::TRANSACTION_CHECK_TIMES, "0")];
-        let properties = with_properties(message.properties(), &unasked);
+        let reset_checks = [(property::TRANSACTION_CHECK_TIMES, "0")];
+        let properties = with_properties(message.properties(), &reset_checks);
         let text = properties.as_str().as_bytes();
-        // What RocketMQ or an earlier release has discarded does not name its transaction, and begins a new one.
+        // A message that RocketMQ or an earlier release discarded has no link to its transaction, so its copy starts a
+        // new transaction.
         let is_known = message.topic() == name::TRANS_HALF_TOPIC || Origin::of(&message).is_some();
         let copy = AppendMessage {
             prepared_transaction_offset: if is_known {

@@ -1,13 +1,15 @@
-//! Rounds over half messages that are not ended (`TransactionalMessageServiceImpl` of RocketMQ 4.9.8). A round starts
-//! at the first such message and ends at the first one that is too young. A message in between is skipped if it has an
-//! op message. Otherwise it is discarded, or stored again at the end of the queue while its producer is asked. Progress
-//! is stored in the offset table under the group `CID_RMQ_SYS_TRANS`.
+//! The periodic check of open transactions (`TransactionalMessageServiceImpl` of RocketMQ 4.9.8). A round scans the
+//! half (uncommitted) messages in order, up to the first that is too young. It skips those that an op message marks as
+//! ended. Each other message is discarded, or copied to the end of the queue while its producer is asked for the
+//! outcome. Progress is stored as offsets of the group `CID_RMQ_SYS_TRANS`.
 //!
-//! Differences from 4.9.8: before a producer is asked, all op messages are read, including those that arrived during
-//! the round. A message with its own immunity time uses no check while it waits, and up to a certain age neither does one
-//! whose producers are away. The end of a half message also
-//! ends its copies. A half message outlives retention: if it keeps a file that is to be deleted, a round of its own stores it
-//! again without a check.
+//! Differences from 4.9.8:
+//!
+//! * All op messages are read before a producer is asked, even those that arrived during the round.
+//! * Waiting for a message's own immunity time does not count as a check.
+//! * Up to a certain age, neither does a round in which no producer is connected.
+//! * Ending a half message also ends its copies.
+//! * Half messages outlive retention: a move-only round copies them out of expiring log files.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -34,35 +36,35 @@ use crate::waiting::{Work, copy_fits, max_transaction_ms};
 
 use super::decide::{Decision, Half, Rules};
 use super::half::{BATCH, QUEUE};
-use super::unasked::Unasked;
+use super::unasked::UnreachableGroups;
 use super::{Transactions, half};
 
-/// Time limit for a round. The next one continues.
-const LONGEST: Duration = Duration::from_secs(60);
+/// Time limit of a round. The next round continues where it stopped.
+const MAX_ROUND_TIME: Duration = Duration::from_secs(60);
 /// Pause after a round that only moves messages.
-const AFTER_MOVING: Duration = Duration::from_millis(100);
+const PAUSE_AFTER_MOVE: Duration = Duration::from_millis(100);
 
 /// One round.
 struct Round {
     transactions: Arc<Transactions>,
     config: Arc<BrokerConfig>,
-    /// The round checks nothing, and only moves the half messages below this log offset.
+    /// Set in a move-only round, which checks nothing and only copies the half messages below this log offset.
     moves_below: Option<i64>,
     start_ms: i64,
-    begun: Instant,
-    /// The progress in half messages and in op messages at its start.
-    stored: (i64, i64),
-    /// Half messages that are done.
+    started: Instant,
+    /// The stored offsets in the half queue and the op queue when the round started.
+    initial_offsets: (i64, i64),
+    /// The queue offsets of the half messages that have an op message.
     done: HashSet<i64>,
-    /// Op messages in the order of their queue: own number, half message.
+    /// The op messages read so far, in order: (the op's queue offset, the queue offset of its half message).
     ops: Vec<(i64, Option<i64>)>,
     next_op: i64,
-    half: i64,
+    next_half: i64,
     durability: Durability,
-    /// Half messages whose producers are still to be asked, with the properties and the place of their copies.
-    questions: Vec<(MessageView, PropertiesBuf, AppendResult)>,
+    /// Half messages whose producers are still to be asked, with the properties and the position of their copies.
+    pending_checks: Vec<(MessageView, PropertiesBuf, AppendResult)>,
     asked: usize,
-    unasked: Unasked,
+    unreachable: UnreachableGroups,
     discarded: usize,
     failure: Option<Refusal>,
 }
@@ -89,18 +91,18 @@ impl Transactions {
                 tracing::error!("a round over half messages failed; the next one is tried in time");
             }
             match moves_below {
-                Some(_) => tokio::time::sleep(AFTER_MOVING).await,
+                Some(_) => tokio::time::sleep(PAUSE_AFTER_MOVE).await,
                 None => last_check = tokio::time::Instant::now(),
             }
         }
     }
 
-    /// An error: a step has panicked.
+    /// Runs one round. Fails only if a step has panicked.
     async fn check_round(self: &Arc<Self>, moves_below: Option<i64>) -> Result<(), JoinError> {
         let transactions = self.clone();
         let Some(mut round) = in_thread(move || transactions.begin_round(moves_below)).await?
         else {
-            *self.unasked.lock() = Unasked::default();
+            *self.unasked.lock() = UnreachableGroups::default();
             return Ok(());
         };
         let mut has_more = true;
@@ -120,19 +122,20 @@ impl Transactions {
         let reader = self.store.reader();
         let durability = self.log.begin_change().allow_without_slave();
         drop(self.log.journal.writer().ok()?);
-        let place = |topic: &str| {
+        let offsets_of = |topic: &str| {
             let min = reader.min_offset(topic, QUEUE).get();
-            // Not the end of the queue: after a failover the progress may include messages that are not shown yet.
+            // Use the log's next offset, not the consume queue's end: after a failover, the stored progress may be
+            // above the high watermark.
             let max = self.store.log_store().next_queue_offset(topic, QUEUE).get();
             let stored = self.offsets.get(name::TRANS_CONSUMER_GROUP, topic, QUEUE);
             (min, stored.unwrap_or(min), max)
         };
-        let (half_min, half_stored, half_max) = place(name::TRANS_HALF_TOPIC);
-        let (op_min, op_stored, op_max) = place(name::TRANS_OP_HALF_TOPIC);
+        let (half_min, half_stored, half_max) = offsets_of(name::TRANS_HALF_TOPIC);
+        let (op_min, op_stored, op_max) = offsets_of(name::TRANS_OP_HALF_TOPIC);
         if half_max == 0 {
             return None;
         }
-        let (half, op) = if half_stored > half_max || op_stored > op_max {
+        let (next_half, op) = if half_stored > half_max || op_stored > op_max {
             tracing::warn!(
                 half_stored,
                 half_max,
@@ -146,19 +149,19 @@ impl Transactions {
         };
         let mut round = Round {
             transactions: self.clone(),
-            stored: (half_stored, op_stored),
+            initial_offsets: (half_stored, op_stored),
             config: self.config.to_arc(),
             moves_below,
             start_ms: self.clock.now_ms(),
-            begun: Instant::now(),
+            started: Instant::now(),
             done: HashSet::new(),
             ops: Vec::new(),
             next_op: op,
-            half,
+            next_half,
             durability,
-            questions: Vec::new(),
+            pending_checks: Vec::new(),
             asked: 0,
-            unasked: Unasked::default(),
+            unreachable: UnreachableGroups::default(),
             discarded: 0,
             failure: None,
         };
@@ -170,29 +173,29 @@ impl Transactions {
 impl Round {
     /// Goes through the next half messages. Returns whether the round goes on.
     fn next_batch(&mut self) -> bool {
-        if self.begun.elapsed() >= LONGEST || self.transactions.stopping.is_cancelled() {
+        if self.started.elapsed() >= MAX_ROUND_TIME || self.transactions.stopping.is_cancelled() {
             return false;
         }
         let mut records = Vec::new();
-        let Some(next) = self.read(name::TRANS_HALF_TOPIC, self.half, &mut records) else {
+        let Some(next) = self.read(name::TRANS_HALF_TOPIC, self.next_half, &mut records) else {
             return false;
         };
         for record in records {
             let Ok(message) = MessageView::parse(record) else {
                 continue;
             };
-            self.half = message.queue_offset();
+            self.next_half = message.queue_offset();
             if let Step::End = self.step(&message) {
                 return false;
             }
-            self.half += 1;
+            self.next_half += 1;
         }
-        self.half = next.max(self.half);
+        self.next_half = next.max(self.next_half);
         true
     }
 
     fn finish(self) {
-        self.commit(self.stored.0, self.stored.1);
+        self.commit(self.initial_offsets.0, self.initial_offsets.1);
         if self.moves_below.is_some() {
             self.transactions
                 .waiting
@@ -200,7 +203,7 @@ impl Round {
                 .report(Work::MovingHalfMessages, self.failure.as_ref());
             return;
         }
-        for (group, transactions) in self.unasked.counts() {
+        for (group, transactions) in self.unreachable.counts() {
             tracing::warn!(
                 group,
                 transactions,
@@ -210,7 +213,7 @@ impl Round {
         self.transactions
             .unasked
             .lock()
-            .update(self.unasked, self.half);
+            .update(self.unreachable, self.next_half);
     }
 
     /// Reads messages of a queue. Returns where to continue; `None` if there are no more messages.
@@ -296,7 +299,7 @@ impl Round {
             },
         };
         let half = Half {
-            born_ms: half::begun_ms(message),
+            born_ms: half::started_ms(message),
             ..Half::of(message, rules.immunity_ms)
         };
         let decision = match self.moves_below {
@@ -310,7 +313,8 @@ impl Round {
                 return Step::Next;
             }
         }
-        // Now, because a copy of the message counts as taken by this master.
+        // Recreate a topic that was lost in a failover now. Once copied, the message no longer shows that the former
+        // master stored it.
         if let Some((topic, queue_id)) = half::real_queue(message.properties()) {
             self.transactions
                 .metadata
@@ -319,7 +323,7 @@ impl Round {
         match decision {
             Decision::End => Step::End,
             Decision::Discard => self.discard(message, &half),
-            Decision::Wait => self.wait(message),
+            Decision::Wait => self.requeue(message),
             Decision::Ask if self.transactions.producers.can_be_asked(message) => {
                 self.ask(message, half.checks + 1)
             }
@@ -331,9 +335,11 @@ impl Round {
         }
     }
 
-    /// Op messages count too, because those of RocketMQ and of earlier releases are not in the journal.
+    /// Whether the message's transaction has ended. Op messages are consulted too, because the `ended` table lacks the
+    /// ends that RocketMQ or earlier releases wrote.
     fn is_done(&self, message: &MessageView) -> bool {
-        let original = half::number(message.properties(), property::TRAN_PREPARED_QUEUE_OFFSET);
+        let original =
+            half::numeric_property(message.properties(), property::TRAN_PREPARED_QUEUE_OFFSET);
         self.transactions
             .log
             .tables()
@@ -343,8 +349,8 @@ impl Round {
             || original.is_some_and(|original| self.done.contains(&original))
     }
 
-    /// Appends a copy of a half message that belongs to the same transaction, and returns its properties and its place. A message
-    /// without room for the `added` properties does without them.
+    /// Appends a copy of a half message, in the same transaction, and returns the copy's properties and position. The
+    /// `added` properties are omitted if they do not fit.
     fn copy(
         &self,
         message: &MessageView,
@@ -352,22 +358,25 @@ impl Round {
         added: &[(&str, &str)],
     ) -> Result<(PropertiesBuf, AppendResult), Refusal> {
         let transactions = &self.transactions;
-        let own = message.properties();
-        let begun_ms = half::begun_ms(message);
+        let original = message.properties();
+        let started_ms = half::started_ms(message);
         let mut added = added.to_vec();
-        let begun = begun_ms.to_string();
-        // A producer may have sent the property on, with a message that it had received.
-        if begun_ms != message.born_timestamp() || own.get(half::BEGUN_MS).is_some() {
-            added.push((half::BEGUN_MS, &begun));
+        let started_text = started_ms.to_string();
+        // Overwrite an existing value too: a producer may have forwarded the property with a message that it had
+        // consumed.
+        if started_ms != message.born_timestamp()
+            || original.get(half::STARTED_MS_PROPERTY).is_some()
+        {
+            added.push((half::STARTED_MS_PROPERTY, &started_text));
         }
-        let mut properties = with_properties(own, &added);
+        let mut properties = with_properties(original, &added);
         if !copy_fits(
             message,
             topic,
             properties.as_str().len(),
             &transactions.store,
         ) {
-            properties = with_properties(own, &[]);
+            properties = with_properties(original, &[]);
         }
         let room = match self.moves_below {
             Some(_) => transactions
@@ -394,7 +403,7 @@ impl Round {
         match self.copy(message, topic, &[]) {
             Ok(_) => {
                 self.discarded += 1;
-                half::ended(&self.transactions, message, Ending::GivenUp);
+                half::count_end(&self.transactions, message, Ending::GivenUp);
                 tracing::warn!(
                     topic = properties.get(property::REAL_TOPIC).unwrap_or_default(),
                     group = properties.get(property::PGROUP).unwrap_or_default(),
@@ -408,9 +417,10 @@ impl Round {
         }
     }
 
-    /// It cannot stay at the start of the queue until it is checked, so a copy is stored at the end.
-    fn wait(&mut self, message: &MessageView) -> Step {
-        let known = half::number(message.properties(), property::TRAN_PREPARED_QUEUE_OFFSET);
+    /// Copies a message to the end of the queue without a check, so that it does not block the messages after it.
+    fn requeue(&mut self, message: &MessageView) -> Step {
+        let known =
+            half::numeric_property(message.properties(), property::TRAN_PREPARED_QUEUE_OFFSET);
         let original = known.unwrap_or(message.queue_offset()).to_string();
         let added = [(property::TRAN_PREPARED_QUEUE_OFFSET, &*original)];
         match self.copy(message, name::TRANS_HALF_TOPIC, &added) {
@@ -427,7 +437,7 @@ impl Round {
                     .properties()
                     .get(property::PGROUP)
                     .unwrap_or_default();
-                self.unasked.add(group, stored.queue_offset.get());
+                self.unreachable.add(group, stored.queue_offset.get());
                 Step::Next
             }
             Err(error) => self.failed(error, "a half message could not be kept waiting"),
@@ -438,14 +448,16 @@ impl Round {
         let added = [(property::TRANSACTION_CHECK_TIMES, &*checks.to_string())];
         match self.copy(message, name::TRANS_HALF_TOPIC, &added) {
             Ok((properties, stored)) => {
-                self.questions.push((message.clone(), properties, stored));
+                self.pending_checks
+                    .push((message.clone(), properties, stored));
                 Step::Next
             }
             Err(error) => self.failed(error, "a half message could not be stored again"),
         }
     }
 
-    /// A round that moves messages is repeated at once, so its caller reports its failure.
+    /// Records a failure and ends the scan. A move-only round is retried at once, so its failure is reported by
+    /// `finish` and not logged here.
     fn failed(&mut self, refusal: Refusal, what: &str) -> Step {
         if !refusal.is_transient() && self.moves_below.is_none() {
             tracing::error!(error = %refusal.remark, "{what}; the next round tries again");
@@ -454,10 +466,11 @@ impl Round {
         Step::End
     }
 
-    /// An answer names the place of the copy. If a failover could still remove the copy, another half message could take that place.
+    /// Sends the pending checks once their copies are durable. A producer's answer names the copy's offset, which
+    /// another half message could get if a failover truncated the copy.
     async fn ask_producers(&mut self) {
-        let questions = std::mem::take(&mut self.questions);
-        let Some((.., last)) = questions.last() else {
+        let pending_checks = std::mem::take(&mut self.pending_checks);
+        let Some((.., last)) = pending_checks.last() else {
             return;
         };
         let durable = self
@@ -467,7 +480,7 @@ impl Round {
             self.failed(refusal, "the copies of half messages are not confirmed");
             return;
         }
-        for (message, properties, stored) in &questions {
+        for (message, properties, stored) in &pending_checks {
             self.asked += 1;
             self.transactions.producers.ask(message, properties, stored);
         }
@@ -480,13 +493,13 @@ impl Round {
         };
         let group = name::TRANS_CONSUMER_GROUP;
         let offsets = &self.transactions.offsets;
-        if self.half != half_before {
-            offsets.commit(group, name::TRANS_HALF_TOPIC, QUEUE, self.half);
+        if self.next_half != half_before {
+            offsets.commit(group, name::TRANS_HALF_TOPIC, QUEUE, self.next_half);
         }
         let first_needed = self
             .ops
             .iter()
-            .find(|(_, marked)| *marked >= Some(self.half));
+            .find(|(_, marked)| *marked >= Some(self.next_half));
         let op = first_needed.map_or(self.next_op, |(op, _)| *op);
         if op != op_before {
             offsets.commit(group, name::TRANS_OP_HALF_TOPIC, QUEUE, op);
@@ -494,7 +507,7 @@ impl Round {
         if self.asked + self.discarded > 0 {
             tracing::info!(
                 from = half_before,
-                to = self.half,
+                to = self.next_half,
                 asked = self.asked,
                 discarded = self.discarded,
                 "half messages checked"

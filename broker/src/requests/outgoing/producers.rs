@@ -85,7 +85,7 @@ impl Producers for ConnectedProducers {
             offset_msg_id: Some(&id),
             bname: Some(&self.identity.name),
         };
-        let first_index = self.asker.next_turn();
+        let first_index = self.asker.next_index();
         for n in 0..members.len().min(MAX_ATTEMPTS) {
             let Some(member) = members.get(first_index.wrapping_add(n) % members.len()) else {
                 break;
