@@ -1,5 +1,5 @@
-//! The upper bound for the proxy: a server on the same HTTP/2 library that reads each call and answers it with a fixed reply.
-//! It decodes no request and stores nothing.
+//! A minimal gRPC server that gives the proxy benchmark its upper bound. It uses the same HTTP/2 library as `mqproxy`,
+//! but answers each call with a fixed reply, decodes no request and stores nothing.
 
 use std::convert::Infallible;
 
@@ -17,28 +17,28 @@ use prost::Message;
 use tokio::net::TcpListener;
 
 use crate::options::BareGrpcOptions;
-use crate::output::tell;
-use crate::proxy::{AT_ONCE, BODY};
+use crate::output::print_line;
+use crate::proxy::{BODY, MAX_IN_FLIGHT};
 
-fn framed(message: &impl Message) -> Vec<u8> {
+fn grpc_frame(message: &impl Message) -> Vec<u8> {
     let mut frame = vec![0];
     frame.put_u32(message.encoded_len() as u32);
     message.encode_raw(&mut frame);
     frame
 }
 
-fn success() -> Vec<u8> {
+fn success_reply() -> Vec<u8> {
     let status = wire::Status {
         code: code::OK,
         message: "OK".to_owned(),
     };
-    framed(&wire::Outcome {
+    grpc_frame(&wire::Outcome {
         status: Some(status),
     })
 }
 
 /// The reply to a receive. Ids and handles are about as long as the proxy's, because the acknowledgements repeat them.
-fn messages() -> Vec<u8> {
+fn receive_reply() -> Vec<u8> {
     let system = wire::SystemProperties {
         message_id: "0".repeat(34),
         receipt_handle: Some("0".repeat(52)),
@@ -53,7 +53,11 @@ fn messages() -> Vec<u8> {
         message: Some(message),
         ..Default::default()
     };
-    [success(), framed(&response).repeat(AT_ONCE as usize)].concat()
+    [
+        success_reply(),
+        grpc_frame(&response).repeat(MAX_IN_FLIGHT as usize),
+    ]
+    .concat()
 }
 
 async fn answer(
@@ -75,8 +79,8 @@ pub(crate) async fn serve(listener: TcpListener) -> anyhow::Result<()> {
     loop {
         let (stream, _) = listener.accept().await?;
         stream.set_nodelay(true)?;
-        let success = Bytes::from(success());
-        let messages = Bytes::from(messages());
+        let success = Bytes::from(success_reply());
+        let messages = Bytes::from(receive_reply());
         let service = service_fn(move |request: Request<Incoming>| {
             let is_receive = request.uri().path().ends_with("/ReceiveMessage");
             let reply = if is_receive { &messages } else { &success };
@@ -94,7 +98,7 @@ pub(crate) async fn serve(listener: TcpListener) -> anyhow::Result<()> {
 pub fn run(options: &BareGrpcOptions) -> anyhow::Result<()> {
     tokio::runtime::Runtime::new()?.block_on(async {
         let listener = minimq_remoting::listen(options.listen)?;
-        tell(format_args!("bare-grpc serves {}", listener.local_addr()?))?;
+        print_line(format_args!("bare-grpc serves {}", listener.local_addr()?))?;
         serve(listener).await
     })
 }

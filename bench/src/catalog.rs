@@ -1,4 +1,6 @@
-//! What a catalog costs a large cluster: the start of a new set, a failover, and sends.
+//! Benchmarks a large cluster with and without a catalog, the cluster-wide metadata (such as topics) that the name
+//! servers replicate and the brokers apply. Measures the startup of a new broker set (a master and its slaves), the
+//! failover time, and the send throughput.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::process::Command as Process;
@@ -13,18 +15,19 @@ use minimq_protocol::{Command, SerializeType};
 use minimq_remoting::address::reserve;
 
 use crate::builds::send_rate;
-use crate::frames::Requests;
+use crate::frames::RequestFactory;
 use crate::options::CatalogOptions;
-use crate::output::tell;
+use crate::output::print_line;
 use crate::peer::call_once;
 use crate::ratios::{
-    ROUNDS_PER_START, in_turn, tell_estimates, tell_header, tell_line, wait_until_quiet,
+    ROUNDS_PER_START, measure_alternately, print_comparison, print_comparison_header,
+    print_median_ratios, wait_until_idle,
 };
-use crate::suite::{Folder, Server};
+use crate::suite::{Server, TempFolder};
 
 /// The cluster that gets the catalog.
 const CLUSTER: &str = "DefaultCluster";
-/// A cluster at the same name servers that has none.
+/// A second cluster on the same name servers, without a catalog.
 const PLAIN_CLUSTER: &str = "PlainCluster";
 const NAME_SERVERS: usize = 3;
 const TOPICS_PER_REQUEST: usize = 1_000;
@@ -34,16 +37,16 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 
 struct Cluster<'o> {
     options: &'o CatalogOptions,
-    sets: Vec<Set>,
+    sets: Vec<BrokerSet>,
     name_servers: Vec<Server>,
 }
 
-struct Set {
+struct BrokerSet {
     name: String,
     brokers: Vec<Server>,
 }
 
-/// A set that was added.
+/// A broker set of one broker that was added to the running cluster, and the time until it served requests.
 struct NewSet {
     name: String,
     broker: Server,
@@ -51,17 +54,17 @@ struct NewSet {
 }
 
 fn wait_for<T>(what: &str, mut attempt: impl FnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
-    let begun = Instant::now();
+    let started = Instant::now();
     loop {
         match attempt() {
-            Err(_) if begun.elapsed() < TIMEOUT => std::thread::sleep(Duration::from_millis(10)),
+            Err(_) if started.elapsed() < TIMEOUT => std::thread::sleep(Duration::from_millis(10)),
             outcome => return outcome.with_context(|| format!("waited {TIMEOUT:?} for {what}")),
         }
     }
 }
 
-fn ms_since(begun: Instant) -> f64 {
-    begun.elapsed().as_secs_f64() * 1e3
+fn ms_since(started: Instant) -> f64 {
+    started.elapsed().as_secs_f64() * 1e3
 }
 
 fn topic_name(number: u32) -> String {
@@ -77,7 +80,7 @@ fn start_name_servers(options: &CatalogOptions) -> anyhow::Result<Vec<Server>> {
     }
     let mut servers = Vec::new();
     for (id, socket) in reserved.iter().enumerate() {
-        let folder = Folder(options.folder.join(format!("n{id}")));
+        let folder = TempFolder(options.folder.join(format!("n{id}")));
         folder.create()?;
         let mut process = Process::new(options.programs.join("mqnamesrv"));
         process
@@ -95,7 +98,7 @@ fn start_name_servers(options: &CatalogOptions) -> anyhow::Result<Vec<Server>> {
 }
 
 impl<'o> Cluster<'o> {
-    /// Only the sets that will lose their master have a slave.
+    /// Starts all servers and creates the topics. Only the sets that will fail over get a slave.
     fn start(options: &'o CatalogOptions) -> anyhow::Result<Self> {
         let mut cluster = Self {
             options,
@@ -111,13 +114,13 @@ impl<'o> Cluster<'o> {
             let brokers = (0..=u8::from(elects))
                 .map(|id| cluster.start_broker(&name, id, &[&setting, SMALL_LOG]));
             let brokers = brokers.collect::<anyhow::Result<_>>()?;
-            cluster.sets.push(Set { name, brokers });
+            cluster.sets.push(BrokerSet { name, brokers });
         }
         let topics = Vec::from_iter(
             (0..options.topics).map(|number| TopicConfig::new(topic_name(number)).into()),
         );
         for set in &cluster.sets {
-            let master = cluster.settled_master(set)?;
+            let master = cluster.wait_for_master(set)?;
             for topics in topics.chunks(TOPICS_PER_REQUEST) {
                 let body = TopicsToSet {
                     topics: topics.to_vec(),
@@ -141,8 +144,8 @@ impl<'o> Cluster<'o> {
         .join(";")
     }
 
-    fn start_broker(&self, set: &str, id: u8, more: &[&str]) -> anyhow::Result<Server> {
-        let folder = Folder(self.options.folder.join(format!("{set}-{id}")));
+    fn start_broker(&self, set: &str, id: u8, extra_settings: &[&str]) -> anyhow::Result<Server> {
+        let folder = TempFolder(self.options.folder.join(format!("{set}-{id}")));
         let settings: [&str; 3] = [
             &format!("brokerName={set}"),
             &format!("brokerId={id}"),
@@ -151,11 +154,11 @@ impl<'o> Cluster<'o> {
         Server::broker(
             &self.options.programs.join("mqbroker"),
             folder,
-            &[&settings, more].concat(),
+            &[&settings, extra_settings].concat(),
         )
     }
 
-    /// The first answer that is a success.
+    /// Tries the name servers in order, and returns the first successful answer.
     fn ask_name_servers(&self, request: &Command) -> anyhow::Result<Command> {
         let mut answers = self
             .name_servers
@@ -166,7 +169,7 @@ impl<'o> Cluster<'o> {
             .with_context(|| format!("no name server has accepted request {}", request.code))
     }
 
-    /// Each set has a topic with its name.
+    /// Looks up a set's master in the route of the topic that is named after the set. Every set has such a topic.
     fn routed_master(&self, set: &str) -> anyhow::Result<SocketAddr> {
         let request = Command::request(request::GET_ROUTEINFO_BY_TOPIC).with_ext("topic", set);
         let route = TopicRouteData::from_json(&self.ask_name_servers(&request)?.body)?;
@@ -177,7 +180,8 @@ impl<'o> Cluster<'o> {
         Ok(master.context("the route has no master")?.parse()?)
     }
 
-    fn settled_master(&self, set: &Set) -> anyhow::Result<SocketAddr> {
+    /// Waits until all brokers of the set are in sync and the route has a master. Returns the master's address.
+    fn wait_for_master(&self, set: &BrokerSet) -> anyhow::Result<SocketAddr> {
         wait_for(&format!("the brokers of {}", set.name), || {
             if set.brokers.len() > 1 {
                 let answer = self
@@ -193,41 +197,41 @@ impl<'o> Cluster<'o> {
         })
     }
 
-    fn wait_until_quiet(&self) -> anyhow::Result<()> {
+    fn wait_until_idle(&self) -> anyhow::Result<()> {
         let brokers = self.sets.iter().flat_map(|set| &set.brokers);
-        wait_until_quiet(&Vec::from_iter(
+        wait_until_idle(&Vec::from_iter(
             brokers.chain(&self.name_servers).map(Server::pid),
         ))
     }
 
-    /// Kills a master. Returns the time until the route names another one, and that has stored a message.
+    /// Kills a set's master. Returns the time until the route names a new master and a send to it succeeds.
     fn failover_ms(&mut self, index: usize) -> anyhow::Result<f64> {
-        let master = self.settled_master(&self.sets[index])?;
-        let requests = Requests {
+        let master = self.wait_for_master(&self.sets[index])?;
+        let requests = RequestFactory {
             serialize: SerializeType::Json,
             queues: 1,
             size: 1,
         };
         let send = requests.send(&topic_name(0), 0, 1)?;
         call_once(master, &send)?;
-        let begun = Instant::now();
+        let started = Instant::now();
         self.sets[index]
             .brokers
             .retain(|broker| broker.addr != master);
         wait_for("a new master", || {
             call_once(self.routed_master(&self.sets[index].name)?, &send)
         })?;
-        Ok(ms_since(begun))
+        Ok(ms_since(started))
     }
 
     fn failovers_ms(&mut self, first_set: usize) -> anyhow::Result<Vec<f64>> {
-        self.wait_until_quiet()?;
+        self.wait_until_idle()?;
         let sets = (first_set..).take(self.options.failovers.into());
         sets.map(|index| self.failover_ms(index)).collect()
     }
 
     fn init_catalog(&self) -> anyhow::Result<()> {
-        let begun = Instant::now();
+        let started = Instant::now();
         let mut process = Process::new(self.options.programs.join("mqadmin"));
         process.args(["cluster", "init", "--yes", "-n", &self.name_server_list()]);
         let output = process
@@ -238,7 +242,7 @@ impl<'o> Cluster<'o> {
             "{}",
             String::from_utf8_lossy(&output.stderr)
         );
-        let took = begun.elapsed();
+        let took = started.elapsed();
         let request = Command::request(request::GET_CATALOG_STATUS)
             .with_ext("clusterName", CLUSTER)
             .with_body(StatusQuery::default().to_wire());
@@ -248,7 +252,7 @@ impl<'o> Cluster<'o> {
             status.entries >= self.options.topics.into(),
             "the catalog lacks topics"
         );
-        tell(format_args!(
+        print_line(format_args!(
             "`cluster init` takes {took:.1?} for {} sets, and makes {} entries with {} KiB\n",
             self.sets.len(),
             status.entries,
@@ -257,9 +261,9 @@ impl<'o> Cluster<'o> {
     }
 
     fn add_set(&self, name: &str, cluster: &str) -> anyhow::Result<NewSet> {
-        let begun = Instant::now();
+        let started = Instant::now();
         let broker = self.start_broker(name, 0, &[&format!("brokerClusterName={cluster}")])?;
-        let wanted = if cluster == CLUSTER {
+        let expected = if cluster == CLUSTER {
             CatalogMembership::Member
         } else {
             CatalogMembership::NoCatalog
@@ -271,15 +275,16 @@ impl<'o> Cluster<'o> {
             )?;
             let report = MembershipReport::from_json(&answer.body)?;
             ensure!(
-                report.serves && report.standing == wanted,
+                report.serves && report.standing == expected,
                 "its standing is {}",
                 report.standing
             );
             Ok(())
         })?;
-        let ready_ms = ms_since(begun);
-        // The other sets now ask the new one for the readers of their topics, on the same cores.
-        self.wait_until_quiet()?;
+        let ready_ms = ms_since(started);
+        // The other sets now query the new set for the consumers of their topics, which would take CPU time from the
+        // next measurement.
+        self.wait_until_idle()?;
         Ok(NewSet {
             name: name.to_owned(),
             broker,
@@ -304,8 +309,8 @@ pub fn run(options: &CatalogOptions) -> anyhow::Result<()> {
             |cluster_name| cluster.add_set(&format!("new-{round}-{cluster_name}"), cluster_name);
         let sets = [add(CLUSTER)?, add(PLAIN_CLUSTER)?];
         ready_ms.push(sets.each_ref().map(|set| set.ready_ms));
-        sends.extend(in_turn(ROUNDS_PER_START, |which| {
-            let NewSet { name, broker, .. } = &sets[which];
+        sends.extend(measure_alternately(ROUNDS_PER_START, |side| {
+            let NewSet { name, broker, .. } = &sets[side];
             send_rate(
                 broker,
                 &format!("Bench-{name}"),
@@ -313,10 +318,10 @@ pub fn run(options: &CatalogOptions) -> anyhow::Result<()> {
             )
         })?);
     }
-    tell_header()?;
-    tell_line(("a new set is ready, ms", "no catalog", ready_ms))?;
+    print_comparison_header()?;
+    print_comparison(("a new set is ready, ms", "no catalog", ready_ms))?;
     let failovers = after.into_iter().zip(before).map(Into::into).collect();
-    tell_line(("failover, ms", "no catalog", failovers))?;
-    tell(format_args!(""))?;
-    tell_estimates("a set without a catalog", [("send 1 KiB, 8×32", sends)])
+    print_comparison(("failover, ms", "no catalog", failovers))?;
+    print_line(format_args!(""))?;
+    print_median_ratios("a set without a catalog", [("send 1 KiB, 8×32", sends)])
 }

@@ -11,67 +11,67 @@ use minimq_protocol::code::response;
 use minimq_protocol::header::PullMessageResponse;
 use rustix::fs::{Advice, fadvise};
 
-use crate::frames::{FIRST_OPAQUE, Requests, count_records};
+use crate::frames::{FIRST_OPAQUE, RequestFactory, count_records};
 use crate::measure::Report;
-use crate::options::{ColdOptions, Common, SendOptions};
+use crate::options::{ColdOptions, CommonOptions, SendOptions};
 use crate::peer::{Peer, Poller};
 use crate::pull::head_and_body;
 use crate::send;
 
-/// The result.
+/// The result of the `cold` benchmark.
 #[derive(Debug)]
-pub struct Cold {
-    /// The sends.
+pub struct ColdResult {
+    /// Throughput and latency of the sends.
     pub report: Report,
-    /// Old messages read meanwhile.
-    pub read: u64,
+    /// Number of old messages that the consumer read during the run.
+    pub messages_read: u64,
 }
 
 /// The consumer of old messages: one connection, each queue is pulled to its end and then from the start again.
 #[derive(Debug)]
 struct Reader<'l> {
-    load: &'l ColdOptions,
-    requests: Requests,
+    options: &'l ColdOptions,
+    requests: RequestFactory,
     topic: String,
     peer: Peer,
-    read: u64,
+    messages_read: u64,
     /// Queues whose end was reached since pages were last dropped from the cache.
-    ended: u16,
+    finished_queues: u16,
 }
 
 impl<'l> Reader<'l> {
-    fn connect(load: &'l ColdOptions, topic: String) -> anyhow::Result<Self> {
-        let common = &load.common;
+    fn connect(options: &'l ColdOptions, topic: String) -> anyhow::Result<Self> {
+        let common = &options.common;
         Ok(Self {
-            load,
-            requests: Requests {
+            options,
+            requests: RequestFactory {
                 serialize: common.headers.into(),
                 queues: common.queues,
                 size: common.size,
             },
             topic,
             peer: Peer::connect(common.addr)?,
-            read: 0,
-            ended: 0,
+            messages_read: 0,
+            finished_queues: 0,
         })
     }
 
-    fn begin(&mut self) -> anyhow::Result<()> {
-        for id in 0..i32::from(self.load.common.queues) {
-            let (place, out) = ((id, 0), &mut self.peer.output);
-            put_pull(&self.requests, &self.topic, place, self.load.max, out);
+    fn send_first_pulls(&mut self) -> anyhow::Result<()> {
+        for id in 0..i32::from(self.options.common.queues) {
+            let (position, out) = ((id, 0), &mut self.peer.output);
+            enqueue_pull(&self.requests, &self.topic, position, self.options.max, out);
         }
         self.peer.flush()
     }
 
-    fn go_on(&mut self) -> anyhow::Result<()> {
+    fn handle_answers(&mut self) -> anyhow::Result<()> {
         let Self {
-            load,
+            options,
             requests,
             topic,
             peer,
-            read,
-            ended,
+            messages_read,
+            finished_queues,
         } = self;
         let open = peer.read_frames(|frame, out| {
             let (answer, body) = head_and_body(frame)?;
@@ -79,11 +79,11 @@ impl<'l> Reader<'l> {
             let header = answer.header::<PullMessageResponse>();
             let offset = match answer.code {
                 response::SUCCESS => {
-                    *read += count_records(body);
+                    *messages_read += count_records(body);
                     header?.next_begin_offset
                 }
                 response::PULL_NOT_FOUND => {
-                    *ended += 1;
+                    *finished_queues += 1;
                     0
                 }
                 response::PULL_RETRY_IMMEDIATELY | response::PULL_OFFSET_MOVED => {
@@ -91,24 +91,24 @@ impl<'l> Reader<'l> {
                 }
                 code => bail!("a pull was answered {code}: {}", answer.remark()),
             };
-            put_pull(requests, topic, (id, offset), load.max, out);
+            enqueue_pull(requests, topic, (id, offset), options.max, out);
             Ok(())
         })?;
         if !open {
             bail!("the server closed a connection");
         }
-        if self.ended >= self.load.common.queues {
-            self.ended = 0;
-            if let Some(store) = &self.load.store {
-                drop_pages(store, &self.topic)?;
+        if self.finished_queues >= self.options.common.queues {
+            self.finished_queues = 0;
+            if let Some(store) = &self.options.store {
+                evict_from_page_cache(store, &self.topic)?;
             }
         }
         self.peer.flush()
     }
 }
 
-fn put_pull(
-    requests: &Requests,
+fn enqueue_pull(
+    requests: &RequestFactory,
     topic: &str,
     (id, offset): (i32, i64),
     max: u16,
@@ -120,56 +120,56 @@ fn put_pull(
 }
 
 /// Removes a store's log and the files of a topic's queues from the page cache, so that reading them accesses the disk.
-fn drop_pages(store: &Path, topic: &str) -> anyhow::Result<()> {
+fn evict_from_page_cache(store: &Path, topic: &str) -> anyhow::Result<()> {
     for_each_file(store, topic, &|file| {
         Ok(fadvise(file, 0, None, Advice::DontNeed)?)
     })
 }
 
-/// Opens each file of the log and of a topic's queues.
+/// Calls `action` for each file of the commit log and of the topic's consume queues.
 fn for_each_file(
     store: &Path,
     topic: &str,
-    act: &dyn Fn(&File) -> std::io::Result<()>,
+    action: &dyn Fn(&File) -> std::io::Result<()>,
 ) -> anyhow::Result<()> {
-    for_each_file_under(&store.join("commitlog"), act)?;
-    for_each_file_under(&store.join("consumequeue").join(topic), act)
+    for_each_file_under(&store.join("commitlog"), action)?;
+    for_each_file_under(&store.join("consumequeue").join(topic), action)
 }
 
 fn for_each_file_under(
     path: &Path,
-    act: &dyn Fn(&File) -> std::io::Result<()>,
+    action: &dyn Fn(&File) -> std::io::Result<()>,
 ) -> anyhow::Result<()> {
     let describe = || path.display().to_string();
     if path.is_dir() {
         for entry in std::fs::read_dir(path).with_context(describe)? {
-            for_each_file_under(&entry.with_context(describe)?.path(), act)?;
+            for_each_file_under(&entry.with_context(describe)?.path(), action)?;
         }
         return Ok(());
     }
     File::open(path)
-        .and_then(|file| act(&file))
+        .and_then(|file| action(&file))
         .with_context(describe)
 }
 
 /// Runs the load: fills queues, then sends.
-pub fn run(load: &ColdOptions) -> anyhow::Result<Cold> {
-    let common = &load.common;
+pub fn run(options: &ColdOptions) -> anyhow::Result<ColdResult> {
+    let common = &options.common;
     let topic = format!("{}Cold", common.topic);
-    if load.prefill > 0 {
-        send::fill(&sending(common, &topic, None), load.prefill)?;
+    if options.prefill > 0 {
+        send::fill(&send_options(common, &topic, None), options.prefill)?;
     }
-    if let Some(store) = &load.store {
-        // Only what is on the disk can be dropped.
+    if let Some(store) = &options.store {
+        // Dirty pages cannot be evicted, so fsync first.
         for_each_file(store, &topic, &|file| file.sync_data())?;
-        drop_pages(store, &topic)?;
+        evict_from_page_cache(store, &topic)?;
     }
 
-    // Uses its own thread, so that the reader's time does not count for the senders.
+    // The reader has its own thread, so that its work does not add to the send latencies.
     let stop = AtomicBool::new(false);
     let (report, read) = std::thread::scope(|scope| {
-        let reader = (!load.alone).then(|| scope.spawn(|| read_until(load, topic, &stop)));
-        let report = send::run(&sending(common, &common.topic, Some(load.rate)));
+        let reader = (!options.alone).then(|| scope.spawn(|| read_until(options, topic, &stop)));
+        let report = send::run(&send_options(common, &common.topic, Some(options.rate)));
         stop.store(true, Ordering::Relaxed);
         let read = match reader.map(std::thread::ScopedJoinHandle::join) {
             None => Ok(0),
@@ -178,32 +178,35 @@ pub fn run(load: &ColdOptions) -> anyhow::Result<Cold> {
         };
         (report, read)
     });
-    let (mut report, read) = (report?, read?);
-    if !load.alone {
-        if read == 0 {
+    let (mut report, messages_read) = (report?, read?);
+    if !options.alone {
+        if messages_read == 0 {
             bail!("the consumer got no message");
         }
-        report.what = "send at a fixed rate, beside a consumer of old messages";
+        report.workload = "send at a fixed rate, beside a consumer of old messages";
     }
-    Ok(Cold { report, read })
+    Ok(ColdResult {
+        report,
+        messages_read,
+    })
 }
 
-/// Reads old messages until it is stopped. Returns how many.
-fn read_until(load: &ColdOptions, topic: String, stop: &AtomicBool) -> anyhow::Result<u64> {
-    let mut reader = Reader::connect(load, topic)?;
+/// Reads old messages until `stop` is set. Returns how many were read.
+fn read_until(options: &ColdOptions, topic: String, stop: &AtomicBool) -> anyhow::Result<u64> {
+    let mut reader = Reader::connect(options, topic)?;
     let mut poller = Poller::new()?;
     poller.add_peer(&reader.peer, 0)?;
-    reader.begin()?;
+    reader.send_first_pulls()?;
     while !stop.load(Ordering::Relaxed) {
         if poller.wait(Duration::from_millis(100))?.next().is_some() {
-            reader.go_on()?;
+            reader.handle_answers()?;
         }
     }
-    Ok(reader.read)
+    Ok(reader.messages_read)
 }
 
-fn sending(common: &Common, topic: &str, rate: Option<u32>) -> SendOptions {
-    let mut load = SendOptions::plain(common, 256);
-    (load.common.topic, load.rate) = (topic.to_owned(), rate);
-    load
+fn send_options(common: &CommonOptions, topic: &str, rate: Option<u32>) -> SendOptions {
+    let mut options = SendOptions::plain(common, 256);
+    (options.common.topic, options.rate) = (topic.to_owned(), rate);
+    options
 }

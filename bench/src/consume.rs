@@ -1,4 +1,5 @@
-//! Consumes a topic from its beginning as a service does: with the client crate and its default settings.
+//! Benchmarks consuming a topic from its beginning the way an application does: with the client crate and its default
+//! settings.
 
 use std::time::{Duration, SystemTime};
 
@@ -9,26 +10,32 @@ use crate::measure::{Meter, Report};
 use crate::options::ConsumeOptions;
 
 /// The run ends with an error if no message arrives for this time.
-const SILENCE: Duration = Duration::from_secs(30);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Runs the load, in a new group. The time counts from the first message on.
-pub fn run(load: &ConsumeOptions) -> anyhow::Result<Report> {
+/// Consumes all stored messages in a new consumer group. Timing starts when the first message arrives.
+pub fn run(options: &ConsumeOptions) -> anyhow::Result<Report> {
     let mut runtime = tokio::runtime::Builder::new_current_thread();
     runtime.enable_all().build()?.block_on(async {
-        let client = Client::connect(load.namesrv.clone()).await?;
-        let queues = client.admin().topic_stats(&load.topic).await?.offset_table;
-        let stored = queues.values().map(|one| one.max_offset - one.min_offset);
+        let client = Client::connect(options.namesrv.clone()).await?;
+        let queues = client
+            .admin()
+            .topic_stats(&options.topic)
+            .await?
+            .offset_table;
+        let stored = queues
+            .values()
+            .map(|queue| queue.max_offset - queue.min_offset);
         let stored = stored.sum::<i64>().unsigned_abs();
         let group = format!("Bench{}", SystemTime::UNIX_EPOCH.elapsed()?.as_micros());
         let consumer = client
             .pull_consumer(group)
-            .subscribe(&load.topic, Filter::all())
+            .subscribe(&options.topic, Filter::all())
             .start_from(StartFrom::Beginning)
             .start()
             .await?;
-        let mut meter = Meter::new(load.pid)?;
+        let mut meter = Meter::new(options.pid)?;
         while meter.messages < stored {
-            let (before, got) = (meter.messages, consumer.poll(SILENCE).await?.len());
+            let (before, got) = (meter.messages, consumer.poll(IDLE_TIMEOUT).await?.len());
             ensure!(
                 got > 0,
                 "only {before} of {stored} messages have arrived; refused pulls: {:?}",

@@ -1,26 +1,27 @@
-//! What `dedup.window` costs the topic that has it, and the other topics of the broker.
+//! Benchmarks broker-side deduplication, which the topic attribute `dedup.window` enables: its cost for sends to that
+//! topic, and for sends to the broker's other topics.
 
 use std::net::SocketAddr;
 use std::path::Path;
 
 use crate::measure::Report;
 use crate::options::DedupOptions;
-use crate::output::tell;
-use crate::suite::{Folder, Server, cells, run_line, spread};
+use crate::output::print_line;
+use crate::suite::{Server, TempFolder, median_and_range, report_cells, run_command_line};
 use crate::topic::create_topic;
 
-/// The topic with a window.
-pub(crate) const ONCE: &str = "BenchOnce";
+/// The topic with a deduplication window.
+pub(crate) const DEDUP_TOPIC: &str = "BenchOnce";
 
-/// Its name, whether the broker has a topic with a window, and the topic that is sent to.
+/// The rows of the result table: the label, whether the broker has a topic with a window, and the topic to send to.
 const ROWS: [(&str, bool, &str); 3] = [
     ("no topic has a window", false, "Bench"),
     ("another topic has a window", true, "Bench"),
-    ("the topic has a window", true, ONCE),
+    ("the topic has a window", true, DEDUP_TOPIC),
 ];
 
 pub(crate) fn create_topic_with_window(broker: SocketAddr) -> anyhow::Result<()> {
-    create_topic(broker, ONCE, 1, "+dedup.window=120")
+    create_topic(broker, DEDUP_TOPIC, 1, "+dedup.window=120")
 }
 
 fn measure(
@@ -29,7 +30,7 @@ fn measure(
     has_window: bool,
     topic: &str,
 ) -> anyhow::Result<Report> {
-    let broker = Server::broker(program, Folder(options.folder.join("broker")), &[])?;
+    let broker = Server::broker(program, TempFolder(options.folder.join("broker")), &[])?;
     if has_window {
         create_topic_with_window(broker.addr)?;
     }
@@ -39,14 +40,14 @@ fn measure(
         broker.pid(),
         options.seconds.as_secs_f64()
     );
-    Ok(run_line(&line, None)?.0)
+    Ok(run_command_line(&line, None)?.0)
 }
 
 /// Measures the rows in turn, each on a new broker, and prints a table.
 pub fn run(options: &DedupOptions) -> anyhow::Result<()> {
     let mut reports = ROWS.map(|_| Vec::new());
     for round in 0..usize::from(options.rounds) {
-        for row in (0..ROWS.len()).map(|turn| (round + turn) % ROWS.len()) {
+        for row in (0..ROWS.len()).map(|step| (round + step) % ROWS.len()) {
             let (_, has_window, topic) = ROWS[row];
             let baseline = options.baseline.as_ref().filter(|_| !has_window);
             reports[row].push(measure(
@@ -57,18 +58,18 @@ pub fn run(options: &DedupOptions) -> anyhow::Result<()> {
             )?);
         }
     }
-    tell(format_args!(
+    print_line(format_args!(
         "| send 1 KiB, 8×32 | % of the first | 1000 messages/s | CPU s a million | p50 µs | p99 µs | p99.9 µs |\n|---|---|---|---|---|---|---|"
     ))?;
-    for ((name, ..), own) in ROWS.iter().zip(&reports) {
-        let shares = own
+    for ((name, ..), row_reports) in ROWS.iter().zip(&reports) {
+        let percentages = row_reports
             .iter()
             .zip(&reports[0])
-            .map(|(own, first)| own.rate() / first.rate() * 100.0);
-        tell(format_args!(
+            .map(|(report, first)| report.rate() / first.rate() * 100.0);
+        print_line(format_args!(
             "| {name} | {} | {} |",
-            spread(shares.collect(), 1),
-            cells(own)
+            median_and_range(percentages.collect(), 1),
+            report_cells(row_reports)
         ))?;
     }
     Ok(())

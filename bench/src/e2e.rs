@@ -1,5 +1,5 @@
-//! Measures the time from a producer to a waiting consumer. Messages are sent at a fixed rate and contain the time at
-//! which they should have been sent. Each queue has a pull that the broker holds until there are messages.
+//! Measures the end-to-end latency from a producer to a waiting consumer. Messages are sent at a fixed rate, and each
+//! body contains its scheduled send time. The consumer keeps one long poll open on each queue.
 
 use std::time::{Duration, Instant};
 
@@ -10,30 +10,29 @@ use minimq_protocol::frame;
 use minimq_protocol::header::PullMessageResponse;
 use minimq_protocol::message::split_records;
 
-use crate::frames::{FIRST_OPAQUE, Requests};
+use crate::frames::{FIRST_OPAQUE, RequestFactory};
 use crate::measure::{Meter, Report};
-use crate::options::{Common, E2eOptions, SendOptions};
+use crate::options::{CommonOptions, E2eOptions, SendOptions};
 use crate::peer::{Peer, Poller};
 use crate::send::{Phases, Schedule, Senders};
 
-/// Longest time a pull is held.
+/// Timeout of a long poll.
 const SUSPEND_MS: i64 = 15_000;
-/// Messages of a pull at most.
-const MAX: u16 = 32;
-/// Bytes of a body that carry the time.
-const STAMP: usize = 8;
+const MAX_MESSAGES_PER_PULL: u16 = 32;
+/// Length of the timestamp at the start of each body.
+const TIMESTAMP_LEN: usize = 8;
 
-/// Runs the load.
-pub fn run(load: &E2eOptions) -> anyhow::Result<Report> {
-    let common = &load.common;
-    if common.size < STAMP {
+/// Runs the benchmark, and reports the end-to-end latencies.
+pub fn run(options: &E2eOptions) -> anyhow::Result<Report> {
+    let common = &options.common;
+    if common.size < TIMESTAMP_LEN {
         bail!(
-            "--size is {}, at least {STAMP} bytes carry the time",
+            "--size is {}, at least {TIMESTAMP_LEN} bytes carry the time",
             common.size
         );
     }
     let mut senders = Senders::connect(&SendOptions::plain(common, 1024))?;
-    let requests = Requests {
+    let requests = RequestFactory {
         serialize: common.headers.into(),
         queues: common.queues,
         size: common.size,
@@ -44,30 +43,32 @@ pub fn run(load: &E2eOptions) -> anyhow::Result<Report> {
         let mut peer = Peer::connect(common.addr)?;
         poller.add_peer(&peer, consumers.len())?;
         // Starts after the existing messages: the answer to an offset beyond the end contains the end.
-        put_pull(&requests, common, id, i64::MAX / 2, &mut peer.output);
+        enqueue_pull(&requests, common, id, i64::MAX / 2, &mut peer.output);
         peer.flush()?;
         consumers.push(peer);
     }
-    senders.watch(&poller, consumers.len())?;
+    senders.register(&poller, consumers.len())?;
 
     let origin = Instant::now();
     let delay = Duration::from_millis(common.delay_ms.unwrap_or(0).into());
     let mut sent = Meter::new(None)?;
     let mut meter = Meter::new(common.pid)?;
-    let mut schedule = Schedule::new(load.rate);
+    let mut schedule = Schedule::new(options.rate);
     let mut phases = Phases::new(common);
     let mut connection = 0;
     let mut ready = Vec::new();
     loop {
         let now = Instant::now();
-        if !phases.goes_on(now, &mut meter)? {
+        if !phases.should_continue(now, &mut meter)? {
             break;
         }
-        while let Some(meant) = schedule.due(now) {
+        while let Some(scheduled_at) = schedule.pop_due(now) {
             connection = (connection + 1) % senders.len();
-            let stamp = (meant + delay).saturating_duration_since(origin).as_nanos() as u64;
-            if !senders.put(connection, meant, Some(stamp)) {
-                schedule.put_back(meant);
+            let stamp = (scheduled_at + delay)
+                .saturating_duration_since(origin)
+                .as_nanos() as u64;
+            if !senders.try_enqueue(connection, scheduled_at, Some(stamp)) {
+                schedule.put_back(scheduled_at);
                 break;
             }
             senders.flush(connection)?;
@@ -76,7 +77,7 @@ pub fn run(load: &E2eOptions) -> anyhow::Result<Report> {
         ready.extend(
             poller.wait(
                 schedule
-                    .left(Instant::now())
+                    .sleep_time(Instant::now())
                     .min(Duration::from_millis(100)),
             )?,
         );
@@ -88,8 +89,8 @@ pub fn run(load: &E2eOptions) -> anyhow::Result<Report> {
                 continue;
             };
             let open = peer.read_frames(|frame, out| {
-                let id = receive(frame, origin, &mut meter)?;
-                put_pull(&requests, common, id.0, id.1, out);
+                let next_position = receive(frame, origin, &mut meter)?;
+                enqueue_pull(&requests, common, next_position.0, next_position.1, out);
                 Ok(())
             })?;
             if !open {
@@ -115,8 +116,8 @@ fn receive(frame: &[u8], origin: Instant, meter: &mut Meter) -> anyhow::Result<(
                     .body()
                     .first_chunk()
                     .context("a body without a time")?;
-                let meant = Duration::from_nanos(u64::from_be_bytes(*stamp));
-                meter.took(now.saturating_sub(meant));
+                let scheduled_at = Duration::from_nanos(u64::from_be_bytes(*stamp));
+                meter.record_latency(now.saturating_sub(scheduled_at));
                 meter.messages += 1;
             }
         }
@@ -132,8 +133,20 @@ fn receive(frame: &[u8], origin: Instant, meter: &mut Meter) -> anyhow::Result<(
     ))
 }
 
-fn put_pull(requests: &Requests, common: &Common, id: i32, offset: i64, out: &mut Vec<u8>) {
-    let mut command = requests.pull(&common.topic, id, offset, MAX, Some(SUSPEND_MS));
+fn enqueue_pull(
+    requests: &RequestFactory,
+    common: &CommonOptions,
+    id: i32,
+    offset: i64,
+    out: &mut Vec<u8>,
+) {
+    let mut command = requests.pull(
+        &common.topic,
+        id,
+        offset,
+        MAX_MESSAGES_PER_PULL,
+        Some(SUSPEND_MS),
+    );
     command.opaque = FIRST_OPAQUE + id;
     out.extend_from_slice(&command.to_frame());
 }

@@ -1,6 +1,6 @@
-//! The reference server, append-echo: one thread with epoll. It accepts the same frames as a broker, appends their
-//! bodies to a file with `write(2)`, and answers each with a small fixed frame. It neither checks nor indexes messages,
-//! and cannot return them.
+//! Append-echo, the minimal reference server with which the benchmarks compare a broker. One epoll thread accepts the
+//! same frames as a broker, appends their bodies to a file, and answers each with a fixed frame. It neither checks nor
+//! indexes messages, and cannot return them.
 
 use std::fs::File;
 use std::io::{IoSlice, Write};
@@ -12,20 +12,20 @@ use anyhow::Context;
 use minimq_protocol::SerializeType;
 use minimq_protocol::code::request;
 
-use crate::frames::{self, Glance, Template, glance};
+use crate::frames::{self, FrameSummary, Template, parse_summary};
 use crate::options::EchoOptions;
 use crate::peer::{Peer, Poller};
 
-/// Number of the listener among the sockets watched; connections have their place plus one.
+/// Poller token of the listener. A connection's token is its index in `peers` plus one.
 const LISTENER: usize = 0;
 
-/// The yardstick, bound.
+/// The reference server, with its socket bound and its file open.
 #[derive(Debug)]
 pub struct AppendEcho {
     listener: TcpListener,
     file: File,
     fdatasync: bool,
-    /// What sends and pulls are answered with, in both encodings.
+    /// The fixed answers to a send and to a pull, with JSON headers. `binary` has them with binary headers.
     json: [Template; 2],
     binary: [Template; 2],
 }
@@ -54,14 +54,14 @@ impl AppendEcho {
         })
     }
 
-    /// Where it listens.
+    /// The address on which the server listens.
     pub fn address(&self) -> SocketAddr {
         self.listener
             .local_addr()
             .unwrap_or_else(|_| SocketAddr::from(([0, 0, 0, 0], 0)))
     }
 
-    fn answer(&self, request: &Glance<'_>, out: &mut Vec<u8>) {
+    fn answer(&self, request: &FrameSummary<'_>, out: &mut Vec<u8>) {
         let [send, pull] = match request.serialize {
             SerializeType::Json => &self.json,
             SerializeType::Rocketmq => &self.binary,
@@ -71,7 +71,7 @@ impl AppendEcho {
         } else {
             send
         };
-        template.put_with(request.opaque, out);
+        template.put_with_opaque(request.opaque, out);
     }
 
     /// Serves until `stop`.
@@ -84,8 +84,8 @@ impl AppendEcho {
             ready.clear();
             ready.extend(poller.wait(Duration::from_millis(100))?);
             let mut appended = false;
-            for number in &ready {
-                if *number == LISTENER {
+            for token in &ready {
+                if *token == LISTENER {
                     while let Ok((stream, _)) = self.listener.accept() {
                         let peer = Peer::new(stream)?;
                         peers.push(Some(peer));
@@ -95,26 +95,26 @@ impl AppendEcho {
                     }
                     continue;
                 }
-                let Some(place) = peers.get_mut(number - 1) else {
+                let Some(slot) = peers.get_mut(token - 1) else {
                     continue;
                 };
-                if let Some(peer) = place {
-                    // A connection that fails is a connection that has ended.
+                if let Some(peer) = slot {
+                    // Treat an error like a closed connection.
                     match self.serve(peer) {
                         Ok(Some(bytes)) => appended |= bytes > 0,
-                        Ok(None) | Err(_) => *place = None,
+                        Ok(None) | Err(_) => *slot = None,
                     }
                 }
             }
             if appended && self.fdatasync {
                 self.file.sync_data()?;
             }
-            for number in ready.iter().filter(|number| **number != LISTENER) {
-                if let Some(place) = peers.get_mut(number - 1)
-                    && let Some(peer) = place
+            for token in ready.iter().filter(|token| **token != LISTENER) {
+                if let Some(slot) = peers.get_mut(token - 1)
+                    && let Some(peer) = slot
                     && peer.flush().is_err()
                 {
-                    *place = None;
+                    *slot = None;
                 }
             }
         }
@@ -129,7 +129,7 @@ impl AppendEcho {
             // Bodies of one read go in one write.
             let mut bodies = Vec::new();
             for frame in frames {
-                let request = glance(frame)?;
+                let request = parse_summary(frame)?;
                 if !request.body.is_empty() {
                     bodies.push(IoSlice::new(request.body));
                     appended += request.body.len();
@@ -143,11 +143,11 @@ impl AppendEcho {
 }
 
 fn append(mut file: &File, mut bodies: &mut [IoSlice<'_>]) -> anyhow::Result<()> {
-    /// Most slices of one `writev`.
-    const SLICES: usize = 1024;
+    /// Maximum number of slices in one `writev`.
+    const MAX_SLICES: usize = 1024;
     while !bodies.is_empty() {
-        let few = bodies.len().min(SLICES);
-        let written = file.write_vectored(bodies.get(..few).unwrap_or_default())?;
+        let slice_count = bodies.len().min(MAX_SLICES);
+        let written = file.write_vectored(bodies.get(..slice_count).unwrap_or_default())?;
         IoSlice::advance_slices(&mut bodies, written);
     }
     Ok(())

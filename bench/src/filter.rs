@@ -1,7 +1,9 @@
-//! Measures the filter server with a broker, both started here: messages filtered per second when one in ten matches
-//! and when all do, uploaded, deployed and as an expression, with the processor time of each process;
-//! the expression on bodies of up to 4 MiB; the time of a switch; the time from an upload to the first match; many filters
-//! at the same time; and how much an endless loop in one group's filter affects another group.
+//! Benchmarks server-side message filters, on a broker and a filter server that it starts. A filter is a WebAssembly
+//! module that a consumer *uploads* to the filter server, a module that an operator *deploys* through the broker, or
+//! an *expression* over the JSON body.
+//!
+//! Measures throughput and CPU time, expressions on bodies of up to 4 MiB, the time from an upload or a version switch
+//! to the first match, the memory of many filters, and how an endless loop in one group's filter affects another group.
 
 use std::fmt::Write as _;
 use std::net::SocketAddr;
@@ -23,44 +25,47 @@ use minimq_protocol::header::{
 use minimq_protocol::sys_flag::pull as pull_flag;
 use minimq_protocol::{Command, SerializeType};
 
-use crate::frames::{Requests, count_records};
+use crate::frames::{RequestFactory, count_records};
 use crate::measure::{Memory, cpu_seconds};
 use crate::options::FilterOptions;
-use crate::output::tell;
-use crate::peer::{Caller, Peer, Poller, call_once};
-use crate::suite::{Folder, Server};
+use crate::output::print_line;
+use crate::peer::{BlockingClient, Peer, Poller, call_once};
+use crate::suite::{Server, TempFolder};
 
-/// Most messages of a batch that fills the queues.
-const BATCH: usize = 64;
+/// Maximum number of messages in a batch when the queues are filled.
+const MAX_BATCH_MESSAGES: usize = 64;
 /// The broker's limit of 4 MiB, less room for the properties, which count in a batch.
 const MAX_BODY: usize = (4 << 20) - 1024;
-/// Messages of a pull.
-const PULL: i32 = 32;
-/// Pairs of runs for a ratio.
-const PAIRS: i32 = 7;
-/// Groups that loop without end.
-const HOSTILE: usize = 4;
+const MESSAGES_PER_PULL: i32 = 32;
+/// Number of times that each comparison is repeated.
+const ROUNDS: i32 = 7;
+/// Number of consumer groups whose filter loops forever.
+const LOOPING_GROUPS: usize = 4;
 
 /// Broker and filter server.
 struct Servers {
     broker: Server,
-    filters: Server,
+    filter_server: Server,
 }
 
 impl Servers {
     fn start(options: &FilterOptions) -> anyhow::Result<Self> {
-        let folder = Folder(options.folder.join("filter"));
+        let folder = TempFolder(options.folder.join("filter"));
         let broker = Server::broker(&options.broker, folder, &[])?;
         let mut command = Process::new(&options.filter_server);
         let addr = broker.addr.to_string();
         command.args(["--broker", &addr, "--listen", "127.0.0.1:0"]);
-        let filters = Server::start(command, Folder(options.folder.join("none")))?;
-        Ok(Self { broker, filters })
+        let filter_server = Server::start(command, TempFolder(options.folder.join("none")))?;
+        Ok(Self {
+            broker,
+            filter_server,
+        })
     }
 }
 
-/// Keeps a message if both properties are there and `SequenceId` can be divided by `by`.
-fn two_properties(by: u32) -> String {
+/// Returns a filter in WebAssembly text that keeps a message if its `SequenceId` is a multiple of `divisor` and its
+/// `price` is not negative.
+fn property_filter(divisor: u32) -> String {
     format!(
         r#"(module
           (import "minimq" "property_i64" (func $i64 (param i32 i32 i32) (result i32)))
@@ -72,13 +77,13 @@ fn two_properties(by: u32) -> String {
             (if (call $i64 (i32.const 0) (i32.const 10) (i32.const 32)) (then (return (i32.const 0))))
             (if (call $f64 (i32.const 10) (i32.const 5) (i32.const 40)) (then (return (i32.const 0))))
             (i32.and
-              (i64.eqz (i64.rem_s (i64.load (i32.const 32)) (i64.const {by})))
+              (i64.eqz (i64.rem_s (i64.load (i32.const 32)) (i64.const {divisor})))
               (f64.ge (f64.load (i32.const 40)) (f64.const 0)))))"#
     )
 }
 
-/// A module of about 20 KB in its binary form, another one for each number; keeps everything.
-fn of_20_kb(number: usize) -> anyhow::Result<Vec<u8>> {
+/// Builds a filter module of about 20 KB that keeps every message. Each `number` gives a different module.
+fn module_of_20_kb(number: usize) -> anyhow::Result<Vec<u8>> {
     let mut functions = String::new();
     for n in 0..60 {
         write!(functions, "(func (param i32) (result i32) local.get 0")?;
@@ -95,8 +100,8 @@ fn of_20_kb(number: usize) -> anyhow::Result<Vec<u8>> {
     Ok(wat::parse_str(text)?)
 }
 
-impl Caller {
-    fn must(&mut self, command: &Command) -> anyhow::Result<()> {
+impl BlockingClient {
+    fn call_checked(&mut self, command: &Command) -> anyhow::Result<()> {
         let answer = self.call(command)?;
         if answer.code != response::SUCCESS {
             bail!("the filter was refused: {}", answer.remark());
@@ -106,14 +111,14 @@ impl Caller {
 
     fn deploy(&mut self, name: &str, version: i32, module: Vec<u8>) -> anyhow::Result<()> {
         let header = FilterVersionRequest { name, version };
-        self.must(&Command::request_with(request::DEPLOY_FILTER, &header).with_body(module))
+        self.call_checked(&Command::request_with(request::DEPLOY_FILTER, &header).with_body(module))
     }
 
-    /// Attaches a filter to the group with its name.
+    /// Attaches the filter `name` to the consumer group of the same name.
     fn attach(&mut self, name: &str, version: i32, topic: &str) -> anyhow::Result<()> {
         let mut attachment = FilterAttachment::new(name, name, topic);
         attachment.version = version;
-        self.must(&Command::request(request::ATTACH_FILTER).with_body(attachment.to_wire()))
+        self.call_checked(&Command::request(request::ATTACH_FILTER).with_body(attachment.to_wire()))
     }
 
     fn upload(&mut self, group: &str, topic: &str, module: &[u8]) -> anyhow::Result<()> {
@@ -125,11 +130,11 @@ impl Caller {
         };
         let command = Command::request_with(request::REGISTER_MESSAGE_FILTER_CLASS, &header)
             .with_body(module.to_vec());
-        self.must(&command)
+        self.call_checked(&command)
     }
 }
 
-fn pull(group: &str, topic: &str, queue: i32, offset: i64, max: i32) -> Command {
+fn pull_request(group: &str, topic: &str, queue: i32, offset: i64, max: i32) -> Command {
     let header = PullMessageRequest {
         consumer_group: group,
         topic,
@@ -155,9 +160,9 @@ fn order(total: u32, size: usize) -> String {
     with(&items) + &" ".repeat(room - items.len())
 }
 
-/// Fills the queues: numbered messages with two properties that matter, and some that do not.
+/// Fills the queues with numbered messages. Of their properties, the filters read only `SequenceId` and `price`.
 fn fill(options: &FilterOptions, broker: SocketAddr) -> anyhow::Result<()> {
-    let requests = Requests {
+    let requests = RequestFactory {
         serialize: SerializeType::Rocketmq,
         queues: options.queues,
         size: options.size,
@@ -165,9 +170,9 @@ fn fill(options: &FilterOptions, broker: SocketAddr) -> anyhow::Result<()> {
     call_once(broker, &requests.create_topic(&options.topic))?;
     let bodies = Vec::from_iter((0..10).map(|n| order(101 - n, options.size)));
     let per_queue = options.messages.div_ceil(u64::from(options.queues));
-    let batch = (MAX_BODY / (options.size + 1024)).clamp(1, BATCH) as u64;
+    let batch = (MAX_BODY / (options.size + 1024)).clamp(1, MAX_BATCH_MESSAGES) as u64;
     for queue in 0..i32::from(options.queues) {
-        let mut caller = Caller::connect(broker)?;
+        let mut caller = BlockingClient::connect(broker)?;
         let mut number = 0;
         while number < per_queue {
             let mut records = Vec::new();
@@ -214,9 +219,9 @@ pub struct Drained {
     pub filtered: u64,
     /// Number of messages received.
     pub kept: u64,
-    /// Seconds.
+    /// Elapsed time.
     pub seconds: f64,
-    /// Processor time of filter server and broker, s for a million filtered messages.
+    /// CPU seconds per million filtered messages: (filter server, broker).
     pub cpu: (f64, f64),
 }
 
@@ -226,15 +231,15 @@ fn drain(
     servers: &Servers,
     (from, group): (&Server, &str),
 ) -> anyhow::Result<Drained> {
-    let pids = (servers.filters.pid(), servers.broker.pid());
+    let pids = (servers.filter_server.pid(), servers.broker.pid());
     let before = (cpu_seconds(pids.0)?, cpu_seconds(pids.1)?);
-    let begin = Instant::now();
+    let started = Instant::now();
     let mut poller = Poller::new()?;
     let mut peers = Vec::new();
     for queue in 0..i32::from(options.queues) {
         let mut peer = Peer::connect(from.addr)?;
         poller.add_peer(&peer, peers.len())?;
-        let first = pull(group, &options.topic, queue, 0, PULL).to_frame();
+        let first = pull_request(group, &options.topic, queue, 0, MESSAGES_PER_PULL).to_frame();
         peer.output.extend_from_slice(&first);
         peer.flush()?;
         peers.push((peer, 0_i64, false));
@@ -262,7 +267,8 @@ fn drain(
                 let header: PullMessageResponse = answer.header()?;
                 *offset = header.next_begin_offset;
                 let queue = i32::try_from(*number)?;
-                let next = pull(group, &options.topic, queue, *offset, PULL).to_frame();
+                let next = pull_request(group, &options.topic, queue, *offset, MESSAGES_PER_PULL)
+                    .to_frame();
                 out.extend_from_slice(&next);
                 Ok(())
             })?;
@@ -272,7 +278,7 @@ fn drain(
             peer.flush()?;
         }
     }
-    let seconds = begin.elapsed().as_secs_f64();
+    let seconds = started.elapsed().as_secs_f64();
     let filtered = peers.iter().map(|(_, offset, _)| *offset as u64).sum();
     let per_million = |pid, before| -> anyhow::Result<f64> {
         Ok((cpu_seconds(pid)? - before) * 1e6 / filtered as f64)
@@ -292,52 +298,61 @@ fn drain(
 fn first_matches(options: &FilterOptions, addr: SocketAddr) -> anyhow::Result<Vec<f64>> {
     let mut times = Vec::new();
     for number in 0..5 {
-        let module = of_20_kb(number)?;
+        let module = module_of_20_kb(number)?;
         let group = format!("First{number}");
-        let mut caller = Caller::connect(addr)?;
-        let begin = Instant::now();
+        let mut caller = BlockingClient::connect(addr)?;
+        let started = Instant::now();
         caller.upload(&group, &options.topic, &module)?;
-        let answer = caller.call(&pull(&group, &options.topic, 0, 0, 1))?;
+        let answer = caller.call(&pull_request(&group, &options.topic, 0, 0, 1))?;
         if answer.code != response::SUCCESS {
             bail!("no match: {} {}", answer.code, answer.remark());
         }
-        times.push(begin.elapsed().as_secs_f64() * 1e3);
+        times.push(started.elapsed().as_secs_f64() * 1e3);
     }
     times.sort_by(f64::total_cmp);
     Ok(times)
 }
 
-/// Creates this many filters, each in its own group, and pulls once with each. Returns the memory of the process before
-/// and after.
+/// Uploads `options.filters` filters, each for its own group, and pulls once with each. Returns the filter server's
+/// memory before and after, and the elapsed seconds.
 fn many_filters(
     options: &FilterOptions,
     servers: &Servers,
 ) -> anyhow::Result<(Memory, Memory, f64)> {
-    let pid = servers.filters.pid();
+    let pid = servers.filter_server.pid();
     let before = Memory::of(pid)?;
-    let begin = Instant::now();
-    let mut caller = Caller::connect(servers.filters.addr)?;
+    let started = Instant::now();
+    let mut caller = BlockingClient::connect(servers.filter_server.addr)?;
     for number in 0..options.filters {
         let group = format!("Many{number}");
-        let module = two_properties(number + 1);
+        let module = property_filter(number + 1);
         caller.upload(&group, &options.topic, module.as_bytes())?;
-        let answer = caller.call(&pull(&group, &options.topic, 0, 0, 1))?;
+        let answer = caller.call(&pull_request(&group, &options.topic, 0, 0, 1))?;
         if answer.code != response::SUCCESS {
             bail!("no match: {} {}", answer.code, answer.remark());
         }
     }
-    Ok((before, Memory::of(pid)?, begin.elapsed().as_secs_f64()))
+    Ok((before, Memory::of(pid)?, started.elapsed().as_secs_f64()))
 }
 
 /// Latencies of one group's pulls, one at a time.
-fn latencies(options: &FilterOptions, caller: &mut Caller) -> anyhow::Result<Histogram<u64>> {
+fn latencies(
+    options: &FilterOptions,
+    caller: &mut BlockingClient,
+) -> anyhow::Result<Histogram<u64>> {
     let mut times = Histogram::new_with_bounds(1, 100_000_000_000, 3)?;
     let end = Instant::now() + options.seconds;
     let mut offset = 0;
     while Instant::now() < end {
-        let begin = Instant::now();
-        let answer = caller.call(&pull("All", &options.topic, 0, offset, PULL))?;
-        times.saturating_record(begin.elapsed().as_nanos() as u64);
+        let started = Instant::now();
+        let answer = caller.call(&pull_request(
+            "All",
+            &options.topic,
+            0,
+            offset,
+            MESSAGES_PER_PULL,
+        ))?;
+        times.saturating_record(started.elapsed().as_nanos() as u64);
         let header: PullMessageResponse = answer.header()?;
         offset = match answer.code {
             response::PULL_NOT_FOUND => 0,
@@ -348,84 +363,93 @@ fn latencies(options: &FilterOptions, caller: &mut Caller) -> anyhow::Result<His
 }
 
 /// A group's latencies alone, and while others' filters loop without end.
-fn beside_loops(
+fn latencies_with_looping_filters(
     options: &FilterOptions,
     addr: SocketAddr,
 ) -> anyhow::Result<(Histogram<u64>, Histogram<u64>)> {
-    let mut caller = Caller::connect(addr)?;
+    let mut caller = BlockingClient::connect(addr)?;
     let alone = latencies(options, &mut caller)?;
     let looping = "(module (memory (export \"memory\") 1) (func (export \"minimq_filter_abi_1\"))
         (func (export \"filter\") (result i32) (loop (br 0)) i32.const 1))";
     let end = Instant::now() + options.seconds;
-    let mut hostile = Vec::new();
-    for number in 0..HOSTILE {
+    let mut looping_threads = Vec::new();
+    for number in 0..LOOPING_GROUPS {
         let (topic, group) = (options.topic.clone(), format!("Loop{number}"));
-        let mut caller = Caller::connect(addr)?;
+        let mut caller = BlockingClient::connect(addr)?;
         caller.upload(&group, &topic, looping.as_bytes())?;
-        hostile.push(std::thread::spawn(move || {
+        looping_threads.push(std::thread::spawn(move || {
             while Instant::now() < end {
-                // Each is refused, most of them at once.
-                let _ = caller.call(&pull(&group, &topic, 0, 0, PULL));
+                // These pulls are expected to fail, most of them immediately.
+                let _ = caller.call(&pull_request(&group, &topic, 0, 0, MESSAGES_PER_PULL));
                 std::thread::sleep(Duration::from_millis(5));
             }
         }));
     }
     let beside = latencies(options, &mut caller)?;
-    for one in hostile {
-        let _ = one.join();
+    for thread in looping_threads {
+        let _ = thread.join();
     }
     Ok((alone, beside))
 }
 
-/// Median, least and greatest of some figures.
-fn spread(mut figures: Vec<f64>) -> String {
-    figures.sort_by(f64::total_cmp);
-    let at = |place: usize| figures.get(place).copied().unwrap_or(f64::NAN);
+/// Formats samples as "median (min to max)".
+fn median_and_range(mut samples: Vec<f64>) -> String {
+    samples.sort_by(f64::total_cmp);
+    let at = |index: usize| samples.get(index).copied().unwrap_or(f64::NAN);
     format!(
         "{:.2} ({:.2} to {:.2})",
-        at(figures.len() / 2),
+        at(samples.len() / 2),
         at(0),
-        at(figures.len().saturating_sub(1))
+        at(samples.len().saturating_sub(1))
     )
 }
 
-/// Compares deployed filters with uploaded ones, and a group without a filter before and after others get one. Times switches.
-fn deployed(options: &FilterOptions, servers: &Servers) -> anyhow::Result<()> {
-    let (mut admin, topic) = (Caller::connect(servers.broker.addr)?, &*options.topic);
+/// Compares deployed filters with uploaded ones, and an unfiltered group's throughput before and after another group
+/// gets a filter. Also times the switch to a new filter version.
+fn measure_deployed_filters(options: &FilterOptions, servers: &Servers) -> anyhow::Result<()> {
+    let (mut admin, topic) = (
+        BlockingClient::connect(servers.broker.addr)?,
+        &*options.topic,
+    );
     let rate = |from, group: &str| {
-        drain(options, servers, (from, group)).map(|one| one.filtered as f64 / one.seconds)
+        drain(options, servers, (from, group))
+            .map(|drained| drained.filtered as f64 / drained.seconds)
     };
     let detach = Command::request(request::DETACH_FILTER)
         .with_ext("group", "Switched")
         .with_ext("topic", topic);
     let (mut plain, mut switches) = (Vec::new(), Vec::new());
-    for version in 1..=PAIRS {
-        admin.deploy("Switched", version, of_20_kb(100 + version as usize)?)?;
+    for version in 1..=ROUNDS {
+        admin.deploy(
+            "Switched",
+            version,
+            module_of_20_kb(100 + version as usize)?,
+        )?;
         let alone = rate(&servers.broker, "Plain")?;
-        let begin = Instant::now();
+        let started = Instant::now();
         admin.attach("Switched", version, topic)?;
-        admin.must(&pull("Switched", topic, 0, 0, 1))?;
-        switches.push(begin.elapsed().as_secs_f64());
+        admin.call_checked(&pull_request("Switched", topic, 0, 0, 1))?;
+        switches.push(started.elapsed().as_secs_f64());
         plain.push(rate(&servers.broker, "Plain")? / alone);
-        admin.must(&detach)?;
+        admin.call_checked(&detach)?;
     }
-    tell(format_args!(
+    print_line(format_args!(
         "a group without a filter, while another has one: {} of its rate",
-        spread(plain)
+        median_and_range(plain)
     ))?;
-    tell(format_args!(
+    print_line(format_args!(
         "from attaching a new module to its first match: {} s",
-        spread(switches)
+        median_and_range(switches)
     ))?;
-    for (uploaded, by) in [("Tenth", 10), ("All", 1)] {
+    for (uploaded, divisor) in [("Tenth", 10), ("All", 1)] {
         let name = format!("Deployed{uploaded}");
-        admin.deploy(&name, 1, two_properties(by).into_bytes())?;
+        admin.deploy(&name, 1, property_filter(divisor).into_bytes())?;
         admin.attach(&name, 1, topic)?;
-        let pair = |_| Ok(rate(&servers.broker, &name)? / rate(&servers.filters, uploaded)?);
-        let ratios = (0..PAIRS).map(pair).collect::<anyhow::Result<_>>()?;
-        tell(format_args!(
-            "deployed, one in {by} passes: {} of the rate of the uploaded filter",
-            spread(ratios)
+        let pair = |_| Ok(rate(&servers.broker, &name)? / rate(&servers.filter_server, uploaded)?);
+        let ratios = (0..ROUNDS).map(pair).collect::<anyhow::Result<_>>()?;
+        print_line(format_args!(
+            "deployed, one in {divisor} passes: {} of the rate of the uploaded filter",
+            median_and_range(ratios)
         ))?;
     }
     Ok(())
@@ -435,17 +459,17 @@ fn deployed(options: &FilterOptions, servers: &Servers) -> anyhow::Result<()> {
 fn attach_expression(servers: &Servers, topic: &str) -> anyhow::Result<()> {
     let text = "$.order.total > 100 AND $.country IN ('DE', 'FR')";
     let attachment = FilterAttachment::of_expression(text, "Where", topic);
-    Caller::connect(servers.broker.addr)?
-        .must(&Command::request(request::ATTACH_FILTER).with_body(attachment.to_wire()))
+    BlockingClient::connect(servers.broker.addr)?
+        .call_checked(&Command::request(request::ATTACH_FILTER).with_body(attachment.to_wire()))
 }
 
 /// Compares an expression over the body with the uploaded filter on properties. Both keep one message in ten.
-fn expression(options: &FilterOptions, servers: &Servers) -> anyhow::Result<()> {
+fn measure_expression(options: &FilterOptions, servers: &Servers) -> anyhow::Result<()> {
     attach_expression(servers, &options.topic)?;
     let mut ratios = Vec::new();
-    for _ in 0..PAIRS {
+    for _ in 0..ROUNDS {
         let by_body = drain(options, servers, (&servers.broker, "Where"))?;
-        let uploaded = drain(options, servers, (&servers.filters, "Tenth"))?;
+        let uploaded = drain(options, servers, (&servers.filter_server, "Tenth"))?;
         if by_body.kept != uploaded.kept {
             bail!(
                 "the expression kept {} messages, not {}",
@@ -455,9 +479,9 @@ fn expression(options: &FilterOptions, servers: &Servers) -> anyhow::Result<()> 
         }
         ratios.push(uploaded.seconds / by_body.seconds);
     }
-    tell(format_args!(
+    print_line(format_args!(
         "an expression over the body, one in 10 passes: {} of the rate of the uploaded filter",
-        spread(ratios)
+        median_and_range(ratios)
     ))?;
     Ok(())
 }
@@ -480,63 +504,63 @@ fn expression_by_size(options: &FilterOptions, servers: &Servers) -> anyhow::Res
             let drained = drain(&options, servers, (&servers.broker, "Where"))?;
             Ok(drained.seconds * 1e6 / (drained.filtered as f64 * size as f64 / 1024.0))
         };
-        let times = (0..PAIRS)
+        let times = (0..ROUNDS)
             .map(micros_per_kib)
             .collect::<anyhow::Result<_>>()?;
-        tell(format_args!(
+        print_line(format_args!(
             "the expression on bodies of {} KiB: {} µs a KiB",
             size >> 10,
-            spread(times)
+            median_and_range(times)
         ))?;
     }
     Ok(())
 }
 
-/// Runs everything; prints lines as they are known.
+/// Runs all filter benchmarks, and prints each result as soon as it is available.
 pub fn run(options: &FilterOptions) -> anyhow::Result<()> {
     let servers = Servers::start(options)?;
-    tell(format_args!(
+    print_line(format_args!(
         "filter server ready: {:.0} ms",
-        servers.filters.ready.as_secs_f64() * 1e3
+        servers.filter_server.startup_time.as_secs_f64() * 1e3
     ))?;
     fill(options, servers.broker.addr)?;
-    let mut setting = Caller::connect(servers.filters.addr)?;
-    for (group, by, name) in [("Tenth", 10, "one in ten passes"), ("All", 1, "all pass")] {
-        setting.upload(group, &options.topic, two_properties(by).as_bytes())?;
+    let mut uploader = BlockingClient::connect(servers.filter_server.addr)?;
+    for (group, divisor, name) in [("Tenth", 10, "one in ten passes"), ("All", 1, "all pass")] {
+        uploader.upload(group, &options.topic, property_filter(divisor).as_bytes())?;
         // Once to warm up.
-        drain(options, &servers, (&servers.filters, group))?;
-        let one = drain(options, &servers, (&servers.filters, group))?;
-        tell(format_args!(
+        drain(options, &servers, (&servers.filter_server, group))?;
+        let drained = drain(options, &servers, (&servers.filter_server, group))?;
+        print_line(format_args!(
             "{name}: {:.0} messages/s filtered ({} of {} came), CPU s a million: filter server {:.2}, broker {:.2}",
-            one.filtered as f64 / one.seconds,
-            one.kept,
-            one.filtered,
-            one.cpu.0,
-            one.cpu.1
+            drained.filtered as f64 / drained.seconds,
+            drained.kept,
+            drained.filtered,
+            drained.cpu.0,
+            drained.cpu.1
         ))?;
     }
-    deployed(options, &servers)?;
-    expression(options, &servers)?;
+    measure_deployed_filters(options, &servers)?;
+    measure_expression(options, &servers)?;
     expression_by_size(options, &servers)?;
-    let first = first_matches(options, servers.filters.addr)?;
-    tell(format_args!(
+    let first = first_matches(options, servers.filter_server.addr)?;
+    print_line(format_args!(
         "from the upload of a module of {} bytes to its first match: {:.1} ms (median of {}, longest {:.1})",
-        of_20_kb(0)?.len(),
+        module_of_20_kb(0)?.len(),
         first.get(first.len() / 2).unwrap_or(&0.0),
         first.len(),
         first.last().unwrap_or(&0.0)
     ))?;
-    let (alone, beside) = beside_loops(options, servers.filters.addr)?;
+    let (alone, beside) = latencies_with_looping_filters(options, servers.filter_server.addr)?;
     let ms = |times: &Histogram<u64>, quantile| times.value_at_quantile(quantile) as f64 / 1e6;
-    tell(format_args!(
-        "a pull alone: p50 {:.2} ms, p99 {:.2} ms; beside {HOSTILE} groups whose filters loop: p50 {:.2} ms, p99 {:.2} ms",
+    print_line(format_args!(
+        "a pull alone: p50 {:.2} ms, p99 {:.2} ms; beside {LOOPING_GROUPS} groups whose filters loop: p50 {:.2} ms, p99 {:.2} ms",
         ms(&alone, 0.5),
         ms(&alone, 0.99),
         ms(&beside, 0.5),
         ms(&beside, 0.99)
     ))?;
     let (before, after, seconds) = many_filters(options, &servers)?;
-    tell(format_args!(
+    print_line(format_args!(
         "{} filters in use after {seconds:.1} s: RssAnon {:.1} MiB, {:.1} before",
         options.filters,
         after.rss_anon as f64 / 1024.0,
@@ -551,8 +575,8 @@ mod tests {
 
     #[test]
     fn the_modules_match_their_names() {
-        let len = of_20_kb(3).unwrap().len();
+        let len = module_of_20_kb(3).unwrap().len();
         assert!((18_000..23_000).contains(&len), "{len}");
-        assert!(wat::parse_str(two_properties(7)).is_ok());
+        assert!(wat::parse_str(property_filter(7)).is_ok());
     }
 }

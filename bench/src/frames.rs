@@ -1,4 +1,6 @@
-//! Frames made once and stamped for each use, and answers read only as far as needed.
+//! Cheap encoding and decoding of RocketMQ frames for the load generator. A frame is encoded once as a template, and
+//! only its opaque (the request id that the answer repeats) is patched for each use. Received frames are parsed only as
+//! far as needed.
 
 use anyhow::{Context, bail};
 use memchr::memmem;
@@ -18,18 +20,17 @@ pub const FIRST_OPAQUE: i32 = 1_000_000_000;
 /// Offset of the opaque in a frame with a binary header: lengths, code, language, version.
 const BINARY_OPAQUE_AT: usize = 13;
 
-/// A frame that differs from use to use in its opaque.
+/// An encoded frame whose opaque is overwritten for each use.
 #[derive(Debug, Clone)]
 pub struct Template {
     bytes: Vec<u8>,
     opaque_at: usize,
     serialize: SerializeType,
-    /// Length of its body.
     body_len: usize,
 }
 
 impl Template {
-    /// From a command; its own opaque does not matter.
+    /// Encodes a command as a template. The command's opaque is ignored.
     pub fn new(mut command: Command) -> anyhow::Result<Self> {
         command.opaque = FIRST_OPAQUE;
         let bytes = command.to_frame().to_vec();
@@ -49,38 +50,38 @@ impl Template {
         })
     }
 
-    /// Appends the frame with this number as its opaque (the first has number 0).
+    /// Appends the frame to `out`, with the opaque `FIRST_OPAQUE + number`.
     pub fn put(&self, number: u32, out: &mut Vec<u8>) {
         let opaque = FIRST_OPAQUE as u32 + number;
-        self.put_with(opaque, out);
+        self.put_with_opaque(opaque, out);
     }
 
-    /// Appends the frame with an opaque as a request had it.
-    pub fn put_with(&self, opaque: u32, out: &mut Vec<u8>) {
+    /// Appends the frame to `out` with exactly this opaque, as needed to answer a request.
+    pub fn put_with_opaque(&self, opaque: u32, out: &mut Vec<u8>) {
         let at = out.len() + self.opaque_at;
         out.extend_from_slice(&self.bytes);
         match self.serialize {
             SerializeType::Rocketmq => {
-                if let Some(place) = out.get_mut(at..at + 4) {
-                    place.copy_from_slice(&opaque.to_be_bytes());
+                if let Some(field) = out.get_mut(at..at + 4) {
+                    field.copy_from_slice(&opaque.to_be_bytes());
                 }
             }
             SerializeType::Json => {
-                let mut left = opaque;
+                let mut remaining = opaque;
                 for digit in out.get_mut(at..at + 10).into_iter().flatten().rev() {
-                    *digit = b'0' + (left % 10) as u8;
-                    left /= 10;
+                    *digit = b'0' + (remaining % 10) as u8;
+                    remaining /= 10;
                 }
             }
         }
     }
 
-    /// As [`put`](Self::put), with eight bytes at the start of the body.
+    /// Like [`put`](Self::put), and also overwrites the first eight bytes of the body with `stamp`.
     pub fn put_stamped(&self, number: u32, stamp: u64, out: &mut Vec<u8>) {
         self.put(number, out);
         let body = out.len() - self.body_len;
-        if let Some(place) = out.get_mut(body..body + 8) {
-            place.copy_from_slice(&stamp.to_be_bytes());
+        if let Some(field) = out.get_mut(body..body + 8) {
+            field.copy_from_slice(&stamp.to_be_bytes());
         }
     }
 
@@ -90,34 +91,35 @@ impl Template {
     }
 }
 
-/// Makes the requests of a run.
+/// Builds the requests of a benchmark run.
 #[derive(Debug, Clone, Copy)]
-pub struct Requests {
-    /// How headers are written.
+pub struct RequestFactory {
+    /// Header encoding.
     pub serialize: SerializeType,
-    /// Queues of a topic.
+    /// Number of queues per topic.
     pub queues: u16,
-    /// Bytes of a body.
+    /// Body length in bytes.
     pub size: usize,
 }
 
-impl Requests {
-    /// Sends one message, or a batch of several.
+impl RequestFactory {
+    /// Builds a request that sends `batch` messages.
     pub fn send(&self, topic: &str, queue_id: i32, batch: u32) -> anyhow::Result<Command> {
         self.send_with(topic, queue_id, batch, "")
     }
 
-    /// The same with more properties, each after a separator.
+    /// Like `send`, with extra properties. Each must be preceded by the separator `\u{2}`.
     pub fn send_with(
         &self,
         topic: &str,
         queue_id: i32,
         batch: u32,
-        more: &str,
+        extra_properties: &str,
     ) -> anyhow::Result<Command> {
         let body = vec![b'x'; self.size];
-        let properties =
-            format!("UNIQ_KEY\u{1}7F0000010A2B00000000000000000000\u{2}WAIT\u{1}true{more}");
+        let properties = format!(
+            "UNIQ_KEY\u{1}7F0000010A2B00000000000000000000\u{2}WAIT\u{1}true{extra_properties}"
+        );
         let header = SendMessageRequest {
             producer_group: "BenchProducer",
             topic,
@@ -150,7 +152,7 @@ impl Requests {
             .with_serialize(self.serialize))
     }
 
-    /// Pulls from an offset on; `suspend_ms` lets it wait for messages.
+    /// Builds a pull request. With `suspend_ms` it is a long poll.
     pub fn pull(
         &self,
         topic: &str,
@@ -174,7 +176,7 @@ impl Requests {
         Command::request_with(request::PULL_MESSAGE, &header).with_serialize(self.serialize)
     }
 
-    /// Creates a topic.
+    /// Builds a request that creates a topic.
     pub fn create_topic(&self, topic: &str) -> Command {
         let queues = i32::from(self.queues);
         let header = CreateTopicRequest {
@@ -191,7 +193,7 @@ impl Requests {
     }
 }
 
-/// What the yardstick answers sends with.
+/// The fixed answer of the reference server (append-echo) to a send.
 pub fn send_answer(serialize: SerializeType) -> anyhow::Result<Template> {
     let header = SendMessageResponse {
         msg_id: "7F00000100002A9F0000000000000000",
@@ -204,7 +206,7 @@ pub fn send_answer(serialize: SerializeType) -> anyhow::Result<Template> {
     Template::new(answer(serialize).with_header(&header))
 }
 
-/// What the yardstick answers pulls with: 32 messages of that body length.
+/// The fixed answer of the reference server to a pull: 32 messages with bodies of `body_len` bytes.
 pub fn pull_answer(serialize: SerializeType, body_len: usize) -> anyhow::Result<Template> {
     let header = PullMessageResponse {
         suggest_which_broker_id: 0,
@@ -232,12 +234,12 @@ pub fn pull_answer(serialize: SerializeType, body_len: usize) -> anyhow::Result<
         properties: b"UNIQ_KEY\x017F0000010A2B00000000000000000000\x02CLUSTER\x01C1\x02",
         appended_properties: b"",
     };
-    let mut one = vec![0; record.encoded_len()];
-    record.encode_into(&mut one)?;
+    let mut encoded = vec![0; record.encoded_len()];
+    record.encode_into(&mut encoded)?;
     Template::new(
         answer(serialize)
             .with_header(&header)
-            .with_body(one.repeat(32)),
+            .with_body(encoded.repeat(32)),
     )
 }
 
@@ -250,21 +252,21 @@ fn answer(serialize: SerializeType) -> Command {
     Command::response(id, 0)
 }
 
-/// The parts of a frame that are read.
+/// The few fields of a frame that the benchmarks need.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Glance<'f> {
+pub struct FrameSummary<'f> {
     /// Request or response code.
     pub code: i32,
-    /// The opaque.
+    /// The request id.
     pub opaque: u32,
-    /// How its header is written.
+    /// Header encoding.
     pub serialize: SerializeType,
     /// The body.
     pub body: &'f [u8],
 }
 
 /// Finds code, opaque and body of a whole frame without parsing the rest.
-pub fn glance(frame: &[u8]) -> anyhow::Result<Glance<'_>> {
+pub fn parse_summary(frame: &[u8]) -> anyhow::Result<FrameSummary<'_>> {
     let [_, _, _, _, kind, a, b, c, rest @ ..] = frame else {
         bail!("a frame of {} bytes", frame.len());
     };
@@ -282,12 +284,12 @@ pub fn glance(frame: &[u8]) -> anyhow::Result<Glance<'_>> {
             (code, u32::from_be_bytes([*o0, *o1, *o2, *o3]))
         }
         SerializeType::Json => {
-            let code = number_behind(header, b"\"code\":").context("no code in a header")?;
-            let opaque = number_behind(header, b"\"opaque\":").context("no opaque in a header")?;
+            let code = number_after(header, b"\"code\":").context("no code in a header")?;
+            let opaque = number_after(header, b"\"opaque\":").context("no opaque in a header")?;
             (code as i32, opaque as u32)
         }
     };
-    Ok(Glance {
+    Ok(FrameSummary {
         code,
         opaque,
         serialize,
@@ -295,7 +297,7 @@ pub fn glance(frame: &[u8]) -> anyhow::Result<Glance<'_>> {
     })
 }
 
-fn number_behind(text: &[u8], key: &[u8]) -> Option<i64> {
+fn number_after(text: &[u8], key: &[u8]) -> Option<i64> {
     let at = memmem::find(text, key)? + key.len();
     let rest = text.get(at..)?;
     let (negative, digits) = match rest.split_first()? {
@@ -334,8 +336,8 @@ mod tests {
 
     const BOTH: [SerializeType; 2] = [SerializeType::Json, SerializeType::Rocketmq];
 
-    fn requests(serialize: SerializeType) -> Requests {
-        Requests {
+    fn requests(serialize: SerializeType) -> RequestFactory {
+        RequestFactory {
             serialize,
             queues: 4,
             size: 100,
@@ -356,7 +358,7 @@ mod tests {
             assert!(parsed.ext.iter().eq(send.ext.iter()));
             assert_eq!(parsed.body[..8], [1, 2, 3, 4, 5, 6, 7, 8]);
             assert_eq!(parsed.body[8..], send.body[8..]);
-            let glance = glance(&out[6..]).unwrap();
+            let glance = parse_summary(&out[6..]).unwrap();
             assert_eq!(glance.opaque, parsed.opaque as u32);
             assert_eq!((glance.code, glance.serialize), (send.code, serialize));
             assert_eq!(glance.body, &parsed.body[..]);
@@ -382,14 +384,14 @@ mod tests {
             let mut out = Vec::new();
             send_answer(serialize)
                 .unwrap()
-                .put_with(FIRST_OPAQUE as u32 + 5, &mut out);
+                .put_with_opaque(FIRST_OPAQUE as u32 + 5, &mut out);
             let sent = frame::parse(Bytes::copy_from_slice(&out)).unwrap();
             assert!(sent.is_response() && sent.header::<SendMessageResponse<'_>>().is_ok());
             out.clear();
             pull_answer(serialize, 1024)
                 .unwrap()
-                .put_with(FIRST_OPAQUE as u32 + 5, &mut out);
-            assert_eq!(count_records(glance(&out).unwrap().body), 32);
+                .put_with_opaque(FIRST_OPAQUE as u32 + 5, &mut out);
+            assert_eq!(count_records(parse_summary(&out).unwrap().body), 32);
             let pulled = frame::parse(Bytes::from(out)).unwrap();
             assert_eq!(pulled.opaque, FIRST_OPAQUE + 5);
             let bodies = split_records(pulled.body).map(|r| r.unwrap().body().len());
@@ -405,7 +407,7 @@ mod tests {
             b"\0\0\0\x04\x01\0\0\0",
             b"\0\0\0\x06\0\0\0\x02{}",
         ] {
-            assert!(glance(bytes).is_err(), "{bytes:?}");
+            assert!(parse_summary(bytes).is_err(), "{bytes:?}");
         }
         assert_eq!(count_records(&[0, 0, 0, 0, 0, 0, 0, 9]), 1);
         assert_eq!(count_records(&[0, 0]), 0);

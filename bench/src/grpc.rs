@@ -1,5 +1,5 @@
-//! A gRPC client that costs little processor time. It knows just enough HTTP/2 (RFC 9113) for requests that fit into one frame, and
-//! reads no header of a response.
+//! A minimal gRPC client for the proxy benchmark, written to use little CPU time. It implements just enough HTTP/2
+//! (RFC 9113) for requests that fit into one frame, and does not decode response headers.
 
 use std::collections::HashMap;
 use std::io::{BufReader, Read, Write};
@@ -20,23 +20,25 @@ const WINDOW_UPDATE: u8 = 8;
 /// The flags END_STREAM and ACK have the same bit.
 const END_OR_ACK: u8 = 1;
 const END_HEADERS: u8 = 4;
-/// How many bytes the server may send unasked.
+/// The flow-control window granted to the server, in bytes.
 const WINDOW: u32 = 1 << 30;
 
 pub(crate) struct Channel {
     socket: BufReader<TcpStream>,
     output: Vec<u8>,
-    /// The headers that all calls have, in HPACK (RFC 7541): their texts for the first call, then their indexes.
+    /// The headers common to all calls, in HPACK (RFC 7541): as literals for the first call, and as table indexes for
+    /// later calls.
     headers: (Vec<u8>, Vec<u8>),
     next_stream: u32,
-    /// What may still be sent, and what has come since the server's window was last opened.
-    credit: i64,
+    /// Bytes that connection-level flow control still allows this client to send.
+    send_window: i64,
+    /// Bytes of DATA received since this client last sent a WINDOW_UPDATE.
     received: u32,
     responses: HashMap<u32, Vec<u8>>,
 }
 
-/// A header that the server adds to its table (`0x40`), or does not (0).
-fn literal(out: &mut Vec<u8>, kind: u8, (name, value): (&str, &str)) {
+/// Encodes an HPACK literal. `kind` is `0x40` if the server should add the header to its dynamic table, otherwise 0.
+fn encode_literal_header(out: &mut Vec<u8>, kind: u8, (name, value): (&str, &str)) {
     out.push(kind);
     for text in [name, value] {
         assert!(
@@ -69,7 +71,7 @@ impl Channel {
         let mut texts = Vec::new();
         shared
             .into_iter()
-            .for_each(|header| literal(&mut texts, 0x40, header));
+            .for_each(|header| encode_literal_header(&mut texts, 0x40, header));
         let mut channel = Self {
             socket: BufReader::with_capacity(1 << 18, socket),
             output: b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec(),
@@ -82,16 +84,16 @@ impl Channel {
                     .collect(),
             ),
             next_stream: 1,
-            credit: 65_535,
+            send_window: 65_535,
             received: 0,
             responses: HashMap::new(),
         };
-        channel.frame(SETTINGS, 0, 0, &[&[0, 4], &WINDOW.to_be_bytes()]);
-        channel.frame(WINDOW_UPDATE, 0, 0, &[&WINDOW.to_be_bytes()]);
+        channel.enqueue_frame(SETTINGS, 0, 0, &[&[0, 4], &WINDOW.to_be_bytes()]);
+        channel.enqueue_frame(WINDOW_UPDATE, 0, 0, &[&WINDOW.to_be_bytes()]);
         Ok(channel)
     }
 
-    fn frame(&mut self, kind: u8, flags: u8, stream: u32, parts: &[&[u8]]) {
+    fn enqueue_frame(&mut self, kind: u8, flags: u8, stream: u32, parts: &[&[u8]]) {
         let len = parts.iter().map(|part| part.len() as u32).sum::<u32>();
         self.output.extend_from_slice(&len.to_be_bytes()[1..]);
         self.output.extend_from_slice(&[kind, flags]);
@@ -103,43 +105,45 @@ impl Channel {
 
     /// Whether the server's window has room for another request.
     pub(crate) fn has_room(&self) -> bool {
-        self.credit >= 1 << 14
+        self.send_window >= 1 << 14
     }
 
-    /// Begins a call, and returns its stream. Only Telemetry stays open.
-    pub(crate) fn call(&mut self, method: &str, request: &[u8]) -> u32 {
+    /// Queues a call, and returns its stream id. The request side is closed at once, except for the streaming method
+    /// Telemetry.
+    pub(crate) fn start_call(&mut self, method: &str, request: &[u8]) -> u32 {
         let stream = self.next_stream;
         self.next_stream += 2;
         let mut headers = Vec::with_capacity(256);
-        literal(&mut headers, 0, (":path", &format!("{SERVICE}{method}")));
+        encode_literal_header(&mut headers, 0, (":path", &format!("{SERVICE}{method}")));
         headers.extend_from_slice(if stream == 1 {
             &self.headers.0
         } else {
             &self.headers.1
         });
-        literal(
+        encode_literal_header(
             &mut headers,
             0,
             ("x-mq-request-id", &format!("{stream:036}")),
         );
-        self.frame(HEADERS, END_HEADERS, stream, &[&headers]);
+        self.enqueue_frame(HEADERS, END_HEADERS, stream, &[&headers]);
         let flags = if method == "Telemetry" { 0 } else { END_OR_ACK };
-        self.frame(
+        self.enqueue_frame(
             DATA,
             flags,
             stream,
             &[&[0], &(request.len() as u32).to_be_bytes(), request],
         );
-        self.credit -= 5 + request.len() as i64;
+        self.send_window -= 5 + request.len() as i64;
         stream
     }
 
-    /// Whether a stream has begun to answer.
+    /// Whether response data has arrived on a stream that is still open.
     pub(crate) fn has_answered(&self, stream: u32) -> bool {
         self.responses.contains_key(&stream)
     }
 
-    /// Reads one frame. If that ends a call, returns its stream and its messages. Requests go out when nothing is left to read.
+    /// Reads one frame, first writing the queued output if the read buffer is empty. If the frame ends a call, returns
+    /// the stream id and the response messages.
     pub(crate) fn read(&mut self) -> anyhow::Result<Option<(u32, Vec<Bytes>)>> {
         if self.socket.buffer().is_empty() && !self.output.is_empty() {
             self.socket.get_mut().write_all(&self.output)?;
@@ -149,40 +153,48 @@ impl Channel {
         self.socket.read_exact(&mut head)?;
         let [a, b, c, kind, flags, stream @ ..] = head;
         let (len, stream) = (u32::from_be_bytes([0, a, b, c]), u32::from_be_bytes(stream));
-        let mut other = Vec::new();
+        let mut control_payload = Vec::new();
         let payload = if kind == DATA {
             self.responses.entry(stream).or_default()
         } else {
-            &mut other
+            &mut control_payload
         };
         let start = payload.len();
         payload.resize(start + len as usize, 0);
         self.socket.read_exact(&mut payload[start..])?;
         match kind {
             DATA => self.received += len,
-            SETTINGS if flags & END_OR_ACK == 0 => self.frame(SETTINGS, END_OR_ACK, 0, &[]),
-            PING if flags & END_OR_ACK == 0 => self.frame(PING, END_OR_ACK, 0, &[&other]),
-            WINDOW_UPDATE if stream == 0 => self.credit += i64::from((&other[..]).try_get_u32()?),
+            SETTINGS if flags & END_OR_ACK == 0 => self.enqueue_frame(SETTINGS, END_OR_ACK, 0, &[]),
+            PING if flags & END_OR_ACK == 0 => {
+                self.enqueue_frame(PING, END_OR_ACK, 0, &[&control_payload])
+            }
+            WINDOW_UPDATE if stream == 0 => {
+                self.send_window += i64::from((&control_payload[..]).try_get_u32()?)
+            }
             RST_STREAM | GOAWAY => bail!(
                 "the server has ended a call or the connection: {}",
-                other.escape_ascii()
+                control_payload.escape_ascii()
             ),
             HEADERS if flags & END_OR_ACK != 0 => {
-                return messages(self.responses.remove(&stream).unwrap_or_default().into())
+                return split_messages(self.responses.remove(&stream).unwrap_or_default().into())
                     .map(|all| Some((stream, all)));
             }
             _ => {}
         }
         if self.received > WINDOW / 2 {
             let received = std::mem::take(&mut self.received);
-            self.frame(WINDOW_UPDATE, 0, 0, &[&received.to_be_bytes()]);
+            self.enqueue_frame(WINDOW_UPDATE, 0, 0, &[&received.to_be_bytes()]);
         }
         Ok(None)
     }
 
-    /// Makes a call while no other one is open, and returns its messages.
-    pub(crate) fn ask(&mut self, method: &str, request: &[u8]) -> anyhow::Result<Vec<Bytes>> {
-        self.call(method, request);
+    /// Makes a call and waits for its response messages. No other call may be in flight.
+    pub(crate) fn call_and_wait(
+        &mut self,
+        method: &str,
+        request: &[u8],
+    ) -> anyhow::Result<Vec<Bytes>> {
+        self.start_call(method, request);
         loop {
             if let Some((_, messages)) = self.read()? {
                 return Ok(messages);
@@ -191,7 +203,7 @@ impl Channel {
     }
 }
 
-fn messages(mut response: Bytes) -> anyhow::Result<Vec<Bytes>> {
+fn split_messages(mut response: Bytes) -> anyhow::Result<Vec<Bytes>> {
     ensure!(!response.is_empty(), "a call has ended without a response");
     let mut all = Vec::new();
     while response.try_get_u8().is_ok() {

@@ -1,4 +1,5 @@
-//! As much of the text protocol of NATS as a producer and a pull consumer of JetStream need.
+//! A minimal NATS client, for comparing mini-MQ with JetStream. It implements only the part of the text protocol that a
+//! producer and a pull consumer need.
 
 use std::io::{BufRead, BufReader, BufWriter, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -8,20 +9,25 @@ use anyhow::{Context, bail, ensure};
 use serde_json::{Value, json};
 
 use crate::measure::{Meter, Report};
-use crate::member::Member;
+use crate::member::GroupMember;
 use crate::options::JetstreamOptions;
 
 /// Sends messages, 256 at a time, and consumes them in pulls of 256 without acknowledgements. Returns both reports.
-pub fn run(load: &JetstreamOptions) -> anyhow::Result<[Report; 2]> {
-    let mut sending = Meter::new(load.pid)?;
-    Nats::fill(load.addr, "Bench", load.messages)?;
-    sending.messages = load.messages;
+pub fn run(options: &JetstreamOptions) -> anyhow::Result<[Report; 2]> {
+    let mut sending = Meter::new(options.pid)?;
+    Nats::fill(options.addr, "Bench", options.messages)?;
+    sending.messages = options.messages;
     let sending = sending.report("send")?;
-    let mut nats = Nats::consumer(load.addr, "Bench", "Bench", json!({ "ack_policy": "none" }))?;
-    let mut draining = Meter::new(load.pid)?;
-    while draining.messages < load.messages {
-        let most = (load.messages - draining.messages).min(256) as i32;
-        let got = nats.receive(most, Duration::from_secs(10), false)?;
+    let mut nats = Nats::consumer(
+        options.addr,
+        "Bench",
+        "Bench",
+        json!({ "ack_policy": "none" }),
+    )?;
+    let mut draining = Meter::new(options.pid)?;
+    while draining.messages < options.messages {
+        let max_messages = (options.messages - draining.messages).min(256) as i32;
+        let got = nats.receive(max_messages, Duration::from_secs(10), false)?;
         ensure!(got > 0, "only {} messages have arrived", draining.messages);
         draining.messages += got;
     }
@@ -32,8 +38,8 @@ pub(crate) struct Nats {
     input: BufReader<TcpStream>,
     output: BufWriter<TcpStream>,
     inbox: String,
-    /// The subject on which its consumer gives messages.
-    next: String,
+    /// The subject on which to request the consumer's next messages. Empty for a producer.
+    pull_subject: String,
     payload: Vec<u8>,
 }
 
@@ -57,12 +63,12 @@ impl Nats {
             input,
             output,
             inbox,
-            next: String::new(),
+            pull_subject: String::new(),
             payload: Vec::new(),
         })
     }
 
-    fn ask(&mut self, subject: &str, payload: &[u8]) -> anyhow::Result<()> {
+    fn send_request(&mut self, subject: &str, payload: &[u8]) -> anyhow::Result<()> {
         write!(
             self.output,
             "PUB {subject} {} {}\r\n",
@@ -81,7 +87,7 @@ impl Nats {
     pub(crate) fn publish(&mut self, stream: &str, stamp: u64) -> anyhow::Result<()> {
         let mut body = [b'x'; 1024];
         body[..size_of::<u64>()].copy_from_slice(&stamp.to_be_bytes());
-        self.ask(stream, &body)
+        self.send_request(stream, &body)
     }
 
     /// Waits for the answer to the oldest unconfirmed message.
@@ -95,14 +101,17 @@ impl Nats {
         Ok(())
     }
 
-    /// Asks a consumer for up to `most` messages within `wait`.
-    pub(crate) fn request_messages(&mut self, most: i32, wait: Duration) -> anyhow::Result<()> {
-        let request =
-            json!({ "batch": most, "expires": wait.as_nanos() as u64, "no_wait": wait.is_zero() });
-        self.ask(&self.next.clone(), request.to_string().as_bytes())
+    /// Requests up to `max_messages` messages, to be delivered within `wait`.
+    pub(crate) fn request_messages(
+        &mut self,
+        max_messages: i32,
+        wait: Duration,
+    ) -> anyhow::Result<()> {
+        let request = json!({ "batch": max_messages, "expires": wait.as_nanos() as u64, "no_wait": wait.is_zero() });
+        self.send_request(&self.pull_subject.clone(), request.to_string().as_bytes())
     }
 
-    /// Waits for the next requested message, and returns its stamp.
+    /// Waits for the next requested message, and returns the timestamp in its first eight bytes.
     pub(crate) fn read_stamp(&mut self) -> anyhow::Result<u64> {
         let is_message = self.read()?.is_some();
         match self.payload.first_chunk() {
@@ -117,7 +126,7 @@ impl Nats {
     /// Reads the next message into `payload`. Returns its reply subject, which answers and status messages lack.
     fn read(&mut self) -> anyhow::Result<Option<String>> {
         loop {
-            // Only before a read that may wait, so that requests leave together.
+            // Flush only before a read that may block, so that requests are batched.
             if self.input.buffer().is_empty() {
                 self.flush()?;
             }
@@ -142,7 +151,7 @@ impl Nats {
     }
 
     pub(crate) fn call(&mut self, subject: &str, request: &Value) -> anyhow::Result<Value> {
-        self.ask(
+        self.send_request(
             &format!("$JS.API.{subject}"),
             request.to_string().as_bytes(),
         )?;
@@ -152,7 +161,7 @@ impl Nats {
         Ok(answer)
     }
 
-    /// Makes a stream in files, with messages of 1 KiB.
+    /// Creates a file-backed stream, and publishes `count` messages of 1 KiB to it.
     pub(crate) fn fill(addr: SocketAddr, stream: &str, count: u64) -> anyhow::Result<()> {
         let mut nats = Self::connect(addr)?;
         nats.call(
@@ -160,14 +169,15 @@ impl Nats {
             &json!({ "name": stream, "subjects": [stream], "storage": "file" }),
         )?;
         for first in (0..count).step_by(256) {
-            let some = first..count.min(first + 256);
-            some.clone().try_for_each(|_| nats.publish(stream, 0))?;
-            some.clone().try_for_each(|_| nats.read_confirmation())?;
+            let batch = first..count.min(first + 256);
+            batch.clone().try_for_each(|_| nats.publish(stream, 0))?;
+            batch.clone().try_for_each(|_| nats.read_confirmation())?;
         }
         Ok(())
     }
 
-    /// A member of a durable consumer with explicit acknowledgements.
+    /// Connects to a durable consumer with explicit acknowledgements. Unacknowledged messages are redelivered after
+    /// `invisible`.
     pub(crate) fn member(
         addr: SocketAddr,
         stream: &str,
@@ -190,16 +200,21 @@ impl Nats {
             &format!("CONSUMER.DURABLE.CREATE.{stream}.{group}"),
             &json!({ "stream_name": stream, "config": config }),
         )?;
-        nats.next = format!("$JS.API.CONSUMER.MSG.NEXT.{stream}.{group}");
+        nats.pull_subject = format!("$JS.API.CONSUMER.MSG.NEXT.{stream}.{group}");
         Ok(nats)
     }
 }
 
-impl Member for Nats {
-    fn receive(&mut self, most: i32, wait: Duration, acknowledges: bool) -> anyhow::Result<u64> {
-        self.request_messages(most, wait)?;
+impl GroupMember for Nats {
+    fn receive(
+        &mut self,
+        max_messages: i32,
+        wait: Duration,
+        acknowledges: bool,
+    ) -> anyhow::Result<u64> {
+        self.request_messages(max_messages, wait)?;
         let mut replies = Vec::new();
-        while replies.len() < most as usize
+        while replies.len() < max_messages as usize
             && let Some(reply) = self.read()?
         {
             replies.push(reply);
@@ -210,7 +225,7 @@ impl Member for Nats {
         Ok(replies.len() as u64)
     }
 
-    /// JetStream does not answer these acknowledgements, and this does not wait until it has stored them.
+    /// Only flushes the acknowledgements: JetStream does not answer them, so they may not be stored yet on return.
     fn finish(&mut self) -> anyhow::Result<()> {
         self.flush()
     }

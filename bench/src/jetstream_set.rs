@@ -1,4 +1,5 @@
-//! The loads `send` and `e2e` for a stream with three replicas in a cluster of NATS servers.
+//! Measures send throughput and end-to-end latency of a replicated NATS JetStream stream, for comparison with the
+//! `send` and `e2e` benchmarks on a mini-MQ master with slaves.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,22 +15,22 @@ use crate::peer::Poller;
 use crate::send::{Phases, Schedule};
 
 const STREAM: &str = "Bench";
-/// As `send` at 8×32.
+/// Matches the `send` benchmark with 8 connections of 32 requests in flight each.
 const IN_FLIGHT: usize = 256;
-/// As `e2e` with four connections.
+/// Matches the `e2e` benchmark with four connections.
 const IN_FLIGHT_AT_RATE: usize = 4096;
 /// How long new servers may take to form their cluster.
-const FORMATION_TIMEOUT: Duration = Duration::from_secs(60);
+const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Sends as fast as the stream confirms. With a rate, measures when the messages reach a consumer.
-pub fn run(load: &JetstreamSetOptions) -> anyhow::Result<Report> {
-    let leader = create_stream(&load.servers)?;
+pub fn run(options: &JetstreamSetOptions) -> anyhow::Result<Report> {
+    let leader = create_stream(&options.servers)?;
     let mut producer = Nats::connect(leader)?;
     let mut meter = Meter::new(None)?;
-    let mut phases = Phases::of(load.warmup, load.seconds);
-    let Some(rate) = load.rate else {
+    let mut phases = Phases::of(options.warmup, options.seconds);
+    let Some(rate) = options.rate else {
         (0..IN_FLIGHT).try_for_each(|_| producer.publish(STREAM, 0))?;
-        while phases.goes_on(Instant::now(), &mut meter)? {
+        while phases.should_continue(Instant::now(), &mut meter)? {
             producer.read_confirmation()?;
             meter.messages += 1;
             producer.publish(STREAM, 0)?;
@@ -39,12 +40,12 @@ pub fn run(load: &JetstreamSetOptions) -> anyhow::Result<Report> {
     // The cheapest consumer: it acknowledges nothing, and its state is not replicated.
     let config = json!({ "ack_policy": "none", "deliver_policy": "new", "num_replicas": 1, "mem_storage": true });
     let mut consumer = Nats::consumer(leader, STREAM, STREAM, config)?;
-    consumer.request_messages(i32::MAX, load.warmup + load.seconds * 2)?;
+    consumer.request_messages(i32::MAX, options.warmup + options.seconds * 2)?;
     let (origin, has_ended) = (Instant::now(), AtomicBool::new(false));
     let mut consume = || {
-        while phases.goes_on(Instant::now(), &mut meter)? {
-            let meant = Duration::from_nanos(consumer.read_stamp()?);
-            meter.took(origin.elapsed().saturating_sub(meant));
+        while phases.should_continue(Instant::now(), &mut meter)? {
+            let scheduled_at = Duration::from_nanos(consumer.read_stamp()?);
+            meter.record_latency(origin.elapsed().saturating_sub(scheduled_at));
             meter.messages += 1;
         }
         Ok(())
@@ -58,14 +59,14 @@ pub fn run(load: &JetstreamSetOptions) -> anyhow::Result<Report> {
     meter.report("end to end")
 }
 
-/// Returns the address of the stream's leader, so that no message takes a detour.
+/// Creates the stream and returns its leader's address. Clients connect there, so that no message needs forwarding.
 fn create_stream(servers: &[SocketAddr]) -> anyhow::Result<SocketAddr> {
     let config = json!({ "name": STREAM, "subjects": [STREAM], "storage": "file", "num_replicas": servers.len() });
-    let begun = Instant::now();
+    let started = Instant::now();
     let stream = loop {
         match Nats::connect(servers[0])?.call(&format!("STREAM.CREATE.{STREAM}"), &config) {
             Ok(stream) => break stream,
-            Err(error) if begun.elapsed() > FORMATION_TIMEOUT => bail!(error),
+            Err(error) if started.elapsed() > BOOTSTRAP_TIMEOUT => bail!(error),
             Err(_) => std::thread::sleep(Duration::from_millis(200)),
         }
     };
@@ -78,7 +79,8 @@ fn create_stream(servers: &[SocketAddr]) -> anyhow::Result<SocketAddr> {
     found.with_context(|| format!("the leader is {leader}: name each server after its port"))
 }
 
-/// Each body begins with the time since `origin` at which it should have been sent.
+/// Publishes `rate` messages a second until `has_ended` is set. Each body begins with its scheduled send time, in
+/// nanoseconds since `origin`.
 fn send_at_rate(
     mut producer: Nats,
     rate: u32,
@@ -88,9 +90,11 @@ fn send_at_rate(
     let (mut schedule, mut timer) = (Schedule::new(rate), Poller::new()?);
     let mut unconfirmed = 0;
     while !has_ended.load(Ordering::Relaxed) {
-        let Some(meant) = schedule.due(Instant::now()) else {
+        let Some(scheduled_at) = schedule.pop_due(Instant::now()) else {
             producer.flush()?;
-            timer.wait(schedule.left(Instant::now()))?.for_each(drop);
+            timer
+                .wait(schedule.sleep_time(Instant::now()))?
+                .for_each(drop);
             continue;
         };
         if unconfirmed == IN_FLIGHT_AT_RATE {
@@ -99,7 +103,7 @@ fn send_at_rate(
         }
         producer.publish(
             STREAM,
-            meant.saturating_duration_since(origin).as_nanos() as u64,
+            scheduled_at.saturating_duration_since(origin).as_nanos() as u64,
         )?;
         unconfirmed += 1;
     }

@@ -1,4 +1,4 @@
-//! The files of this crate import each other in one direction only.
+//! Tests that the modules of this crate are layered, so that their imports form no cycle.
 
 use minimq_testkit::layers::{Order, SourceTree};
 

@@ -1,9 +1,12 @@
-//! Load for brokers, and a reference server to compare them with.
+//! A load generator and benchmarks for brokers, and a minimal reference server to compare them with.
 //!
-//! To read the code, begin with `options`. Continue with `echo` (the reference server, which appends its input to a
-//! file), the loads `send`, `pull`, `e2e` and `cold`, `suite` (runs all of them and prints a table), `pairs` and `production` (ratios of two loads),
-//! `filter` (filter server and broker together), `replication` (master and slave), `timers`, `receive`, `proxy` and `measure` (the results of a
-//! run). `frames` creates requests once and only changes their opaques, and `peer` is a socket of the single thread.
+//! Suggested reading order:
+//! - `options`: the command line.
+//! - `echo`: the reference server, which only appends its input to a file.
+//! - `send`, `pull`, `e2e` and `cold`: the basic workloads, called loads. `suite` runs them all and prints a table.
+//! - `pairs` and `production`: loads that are compared with a baseline.
+//! - `filter`, `replication`, `timers`, `receive` and `proxy`: benchmarks of single features.
+//! - `measure`, `frames` and `peer`: results, pre-encoded requests, and non-blocking connections.
 //!
 //! The generator shares the machine with the server that it measures, so it must use little processor time: it has one
 //! thread, allocates nothing for a message, and parses answers only as far as necessary.
@@ -75,4 +78,4 @@ pub mod timers;
 mod topic;
 
 #[doc(hidden)]
-pub use output::{ReaderGone, tell};
+pub use output::{ReaderGone, print_line};

@@ -1,11 +1,11 @@
-//! The program `minimq-bench`.
+//! Entry point of `minimq-bench`: parses the command line and runs the chosen benchmark or reference server.
 #![forbid(unsafe_code)]
 
 use std::sync::atomic::AtomicBool;
 
 use clap::Parser;
 use minimq_bench::options::{Mode, Options};
-use minimq_bench::{ReaderGone, cold, e2e, echo, filter, pull, replication, send, tell};
+use minimq_bench::{ReaderGone, cold, e2e, echo, filter, print_line, pull, replication, send};
 
 fn main() -> anyhow::Result<()> {
     match run(Options::parse()) {
@@ -19,8 +19,8 @@ fn run(options: Options) -> anyhow::Result<()> {
     let (report, json) = match options.mode {
         Mode::AppendEcho(echo) => {
             let server = echo::AppendEcho::bind(&echo)?;
-            tell(format_args!("append-echo serves {}", server.address()))?;
-            // Ends with its process.
+            print_line(format_args!("append-echo serves {}", server.address()))?;
+            // The stop flag is never set: the server runs until the process is killed.
             return server.run(&AtomicBool::new(false));
         }
         Mode::BareGrpc(server) => return minimq_bench::bare_grpc::run(&server),
@@ -40,7 +40,7 @@ fn run(options: Options) -> anyhow::Result<()> {
         Mode::Pairs(pairs) => return minimq_bench::pairs::run(&pairs),
         Mode::Jetstream(load) => {
             let reports = minimq_bench::jetstream::run(&load)?.map(|report| report.to_json());
-            return tell(format_args!("{}", serde_json::json!(reports)));
+            return print_line(format_args!("{}", serde_json::json!(reports)));
         }
         Mode::Production(load) => return minimq_bench::production::run(&load),
         Mode::JetstreamSet(load) => (minimq_bench::jetstream_set::run(&load)?, true),
@@ -51,10 +51,10 @@ fn run(options: Options) -> anyhow::Result<()> {
         Mode::Cold(load) => {
             let done = cold::run(&load)?;
             if !load.alone {
-                eprintln!("read meanwhile: {} old messages", done.read);
+                eprintln!("read meanwhile: {} old messages", done.messages_read);
             }
             (done.report, load.common.json)
         }
     };
-    report.conclude(json)
+    report.print_and_check(json)
 }

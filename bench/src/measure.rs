@@ -1,4 +1,4 @@
-//! The results of a run: rate, latencies, and the resources used by the server's process.
+//! Collects and prints the results of a benchmark run: throughput, latencies, and the server's CPU time and memory.
 
 use std::fmt;
 use std::time::{Duration, Instant};
@@ -8,18 +8,18 @@ use hdrhistogram::Histogram;
 use serde_json::json;
 
 /// Clock ticks a second in `/proc/PID/stat`: fixed in the kernel's interface.
-const TICKS: f64 = 100.0;
+const TICKS_PER_SECOND: f64 = 100.0;
 
 /// Processor time of a process, seconds.
 pub fn cpu_seconds(pid: u32) -> anyhow::Result<f64> {
     let path = format!("/proc/{pid}/stat");
     let stat = std::fs::read_to_string(&path).with_context(|| path.clone())?;
-    // The name in brackets may hold blanks.
+    // Skip the command name in parentheses, which may contain spaces.
     let fields = stat.rsplit_once(')').map_or("", |(_, rest)| rest);
     let mut ticks = fields.split_whitespace().skip(11);
     let mut next = || ticks.next().and_then(|field| field.parse::<f64>().ok());
     let (user, system) = (next().context(path.clone())?, next().context(path)?);
-    Ok((user + system) / TICKS)
+    Ok((user + system) / TICKS_PER_SECOND)
 }
 
 /// A line of `/proc/PID/status` in KiB.
@@ -35,16 +35,16 @@ fn status_kib(status: &str, name: &str) -> Option<u64> {
 /// Memory of a process, KiB.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Memory {
-    /// Its own memory that is resident.
+    /// Resident anonymous memory.
     pub rss_anon: u64,
     /// Resident pages of files.
     pub rss_file: u64,
-    /// Most that was ever resident, of both.
+    /// Peak resident set size (`VmHWM`).
     pub peak: u64,
 }
 
 impl Memory {
-    /// Of a process now.
+    /// Reads the current memory use of a process.
     pub fn of(pid: u32) -> anyhow::Result<Self> {
         let path = format!("/proc/{pid}/status");
         let status = std::fs::read_to_string(&path).context(path)?;
@@ -61,26 +61,26 @@ impl Memory {
 #[derive(Debug)]
 pub struct Meter {
     pid: Option<u32>,
-    begin: Instant,
-    cpu_begin: f64,
-    own_cpu_begin: f64,
+    started: Instant,
+    server_cpu_at_start: f64,
+    generator_cpu_at_start: f64,
     /// Messages answered or received.
     pub messages: u64,
     /// Requests answered with anything but success.
     pub failures: u64,
-    /// The first such answer.
+    /// Description of the first failure.
     pub first_failure: Option<String>,
     latencies: Histogram<u64>,
 }
 
 impl Meter {
-    /// Measures from now on.
+    /// Starts measuring. `pid` is the server's process, if its CPU time and memory should be reported.
     pub fn new(pid: Option<u32>) -> anyhow::Result<Self> {
         Ok(Self {
             pid,
-            begin: Instant::now(),
-            cpu_begin: pid.map_or(Ok(0.0), cpu_seconds)?,
-            own_cpu_begin: cpu_seconds(std::process::id())?,
+            started: Instant::now(),
+            server_cpu_at_start: pid.map_or(Ok(0.0), cpu_seconds)?,
+            generator_cpu_at_start: cpu_seconds(std::process::id())?,
             messages: 0,
             failures: 0,
             first_failure: None,
@@ -89,7 +89,7 @@ impl Meter {
         })
     }
 
-    /// Forgets the warm-up, but not its failures.
+    /// Resets the measurements after the warm-up. Failures are kept.
     pub fn restart(&mut self) -> anyhow::Result<()> {
         let (failures, first) = (self.failures, self.first_failure.take());
         *self = Self {
@@ -100,38 +100,38 @@ impl Meter {
         Ok(())
     }
 
-    /// Adds an answer with its latency.
-    pub fn took(&mut self, latency: Duration) {
+    /// Records one latency sample.
+    pub fn record_latency(&mut self, latency: Duration) {
         let nanos = u64::try_from(latency.as_nanos()).unwrap_or(u64::MAX);
         self.latencies.saturating_record(nanos.max(1));
     }
 
-    /// Adds an answer with an error.
-    pub fn failed(&mut self, describe: impl FnOnce() -> String) {
+    /// Counts a failed request. `describe` is called only for the first failure.
+    pub fn record_failure(&mut self, describe: impl FnOnce() -> String) {
         self.failures += 1;
         self.first_failure.get_or_insert_with(describe);
     }
 
-    /// The result.
-    pub fn report(self, what: &'static str) -> anyhow::Result<Report> {
-        let seconds = self.begin.elapsed().as_secs_f64();
+    /// Ends the measurement, and returns its results under the name `workload`.
+    pub fn report(self, workload: &'static str) -> anyhow::Result<Report> {
+        let seconds = self.started.elapsed().as_secs_f64();
         let per_million = |cpu: f64| cpu * 1e6 / (self.messages.max(1)) as f64;
-        let own = cpu_seconds(std::process::id())? - self.own_cpu_begin;
+        let generator_cpu = cpu_seconds(std::process::id())? - self.generator_cpu_at_start;
         let server = match self.pid {
-            Some(pid) => Some(Server {
-                cpu_per_million: per_million(cpu_seconds(pid)? - self.cpu_begin),
+            Some(pid) => Some(ServerUsage {
+                cpu_per_million: per_million(cpu_seconds(pid)? - self.server_cpu_at_start),
                 memory: Memory::of(pid)?,
             }),
             None => None,
         };
         Ok(Report {
-            what,
+            workload,
             messages: self.messages,
             seconds,
             failures: self.failures,
             first_failure: self.first_failure,
             latencies: self.latencies,
-            generator_cpu_per_million: per_million(own),
+            generator_cpu_per_million: per_million(generator_cpu),
             server,
         })
     }
@@ -139,7 +139,7 @@ impl Meter {
 
 /// What the server's process used.
 #[derive(Debug, Clone, Copy)]
-pub struct Server {
+pub struct ServerUsage {
     /// Seconds of processor time for a million messages.
     pub cpu_per_million: f64,
     /// Memory at the end.
@@ -149,22 +149,22 @@ pub struct Server {
 /// A run's result.
 #[derive(Debug)]
 pub struct Report {
-    /// Which load.
-    pub what: &'static str,
+    /// Name of the workload.
+    pub workload: &'static str,
     /// Messages counted.
     pub messages: u64,
     /// Duration in seconds.
     pub seconds: f64,
     /// Requests answered with anything but success.
     pub failures: u64,
-    /// The first such answer.
+    /// Description of the first failure.
     pub first_failure: Option<String>,
     /// Latencies in nanoseconds.
     pub latencies: Histogram<u64>,
     /// Seconds of the generator's own processor time for a million messages.
     pub generator_cpu_per_million: f64,
-    /// The server's process, if one was named.
-    pub server: Option<Server>,
+    /// The server's resource usage, if its process id was given.
+    pub server: Option<ServerUsage>,
 }
 
 /// Percentiles in the results.
@@ -177,26 +177,26 @@ const PERCENTILES: [(&str, f64); 5] = [
 ];
 
 impl Report {
-    /// Fails if a request has failed, since the figures then do not describe the load that was asked for.
+    /// Fails if any request has failed, since the results then do not describe the requested workload.
     pub fn without_failures(self) -> anyhow::Result<Self> {
         let first = self.first_failure.as_deref().unwrap_or_default();
         anyhow::ensure!(
             self.failures == 0,
             "{}: {} of the requests failed, the first with {first}",
-            self.what,
+            self.workload,
             self.failures
         );
         Ok(self)
     }
 
-    /// Prints the figures, and then fails as [`Report::without_failures`] does, or if no message was counted.
-    pub fn conclude(self, as_json: bool) -> anyhow::Result<()> {
+    /// Prints the report. Then fails if any request has failed or no message was counted.
+    pub fn print_and_check(self, as_json: bool) -> anyhow::Result<()> {
         let text = if as_json {
             self.to_json().to_string()
         } else {
             self.to_string()
         };
-        let printed = crate::output::tell(format_args!("{text}"));
+        let printed = crate::output::print_line(format_args!("{text}"));
         anyhow::ensure!(
             self.without_failures()?.messages > 0,
             "no message was answered in the measured time: check the server, or raise --seconds"
@@ -209,19 +209,19 @@ impl Report {
         self.messages as f64 / self.seconds
     }
 
-    /// A latency in microseconds.
-    pub fn micros(&self, percentile: f64) -> f64 {
+    /// The latency at a percentile (0 to 100), in microseconds.
+    pub fn latency_micros(&self, percentile: f64) -> f64 {
         self.latencies.value_at_percentile(percentile) as f64 / 1e3
     }
 
-    /// One JSON object.
+    /// The report as a JSON object.
     pub fn to_json(&self) -> serde_json::Value {
         let latencies: serde_json::Map<_, _> = PERCENTILES
             .iter()
-            .map(|(name, p)| (format!("{name}_us"), json!(self.micros(*p))))
+            .map(|(name, p)| (format!("{name}_us"), json!(self.latency_micros(*p))))
             .collect();
         json!({
-            "what": self.what,
+            "what": self.workload,
             "messages": self.messages,
             "seconds": self.seconds,
             "rate": self.rate(),
@@ -244,7 +244,7 @@ impl fmt::Display for Report {
         write!(
             f,
             "{}: {} messages in {:.2} s, {:.0} a second",
-            self.what,
+            self.workload,
             self.messages,
             self.seconds,
             self.rate()
@@ -252,7 +252,7 @@ impl fmt::Display for Report {
         if !self.latencies.is_empty() {
             write!(f, "\nlatency in µs:")?;
             for (name, percentile) in PERCENTILES {
-                write!(f, " {name} {:.0}", self.micros(percentile))?;
+                write!(f, " {name} {:.0}", self.latency_micros(percentile))?;
             }
         }
         write!(
@@ -303,15 +303,15 @@ mod tests {
     #[test]
     fn a_report_tells_rates_and_latencies() {
         let mut meter = Meter::new(Some(std::process::id())).unwrap();
-        meter.failed(|| "before".into());
+        meter.record_failure(|| "before".into());
         meter.restart().unwrap();
         for ms in 1..=1000 {
-            meter.took(Duration::from_millis(ms));
+            meter.record_latency(Duration::from_millis(ms));
             meter.messages += 2;
         }
         let report = meter.report("test").unwrap();
         assert_eq!((report.messages, report.failures), (2000, 1));
-        assert!((report.micros(50.0) - 500_000.0).abs() < 1_000.0);
+        assert!((report.latency_micros(50.0) - 500_000.0).abs() < 1_000.0);
         let json = report.to_json();
         assert_eq!(json["messages"], 2000);
         assert!(json["server"]["rss_anon_kib"].as_u64().unwrap() > 0);

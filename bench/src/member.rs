@@ -1,12 +1,18 @@
-//! What the loads ask of a consumer, whichever system it belongs to.
+//! The consumer interface that lets the receive benchmark drive mini-MQ, RocketMQ and NATS JetStream alike.
 
 use std::time::Duration;
 
-/// A member of a group.
-pub(crate) trait Member: Send {
-    /// Returns how many messages have come. It does not wait for the answers to its acknowledgements.
-    fn receive(&mut self, most: i32, wait: Duration, acknowledges: bool) -> anyhow::Result<u64>;
+/// One consumer in a consumer group.
+pub(crate) trait GroupMember: Send {
+    /// Receives up to `max_messages` messages, waiting at most `wait`, and returns their number. If `acknowledges` is
+    /// set, also queues their acknowledgements, without waiting for the server's answers.
+    fn receive(
+        &mut self,
+        max_messages: i32,
+        wait: Duration,
+        acknowledges: bool,
+    ) -> anyhow::Result<u64>;
 
-    /// Waits for these answers.
+    /// Sends the queued acknowledgements, and waits for the answers if the protocol has any.
     fn finish(&mut self) -> anyhow::Result<()>;
 }

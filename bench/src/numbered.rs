@@ -1,7 +1,9 @@
-//! Sends numbered messages with the client crate, for `tests/interop/dedup.sh`. Only the client's own attempts repeat a message.
+//! The producer of the deduplication test `tests/interop/dedup.sh`. It sends each numbered message once with the client
+//! crate, so any duplicate comes from the client's retries. A sample of the messages also goes to a control topic, for
+//! comparison.
 //!
-//! Each line of the input is a number. The program then sends the messages up to that one. It prints `busy` when a quarter of them
-//! are confirmed, and `done` when all are. It fails if a send does.
+//! Each line of stdin is a number, up to which the program then sends messages. It prints `busy` when a quarter of them
+//! are confirmed, and `done` when all are. It fails if any send fails.
 
 use std::time::Duration;
 
@@ -10,7 +12,7 @@ use minimq_client::{Client, Message, SendStatus};
 use tokio::task::JoinSet;
 
 use crate::options::NumberedOptions;
-use crate::output::tell;
+use crate::output::print_line;
 
 /// Runs until the input ends.
 pub fn run(options: &NumberedOptions) -> anyhow::Result<()> {
@@ -18,10 +20,10 @@ pub fn run(options: &NumberedOptions) -> anyhow::Result<()> {
         .worker_threads(1)
         .enable_all()
         .build()?;
-    runtime.block_on(send_as_told(options))
+    runtime.block_on(send_ranges_from_stdin(options))
 }
 
-async fn send_as_told(options: &NumberedOptions) -> anyhow::Result<()> {
+async fn send_ranges_from_stdin(options: &NumberedOptions) -> anyhow::Result<()> {
     let client = Client::connect(&options.namesrv).await?;
     let producer = client
         .producer("Numbered")
@@ -55,16 +57,16 @@ async fn send_as_told(options: &NumberedOptions) -> anyhow::Result<()> {
                 sent??;
             }
             if confirmed == first + (end - first) / 4 {
-                tell(format_args!("busy"))?;
+                print_line(format_args!("busy"))?;
             }
         }
-        tell(format_args!("done"))?;
+        print_line(format_args!("done"))?;
         first = end;
     }
     Ok(())
 }
 
-/// Sends at the same time, so that both meet the same faults.
+/// Sends a message and its control copy concurrently, so that both meet the same faults.
 async fn send_both(
     producer: minimq_client::Producer,
     message: Message,

@@ -1,4 +1,7 @@
-//! The command line.
+//! The command line of `minimq-bench`. The doc comments on the clap types are its `--help` text.
+//!
+//! A "load" is a benchmark workload. The "yardstick" is append-echo, a minimal reference server with which brokers are
+//! compared.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -310,7 +313,7 @@ impl From<Headers> for SerializeType {
 
 /// Options of every load.
 #[derive(Debug, Clone, Args)]
-pub struct Common {
+pub struct CommonOptions {
     /// The broker, or append-echo.
     #[arg(long, default_value = "127.0.0.1:10911")]
     pub addr: SocketAddr,
@@ -354,7 +357,7 @@ pub struct Common {
 pub struct SendOptions {
     /// Options of every load.
     #[command(flatten)]
-    pub common: Common,
+    pub common: CommonOptions,
     /// Requests under way on each connection.
     #[arg(long, default_value_t = 32, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     pub in_flight: u32,
@@ -386,8 +389,8 @@ pub struct SendOptions {
 }
 
 impl SendOptions {
-    /// Single messages to one topic, as many as are answered.
-    pub(crate) fn plain(common: &Common, in_flight: u32) -> Self {
+    /// Options for unbatched sends to one topic, without a rate limit.
+    pub(crate) fn plain(common: &CommonOptions, in_flight: u32) -> Self {
         Self {
             common: common.clone(),
             in_flight,
@@ -408,7 +411,7 @@ impl SendOptions {
 pub struct PullOptions {
     /// Options of every load. `seconds` is the longest time the drain may take.
     #[command(flatten)]
-    pub common: Common,
+    pub common: CommonOptions,
     /// Messages of a pull at most.
     #[arg(long, default_value_t = 32, value_parser = clap::value_parser!(u16).range(1..))]
     pub max: u16,
@@ -456,7 +459,7 @@ pub struct JetstreamOptions {
 pub struct E2eOptions {
     /// Options of every load. `connections` are those for sending. Each queue has its own connection for pulls.
     #[command(flatten)]
-    pub common: Common,
+    pub common: CommonOptions,
     /// Messages a second.
     #[arg(long, default_value_t = 2000, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     pub rate: u32,
@@ -467,7 +470,7 @@ pub struct E2eOptions {
 pub struct ColdOptions {
     /// Options of every load.
     #[command(flatten)]
-    pub common: Common,
+    pub common: CommonOptions,
     /// Messages sent a second.
     #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     pub rate: u32,
@@ -558,15 +561,15 @@ pub struct SuiteOptions {
     pub idle_connections: u32,
     /// Another running broker, as `name,address,pid`. Append `,sync` if it flushes synchronously.
     #[arg(long, value_parser = other_server)]
-    pub also: Option<OtherServer>,
+    pub also: Option<ExternalServer>,
     /// Where the yardstick listens, while it is measured.
     #[arg(skip)]
     pub yardstick: Option<SocketAddr>,
 }
 
 impl SuiteOptions {
-    /// The server is the reference server, whose queues never end.
-    pub fn yardstick_pulls(&self, addr: SocketAddr) -> bool {
+    /// Whether `addr` is the reference server, which answers every pull with messages and so cannot be drained.
+    pub fn is_reference_server(&self, addr: SocketAddr) -> bool {
         self.yardstick == Some(addr)
     }
 }
@@ -629,7 +632,7 @@ pub struct ReplicationOptions {
     pub messages: u64,
     /// Another master that runs already, `name,address,pid`; may be given several times.
     #[arg(long, value_parser = other_server)]
-    pub also: Vec<OtherServer>,
+    pub also: Vec<ExternalServer>,
 }
 
 /// Options of `timers`.
@@ -655,7 +658,7 @@ pub struct TimersOptions {
     pub waiting: u64,
     /// Another broker that runs already, `name,address,pid`.
     #[arg(long, value_parser = other_server)]
-    pub also: Option<OtherServer>,
+    pub also: Option<ExternalServer>,
 }
 
 /// Options of `receive`.
@@ -678,10 +681,10 @@ pub struct ReceiveOptions {
     pub in_flight: u64,
     /// Another broker that runs already, `name,address,pid`.
     #[arg(long, value_parser = other_server)]
-    pub also: Option<OtherServer>,
+    pub also: Option<ExternalServer>,
     /// A NATS server with JetStream and an empty store that runs already, `name,address,pid`.
     #[arg(long, value_parser = other_server)]
-    pub nats: Option<OtherServer>,
+    pub nats: Option<ExternalServer>,
 }
 
 /// Options of `proxy`.
@@ -701,30 +704,30 @@ pub struct ProxyOptions {
     pub messages: u64,
     /// Another proxy that runs already, `name,address,pid`.
     #[arg(long, value_parser = other_server, requires = "also_broker")]
-    pub also_proxy: Option<OtherServer>,
+    pub also_proxy: Option<ExternalServer>,
     /// Its only broker, which is called broker-a and has an empty store, `name,address,pid`.
     #[arg(long, value_parser = other_server, requires = "also_proxy")]
-    pub also_broker: Option<OtherServer>,
+    pub also_broker: Option<ExternalServer>,
 }
 
-/// A broker that runs already.
+/// A server to compare with, which the user has already started.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct OtherServer {
-    /// What it is called in the table.
+pub struct ExternalServer {
+    /// The server's label in the result table.
     pub name: String,
-    /// Where it listens.
+    /// The server's listen address.
     pub addr: SocketAddr,
-    /// Its process.
+    /// The server's process id.
     pub pid: u32,
-    /// It flushes synchronously.
+    /// Whether the server flushes synchronously.
     pub sync: bool,
 }
 
-fn other_server(text: &str) -> Result<OtherServer, String> {
+fn other_server(text: &str) -> Result<ExternalServer, String> {
     let wrong = || format!("\"{text}\" is not name,address,pid");
     let mut parts = text.split(',');
     let mut next = || parts.next().ok_or_else(wrong);
-    Ok(OtherServer {
+    Ok(ExternalServer {
         name: next()?.to_owned(),
         addr: next()?.parse().map_err(|_| wrong())?,
         pid: next()?.parse().map_err(|_| wrong())?,

@@ -1,21 +1,23 @@
-//! Ordered load with the client crate, for `tests/interop/scaling.sh`.
+//! An ordered producer and consumer on the client crate. The test `tests/interop/scaling.sh` runs them and checks their
+//! output.
 //!
-//! It sends the bodies `rust-KEY NUMBER`, each until it is confirmed, and prints `sent BODY`. It stops sending when its input ends,
-//! and prints `done`. Its group prints `got BODY` for each message of the topic, until the program is killed.
+//! The producer sends the bodies `rust-KEY NUMBER`, retries each until it is confirmed, and prints `sent BODY`. When
+//! stdin ends, it stops and prints `done`. The consumer prints `got BODY` for each message of the topic, until the
+//! program is killed.
 
 use std::time::Duration;
 
 use minimq_client::{Client, Filter, Message, OrderedOutcome, SendStatus};
 
 use crate::options::OrderedOptions;
-use crate::output::tell;
+use crate::output::print_line;
 
 const GROUP: &str = "rust";
 const KEYS: u64 = 24;
-const SEND_PAUSE: Duration = Duration::from_millis(20);
-const RETRY_PAUSE: Duration = Duration::from_millis(200);
+const SEND_INTERVAL: Duration = Duration::from_millis(20);
+const RETRY_BACKOFF: Duration = Duration::from_millis(200);
 
-/// Returns only with an error.
+/// Runs until the process is killed or an error occurs.
 pub fn run(options: &OrderedOptions) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -29,12 +31,12 @@ async fn send_and_consume(options: &OrderedOptions) -> anyhow::Result<()> {
         .push_consumer(GROUP)
         .subscribe(&options.topic, Filter::all())
         .run_ordered(|message| async move {
-            match tell(format_args!(
+            match print_line(format_args!(
                 "got {}",
                 String::from_utf8_lossy(message.body())
             )) {
                 Ok(()) => OrderedOutcome::Done,
-                Err(_) => OrderedOutcome::SuspendFor(RETRY_PAUSE),
+                Err(_) => OrderedOutcome::SuspendFor(RETRY_BACKOFF),
             }
         })
         .await?;
@@ -48,11 +50,11 @@ async fn send_and_consume(options: &OrderedOptions) -> anyhow::Result<()> {
             .await
             .is_ok_and(|receipt| receipt.status == SendStatus::Stored)
         {
-            tokio::time::sleep(RETRY_PAUSE).await;
+            tokio::time::sleep(RETRY_BACKOFF).await;
         }
-        tell(format_args!("sent {body}"))?;
-        tokio::time::sleep(SEND_PAUSE).await;
+        print_line(format_args!("sent {body}"))?;
+        tokio::time::sleep(SEND_INTERVAL).await;
     }
-    tell(format_args!("done"))?;
+    print_line(format_args!("done"))?;
     std::future::pending().await
 }

@@ -1,4 +1,4 @@
-//! Prints results.
+//! Prints benchmark results to stdout. Unlike `println!`, a broken pipe gives an error instead of a panic.
 
 use std::io::{self, Write};
 
@@ -14,11 +14,11 @@ impl std::fmt::Display for ReaderGone {
 
 impl std::error::Error for ReaderGone {}
 
-/// Prints a line of figures.
+/// Prints a line to stdout.
 ///
 /// # Errors
-/// [`ReaderGone`], or what else is wrong with the output.
-pub fn tell(line: std::fmt::Arguments<'_>) -> anyhow::Result<()> {
+/// [`ReaderGone`] for a broken pipe, otherwise the I/O error.
+pub fn print_line(line: std::fmt::Arguments<'_>) -> anyhow::Result<()> {
     match writeln!(io::stdout().lock(), "{line}") {
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Err(ReaderGone.into()),
         result => Ok(result?),

@@ -1,4 +1,6 @@
-//! Loads whose goal is a ratio. Each runs in turn with the load that it is compared with, on the same broker.
+//! Benchmarks that compare a workload with a baseline on the same broker build: large against small pulls, signed TLS
+//! against plain sends, and reads of a backlog from disk. Workload and baseline alternate, and the table shows their
+//! ratio.
 
 use std::fs::File;
 use std::io::Read;
@@ -9,14 +11,16 @@ use anyhow::ensure;
 
 use crate::measure::Report;
 use crate::options::PairsOptions;
-use crate::ratios::{Line, figures, in_turn, tell_header, tell_line};
+use crate::ratios::{
+    Comparison, extract_metric, measure_alternately, print_comparison, print_comparison_header,
+};
 use crate::replication::{log_end, sorted_names};
-use crate::suite::{Folder, Server, run_line};
+use crate::suite::{Server, TempFolder, run_command_line};
 
-/// Old messages of 1 KiB.
+/// Number of 1 KiB messages in the backlog.
 const MESSAGES: u64 = 1_000_000;
-/// The loads that read from the disk need a limit of memory below this, so that the log does not fit.
-const MOST_MEMORY: u64 = 600 << 20;
+/// The disk benchmarks need a memory limit below this value, so that the commit log does not fit into the page cache.
+const MAX_MEMORY: u64 = 600 << 20;
 pub(crate) const ACCOUNTS: &str =
     "accounts:\n  - accessKey: BenchAccount\n    secretKey: bench-secret\n    admin: true\n";
 
@@ -30,34 +34,35 @@ impl<'o> Bench<'o> {
     fn start(options: &'o PairsOptions, settings: &[&str]) -> anyhow::Result<Self> {
         let broker = Server::broker(
             &options.broker,
-            Folder(options.folder.join("broker")),
+            TempFolder(options.folder.join("broker")),
             settings,
         )?;
         Ok(Self { options, broker })
     }
 
-    /// Runs a load. Returns its report, and how many old messages a second were read beside it.
-    fn load(&self, load: &str) -> anyhow::Result<(Report, f64)> {
+    /// Runs `load`, a subcommand of `minimq-bench` with its arguments. Returns its report, and the old messages a
+    /// second that were consumed concurrently (zero unless the subcommand is `cold`).
+    fn run_load(&self, run_load: &str) -> anyhow::Result<(Report, f64)> {
         let warmup = self.options.warmup.as_secs_f64();
-        // Reading all messages ends by itself.
-        let seconds = match load.starts_with("pull") {
+        // A pull run ends when the queues are drained, so its duration is only a timeout.
+        let seconds = match run_load.starts_with("pull") {
             true => 600.0,
             false => self.options.seconds.as_secs_f64(),
         };
         let (addr, pid) = (self.broker.addr, self.broker.pid());
         let line = format!(
-            "minimq-bench {load} --addr {addr} --pid {pid} --warmup {warmup} --seconds {seconds}"
+            "minimq-bench {run_load} --addr {addr} --pid {pid} --warmup {warmup} --seconds {seconds}"
         );
-        let (report, read) = run_line(&line, None)?;
+        let (report, read) = run_command_line(&line, None)?;
         Ok((report, read as f64 / (warmup + seconds)))
     }
 
-    fn thousands(&self, load: &str) -> anyhow::Result<f64> {
-        Ok(self.load(load)?.0.rate() / 1e3)
+    fn thousands_per_second(&self, load: &str) -> anyhow::Result<f64> {
+        Ok(self.run_load(load)?.0.rate() / 1e3)
     }
 }
 
-fn large_pulls(options: &PairsOptions) -> anyhow::Result<Vec<Line>> {
+fn large_pulls(options: &PairsOptions) -> anyhow::Result<Vec<Comparison>> {
     let lines = [
         ("pulls of 1,024, k/s", 1024, 1),
         ("pulls of 256, k/s", 256, 1),
@@ -65,26 +70,31 @@ fn large_pulls(options: &PairsOptions) -> anyhow::Result<Vec<Line>> {
     ];
     let line = |(name, max, batch)| {
         let bench = Bench::start(options, &[])?;
-        bench.load(&format!("pull --prefill {MESSAGES} --batch {batch}"))?;
-        let drain =
-            |which| bench.thousands(&format!("pull --prefill 0 --max {}", [max, 32][which]));
-        Ok((name, "pulls of 32", in_turn(options.rounds, drain)?))
+        bench.run_load(&format!("pull --prefill {MESSAGES} --batch {batch}"))?;
+        let drain = |side| {
+            bench.thousands_per_second(&format!("pull --prefill 0 --max {}", [max, 32][side]))
+        };
+        Ok((
+            name,
+            "pulls of 32",
+            measure_alternately(options.rounds, drain)?,
+        ))
     };
     lines.into_iter().map(line).collect()
 }
 
 /// Reads the first `len` bytes of the files of a folder in order.
 fn read_in_order(folder: &Path, mut len: u64) -> anyhow::Result<()> {
-    let mut piece = vec![0; 1 << 20];
+    let mut buffer = vec![0; 1 << 20];
     for name in sorted_names(folder)? {
         let mut file = File::open(folder.join(name))?.take(len);
-        while file.read(&mut piece)? > 0 {}
+        while file.read(&mut buffer)? > 0 {}
         len = file.limit();
     }
     Ok(())
 }
 
-fn catching_up(options: &PairsOptions) -> anyhow::Result<Vec<Line>> {
+fn catching_up(options: &PairsOptions) -> anyhow::Result<Vec<Comparison>> {
     let lines = [
         ("catching up from disk, k/s", 1),
         (
@@ -95,36 +105,39 @@ fn catching_up(options: &PairsOptions) -> anyhow::Result<Vec<Line>> {
     let line = |(name, batch)| {
         let bench = Bench::start(options, &[])?;
         let pull = "pull --topic BenchCold --max 256 --prefill";
-        let (filled, _) = bench.load(&format!("{pull} {MESSAGES} --batch {batch}"))?;
+        let (filled, _) = bench.run_load(&format!("{pull} {MESSAGES} --batch {batch}"))?;
         let len = log_end(bench.broker.addr)?;
-        let pairs = in_turn(options.rounds, |which| {
-            if which == 0 {
-                return bench.thousands(&format!("{pull} 0"));
+        let pairs = measure_alternately(options.rounds, |side| {
+            if side == 0 {
+                return bench.thousands_per_second(&format!("{pull} 0"));
             }
-            let begun = Instant::now();
+            let started = Instant::now();
             read_in_order(&bench.broker.folder().join("commitlog"), len)?;
-            Ok(filled.messages as f64 / begun.elapsed().as_secs_f64() / 1e3)
+            Ok(filled.messages as f64 / started.elapsed().as_secs_f64() / 1e3)
         })?;
         Ok((name, "reading the files in order", pairs))
     };
     lines.into_iter().map(line).collect()
 }
 
-fn beside_old_reads(options: &PairsOptions) -> anyhow::Result<Vec<Line>> {
+fn sends_during_cold_reads(options: &PairsOptions) -> anyhow::Result<Vec<Comparison>> {
     let bench = Bench::start(options, &[])?;
-    bench.load(&format!("cold --alone --prefill {MESSAGES}"))?;
-    let pairs = in_turn(options.rounds, |which| {
+    bench.run_load(&format!("cold --alone --prefill {MESSAGES}"))?;
+    let pairs = measure_alternately(options.rounds, |side| {
         let cold = "cold --max 256 --prefill 0";
-        if which == 0 {
-            let (sends, read) = bench.load(cold)?;
-            return Ok((sends.micros(99.0), read / 1e3));
+        if side == 0 {
+            let (sends, read) = bench.run_load(cold)?;
+            return Ok((sends.latency_micros(99.0), read / 1e3));
         }
-        let (sends, _) = bench.load(&format!("{cold} --alone"))?;
-        let read =
-            bench.thousands("pull --topic BenchCold --max 256 --prefill 0 --connections 1")?;
-        Ok((sends.micros(99.0), read))
+        let (sends, _) = bench.run_load(&format!("{cold} --alone"))?;
+        let read = bench
+            .thousands_per_second("pull --topic BenchCold --max 256 --prefill 0 --connections 1")?;
+        Ok((sends.latency_micros(99.0), read))
     })?;
-    let (p99, read) = (figures(&pairs, |one| one.0), figures(&pairs, |one| one.1));
+    let (p99, read) = (
+        extract_metric(&pairs, |sample| sample.0),
+        extract_metric(&pairs, |sample| sample.1),
+    );
     Ok(vec![
         (
             "p99 of 10,000 sends a second beside a consumer of old messages, µs",
@@ -135,16 +148,16 @@ fn beside_old_reads(options: &PairsOptions) -> anyhow::Result<Vec<Line>> {
     ])
 }
 
-fn signed_over_tls(options: &PairsOptions) -> anyhow::Result<Vec<Line>> {
-    let folder = Folder(options.folder.join("accounts"));
+fn signed_over_tls(options: &PairsOptions) -> anyhow::Result<Vec<Comparison>> {
+    let folder = TempFolder(options.folder.join("accounts"));
     folder.create()?;
     let file = folder.0.join("plain_acl.yml");
     std::fs::write(&file, ACCOUNTS)?;
     let file = format!("aclFile={}", file.display());
-    let pairs = in_turn(options.rounds, |which| match which {
+    let pairs = measure_alternately(options.rounds, |side| match side {
         0 => Bench::start(options, &["aclEnable=true", &file])?
-            .thousands("send --tls --account BenchAccount bench-secret"),
-        _ => Bench::start(options, &[])?.thousands("send"),
+            .thousands_per_second("send --tls --account BenchAccount bench-secret"),
+        _ => Bench::start(options, &[])?.thousands_per_second("send"),
     })?;
     Ok(vec![(
         "signed sends over TLS, 8×32, k/s",
@@ -155,18 +168,18 @@ fn signed_over_tls(options: &PairsOptions) -> anyhow::Result<Vec<Line>> {
 
 /// Runs the loads that find their messages in memory, or with `--disk` those that do not. Prints a table.
 pub fn run(options: &PairsOptions) -> anyhow::Result<()> {
-    type Group = fn(&PairsOptions) -> anyhow::Result<Vec<Line>>;
+    type Group = fn(&PairsOptions) -> anyhow::Result<Vec<Comparison>>;
     ensure!(
-        !options.disk || minimq_common::memory::available() < MOST_MEMORY,
+        !options.disk || minimq_common::memory::available() < MAX_MEMORY,
         "the log must not fit into the memory: put `systemd-run --scope -p MemoryMax=512M` before the command"
     );
     let groups: [Group; 2] = match options.disk {
-        true => [catching_up, beside_old_reads],
+        true => [catching_up, sends_during_cold_reads],
         false => [large_pulls, signed_over_tls],
     };
-    tell_header()?;
+    print_comparison_header()?;
     for group in groups {
-        group(options)?.into_iter().try_for_each(tell_line)?;
+        group(options)?.into_iter().try_for_each(print_comparison)?;
     }
     Ok(())
 }

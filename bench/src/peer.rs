@@ -1,5 +1,5 @@
-//! A socket of the single thread, with the received bytes that are not a whole frame yet, and the bytes to send. Also
-//! waits for all sockets.
+//! Networking for the load generator: `Peer` is a buffered non-blocking connection that carries RocketMQ frames,
+//! `Poller` lets one thread wait for many of them with epoll, and `BlockingClient` makes simple request-response calls.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -16,10 +16,10 @@ use rustix::time::{
     timerfd_settime,
 };
 
-/// Room that is always there for the next read.
-const READ_ROOM: usize = 256 * 1024;
+/// Minimum free space in the input buffer before each read.
+const MIN_READ_SPACE: usize = 256 * 1024;
 
-/// One connection.
+/// A non-blocking connection with its input and output buffers.
 #[derive(Debug)]
 pub struct Peer {
     stream: TcpStream,
@@ -27,7 +27,7 @@ pub struct Peer {
     input: Vec<u8>,
     /// Number of received bytes in `input` that were not processed.
     filled: usize,
-    /// Frames that wait to go.
+    /// Encoded frames for `flush` to write.
     pub output: Vec<u8>,
     written: usize,
 }
@@ -40,21 +40,21 @@ impl Peer {
         Ok(Self {
             stream,
             tls: None,
-            input: vec![0; READ_ROOM],
+            input: vec![0; MIN_READ_SPACE],
             filled: 0,
             output: Vec::new(),
             written: 0,
         })
     }
 
-    /// Connects.
+    /// Connects without TLS.
     pub fn connect(addr: SocketAddr) -> anyhow::Result<Self> {
-        Self::new(blocking(addr)?)
+        Self::new(connect_blocking(addr)?)
     }
 
     /// Connects with TLS. Accepts any certificate.
     pub(crate) fn connect_with_tls(addr: SocketAddr) -> anyhow::Result<Self> {
-        let (tls, stream) = shake_hands(addr)?.into_parts();
+        let (tls, stream) = tls_handshake(addr)?.into_parts();
         Ok(Self {
             tls: Some(tls),
             ..Self::new(stream)?
@@ -83,7 +83,7 @@ impl Peer {
                 Some(tls) => rustls::Stream::new(tls, &mut self.stream).read(room),
                 None => self.stream.read(room),
             };
-            let (wanted, read) = match read {
+            let (capacity, read) = match read {
                 Ok(0) => return Ok(false),
                 Ok(read) => (room.len(), read),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(true),
@@ -96,11 +96,11 @@ impl Peer {
             on_frames(frames, &mut self.output)?;
             self.input.copy_within(whole..self.filled, 0);
             self.filled -= whole;
-            if self.input.len() < need + READ_ROOM {
-                self.input.resize(need + READ_ROOM, 0);
+            if self.input.len() < need + MIN_READ_SPACE {
+                self.input.resize(need + MIN_READ_SPACE, 0);
             }
             // If the buffer was not filled, there is no more data. More data causes another event.
-            if read < wanted && self.tls.is_none() {
+            if read < capacity && self.tls.is_none() {
                 return Ok(true);
             }
         }
@@ -168,17 +168,17 @@ impl<'f> Iterator for Frames<'f> {
 }
 
 /// A connection whose calls block.
-pub(crate) struct Caller<S = TcpStream>(std::io::BufReader<S>);
+pub(crate) struct BlockingClient<S = TcpStream>(std::io::BufReader<S>);
 
-impl Caller {
+impl BlockingClient {
     pub(crate) fn connect(addr: SocketAddr) -> anyhow::Result<Self> {
-        Ok(Self(std::io::BufReader::new(blocking(addr)?)))
+        Ok(Self(std::io::BufReader::new(connect_blocking(addr)?)))
     }
 }
 
-impl<S: Read + Write> Caller<S> {
+impl<S: Read + Write> BlockingClient<S> {
     /// As `call`, but an answer with a code other than 0 is an error.
-    fn prepare(&mut self, command: &Command) -> anyhow::Result<Command> {
+    fn call_expecting_success(&mut self, command: &Command) -> anyhow::Result<Command> {
         let answer = self.call(command)?;
         if answer.code != response::SUCCESS {
             bail!("code {}: {}", answer.code, answer.remark());
@@ -195,7 +195,7 @@ impl<S: Read + Write> Caller<S> {
         Ok(self.0.get_mut().write_all(frames)?)
     }
 
-    /// The next answer.
+    /// Reads the next answer.
     pub(crate) fn read(&mut self) -> anyhow::Result<Command> {
         let mut input = vec![0; frame::PREFIX_LEN];
         self.0.read_exact(&mut input)?;
@@ -212,48 +212,47 @@ impl<S: Read + Write> Caller<S> {
     }
 }
 
-/// Sends one request on a new connection and returns the answer. Used for preparation; refuses answers with a code
-/// other than 0.
+/// Sends one request on a new connection and returns the answer. Fails unless the answer's code is 0 (success).
 pub fn call_once(addr: SocketAddr, command: &Command) -> anyhow::Result<Command> {
-    Caller::connect(addr)?.prepare(command)
+    BlockingClient::connect(addr)?.call_expecting_success(command)
 }
 
 /// As [`call_once`], with TLS.
 pub(crate) fn call_once_with_tls(addr: SocketAddr, command: &Command) -> anyhow::Result<Command> {
-    Caller(std::io::BufReader::new(shake_hands(addr)?)).prepare(command)
+    BlockingClient(std::io::BufReader::new(tls_handshake(addr)?)).call_expecting_success(command)
 }
 
-fn blocking(addr: SocketAddr) -> anyhow::Result<TcpStream> {
+fn connect_blocking(addr: SocketAddr) -> anyhow::Result<TcpStream> {
     let stream = TcpStream::connect(addr).with_context(|| format!("cannot connect to {addr}"))?;
     stream.set_nodelay(true)?;
     stream.set_read_timeout(Some(Duration::from_secs(30)))?;
     Ok(stream)
 }
 
-/// Accepts any certificate.
-fn shake_hands(
+/// Connects and completes a TLS handshake. Accepts any certificate.
+fn tls_handshake(
     addr: SocketAddr,
 ) -> anyhow::Result<rustls::StreamOwned<rustls::ClientConnection, TcpStream>> {
-    let mut stream = blocking(addr)?;
+    let mut stream = connect_blocking(addr)?;
     let config = minimq_remoting::ClientTls::default().to_rustls()?;
     let mut tls = rustls::ClientConnection::new(config, addr.ip().into())?;
     tls.complete_io(&mut stream).context("no TLS handshake")?;
     Ok(rustls::StreamOwned::new(tls, stream))
 }
 
-/// Waits for events of sockets. Each change in either direction causes one event.
+/// Waits until sockets become readable or writable, with edge-triggered epoll.
 pub struct Poller {
     epoll: OwnedFd,
-    /// For waits that end between the milliseconds in which epoll counts.
+    /// A timerfd, for timeouts finer than epoll's milliseconds.
     timer: OwnedFd,
     events: Vec<epoll::Event>,
 }
 
-/// Number of the poller's own timer.
+/// Token of the poller's timerfd.
 const TIMER: u64 = u64::MAX;
 
 impl Poller {
-    /// Watches nothing yet.
+    /// Creates a poller with no sockets.
     pub fn new() -> anyhow::Result<Self> {
         let epoll = epoll::create(epoll::CreateFlags::CLOEXEC)?;
         let timer = timerfd_create(
@@ -270,19 +269,19 @@ impl Poller {
         })
     }
 
-    /// Watches a socket under this number.
-    pub fn add(&self, source: impl AsFd, number: usize) -> anyhow::Result<()> {
+    /// Registers a socket. `wait` reports its events as `token`.
+    pub fn add(&self, source: impl AsFd, token: usize) -> anyhow::Result<()> {
         let flags = epoll::EventFlags::IN | epoll::EventFlags::OUT | epoll::EventFlags::ET;
-        let data = epoll::EventData::new_u64(number as u64);
+        let data = epoll::EventData::new_u64(token as u64);
         Ok(epoll::add(&self.epoll, source, data, flags)?)
     }
 
-    /// Watches a connection under this number.
-    pub fn add_peer(&self, peer: &Peer, number: usize) -> anyhow::Result<()> {
-        self.add(&peer.stream, number)
+    /// Registers a connection. `wait` reports its events as `token`.
+    pub fn add_peer(&self, peer: &Peer, token: usize) -> anyhow::Result<()> {
+        self.add(&peer.stream, token)
     }
 
-    /// Waits for at most `limit`. Returns the numbers of the sockets with events.
+    /// Waits for at most `limit`. Returns the tokens of the sockets with events.
     pub fn wait(&mut self, limit: Duration) -> anyhow::Result<impl Iterator<Item = usize>> {
         // Epoll rounds up to whole milliseconds, so a timer is used for the rest. Whole milliseconds need no timer.
         if !limit.subsec_nanos().is_multiple_of(1_000_000) {
@@ -303,8 +302,8 @@ impl Poller {
             .events
             .iter()
             .map(|event| event.data.u64())
-            .filter(|number| *number != TIMER)
-            .map(|number| number as usize))
+            .filter(|token| *token != TIMER)
+            .map(|token| token as usize))
     }
 }
 

@@ -1,5 +1,8 @@
-//! The loads of a cluster in production: members that sync their disks, clients that wait for each send, the scrub, and the start
-//! with a long log. Each runs in turn with the load that it is compared with.
+//! Benchmarks of production conditions: a broker set (a master and its slaves) that fsyncs, clients that wait for each
+//! send, the scrub (the background check of the commit log for corruption), and startup with a long log.
+//!
+//! Each workload alternates with its baseline. One baseline is append-echo, a reference server that only appends
+//! requests to a file. In the labels, "8×32" means 8 connections with 32 requests in flight each.
 
 use std::path::Path;
 
@@ -8,40 +11,51 @@ use rustix::process::Signal;
 
 use crate::measure::Report;
 use crate::options::{ProductionOptions, ProductionPart};
-use crate::ratios::{Line, figures, in_turn, tell_header, tell_line};
+use crate::ratios::{
+    Comparison, extract_metric, measure_alternately, print_comparison, print_comparison_header,
+};
 use crate::replication::{BrokerSet, log_end};
-use crate::suite::{Folder, Server, run_line};
+use crate::suite::{Server, TempFolder, run_command_line};
 
 const MEMBERS: usize = 3;
 /// 256 sends in flight.
 const PIPELINED: &str = "send --connections 8 --in-flight 32";
-const ONE_EACH: &str = "send --connections 256 --in-flight 1";
-const LONE_SEND: &str = "send --connections 1 --in-flight 1";
+const ONE_SEND_PER_CONNECTION: &str = "send --connections 256 --in-flight 1";
+const SEQUENTIAL_SENDS: &str = "send --connections 1 --in-flight 1";
 const WITH_CONSUMER: &str = "e2e --rate 20000 --queues 4 --connections 4";
 const FILL: &str = "send --connections 8 --in-flight 4 --batch 32";
 
 struct Bench<'o>(&'o ProductionOptions);
 
 impl Bench<'_> {
-    fn load(&self, server: &Server, load: &str) -> anyhow::Result<Report> {
-        self.load_after(server, load, 0.5)
+    fn run_load(&self, server: &Server, run_load: &str) -> anyhow::Result<Report> {
+        self.run_load_with_warmup(server, run_load, 0.5)
     }
 
-    fn load_after(&self, server: &Server, load: &str, warmup: f64) -> anyhow::Result<Report> {
+    fn run_load_with_warmup(
+        &self,
+        server: &Server,
+        load: &str,
+        warmup: f64,
+    ) -> anyhow::Result<Report> {
         let (addr, seconds) = (server.addr, self.0.seconds.as_secs_f64());
         let line =
             format!("minimq-bench {load} --addr {addr} --warmup {warmup} --seconds {seconds}");
-        Ok(run_line(&line, None)?.0)
+        Ok(run_command_line(&line, None)?.0)
     }
 
-    fn lone_broker(&self) -> anyhow::Result<Server> {
-        Server::broker(&self.0.broker, Folder(self.0.folder.join("broker")), &[])
+    fn standalone_broker(&self) -> anyhow::Result<Server> {
+        Server::broker(
+            &self.0.broker,
+            TempFolder(self.0.folder.join("broker")),
+            &[],
+        )
     }
 
-    /// Runs a load on a new set, with and without syncs in turn.
-    fn on_sets(&self, load: &str) -> anyhow::Result<Vec<[Report; 2]>> {
-        in_turn(self.0.rounds, |which| {
-            let flush = ["flushDiskType=SYNC_FLUSH", "flushDiskType=ASYNC_FLUSH"][which];
+    /// Runs a workload on new broker sets. Each round gives a report with fsync and a report without.
+    fn run_on_broker_sets(&self, load: &str) -> anyhow::Result<Vec<[Report; 2]>> {
+        measure_alternately(self.0.rounds, |side| {
+            let flush = ["flushDiskType=SYNC_FLUSH", "flushDiskType=ASYNC_FLUSH"][side];
             let set = BrokerSet {
                 program: &self.0.broker,
                 folder: &self.0.folder,
@@ -50,15 +64,16 @@ impl Bench<'_> {
             };
             let master = set.master("SYNC_MASTER")?;
             let _slaves = set.slaves_in_sync(&master, MEMBERS - 1)?;
-            self.load(&master, load)
+            self.run_load(&master, load)
         })
     }
 
-    /// The rate of the slowest of three bare servers that write to one disk at the same time, as the members of a set do.
-    fn bare_servers(&self, syncs: bool) -> anyhow::Result<f64> {
+    /// The rate of the slowest of three reference servers that write to one disk at the same time, as the brokers of
+    /// the set do.
+    fn slowest_reference_rate(&self, syncs: bool) -> anyhow::Result<f64> {
         let rate = |number: usize| {
-            let server = Server::yardstick(&self.0.folder.join(number.to_string()), syncs)?;
-            anyhow::Ok(self.load(&server, PIPELINED)?.rate())
+            let server = Server::append_echo(&self.0.folder.join(number.to_string()), syncs)?;
+            anyhow::Ok(self.run_load(&server, PIPELINED)?.rate())
         };
         std::thread::scope(|scope| {
             let threads =
@@ -69,22 +84,25 @@ impl Bench<'_> {
         })
     }
 
-    fn syncs(&self) -> anyhow::Result<Vec<Line>> {
-        let rates = self.on_sets(PIPELINED)?;
-        let bound = in_turn(self.0.rounds, |which| {
-            Ok(self.bare_servers(which == 0)? / 1e3)
+    fn measure_fsync(&self) -> anyhow::Result<Vec<Comparison>> {
+        let rates = self.run_on_broker_sets(PIPELINED)?;
+        let bound = measure_alternately(self.0.rounds, |side| {
+            Ok(self.slowest_reference_rate(side == 0)? / 1e3)
         })?;
-        let latencies = self.on_sets(WITH_CONSUMER)?;
-        let lone_sends = self.on_sets(LONE_SEND)?;
-        let one_sync = in_turn(self.0.rounds, |which| {
-            self.load(&Server::yardstick(&self.0.folder, which == 0)?, LONE_SEND)
+        let latencies = self.run_on_broker_sets(WITH_CONSUMER)?;
+        let lone_sends = self.run_on_broker_sets(SEQUENTIAL_SENDS)?;
+        let one_sync = measure_alternately(self.0.rounds, |side| {
+            self.run_load(
+                &Server::append_echo(&self.0.folder, side == 0)?,
+                SEQUENTIAL_SENDS,
+            )
         })?;
         let without = "without syncs";
         Ok(vec![
             (
                 "three members with syncs, 8×32, k/s",
                 without,
-                figures(&rates, thousands),
+                extract_metric(&rates, thousands_per_second),
             ),
             (
                 "three append-echo with syncs, 8×32 each, k/s",
@@ -94,26 +112,26 @@ impl Bench<'_> {
             (
                 "three members with syncs, 20,000/s: p50 end to end, µs",
                 without,
-                figures(&latencies, median),
+                extract_metric(&latencies, median_latency_micros),
             ),
             (
                 "three members with syncs, 1×1: p50, µs",
                 without,
-                figures(&lone_sends, median),
+                extract_metric(&lone_sends, median_latency_micros),
             ),
             (
                 "append-echo with syncs, 1×1: p50, µs",
                 without,
-                figures(&one_sync, median),
+                extract_metric(&one_sync, median_latency_micros),
             ),
         ])
     }
 
-    fn lone(&self) -> anyhow::Result<Vec<Line>> {
-        let beside_bare = |load| {
-            in_turn(self.0.rounds, |which| match which {
-                0 => self.load(&self.lone_broker()?, load),
-                _ => self.load(&Server::yardstick(&self.0.folder, false)?, load),
+    fn measure_standalone(&self) -> anyhow::Result<Vec<Comparison>> {
+        let compare_with_reference = |load| {
+            measure_alternately(self.0.rounds, |side| match side {
+                0 => self.run_load(&self.standalone_broker()?, load),
+                _ => self.run_load(&Server::append_echo(&self.0.folder, false)?, load),
             })
         };
         let bare = "append-echo";
@@ -121,26 +139,34 @@ impl Bench<'_> {
             (
                 "a lone broker, 256×1, k/s",
                 bare,
-                figures(&beside_bare(ONE_EACH)?, thousands),
+                extract_metric(
+                    &compare_with_reference(ONE_SEND_PER_CONNECTION)?,
+                    thousands_per_second,
+                ),
             ),
             (
                 "a lone broker, 8×32: p99.9, µs",
                 bare,
-                figures(&beside_bare(PIPELINED)?, |report| report.micros(99.9)),
+                extract_metric(&compare_with_reference(PIPELINED)?, |report| {
+                    report.latency_micros(99.9)
+                }),
             ),
             (
                 "a lone broker, 1×1: p50, µs",
                 bare,
-                figures(&beside_bare(LONE_SEND)?, median),
+                extract_metric(
+                    &compare_with_reference(SEQUENTIAL_SENDS)?,
+                    median_latency_micros,
+                ),
             ),
         ])
     }
 
     /// A broker whose log has at least this many bytes.
     fn filled_broker(&self, bytes: u64) -> anyhow::Result<Server> {
-        let broker = self.lone_broker()?;
+        let broker = self.standalone_broker()?;
         while log_end(broker.addr)? < bytes {
-            run_line(
+            run_command_line(
                 &format!(
                     "minimq-bench {FILL} --addr {} --warmup 0 --seconds 0.5",
                     broker.addr
@@ -151,19 +177,19 @@ impl Bench<'_> {
         Ok(broker)
     }
 
-    fn scrub(&self) -> anyhow::Result<Vec<Line>> {
+    fn measure_scrub(&self) -> anyhow::Result<Vec<Comparison>> {
         // The scrub begins three seconds after a start, and needs minutes for this log.
         let (mut broker, warmup) = (self.filled_broker(1 << 30)?, 3.5);
-        let p99 = in_turn(self.0.rounds, |which| {
-            let settings: &[&str] = if which == 0 {
+        let p99 = measure_alternately(self.0.rounds, |side| {
+            let settings: &[&str] = if side == 0 {
                 &[]
             } else {
                 &["scrubBytesPerSecond=0"]
             };
             broker.restart_broker(Signal::TERM, &self.0.broker, settings)?;
             Ok(self
-                .load_after(&broker, "send --rate 10000", warmup)?
-                .micros(99.0))
+                .run_load_with_warmup(&broker, "send --rate 10000", warmup)?
+                .latency_micros(99.0))
         })?;
         Ok(vec![(
             "10,000 sends a second beside the scrub: p99, µs",
@@ -172,15 +198,15 @@ impl Bench<'_> {
         )])
     }
 
-    fn start(&self, baseline: &Path) -> anyhow::Result<Vec<Line>> {
+    fn measure_startup(&self, baseline: &Path) -> anyhow::Result<Vec<Comparison>> {
         let mut broker = self.filled_broker(self.0.gigabytes * 1_000_000_000)?;
-        let times = in_turn(self.0.rounds, |which| {
-            let program = [&*self.0.broker, baseline][which];
+        let times = measure_alternately(self.0.rounds, |side| {
+            let program = [&*self.0.broker, baseline][side];
             broker.restart_broker(Signal::TERM, program, &[])?;
             let mut start_after = |signal| {
-                self.load(&broker, PIPELINED)?;
+                self.run_load(&broker, PIPELINED)?;
                 broker.restart_broker(signal, program, &[])?;
-                anyhow::Ok(broker.ready.as_secs_f64() * 1e3)
+                anyhow::Ok(broker.startup_time.as_secs_f64() * 1e3)
             };
             Ok(StartTimes {
                 after_stop: start_after(Signal::TERM)?,
@@ -191,48 +217,48 @@ impl Bench<'_> {
             (
                 "a start after a clean stop, ms",
                 "the baseline",
-                figures(&times, |times| times.after_stop),
+                extract_metric(&times, |times| times.after_stop),
             ),
             (
                 "a start after a kill, ms",
                 "the baseline",
-                figures(&times, |times| times.after_kill),
+                extract_metric(&times, |times| times.after_kill),
             ),
         ])
     }
 }
 
-/// In milliseconds.
+/// A broker's startup times in milliseconds.
 struct StartTimes {
     after_stop: f64,
     after_kill: f64,
 }
 
-fn thousands(report: &Report) -> f64 {
+fn thousands_per_second(report: &Report) -> f64 {
     report.rate() / 1e3
 }
 
-fn median(report: &Report) -> f64 {
-    report.micros(50.0)
+fn median_latency_micros(report: &Report) -> f64 {
+    report.latency_micros(50.0)
 }
 
 /// Measures the chosen parts, and prints a table.
 pub fn run(options: &ProductionOptions) -> anyhow::Result<()> {
     let bench = Bench(options);
-    tell_header()?;
+    print_comparison_header()?;
     for part in &options.parts {
         let lines = match part {
-            ProductionPart::Syncs => bench.syncs(),
-            ProductionPart::Lone => bench.lone(),
-            ProductionPart::Scrub => bench.scrub(),
-            ProductionPart::Start => bench.start(
+            ProductionPart::Syncs => bench.measure_fsync(),
+            ProductionPart::Lone => bench.measure_standalone(),
+            ProductionPart::Scrub => bench.measure_scrub(),
+            ProductionPart::Start => bench.measure_startup(
                 options
                     .baseline
                     .as_ref()
                     .context("start needs --baseline")?,
             ),
         };
-        lines?.into_iter().try_for_each(tell_line)?;
+        lines?.into_iter().try_for_each(print_comparison)?;
     }
     Ok(())
 }

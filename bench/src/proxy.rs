@@ -1,4 +1,6 @@
-//! Sends and receives through a proxy, as the gRPC SDKs do: one call for each message that is sent, and one for each acknowledgement.
+//! Benchmarks the gRPC proxy with the call pattern of RocketMQ's gRPC SDKs: one call for each sent message, and one for
+//! each acknowledgement. Compares a separate proxy, a proxy embedded in the broker, a "bare" server that only returns
+//! fixed replies, and optionally an external proxy.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -16,26 +18,26 @@ use prost::Message;
 use crate::grpc::Channel;
 use crate::measure::{Memory, cpu_seconds};
 use crate::options::ProxyOptions;
-use crate::output::tell;
+use crate::output::print_line;
 use crate::peer::call_once;
-use crate::ratios::{systems_in_turn, tell_ratios, tell_systems};
-use crate::suite::{Folder, Server};
+use crate::ratios::{print_ratios, print_systems, systems_in_turn};
+use crate::suite::{Server, TempFolder};
 
 const CLIENTS: u64 = 8;
-/// The open sends of a client, and the messages of one receive.
-pub(crate) const AT_ONCE: u64 = 32;
+/// Maximum number of a client's sends in flight, and of the messages in one receive.
+pub(crate) const MAX_IN_FLIGHT: u64 = 32;
 pub(crate) const BODY: &[u8] = &[b'x'; 1024];
-/// So many messages of a round are sent one at a time, for the latency of a lone call.
-const LONE_SENDS: u64 = 512;
-const NAME: &str = "ThroughProxy";
+/// Number of messages per round that are sent one at a time, to measure the latency without load.
+const SEQUENTIAL_SENDS: u64 = 512;
+const TOPIC_AND_GROUP: &str = "ThroughProxy";
 
-/// A proxy and its only broker, or the bare server.
+/// A system under test: a proxy and its only broker, or the bare server.
 pub(crate) struct System {
     pub(crate) name: String,
     pub(crate) proxy: SocketAddr,
     /// `None` for the bare server.
     pub(crate) broker: Option<SocketAddr>,
-    /// The proxy's process comes first.
+    /// The processes whose CPU time is counted, the proxy first.
     pub(crate) pids: Vec<u32>,
 }
 
@@ -48,14 +50,14 @@ const COLUMNS: [&str; 5] = [
     "a lone send, µs",
 ];
 
-fn code_of(response: &Bytes) -> anyhow::Result<wire::Status> {
+fn status_of(response: &Bytes) -> anyhow::Result<wire::Status> {
     wire::Outcome::decode(response.clone())?
         .status
         .context("a response has no status")
 }
 
-fn succeeded(response: &Bytes) -> anyhow::Result<()> {
-    let status = code_of(response)?;
+fn ensure_success(response: &Bytes) -> anyhow::Result<()> {
+    let status = status_of(response)?;
     ensure!(
         status.code == code::OK,
         "code {}: {}",
@@ -66,12 +68,12 @@ fn succeeded(response: &Bytes) -> anyhow::Result<()> {
 }
 
 fn send(channel: &mut Channel, count: u64) -> anyhow::Result<()> {
-    let (mut begun, mut ended, body) = (0, 0, Bytes::from(BODY));
-    let first = std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), 0);
-    while ended < count {
-        while begun < count.min(ended + AT_ONCE) && channel.has_room() {
+    let (mut started, mut completed, body) = (0, 0, Bytes::from(BODY));
+    let id_prefix = std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), 0);
+    while completed < count {
+        while started < count.min(completed + MAX_IN_FLIGHT) && channel.has_room() {
             let system = wire::SystemProperties {
-                message_id: format!("01{first:016X}{begun:016X}"),
+                message_id: format!("01{id_prefix:016X}{started:016X}"),
                 message_type: wire::message_type::NORMAL,
                 body_encoding: wire::ENCODING_IDENTITY,
                 born_timestamp: Some(Time::of_ms(1_767_225_600_000)),
@@ -79,49 +81,49 @@ fn send(channel: &mut Channel, count: u64) -> anyhow::Result<()> {
                 ..Default::default()
             };
             let message = wire::Message {
-                topic: Resource::named(NAME),
+                topic: Resource::named(TOPIC_AND_GROUP),
                 system_properties: Some(system),
                 body: body.clone(),
                 ..Default::default()
             };
-            channel.call(
+            channel.start_call(
                 "SendMessage",
                 &wire::SendMessageRequest {
                     messages: vec![message.encode_to_vec().into()],
                 }
                 .encode_to_vec(),
             );
-            begun += 1;
+            started += 1;
         }
         if let Some((_, response)) = channel.read()? {
-            succeeded(&response[0])?;
-            ended += 1;
+            ensure_success(&response[0])?;
+            completed += 1;
         }
     }
     Ok(())
 }
 
 /// The median time of a send while no other call is open, µs.
-fn lone_send_micros(channel: &mut Channel) -> anyhow::Result<f64> {
+fn sequential_send_micros(channel: &mut Channel) -> anyhow::Result<f64> {
     let mut times = Vec::new();
-    for _ in 0..LONE_SENDS {
-        let begun = Instant::now();
+    for _ in 0..SEQUENTIAL_SENDS {
+        let started = Instant::now();
         send(channel, 1)?;
-        times.push(begun.elapsed());
+        times.push(started.elapsed());
     }
     times.sort();
     Ok(times[times.len() / 2].as_secs_f64() * 1e6)
 }
 
-fn receive_request(most: u64) -> Vec<u8> {
+fn receive_request(max_messages: u64) -> Vec<u8> {
     let broker = wire::Broker {
         name: "broker-a".to_owned(),
         endpoints: None,
     };
     let request = wire::ReceiveMessageRequest {
-        group: Resource::named(NAME),
+        group: Resource::named(TOPIC_AND_GROUP),
         message_queue: Some(wire::MessageQueue {
-            topic: Resource::named(NAME),
+            topic: Resource::named(TOPIC_AND_GROUP),
             broker: Some(broker),
             ..Default::default()
         }),
@@ -129,7 +131,7 @@ fn receive_request(most: u64) -> Vec<u8> {
             kind: 1,
             expression: "*".to_owned(),
         }),
-        batch_size: most as i32,
+        batch_size: max_messages as i32,
         invisible_duration: Some(Time::of_ms(3_600_000)),
         long_polling_timeout: Some(Time::of_ms(1000)),
         ..Default::default()
@@ -137,32 +139,38 @@ fn receive_request(most: u64) -> Vec<u8> {
     request.encode_to_vec()
 }
 
-/// Asks for the next messages as soon as those before have come, and at most `AT_ONCE` acknowledgements are open.
+/// Receives and acknowledges `count` messages. The next receive starts once the previous one has returned and at most
+/// `MAX_IN_FLIGHT` acknowledgements are outstanding.
 fn receive(channel: &mut Channel, count: u64) -> anyhow::Result<()> {
-    let (mut got, mut acknowledged, mut receiving, mut waiting) =
+    let (mut got, mut acknowledged, mut receive_stream, mut unsent_acks) =
         (0, 0, None, VecDeque::<Vec<u8>>::new());
-    let begun = Instant::now();
+    let started = Instant::now();
     while acknowledged < count {
         ensure!(
-            begun.elapsed() < Duration::from_secs(600),
+            started.elapsed() < Duration::from_secs(600),
             "only {got} of {count} messages have come"
         );
-        while let Some(request) = waiting.pop_front_if(|_| channel.has_room()) {
-            channel.call("AckMessage", &request);
+        while let Some(request) = unsent_acks.pop_front_if(|_| channel.has_room()) {
+            channel.start_call("AckMessage", &request);
         }
-        if receiving.is_none() && got < count && got - acknowledged <= AT_ONCE && channel.has_room()
+        if receive_stream.is_none()
+            && got < count
+            && got - acknowledged <= MAX_IN_FLIGHT
+            && channel.has_room()
         {
-            receiving =
-                Some(channel.call("ReceiveMessage", &receive_request(AT_ONCE.min(count - got))));
+            receive_stream = Some(channel.start_call(
+                "ReceiveMessage",
+                &receive_request(MAX_IN_FLIGHT.min(count - got)),
+            ));
         }
         let Some((stream, response)) = channel.read()? else {
             continue;
         };
-        if receiving
+        if receive_stream
             .take_if(|receiving| *receiving == stream)
             .is_none()
         {
-            succeeded(&response[0])?;
+            ensure_success(&response[0])?;
             acknowledged += 1;
             continue;
         }
@@ -182,11 +190,11 @@ fn receive(channel: &mut Channel, count: u64) -> anyhow::Result<()> {
                     receipt_handle: system.receipt_handle.unwrap_or_default(),
                 };
                 let request = wire::AckMessageRequest {
-                    group: Resource::named(NAME),
-                    topic: Resource::named(NAME),
+                    group: Resource::named(TOPIC_AND_GROUP),
+                    topic: Resource::named(TOPIC_AND_GROUP),
                     entries: vec![entry],
                 };
-                waiting.push_back(request.encode_to_vec());
+                unsent_acks.push_back(request.encode_to_vec());
                 got += 1;
             }
         }
@@ -198,7 +206,7 @@ impl System {
     /// Creates the topic, and waits until the proxy knows it.
     fn create_topic(&self, broker: SocketAddr) -> anyhow::Result<()> {
         let fields = [
-            ("topic", NAME),
+            ("topic", TOPIC_AND_GROUP),
             ("defaultTopic", "TBW102"),
             ("readQueueNums", "8"),
             ("writeQueueNums", "8"),
@@ -223,14 +231,14 @@ impl System {
             addresses: vec![address],
         });
         let request = wire::QueryRouteRequest {
-            topic: Resource::named(NAME),
+            topic: Resource::named(TOPIC_AND_GROUP),
             endpoints,
         }
         .encode_to_vec();
-        let (mut channel, begun) = (Channel::connect(self.proxy, "bench")?, Instant::now());
-        while let Err(error) = succeeded(&channel.ask("QueryRoute", &request)?[0]) {
+        let (mut channel, started) = (Channel::connect(self.proxy, "bench")?, Instant::now());
+        while let Err(error) = ensure_success(&channel.call_and_wait("QueryRoute", &request)?[0]) {
             ensure!(
-                begun.elapsed() < Duration::from_secs(60),
+                started.elapsed() < Duration::from_secs(60),
                 "the topic has no route: {error}"
             );
             std::thread::sleep(Duration::from_millis(200));
@@ -238,7 +246,7 @@ impl System {
         Ok(())
     }
 
-    /// RocketMQ's proxy gives messages only to a client whose settings it has.
+    /// Connects a consumer and sends its settings, without which RocketMQ's proxy delivers no messages.
     fn consumer(&self, number: u64) -> anyhow::Result<Channel> {
         let mut channel = Channel::connect(self.proxy, &format!("consumer@{number}"))?;
         if self.broker.is_none() {
@@ -249,9 +257,9 @@ impl System {
             expression: "*".to_owned(),
         };
         let subscription = wire::Subscription {
-            group: Resource::named(NAME),
+            group: Resource::named(TOPIC_AND_GROUP),
             subscriptions: vec![wire::SubscriptionEntry {
-                topic: Resource::named(NAME),
+                topic: Resource::named(TOPIC_AND_GROUP),
                 expression: Some(filter),
             }],
             ..Default::default()
@@ -261,7 +269,7 @@ impl System {
             subscription: Some(subscription),
             ..Default::default()
         };
-        let stream = channel.call(
+        let stream = channel.start_call(
             "Telemetry",
             &wire::TelemetryCommand {
                 settings: Some(settings),
@@ -275,11 +283,12 @@ impl System {
         Ok(channel)
     }
 
-    /// Thousands of messages a second, and the CPU seconds of proxy and broker for a million.
+    /// Runs `load` on all channels in parallel. Returns thousands of messages a second, and the servers' CPU seconds
+    /// per million messages.
     fn measure(
         &self,
         channels: &mut [Channel],
-        each: u64,
+        messages_per_client: u64,
         load: fn(&mut Channel, u64) -> anyhow::Result<()>,
     ) -> anyhow::Result<[f64; 2]> {
         let cpu = || {
@@ -289,27 +298,32 @@ impl System {
                 .map(cpu_seconds)
                 .sum::<anyhow::Result<f64>>()
         };
-        let (before, begun, count) = (cpu()?, Instant::now(), (each * CLIENTS) as f64);
+        let (before, started, count) = (
+            cpu()?,
+            Instant::now(),
+            (messages_per_client * CLIENTS) as f64,
+        );
         std::thread::scope(|scope| {
             let threads = Vec::from_iter(
                 channels
                     .iter_mut()
-                    .map(|channel| scope.spawn(move || load(channel, each))),
+                    .map(|channel| scope.spawn(move || load(channel, messages_per_client))),
             );
             threads
                 .into_iter()
                 .try_for_each(|thread| thread.join().ok().context("a client has panicked")?)
         })?;
         Ok([
-            count / begun.elapsed().as_secs_f64() / 1e3,
+            count / started.elapsed().as_secs_f64() / 1e3,
             (cpu()? - before) * 1e6 / count,
         ])
     }
 
-    /// Sends so many messages and receives them. Returns the figures of [`COLUMNS`].
+    /// Sends `messages` messages and receives them. Returns one value for each of [`COLUMNS`].
     pub(crate) fn round(&self, messages: u64) -> anyhow::Result<[f64; 5]> {
-        // The others connect afterwards, because a proxy closes a connection that stays silent from its start.
-        let lone = lone_send_micros(&mut Channel::connect(self.proxy, "producer@lone")?)?;
+        // The other producers connect afterwards, because a proxy closes a new connection that stays idle.
+        let sequential_latency =
+            sequential_send_micros(&mut Channel::connect(self.proxy, "producer@lone")?)?;
         let mut producers = (0..CLIENTS)
             .map(|number| Channel::connect(self.proxy, &format!("producer@{number}")))
             .collect::<anyhow::Result<Vec<_>>>()?;
@@ -317,21 +331,24 @@ impl System {
         let mut consumers = (0..CLIENTS)
             .map(|number| self.consumer(number))
             .collect::<anyhow::Result<Vec<_>>>()?;
-        let [receives, receive_cpu] =
-            self.measure(&mut consumers, (messages + LONE_SENDS) / CLIENTS, receive)?;
-        Ok([sends, send_cpu, receives, receive_cpu, lone])
+        let [receives, receive_cpu] = self.measure(
+            &mut consumers,
+            (messages + SEQUENTIAL_SENDS) / CLIENTS,
+            receive,
+        )?;
+        Ok([sends, send_cpu, receives, receive_cpu, sequential_latency])
     }
 
-    /// Makes the group begin while the topic is empty.
+    /// Creates the topic and receives once, so that the consumer group starts while the topic is empty.
     pub(crate) fn prepare(&self) -> anyhow::Result<()> {
         let Some(broker) = self.broker else {
             return Ok(());
         };
         self.create_topic(broker)?;
-        let status = code_of(
+        let status = status_of(
             &self
                 .consumer(0)?
-                .ask("ReceiveMessage", &receive_request(1))?[0],
+                .call_and_wait("ReceiveMessage", &receive_request(1))?[0],
         )?;
         ensure!(
             status.code == code::MESSAGE_NOT_FOUND,
@@ -345,13 +362,13 @@ impl System {
 }
 
 /// Starts a broker with a proxy inside. The name server must know no other broker.
-fn start_inner_proxy(
+fn start_embedded_proxy(
     options: &ProxyOptions,
     name_server: SocketAddr,
 ) -> anyhow::Result<(Server, System)> {
-    let folder = Folder(options.folder.join("inner-proxy"));
-    let named = format!("namesrvAddr={name_server}");
-    let settings = ["brokerName=broker-a", "grpcServerPort=0", &named];
+    let folder = TempFolder(options.folder.join("inner-proxy"));
+    let namesrv_setting = format!("namesrvAddr={name_server}");
+    let settings = ["brokerName=broker-a", "grpcServerPort=0", &namesrv_setting];
     let mut program = Server::broker_command(&options.broker, &folder, &settings)?;
     program.arg("--enable-proxy");
     let (server, [proxy, broker]) = Server::start_roles(program, folder)?;
@@ -369,7 +386,7 @@ pub fn run(options: &ProxyOptions) -> anyhow::Result<()> {
     let start = |name: &str, folder: &str, arguments: &[&str]| {
         let (mut program, folder) = (
             Program::new(options.broker.with_file_name(name)),
-            Folder(options.folder.join(folder)),
+            TempFolder(options.folder.join(folder)),
         );
         folder.create()?;
         program
@@ -379,18 +396,18 @@ pub fn run(options: &ProxyOptions) -> anyhow::Result<()> {
         Server::start(program, folder)
     };
     let name_server = start("mqnamesrv", "name-server", &[])?;
-    let named = format!("namesrvAddr={}", name_server.addr);
+    let namesrv_setting = format!("namesrvAddr={}", name_server.addr);
     let broker = Server::broker(
         &options.broker,
-        Folder(options.folder.join("broker")),
-        &["brokerName=broker-a", &named],
+        TempFolder(options.folder.join("broker")),
+        &["brokerName=broker-a", &namesrv_setting],
     )?;
-    let proxy = start("mqproxy", "proxy", &["--set", &named])?;
+    let proxy = start("mqproxy", "proxy", &["--set", &namesrv_setting])?;
     let inner_name_server = start("mqnamesrv", "inner-name-server", &[])?;
-    let (_inner_server, inner) = start_inner_proxy(options, inner_name_server.addr)?;
+    let (_inner_server, inner) = start_embedded_proxy(options, inner_name_server.addr)?;
     let mut program = Program::new(std::env::current_exe()?);
     program.arg("bare-grpc");
-    let bare = Server::start(program, Folder(options.folder.join("bare-grpc")))?;
+    let bare = Server::start(program, TempFolder(options.folder.join("bare-grpc")))?;
     let mut systems = vec![
         System {
             name: "mini-MQ".to_owned(),
@@ -418,7 +435,7 @@ pub fn run(options: &ProxyOptions) -> anyhow::Result<()> {
     for system in &systems {
         system.prepare()?;
         let idle = Memory::of(system.pids[0])?;
-        tell(format_args!(
+        print_line(format_args!(
             "{}, idle: {:.1} MiB resident, {:.1} MiB RssAnon",
             system.name,
             (idle.rss_anon + idle.rss_file) as f64 / 1024.0,
@@ -430,14 +447,14 @@ pub fn run(options: &ProxyOptions) -> anyhow::Result<()> {
         .flat_map(|system| system.pids.clone())
         .collect();
     let names: Vec<&str> = systems.iter().map(|system| &*system.name).collect();
-    let figures = systems_in_turn(systems.len(), options.rounds, &pids, |which, _| {
-        systems[which].round(options.messages)
+    let results = systems_in_turn(systems.len(), options.rounds, &pids, |index, _| {
+        systems[index].round(options.messages)
     })?;
-    tell_systems(
+    print_systems(
         &format!("1 KiB, {CLIENTS} clients"),
         COLUMNS,
         &names,
-        &figures,
+        &results,
     )?;
-    tell_ratios(&names, &figures, inner_row, bare_row)
+    print_ratios(&names, &results, inner_row, bare_row)
 }

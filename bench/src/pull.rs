@@ -1,4 +1,5 @@
-//! Pulls queues empty: each queue is pulled on one connection, the next pull follows its answer.
+//! Benchmarks pulls by draining the queues of a topic. Each queue has one pull in flight, always on the same
+//! connection.
 
 use std::time::{Duration, Instant};
 
@@ -8,44 +9,44 @@ use minimq_protocol::code::response;
 use minimq_protocol::header::PullMessageResponse;
 use minimq_protocol::{Command, frame};
 
-use crate::frames::{FIRST_OPAQUE, Requests, count_records};
+use crate::frames::{FIRST_OPAQUE, RequestFactory, count_records};
 use crate::measure::{Meter, Report};
 use crate::options::{PullOptions, SendOptions};
 use crate::peer::{Peer, Poller};
 use crate::send;
 
-/// One queue and where it is pulled next. Its number is the opaque of its pulls.
+/// The progress of one queue. Its pulls carry the opaque (request id) `FIRST_OPAQUE + id`.
 #[derive(Debug)]
 struct Queue {
     id: i32,
-    began: Instant,
+    pull_sent_at: Instant,
     ended: bool,
 }
 
-fn put_pull(
-    requests: &Requests,
-    load: &PullOptions,
+fn enqueue_pull(
+    requests: &RequestFactory,
+    options: &PullOptions,
     queue: &mut Queue,
     offset: i64,
     out: &mut Vec<u8>,
 ) {
-    queue.began = Instant::now();
-    let mut command = requests.pull(&load.common.topic, queue.id, offset, load.max, None);
+    queue.pull_sent_at = Instant::now();
+    let mut command = requests.pull(&options.common.topic, queue.id, offset, options.max, None);
     command.opaque = FIRST_OPAQUE + queue.id;
     out.extend_from_slice(&command.to_frame());
 }
 
 /// Runs the load: fills the queues, then empties them.
-pub fn run(load: &PullOptions) -> anyhow::Result<Report> {
-    let common = &load.common;
-    if load.prefill > 0 {
+pub fn run(options: &PullOptions) -> anyhow::Result<Report> {
+    let common = &options.common;
+    if options.prefill > 0 {
         let filling = SendOptions {
-            batch: load.batch,
-            ..SendOptions::plain(common, 64_u32.div_ceil(load.batch))
+            batch: options.batch,
+            ..SendOptions::plain(common, 64_u32.div_ceil(options.batch))
         };
-        send::fill(&filling, load.prefill)?;
+        send::fill(&filling, options.prefill)?;
     }
-    let requests = Requests {
+    let requests = RequestFactory {
         serialize: common.headers.into(),
         queues: common.queues,
         size: common.size,
@@ -61,7 +62,7 @@ pub fn run(load: &PullOptions) -> anyhow::Result<Report> {
     let mut queues: Vec<Queue> = (0..i32::from(common.queues))
         .map(|id| Queue {
             id,
-            began: Instant::now(),
+            pull_sent_at: Instant::now(),
             ended: false,
         })
         .collect();
@@ -69,7 +70,7 @@ pub fn run(load: &PullOptions) -> anyhow::Result<Report> {
     for (number, queue) in queues.iter_mut().enumerate() {
         let peer = number % connections;
         if let Some(peer) = peers.get_mut(peer) {
-            put_pull(&requests, load, queue, 0, &mut peer.output);
+            enqueue_pull(&requests, options, queue, 0, &mut peer.output);
             peer.flush()?;
         }
     }
@@ -88,20 +89,20 @@ pub fn run(load: &PullOptions) -> anyhow::Result<Report> {
                 let queue = queue
                     .and_then(|queue| queues.get_mut(queue))
                     .context("an answer to no request")?;
-                meter.took(queue.began.elapsed());
+                meter.record_latency(queue.pull_sent_at.elapsed());
                 let header = answer.header::<PullMessageResponse>();
                 match answer.code {
                     response::SUCCESS => {
                         meter.messages += count_records(body);
-                        put_pull(&requests, load, queue, header?.next_begin_offset, out);
+                        enqueue_pull(&requests, options, queue, header?.next_begin_offset, out);
                     }
                     response::PULL_NOT_FOUND => queue.ended = true,
                     response::PULL_RETRY_IMMEDIATELY | response::PULL_OFFSET_MOVED => {
-                        put_pull(&requests, load, queue, header?.next_begin_offset, out);
+                        enqueue_pull(&requests, options, queue, header?.next_begin_offset, out);
                     }
                     code => {
                         queue.ended = true;
-                        meter.failed(|| format!("code {code}: {}", answer.remark()));
+                        meter.record_failure(|| format!("code {code}: {}", answer.remark()));
                     }
                 }
                 Ok(())
@@ -115,7 +116,7 @@ pub fn run(load: &PullOptions) -> anyhow::Result<Report> {
     meter.report("pull")
 }
 
-/// The command of a frame and, separately, its body, which is not copied.
+/// Parses a frame's header, and returns it with the body, which is not copied.
 pub(crate) fn head_and_body(frame: &[u8]) -> anyhow::Result<(Command, &[u8])> {
     let header_len = match frame {
         [_, _, _, _, _, a, b, c, ..] => u32::from_be_bytes([0, *a, *b, *c]) as usize,
@@ -124,9 +125,9 @@ pub(crate) fn head_and_body(frame: &[u8]) -> anyhow::Result<(Command, &[u8])> {
     let (head, body) = frame
         .split_at_checked(8 + header_len)
         .context("a header longer than its frame")?;
-    let mut own = head.to_vec();
-    if let Some(length) = own.first_chunk_mut() {
+    let mut header_frame = head.to_vec();
+    if let Some(length) = header_frame.first_chunk_mut() {
         *length = (header_len as u32 + 4).to_be_bytes();
     }
-    Ok((frame::parse(Bytes::from(own))?, body))
+    Ok((frame::parse(Bytes::from(header_frame))?, body))
 }

@@ -1,4 +1,5 @@
-//! Quotas: how exact they are, how an account fares beside one that floods, and what they cost.
+//! Benchmarks the broker's rate quotas: their accuracy, their overhead, and how well they protect an account from
+//! another account that floods the broker.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -11,12 +12,12 @@ use minimq_remoting::{Credentials, RequestSigner};
 
 use crate::measure::{Meter, Report};
 use crate::options::{PullOptions, QuotasOptions, SendOptions};
-use crate::output::tell;
+use crate::output::print_line;
 use crate::peer::call_once;
-use crate::ratios::in_turn;
+use crate::ratios::measure_alternately;
 use crate::send::{Schedule, Senders};
-use crate::suite::{Folder, Server, spread};
-use crate::timers::sends;
+use crate::suite::{Server, TempFolder, median_and_range};
+use crate::timers::parse_send_options;
 use crate::topic::create_topic;
 use crate::{pull, send};
 
@@ -25,30 +26,33 @@ const ACCOUNTS: &str = "accounts:
 - {accessKey: neighbour, secretKey: bench-secret, admin: true}
 ";
 const BODY_BYTES: u32 = 1024;
-/// The time over which a quota promises its rate.
+/// The period over which a quota's average rate is guaranteed.
 const PERIOD: Duration = Duration::from_secs(10);
-/// A flood sleeps this long between its writes. Waiting awake would take a processor from the broker.
+/// The flooding producer sleeps this long between writes. Busy-waiting would take a core from the broker.
 const TICK: Duration = Duration::from_millis(1);
 
-fn start(options: &QuotasOptions, program: &Path, keys: &[&str]) -> anyhow::Result<Server> {
-    Server::broker(program, Folder(options.folder.join("quotas")), keys)
+fn start(options: &QuotasOptions, program: &Path, settings: &[&str]) -> anyhow::Result<Server> {
+    Server::broker(program, TempFolder(options.folder.join("quotas")), settings)
 }
 
 /// Sends ten times the quota, whatever the broker answers.
 fn flood(
     options: &QuotasOptions,
     addr: SocketAddr,
-    line: &str,
-    goes_on: impl Fn() -> bool,
+    arguments: &str,
+    should_continue: impl Fn() -> bool,
 ) -> anyhow::Result<Report> {
-    let load = sends(addr, &format!("--connections 1 --in-flight 50000 {line}"))?;
+    let load = parse_send_options(
+        addr,
+        &format!("--connections 1 --in-flight 50000 {arguments}"),
+    )?;
     let mut senders = Senders::connect(&load)?;
     let mut meter = Meter::new(None)?;
     let mut schedule = Schedule::new(10 * options.quota);
-    while goes_on() {
+    while should_continue() {
         let now = Instant::now();
-        while let Some(meant) = schedule.due(now) {
-            senders.put(0, meant, None);
+        while let Some(scheduled_at) = schedule.pop_due(now) {
+            senders.try_enqueue(0, scheduled_at, None);
         }
         senders.flush(0)?;
         std::thread::sleep(TICK);
@@ -57,14 +61,14 @@ fn flood(
     meter.report("flood")
 }
 
-/// Prints the rate under each kind of quota, from a full bucket on.
-fn exactness(options: &QuotasOptions) -> anyhow::Result<()> {
+/// Prints the achieved rate as a percentage of each kind of quota, starting with a full token bucket.
+fn measure_accuracy(options: &QuotasOptions) -> anyhow::Result<()> {
     let server = start(options, &options.broker, &[])?;
     let addr = server.addr;
     let quota = options.quota;
-    let tell_share = |key: &str, report: Report| {
+    let print_percentage = |key: &str, report: Report| {
         let share = report.rate() / f64::from(quota) * 100.0;
-        tell(format_args!(
+        print_line(format_args!(
             "| rate over {PERIOD:?}, % of `{key}` | {share:.1} |"
         ))
     };
@@ -73,11 +77,11 @@ fn exactness(options: &QuotasOptions) -> anyhow::Result<()> {
         ("Bytes", "send.bytes", quota * BODY_BYTES),
     ] {
         create_topic(addr, topic, 8, &format!("+{key}={limit}"))?;
-        let line = format!("--topic {topic} --size {BODY_BYTES}");
-        let begun = Instant::now();
-        tell_share(
+        let arguments = format!("--topic {topic} --size {BODY_BYTES}");
+        let started = Instant::now();
+        print_percentage(
             key,
-            flood(options, addr, &line, || begun.elapsed() < PERIOD)?,
+            flood(options, addr, &arguments, || started.elapsed() < PERIOD)?,
         )?;
     }
     let group = serde_json::json!({ "groupName": "BenchConsumer", "attributes": { "+consume.rate": quota.to_string() } });
@@ -87,22 +91,34 @@ fn exactness(options: &QuotasOptions) -> anyhow::Result<()> {
             .with_body(group.to_string()),
     )?;
     let pulls = PullOptions {
-        common: sends(addr, &format!("--seconds {}", PERIOD.as_secs()))?.common,
+        common: parse_send_options(addr, &format!("--seconds {}", PERIOD.as_secs()))?.common,
         max: 32,
         prefill: 2 * PERIOD.as_secs() * u64::from(quota),
         batch: 1,
     };
-    tell_share("consume.rate", pull::run(&pulls)?.without_failures()?)
+    print_percentage("consume.rate", pull::run(&pulls)?.without_failures()?)
 }
 
-fn measured(options: &QuotasOptions, addr: SocketAddr, line: &str) -> anyhow::Result<SendOptions> {
+fn measured_send_options(
+    options: &QuotasOptions,
+    addr: SocketAddr,
+    arguments: &str,
+) -> anyhow::Result<SendOptions> {
     let seconds = options.seconds.as_secs_f64();
-    sends(addr, &format!("--warmup 0.4 --seconds {seconds} {line}"))
+    parse_send_options(
+        addr,
+        &format!("--warmup 0.4 --seconds {seconds} {arguments}"),
+    )
 }
 
-/// The sends of an account without a quota, at a new broker.
-fn neighbour(options: &QuotasOptions, line: &str, is_flooded: bool) -> anyhow::Result<Report> {
-    let folder = Folder(options.folder.join("accounts"));
+/// Measures the sends of an account without a quota on a new broker. If `is_flooded`, another account exceeds its quota
+/// meanwhile.
+fn measure_neighbour(
+    options: &QuotasOptions,
+    arguments: &str,
+    is_flooded: bool,
+) -> anyhow::Result<Report> {
+    let folder = TempFolder(options.folder.join("accounts"));
     folder.create()?;
     let file = folder.0.join("plain_acl.yml");
     std::fs::write(&file, ACCOUNTS)?;
@@ -116,16 +132,16 @@ fn neighbour(options: &QuotasOptions, line: &str, is_flooded: bool) -> anyhow::R
         .with_ext("attributes", &format!("+send.rate={}", options.quota));
     Credentials::new("neighbour", "bench-secret").sign(&mut limit);
     call_once(server.addr, &limit)?;
-    let load = measured(
+    let load = measured_send_options(
         options,
         server.addr,
-        &format!("--account neighbour bench-secret {line}"),
+        &format!("--account neighbour bench-secret {arguments}"),
     )?;
     std::thread::scope(|scope| {
         let sending = scope.spawn(|| send::run(&load)?.without_failures());
         if is_flooded {
-            let line = "--topic Flooded --account flooding bench-secret";
-            let report = flood(options, server.addr, line, || !sending.is_finished())?;
+            let arguments = "--topic Flooded --account flooding bench-secret";
+            let report = flood(options, server.addr, arguments, || !sending.is_finished())?;
             anyhow::ensure!(report.failures > 0, "the quota has refused nothing");
         }
         sending.join().ok().context("the producer has panicked")?
@@ -136,19 +152,19 @@ fn neighbour(options: &QuotasOptions, line: &str, is_flooded: bool) -> anyhow::R
 fn full_speed(options: &QuotasOptions, program: &Path, attributes: &str) -> anyhow::Result<f64> {
     let server = start(options, program, &[])?;
     create_topic(server.addr, "Bench", 8, attributes)?;
-    let report = send::run(&measured(options, server.addr, "")?)?;
+    let report = send::run(&measured_send_options(options, server.addr, "")?)?;
     Ok(report.without_failures()?.rate() / 1000.0)
 }
 
-/// Measures a figure without and with a change, in alternating order, and prints both and their ratio.
+/// Calls `measure(false)` and `measure(true)` in alternating order, and prints both results and their ratio.
 fn compare(
     options: &QuotasOptions,
     what: &str,
-    figure: impl Fn(bool) -> anyhow::Result<f64>,
+    measure: impl Fn(bool) -> anyhow::Result<f64>,
 ) -> anyhow::Result<()> {
-    let rounds = in_turn(options.rounds, |which| figure(which == 1))?;
-    let cell = |of: fn(&[f64; 2]) -> f64| spread(rounds.iter().map(of).collect(), 1);
-    tell(format_args!(
+    let rounds = measure_alternately(options.rounds, |side| measure(side == 1))?;
+    let cell = |of: fn(&[f64; 2]) -> f64| median_and_range(rounds.iter().map(of).collect(), 1);
+    print_line(format_args!(
         "| {what} | {} → {}: {} % |",
         cell(|pair| pair[0]),
         cell(|pair| pair[1]),
@@ -158,20 +174,20 @@ fn compare(
 
 /// Runs everything, and prints a table.
 pub fn run(options: &QuotasOptions) -> anyhow::Result<()> {
-    tell(format_args!(
+    print_line(format_args!(
         "| 1 KiB, a quota of {}/s | |\n|---|---|",
         options.quota
     ))?;
-    exactness(options)?;
+    measure_accuracy(options)?;
     compare(
         options,
         "an account at full speed, alone → beside a flood, k/s",
-        |is_flooded| Ok(neighbour(options, "", is_flooded)?.rate() / 1000.0),
+        |is_flooded| Ok(measure_neighbour(options, "", is_flooded)?.rate() / 1000.0),
     )?;
     compare(
         options,
         "an account at 2,000/s, alone → beside a flood, p99 µs",
-        |is_flooded| Ok(neighbour(options, "--rate 2000", is_flooded)?.micros(99.0)),
+        |is_flooded| Ok(measure_neighbour(options, "--rate 2000", is_flooded)?.latency_micros(99.0)),
     )?;
     compare(
         options,

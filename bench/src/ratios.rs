@@ -1,53 +1,59 @@
-//! Measures loads or systems in turn, and prints their ratios.
+//! Helpers for comparative benchmarks. They measure the candidates alternately, so that drift in the machine's speed
+//! affects all alike, and print the results and their ratios as Markdown tables.
 
 use std::time::Duration;
 
 use crate::measure::cpu_seconds;
-use crate::output::tell;
-use crate::suite::spread;
+use crate::output::print_line;
+use crate::suite::median_and_range;
 
-/// A line of the table: what is measured, what it is compared with, and their figures in each round.
-pub(crate) type Line = (&'static str, &'static str, Vec<[f64; 2]>);
+/// A table row: the workload's label, the baseline's label, and `[workload, baseline]` results for each round.
+pub(crate) type Comparison = (&'static str, &'static str, Vec<[f64; 2]>);
 
 /// How many short rounds a pair of servers gets before it is replaced by a new one.
 pub(crate) const ROUNDS_PER_START: u32 = 10;
 
-/// Measures `one(0)` and `one(1)` in each round. They take turns to go first.
-pub(crate) fn in_turn<T>(
+/// Returns `[measure(0), measure(1)]` for each round. The side that runs first alternates between rounds.
+pub(crate) fn measure_alternately<T>(
     rounds: u32,
-    mut one: impl FnMut(usize) -> anyhow::Result<T>,
+    mut measure: impl FnMut(usize) -> anyhow::Result<T>,
 ) -> anyhow::Result<Vec<[T; 2]>> {
     let round = |round: u32| {
         let first = round as usize % 2;
-        let mut pair = [one(first)?, one(1 - first)?];
+        let mut pair = [measure(first)?, measure(1 - first)?];
         pair.rotate_left(first);
         Ok(pair)
     };
     (0..rounds).map(round).collect()
 }
 
-pub(crate) fn figures<T>(pairs: &[[T; 2]], of: impl Fn(&T) -> f64) -> Vec<[f64; 2]> {
-    pairs.iter().map(|pair| pair.each_ref().map(&of)).collect()
+pub(crate) fn extract_metric<T>(pairs: &[[T; 2]], metric: impl Fn(&T) -> f64) -> Vec<[f64; 2]> {
+    pairs
+        .iter()
+        .map(|pair| pair.each_ref().map(&metric))
+        .collect()
 }
 
-pub(crate) fn tell_header() -> anyhow::Result<()> {
-    tell(format_args!(
+pub(crate) fn print_comparison_header() -> anyhow::Result<()> {
+    print_line(format_args!(
         "| load | figure | compared with | figure | ratio |\n|---|---|---|---|---|"
     ))
 }
 
-pub(crate) fn tell_line((name, other, pairs): Line) -> anyhow::Result<()> {
-    let all = |of: fn(&[f64; 2]) -> f64, digits| spread(pairs.iter().map(of).collect(), digits);
-    let own = all(|[own, _]| *own, 0);
-    let others = all(|[_, other]| *other, 0);
-    let ratio = all(|[own, other]| own / other, 2);
-    tell(format_args!(
-        "| {name} | {own} | {other} | {others} | {ratio} |"
+pub(crate) fn print_comparison((name, other, pairs): Comparison) -> anyhow::Result<()> {
+    let summarize = |metric: fn(&[f64; 2]) -> f64, digits| {
+        median_and_range(pairs.iter().map(metric).collect(), digits)
+    };
+    let value = summarize(|[value, _]| *value, 0);
+    let others = summarize(|[_, other]| *other, 0);
+    let ratio = summarize(|[value, other]| value / other, 2);
+    print_line(format_args!(
+        "| {name} | {value} | {other} | {others} | {ratio} |"
     ))
 }
 
 /// The median of some numbers, and the bounds between which the true median lies with a confidence of 95 %.
-fn estimate(mut numbers: Vec<f64>) -> String {
+fn median_with_confidence(mut numbers: Vec<f64>) -> String {
     numbers.sort_by(f64::total_cmp);
     let count = numbers.len();
     // How many numbers lie below the true median is binomial, with a standard deviation of half the root of their count.
@@ -56,17 +62,21 @@ fn estimate(mut numbers: Vec<f64>) -> String {
     format!("{middle:.3} ({low:.3}–{high:.3})")
 }
 
-/// Prints a table for loads with many rounds, whose lowest and highest round would say little.
-pub(crate) fn tell_estimates<const N: usize>(
+/// Prints each workload's median ratio with its confidence interval. With many rounds, the minimum and maximum would
+/// say little.
+pub(crate) fn print_median_ratios<const N: usize>(
     baseline: &str,
     loads: [(&str, Vec<[f64; 2]>); N],
 ) -> anyhow::Result<()> {
-    tell(format_args!(
+    print_line(format_args!(
         "| load | rounds | rate relative to {baseline}: median (95 % confidence) |\n|---|---|---|"
     ))?;
     for (name, pairs) in loads {
-        let ratios = Vec::from_iter(pairs.iter().map(|[own, other]| own / other));
-        tell_row(name, [ratios.len().to_string(), estimate(ratios)])?;
+        let ratios = Vec::from_iter(pairs.iter().map(|[value, other]| value / other));
+        print_row(
+            name,
+            [ratios.len().to_string(), median_with_confidence(ratios)],
+        )?;
     }
     Ok(())
 }
@@ -80,11 +90,11 @@ pub(crate) fn systems_in_turn<T>(
 ) -> anyhow::Result<Vec<Vec<T>>> {
     let mut results: Vec<Vec<T>> = (0..systems).map(|_| Vec::new()).collect();
     for round in 0..=rounds {
-        for (system, own) in results.iter_mut().enumerate() {
-            wait_until_quiet(pids)?;
+        for (system, system_results) in results.iter_mut().enumerate() {
+            wait_until_idle(pids)?;
             let result = measure(system, round)?;
             if round > 0 {
-                own.push(result);
+                system_results.push(result);
             }
         }
     }
@@ -93,7 +103,7 @@ pub(crate) fn systems_in_turn<T>(
 
 /// Waits up to 10 s until these processes use less than a fifth of a core. A JVM goes on compiling after its load has ended, and
 /// would slow the next system.
-pub(crate) fn wait_until_quiet(pids: &[u32]) -> anyhow::Result<()> {
+pub(crate) fn wait_until_idle(pids: &[u32]) -> anyhow::Result<()> {
     let period = Duration::from_millis(200);
     let used = || {
         pids.iter()
@@ -112,23 +122,24 @@ pub(crate) fn wait_until_quiet(pids: &[u32]) -> anyhow::Result<()> {
 }
 
 /// Prints the results of [`systems_in_turn`], and the ratios of the first system to each other one.
-pub(crate) fn tell_systems<const N: usize>(
+pub(crate) fn print_systems<const N: usize>(
     title: &str,
     columns: [&str; N],
     names: &[&str],
     results: &[Vec<[f64; N]>],
 ) -> anyhow::Result<()> {
-    tell_row(title, columns.map(str::to_owned))?;
-    tell(format_args!("{}|", "|---".repeat(N + 1)))?;
+    print_row(title, columns.map(str::to_owned))?;
+    print_line(format_args!("{}|", "|---".repeat(N + 1)))?;
     for (name, rounds) in names.iter().zip(results) {
-        let cell = |column: usize| spread(rounds.iter().map(|round| round[column]).collect(), 1);
-        tell_row::<N>(name, std::array::from_fn(cell))?;
+        let cell =
+            |column: usize| median_and_range(rounds.iter().map(|round| round[column]).collect(), 1);
+        print_row::<N>(name, std::array::from_fn(cell))?;
     }
-    (1..names.len()).try_for_each(|other| tell_ratios(names, results, 0, other))
+    (1..names.len()).try_for_each(|other| print_ratios(names, results, 0, other))
 }
 
 /// Prints a row with the ratios of one system to another, round by round.
-pub(crate) fn tell_ratios<const N: usize>(
+pub(crate) fn print_ratios<const N: usize>(
     names: &[&str],
     results: &[Vec<[f64; N]>],
     system: usize,
@@ -136,15 +147,15 @@ pub(crate) fn tell_ratios<const N: usize>(
 ) -> anyhow::Result<()> {
     let cell = |column: usize| {
         let pairs = results[system].iter().zip(&results[baseline]);
-        let ratios = pairs.map(|(own, other)| own[column] / other[column]);
-        spread(ratios.collect(), 2)
+        let ratios = pairs.map(|(value, other)| value[column] / other[column]);
+        median_and_range(ratios.collect(), 2)
     };
     let name = format!("{} / {}", names[system], names[baseline]);
-    tell_row::<N>(&name, std::array::from_fn(cell))
+    print_row::<N>(&name, std::array::from_fn(cell))
 }
 
-fn tell_row<const N: usize>(name: &str, cells: [String; N]) -> anyhow::Result<()> {
-    tell(format_args!("| {name} | {} |", cells.join(" | ")))
+fn print_row<const N: usize>(name: &str, cells: [String; N]) -> anyhow::Result<()> {
+    print_line(format_args!("| {name} | {} |", cells.join(" | ")))
 }
 
 #[cfg(test)]
@@ -154,7 +165,7 @@ mod tests {
     #[test]
     fn an_estimate_of_a_hundred_numbers_spans_their_middle_fifth() {
         let numbers = (1..=100).rev().map(f64::from).collect();
-        assert_eq!(estimate(numbers), "51.000 (41.000–60.000)");
-        assert_eq!(estimate(vec![2.0]), "2.000 (2.000–2.000)");
+        assert_eq!(median_with_confidence(numbers), "51.000 (41.000–60.000)");
+        assert_eq!(median_with_confidence(vec![2.0]), "2.000 (2.000–2.000)");
     }
 }

@@ -1,4 +1,6 @@
-//! Receiving and acknowledging single messages: the rate, how late messages come again, the log that it takes, and very many in flight.
+//! Benchmarks POP consumption, in which a received message stays invisible to the group until it is acknowledged or its
+//! invisible time expires. Measures throughput, the lateness of redeliveries, commit log growth, and memory and restart
+//! time with very many unacknowledged messages.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,34 +16,35 @@ use minimq_protocol::header::{
 
 use crate::jetstream::Nats;
 use crate::measure::{Memory, cpu_seconds};
-use crate::member::Member;
+use crate::member::GroupMember;
 use crate::options::ReceiveOptions;
-use crate::output::tell;
-use crate::peer::{Caller, call_once};
-use crate::ratios::{systems_in_turn, tell_systems};
+use crate::output::print_line;
+use crate::peer::{BlockingClient, call_once};
+use crate::ratios::{print_systems, systems_in_turn};
 use crate::send;
-use crate::suite::{Folder, Server};
-use crate::timers::sends;
+use crate::suite::{Server, TempFolder};
+use crate::timers::parse_send_options;
 
 const MEMBERS: usize = 8;
 const AN_HOUR: Duration = Duration::from_secs(3600);
-/// Messages that come again, the pause between them, and their invisible time.
-const LATE: (u64, Duration, Duration) = (200, Duration::from_millis(10), Duration::from_secs(5));
+/// Parameters of the redelivery test: (number of messages, interval between receives, invisible time).
+const REDELIVERY: (u64, Duration, Duration) =
+    (200, Duration::from_millis(10), Duration::from_secs(5));
 
-/// A member that speaks RocketMQ's protocol.
-struct Popper {
-    caller: Caller,
-    names: (String, String),
+/// A consumer that uses RocketMQ's POP requests. Receives carry the opaque (request id) 0, acknowledgements 1.
+struct PopConsumer {
+    client: BlockingClient,
+    group_and_topic: (String, String),
     invisible: Duration,
     in_batches: bool,
-    /// Frames of acknowledgements, which go with the next request, and how many are not answered.
+    /// The encoded acknowledgements to send with the next request, and the number of unanswered acknowledgements.
     acks: (Vec<u8>, usize),
 }
 
-impl Popper {
-    /// Reads the next answer. `None` if it is one to an acknowledgement.
+impl PopConsumer {
+    /// Reads the next answer. Returns `None` if it answers an acknowledgement.
     fn read(&mut self) -> anyhow::Result<Option<Command>> {
-        let answer = self.caller.read()?;
+        let answer = self.client.read()?;
         ensure!(
             [response::SUCCESS, POLLING_TIMEOUT].contains(&answer.code),
             "code {}: {}",
@@ -59,7 +62,7 @@ impl Popper {
             revive_qid,
             ..
         } = *header;
-        let ((group, topic), broker_name) = (&self.names, "broker-a");
+        let ((group, topic), broker_name) = (&self.group_and_topic, "broker-a");
         let (mut requests, mut acks) = (Vec::new(), Vec::new());
         for item in header.msg_offset_info.unwrap_or_default().split(';') {
             let [_, queue_id, offsets] = Vec::from_iter(item.split(' '))[..] else {
@@ -121,13 +124,18 @@ impl Popper {
     }
 }
 
-impl Member for Popper {
-    fn receive(&mut self, most: i32, wait: Duration, acknowledges: bool) -> anyhow::Result<u64> {
+impl GroupMember for PopConsumer {
+    fn receive(
+        &mut self,
+        max_messages: i32,
+        wait: Duration,
+        acknowledges: bool,
+    ) -> anyhow::Result<u64> {
         let header = PopMessageRequest {
-            consumer_group: &self.names.0,
-            topic: &self.names.1,
+            consumer_group: &self.group_and_topic.0,
+            topic: &self.group_and_topic.1,
             queue_id: -1,
-            max_msg_nums: most,
+            max_msg_nums: max_messages,
             invisible_time: self.invisible.as_millis() as i64,
             poll_time: wait.as_millis() as i64,
             born_time: SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis() as i64,
@@ -137,7 +145,7 @@ impl Member for Popper {
         let mut request = Command::request_with(request::POP_MESSAGE, &header);
         request.opaque = 0;
         self.acks.0.extend_from_slice(&request.to_frame());
-        self.caller.send(&std::mem::take(&mut self.acks.0))?;
+        self.client.send(&std::mem::take(&mut self.acks.0))?;
         let answer = loop {
             if let Some(answer) = self.read()? {
                 break answer;
@@ -151,7 +159,7 @@ impl Member for Popper {
     }
 
     fn finish(&mut self) -> anyhow::Result<()> {
-        self.caller.send(&std::mem::take(&mut self.acks.0))?;
+        self.client.send(&std::mem::take(&mut self.acks.0))?;
         while self.acks.1 > 0 {
             self.read()?;
         }
@@ -160,26 +168,26 @@ impl Member for Popper {
 }
 
 #[derive(Clone, Copy, PartialEq)]
-enum Kind {
+enum AckMode {
     Batches,
     Singles,
     JetStream,
 }
 
-/// A row of the table.
+/// A system under test, shown as one row of the result table.
 struct System {
     name: String,
     addr: SocketAddr,
     pid: u32,
-    kind: Kind,
+    kind: AckMode,
 }
 
 impl System {
-    fn fill(&self, topic: &str, count: u64, line: &str) -> anyhow::Result<u64> {
+    fn fill(&self, topic: &str, count: u64, arguments: &str) -> anyhow::Result<u64> {
         match self.kind {
-            Kind::JetStream => Nats::fill(self.addr, topic, count).map(|()| count),
+            AckMode::JetStream => Nats::fill(self.addr, topic, count).map(|()| count),
             _ => send::fill(
-                &sends(self.addr, &format!("--topic {topic} {line}"))?,
+                &parse_send_options(self.addr, &format!("--topic {topic} {arguments}"))?,
                 count,
             ),
         }
@@ -189,38 +197,39 @@ impl System {
         &self,
         (group, topic): (&str, &str),
         invisible: Duration,
-    ) -> anyhow::Result<Box<dyn Member>> {
-        if self.kind == Kind::JetStream {
+    ) -> anyhow::Result<Box<dyn GroupMember>> {
+        if self.kind == AckMode::JetStream {
             return Ok(Box::new(Nats::member(self.addr, topic, group, invisible)?));
         }
-        let (caller, names) = (
-            Caller::connect(self.addr)?,
+        let (client, group_and_topic) = (
+            BlockingClient::connect(self.addr)?,
             (group.to_owned(), topic.to_owned()),
         );
-        Ok(Box::new(Popper {
-            caller,
-            names,
+        Ok(Box::new(PopConsumer {
+            client,
+            group_and_topic,
             invisible,
-            in_batches: self.kind == Kind::Batches,
+            in_batches: self.kind == AckMode::Batches,
             acks: Default::default(),
         }))
     }
 
-    /// Receives so many messages. Returns thousands a second, and the server's CPU seconds for a million.
+    /// Receives `count` messages. Returns thousands of messages a second, and the server's CPU seconds per million
+    /// messages.
     fn drain(
         &self,
-        names: (&str, &str),
+        group_and_topic: (&str, &str),
         count: u64,
         acknowledges: bool,
     ) -> anyhow::Result<(f64, f64)> {
         let members: Vec<_> = (0..MEMBERS)
-            .map(|_| self.member(names, AN_HOUR))
+            .map(|_| self.member(group_and_topic, AN_HOUR))
             .collect::<anyhow::Result<_>>()?;
-        let (got, cpu, begun) = (&AtomicU64::new(0), cpu_seconds(self.pid)?, Instant::now());
-        let work = |mut member: Box<dyn Member>| {
+        let (got, cpu, started) = (&AtomicU64::new(0), cpu_seconds(self.pid)?, Instant::now());
+        let work = |mut member: Box<dyn GroupMember>| {
             while got.load(Ordering::Relaxed) < count {
                 ensure!(
-                    begun.elapsed() < Duration::from_secs(300),
+                    started.elapsed() < Duration::from_secs(300),
                     "only {got:?} of {count} messages have come"
                 );
                 got.fetch_add(
@@ -241,28 +250,29 @@ impl System {
                 .try_for_each(|thread| thread.join().ok().context("a member has panicked")?)
         })?;
         Ok((
-            count as f64 / begun.elapsed().as_secs_f64() / 1e3,
+            count as f64 / started.elapsed().as_secs_f64() / 1e3,
             (cpu_seconds(self.pid)? - cpu) * 1e6 / count as f64,
         ))
     }
 
-    /// Median and 99th percentile of how late messages come again, ms. The time counts from the request that took them.
+    /// Returns the median and 99th percentile of the lateness of redeliveries, in ms. A redelivery is due one invisible
+    /// time after the first receive was requested.
     fn lateness(&self, topic: &str) -> anyhow::Result<(f64, f64)> {
-        self.fill(topic, LATE.0, "--connections 1 --in-flight 1")?;
+        self.fill(topic, REDELIVERY.0, "--connections 1 --in-flight 1")?;
         let (mut member, mut due, mut late) = (
-            self.member(("Late", topic), LATE.2)?,
+            self.member(("Late", topic), REDELIVERY.2)?,
             Vec::new(),
             Vec::new(),
         );
         let wait = Duration::from_secs(15);
         // A fill may store a few more messages than it counts.
         loop {
-            let (asked, is_rest) = (Instant::now(), due.len() as u64 >= LATE.0);
-            match member.receive(1, if is_rest { 10 * LATE.1 } else { wait }, false)? {
-                0 if is_rest => break,
-                count => due.extend((0..count).map(|_| asked + LATE.2)),
+            let (requested_at, is_surplus) = (Instant::now(), due.len() as u64 >= REDELIVERY.0);
+            match member.receive(1, if is_surplus { 10 * REDELIVERY.1 } else { wait }, false)? {
+                0 if is_surplus => break,
+                count => due.extend((0..count).map(|_| requested_at + REDELIVERY.2)),
             }
-            std::thread::sleep(LATE.1);
+            std::thread::sleep(REDELIVERY.1);
         }
         while let Some(first) = due.get(late.len()) {
             ensure!(
@@ -288,7 +298,7 @@ fn log_end(addr: SocketAddr) -> anyhow::Result<f64> {
         .parse()?)
 }
 
-fn own(server: &Server, name: &str, kind: Kind) -> System {
+fn minimq_system(server: &Server, name: &str, kind: AckMode) -> System {
     System {
         name: name.to_owned(),
         addr: server.addr,
@@ -300,24 +310,30 @@ fn own(server: &Server, name: &str, kind: Kind) -> System {
 /// The thousands of messages a second that a new group receives and acknowledges in batches.
 pub(crate) fn receive_rate(
     server: &Server,
-    names: (&str, &str),
+    group_and_topic: (&str, &str),
     count: u64,
 ) -> anyhow::Result<f64> {
-    Ok(own(server, "", Kind::Batches).drain(names, count, true)?.0)
+    Ok(minimq_system(server, "", AckMode::Batches)
+        .drain(group_and_topic, count, true)?
+        .0)
 }
 
-/// Memory with very many messages in flight, and a start after a kill.
-fn many(options: &ReceiveOptions, mut server: Server) -> anyhow::Result<()> {
+/// Prints the broker's memory, and its startup time after a kill, with and without very many unacknowledged messages.
+fn measure_many_in_flight(options: &ReceiveOptions, mut server: Server) -> anyhow::Result<()> {
     let mib = |server: &Server| anyhow::Ok(Memory::of(server.pid())?.rss_anon as f64 / 1024.0);
-    let count = own(&server, "", Kind::Batches).fill("Many", options.in_flight, "--size 128")?;
-    server = server.kill_and_start()?;
-    let (without, ready) = (mib(&server)?, server.ready);
-    own(&server, "", Kind::Batches).drain(("Many", "Many"), count, false)?;
+    let count = minimq_system(&server, "", AckMode::Batches).fill(
+        "Many",
+        options.in_flight,
+        "--size 128",
+    )?;
+    server = server.kill_and_restart()?;
+    let (without, ready) = (mib(&server)?, server.startup_time);
+    minimq_system(&server, "", AckMode::Batches).drain(("Many", "Many"), count, false)?;
     let with = mib(&server)?;
-    server = server.kill_and_start()?;
-    tell(format_args!(
+    server = server.kill_and_restart()?;
+    print_line(format_args!(
         "{count} messages in flight: {with:.0} MiB (RssAnon), {without:.0} MiB before. Ready after a kill in {:.2?}, before in {ready:.2?}",
-        server.ready
+        server.startup_time
     ))
 }
 
@@ -326,60 +342,60 @@ pub fn run(options: &ReceiveOptions) -> anyhow::Result<()> {
     let start = || {
         Server::broker(
             &options.broker,
-            Folder(options.folder.join("receive")),
+            TempFolder(options.folder.join("receive")),
             &["brokerName=broker-a", "maxInFlightPerGroup=100000000"],
         )
     };
     let server = start()?;
     let mut systems = vec![
-        own(&server, "mini-MQ", Kind::Batches),
-        own(
+        minimq_system(&server, "mini-MQ", AckMode::Batches),
+        minimq_system(
             &server,
             "mini-MQ, a request for each acknowledgement",
-            Kind::Singles,
+            AckMode::Singles,
         ),
     ];
     for (other, kind) in [
-        (&options.also, Kind::Batches),
-        (&options.nats, Kind::JetStream),
+        (&options.also, AckMode::Batches),
+        (&options.nats, AckMode::JetStream),
     ] {
-        systems.extend(other.iter().map(|one| System {
-            name: one.name.clone(),
-            addr: one.addr,
-            pid: one.pid,
+        systems.extend(other.iter().map(|external| System {
+            name: external.name.clone(),
+            addr: external.addr,
+            pid: external.pid,
             kind,
         }));
     }
-    let topic = |which: usize| format!("Received{which}");
+    let topic = |index: usize| format!("Received{index}");
     let mut counts = Vec::new();
-    for (which, system) in systems.iter().enumerate() {
-        counts.push(system.fill(&topic(which), options.messages, "")?);
+    for (index, system) in systems.iter().enumerate() {
+        counts.push(system.fill(&topic(index), options.messages, "")?);
     }
     let pids: Vec<u32> = systems.iter().map(|system| system.pid).collect();
     let names: Vec<&str> = systems.iter().map(|system| &*system.name).collect();
     let mut log_growth = vec![0.0; systems.len()];
-    let figures = systems_in_turn(systems.len(), options.rounds, &pids, |which, round| {
+    let results = systems_in_turn(systems.len(), options.rounds, &pids, |index, round| {
         let before = log_end(server.addr)?;
         let (rate, cpu) =
-            systems[which].drain((&format!("G{round}"), &topic(which)), counts[which], true)?;
-        log_growth[which] = (log_end(server.addr)? - before) / counts[which] as f64;
+            systems[index].drain((&format!("G{round}"), &topic(index)), counts[index], true)?;
+        log_growth[index] = (log_end(server.addr)? - before) / counts[index] as f64;
         Ok([rate, cpu])
     })?;
     let title = format!("1 KiB, {MEMBERS} members, 32 a request");
-    tell_systems(&title, ["1000/s", "CPU s a million"], &names, &figures)?;
-    for (which, system) in systems.iter().enumerate() {
+    print_systems(&title, ["1000/s", "CPU s a million"], &names, &results)?;
+    for (index, system) in systems.iter().enumerate() {
         let name = &system.name;
         if system.pid == server.pid() {
-            tell(format_args!(
+            print_line(format_args!(
                 "{name}: the log grows by {:.1} bytes a message",
-                log_growth[which]
+                log_growth[index]
             ))?;
         }
-        let (median, high) = system.lateness(&format!("Late{which}"))?;
-        tell(format_args!(
+        let (median, high) = system.lateness(&format!("Late{index}"))?;
+        print_line(format_args!(
             "{name}: a redelivery is late by {median:.1} ms (p50), {high:.1} ms (p99)"
         ))?;
     }
     drop(server);
-    many(options, start()?)
+    measure_many_in_flight(options, start()?)
 }

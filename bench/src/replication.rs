@@ -1,4 +1,5 @@
-//! What a slave costs its master, and how fast a new slave has all that the master has, beside a copy of the same files.
+//! Benchmarks replication: how slaves affect a master's sends, and how fast a new slave catches up, compared with a
+//! plain copy of the commit log files.
 
 use std::fs::File;
 use std::io::{Read, Write};
@@ -14,10 +15,10 @@ use minimq_protocol::code::request;
 
 use crate::measure::Report;
 use crate::options::{Mode, Options, ReplicationOptions, SendOptions};
-use crate::output::tell;
+use crate::output::print_line;
 use crate::peer::call_once;
 use crate::send;
-use crate::suite::{Folder, Server, cells, spread};
+use crate::suite::{Server, TempFolder, median_and_range, report_cells};
 
 /// Name, `brokerRole`, and the number of slaves.
 const SETUPS: [(&str, &str, usize); 4] = [
@@ -26,16 +27,14 @@ const SETUPS: [(&str, &str, usize); 4] = [
     ("SYNC_MASTER, one slave", "SYNC_MASTER", 1),
     ("SYNC_MASTER, two slaves", "SYNC_MASTER", 2),
 ];
-/// How long a slave may take to have all.
-const PATIENCE: Duration = Duration::from_secs(300);
-/// Bytes that the copy of files reads at once.
-const PIECE: usize = 1 << 20;
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(300);
+const COPY_BUFFER_BYTES: usize = 1 << 20;
 
-/// Starts the members of a set with configured roles.
+/// Starts a master and its slaves, with fixed roles and no elections.
 pub(crate) struct BrokerSet<'a> {
     pub(crate) program: &'a Path,
     pub(crate) folder: &'a Path,
-    /// The master's.
+    /// The master's listen port. Replication uses the next port.
     pub(crate) port: u16,
     pub(crate) settings: &'a [&'a str],
 }
@@ -50,12 +49,12 @@ impl<'a> BrokerSet<'a> {
         }
     }
 
-    fn member(&self, name: &str, own_settings: &[&str]) -> anyhow::Result<Server> {
-        let folder = Folder(self.folder.join(name));
+    fn member(&self, name: &str, member_settings: &[&str]) -> anyhow::Result<Server> {
+        let folder = TempFolder(self.folder.join(name));
         Server::broker(
             self.program,
             folder,
-            &[self.settings, own_settings].concat(),
+            &[self.settings, member_settings].concat(),
         )
     }
 
@@ -64,7 +63,7 @@ impl<'a> BrokerSet<'a> {
         self.member("master", &[&port, &format!("brokerRole={role}")])
     }
 
-    /// Starts slaves, and waits until they lack nothing.
+    /// Starts `count` slaves, and waits until they have caught up.
     pub(crate) fn slaves_in_sync(
         &self,
         master: &Server,
@@ -76,7 +75,7 @@ impl<'a> BrokerSet<'a> {
             self.member(&format!("slave-{id}"), &settings)
         };
         let slaves = (1..=count).map(slave).collect::<anyhow::Result<_>>()?;
-        copied(master.addr, count)?;
+        wait_for_slaves(master.addr, count)?;
         Ok(slaves)
     }
 }
@@ -86,14 +85,14 @@ fn status(master: SocketAddr) -> anyhow::Result<HaRuntimeInfo> {
     Ok(HaRuntimeInfo::from_json(&answer.body)?)
 }
 
-/// Where the log of a master ends.
+/// Returns the end offset of a master's commit log.
 pub(crate) fn log_end(master: SocketAddr) -> anyhow::Result<u64> {
     Ok(status(master)?.master_commit_log_max_offset.try_into()?)
 }
 
-/// Waits until the master has so many slaves that lack nothing.
-fn copied(master: SocketAddr, slaves: usize) -> anyhow::Result<()> {
-    let begun = Instant::now();
+/// Waits until `slaves` slaves are in sync and have the master's whole log.
+fn wait_for_slaves(master: SocketAddr, slaves: usize) -> anyhow::Result<()> {
+    let started = Instant::now();
     loop {
         let status = status(master)?;
         let connected = status.ha_connection_info.iter();
@@ -104,16 +103,20 @@ fn copied(master: SocketAddr, slaves: usize) -> anyhow::Result<()> {
         {
             return Ok(());
         }
-        if begun.elapsed() > PATIENCE {
-            bail!("the slave does not have all after {PATIENCE:?}: {status:?}");
+        if started.elapsed() > CATCH_UP_TIMEOUT {
+            bail!("the slave does not have all after {CATCH_UP_TIMEOUT:?}: {status:?}");
         }
         std::thread::sleep(Duration::from_millis(5));
     }
 }
 
-fn load(options: &ReplicationOptions, addr: SocketAddr, more: &str) -> anyhow::Result<SendOptions> {
+fn send_options(
+    options: &ReplicationOptions,
+    addr: SocketAddr,
+    extra_arguments: &str,
+) -> anyhow::Result<SendOptions> {
     let line = format!(
-        "minimq-bench send --connections 8 --in-flight 32 --addr {addr} --warmup {} --seconds {}{more}",
+        "minimq-bench send --connections 8 --in-flight 32 --addr {addr} --warmup {} --seconds {}{extra_arguments}",
         options.warmup.as_secs_f64(),
         options.seconds.as_secs_f64()
     );
@@ -127,32 +130,32 @@ fn load(options: &ReplicationOptions, addr: SocketAddr, more: &str) -> anyhow::R
 }
 
 fn send_to(options: &ReplicationOptions, addr: SocketAddr, pid: u32) -> anyhow::Result<Report> {
-    send::run(&load(options, addr, &format!(" --pid {pid}"))?)?.without_failures()
+    send::run(&send_options(options, addr, &format!(" --pid {pid}"))?)?.without_failures()
 }
 
-/// Bytes a second of a new slave, and of a copy of the master's log.
+/// Returns the bytes a second at which a new slave catches up, and at which the master's log files are copied.
 fn catch_up(options: &ReplicationOptions) -> anyhow::Result<(f64, f64)> {
     let set = BrokerSet::of(options);
     let master = set.master("ASYNC_MASTER")?;
     send::fill(
-        &load(options, master.addr, " --batch 32")?,
+        &send_options(options, master.addr, " --batch 32")?,
         options.messages,
     )?;
-    let begun = Instant::now();
+    let started = Instant::now();
     let slaves = set.slaves_in_sync(&master, 1)?;
-    let (copying, end) = (begun.elapsed(), log_end(master.addr)?);
+    let (copying, end) = (started.elapsed(), log_end(master.addr)?);
     // The slave's files stay, so that the copy needs new memory too. On a virtual machine, memory that was just freed is
     // several times faster.
     rustix::fs::syncfs(File::open(slaves[0].folder())?)?;
-    let to = Folder(options.folder.join("copy"));
+    let to = TempFolder(options.folder.join("copy"));
     to.create()?;
-    let begun = Instant::now();
+    let started = Instant::now();
     copy_files(&master.folder().join("commitlog"), &to.0, end)?;
     let rate = |time: Duration| end as f64 / time.as_secs_f64();
-    Ok((rate(copying), rate(begun.elapsed())))
+    Ok((rate(copying), rate(started.elapsed())))
 }
 
-/// The names of a folder's files. Those of a log are then in the order of their offsets.
+/// Returns a folder's file names, sorted. For commit log files this is offset order.
 pub(crate) fn sorted_names(folder: &Path) -> std::io::Result<Vec<std::ffi::OsString>> {
     let names = std::fs::read_dir(folder)?.map(|entry| Ok(entry?.file_name()));
     let mut names = names.collect::<std::io::Result<Vec<_>>>()?;
@@ -162,16 +165,16 @@ pub(crate) fn sorted_names(folder: &Path) -> std::io::Result<Vec<std::ffi::OsStr
 
 /// Copies the first `left` bytes of the files of a folder.
 fn copy_files(from: &Path, to: &Path, mut left: u64) -> anyhow::Result<()> {
-    let mut piece = vec![0; PIECE];
+    let mut buffer = vec![0; COPY_BUFFER_BYTES];
     for name in sorted_names(from)? {
         let mut source = File::open(from.join(&name))?.take(left);
         let mut copy = File::create(to.join(&name))?;
         loop {
-            let len = source.read(&mut piece)?;
+            let len = source.read(&mut buffer)?;
             if len == 0 {
                 break;
             }
-            copy.write_all(piece.get(..len).unwrap_or_default())?;
+            copy.write_all(buffer.get(..len).unwrap_or_default())?;
             left -= len as u64;
         }
     }
@@ -203,25 +206,28 @@ pub fn run(options: &ReplicationOptions) -> anyhow::Result<()> {
         }
         rates.push(catch_up(options)?);
     }
-    tell(format_args!(
+    print_line(format_args!(
         "| send 1 KiB, 8×32 | % of the first | 1000 messages/s | CPU s a million | p50 µs | p99 µs | p99.9 µs |"
     ))?;
-    tell(format_args!("|---|---|---|---|---|---|---|"))?;
+    print_line(format_args!("|---|---|---|---|---|---|---|"))?;
     let first: Vec<f64> = rows.first().map_or(Vec::new(), |(_, first)| {
         first.iter().map(Report::rate).collect()
     });
     for (name, reports) in &rows {
-        let shares = reports.iter().zip(&first);
-        let shares = shares.map(|(report, first)| report.rate() / first * 100.0);
-        let shares = spread(shares.collect(), 0);
-        tell(format_args!("| {name} | {shares} | {} |", cells(reports)))?;
+        let percentages = reports.iter().zip(&first);
+        let percentages = percentages.map(|(report, first)| report.rate() / first * 100.0);
+        let percentages = median_and_range(percentages.collect(), 0);
+        print_line(format_args!(
+            "| {name} | {percentages} | {} |",
+            report_cells(reports)
+        ))?;
     }
     let of = |what: &dyn Fn(&(f64, f64)) -> f64| rates.iter().map(what).collect();
-    tell(format_args!(
+    print_line(format_args!(
         "\na new slave copies {} MB/s, {} % of a copy of the files ({} MB/s)",
-        spread(of(&|(slave, _)| slave / 1e6), 0),
-        spread(of(&|(slave, copy)| slave / copy * 100.0), 0),
-        spread(of(&|(_, copy)| copy / 1e6), 0)
+        median_and_range(of(&|(slave, _)| slave / 1e6), 0),
+        median_and_range(of(&|(slave, copy)| slave / copy * 100.0), 0),
+        median_and_range(of(&|(_, copy)| copy / 1e6), 0)
     ))
 }
 

@@ -1,6 +1,6 @@
-//! Sends messages. Either each connection has a number of open requests, and each answer is followed by the next
-//! request; or requests are sent at a fixed rate, and latencies count from the time at which a request should have been
-//! sent.
+//! The send benchmark, which other benchmarks also use as their producer. In a closed loop, each connection keeps a
+//! fixed number of requests in flight. At a fixed rate, latencies count from each request's scheduled time, which
+//! avoids coordinated omission.
 
 use std::collections::VecDeque;
 use std::ops::RangeFrom;
@@ -10,22 +10,23 @@ use anyhow::{Context, bail};
 use minimq_protocol::code::response;
 use minimq_remoting::{Credentials, RequestSigner};
 
-use crate::frames::{FIRST_OPAQUE, Requests, Template, glance};
+use crate::frames::{FIRST_OPAQUE, RequestFactory, Template, parse_summary};
 use crate::measure::{Meter, Report};
-use crate::noise::Noise;
-use crate::options::{Common, SendOptions};
+use crate::noise::RandomBodies;
+use crate::options::{CommonOptions, SendOptions};
 use crate::peer::{Peer, Poller, call_once, call_once_with_tls};
 
 /// The run ends with an error if there is no answer for this time.
-const SILENCE: Duration = Duration::from_secs(30);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A connection and its open requests: number of the request → when it should have been sent.
+/// A connection with one numbered slot for each request that may be in flight.
 #[derive(Debug)]
 struct Sender {
     peer: Peer,
-    began: Vec<Instant>,
-    /// Numbers that are not under way.
-    free: Vec<u32>,
+    /// For each slot, when its request should have been sent.
+    scheduled_times: Vec<Instant>,
+    /// Slots without a request in flight.
+    free_slots: Vec<u32>,
 }
 
 /// All connections of a run.
@@ -33,24 +34,24 @@ struct Sender {
 pub struct Senders {
     senders: Vec<Sender>,
     templates: Vec<Template>,
-    /// Template of the next request: queues and topics take turns.
-    turn: usize,
+    /// Index of the next request's template. Queues and topics are used round-robin.
+    next_template: usize,
     batch: u64,
-    noise: Option<Noise>,
+    random_bodies: Option<RandomBodies>,
     /// With `--distinct`: the numbers for the next bodies.
     numbers: Option<RangeFrom<u64>>,
 }
 
 impl Senders {
     /// Creates the topics and connects.
-    pub fn connect(load: &SendOptions) -> anyhow::Result<Self> {
-        let common = &load.common;
-        if load.distinct && common.size < size_of::<u64>() {
+    pub fn connect(options: &SendOptions) -> anyhow::Result<Self> {
+        let common = &options.common;
+        if options.distinct && common.size < size_of::<u64>() {
             bail!("--distinct needs a --size of at least 8");
         }
-        // Above the numbers of earlier runs.
+        // Start at the current time, so that the bodies differ from those of earlier runs.
         let first_number = UNIX_EPOCH.elapsed()?.as_nanos() as u64;
-        let requests = Requests {
+        let requests = RequestFactory {
             serialize: common.headers.into(),
             queues: common.queues,
             size: common.size,
@@ -61,29 +62,29 @@ impl Senders {
             (None, None) => String::new(),
         };
         let signed = |mut command| {
-            if let [access_key, secret_key] = &load.account[..] {
+            if let [access_key, secret_key] = &options.account[..] {
                 Credentials::new(access_key, secret_key).sign(&mut command);
             }
             command
         };
-        let prepare = if load.tls {
+        let prepare = if options.tls {
             call_once_with_tls
         } else {
             call_once
         };
         let mut templates = Vec::new();
-        for number in 0..load.topics {
-            let topic = match load.topics {
+        for number in 0..options.topics {
+            let topic = match options.topics {
                 1 => common.topic.clone(),
                 _ => format!("{}{number}", common.topic),
             };
-            if load.broker_name.is_none() {
+            if options.broker_name.is_none() {
                 prepare(common.addr, &signed(requests.create_topic(&topic)))
                     .with_context(|| format!("cannot create topic {topic}"))?;
             }
             for queue in 0..i32::from(common.queues) {
-                let mut command = requests.send_with(&topic, queue, load.batch, &timer)?;
-                if let Some(name) = &load.broker_name {
+                let mut command = requests.send_with(&topic, queue, options.batch, &timer)?;
+                if let Some(name) = &options.broker_name {
                     // The short form of `bname`.
                     command = command.with_ext("n", name.as_str());
                 }
@@ -93,94 +94,105 @@ impl Senders {
         let senders = (0..common.connections)
             .map(|_| {
                 Ok(Sender {
-                    peer: match load.tls {
+                    peer: match options.tls {
                         true => Peer::connect_with_tls(common.addr)?,
                         false => Peer::connect(common.addr)?,
                     },
-                    began: vec![Instant::now(); load.in_flight as usize],
-                    free: (0..load.in_flight).rev().collect(),
+                    scheduled_times: vec![Instant::now(); options.in_flight as usize],
+                    free_slots: (0..options.in_flight).rev().collect(),
                 })
             })
             .collect::<anyhow::Result<_>>()?;
         Ok(Self {
             senders,
             templates,
-            turn: 0,
-            noise: load.random.then(|| Noise::new(common.size)),
-            batch: u64::from(load.batch),
-            numbers: load.distinct.then_some(first_number..),
+            next_template: 0,
+            random_bodies: options.random.then(|| RandomBodies::new(common.size)),
+            batch: u64::from(options.batch),
+            numbers: options.distinct.then_some(first_number..),
         })
     }
 
-    /// Watches them; connection `n` is number `first + n`.
-    pub fn watch(&self, poller: &Poller, first: usize) -> anyhow::Result<()> {
+    /// Registers the connections with `poller`. Connection `n` gets the token `first + n`.
+    pub fn register(&self, poller: &Poller, first: usize) -> anyhow::Result<()> {
         for (number, sender) in self.senders.iter().enumerate() {
             poller.add_peer(&sender.peer, first + number)?;
         }
         Ok(())
     }
 
-    /// How many there are.
+    /// Number of connections.
     pub fn len(&self) -> usize {
         self.senders.len()
     }
 
-    /// Whether there is none.
+    /// Whether there are no connections.
     pub fn is_empty(&self) -> bool {
         self.senders.is_empty()
     }
 
-    /// Adds a request to the output of a connection, unless it has the maximum number of open requests. If there is a
-    /// stamp, the body starts with it.
-    pub fn put(&mut self, number: usize, meant: Instant, stamp: Option<u64>) -> bool {
-        let turn = self.turn;
-        let (Some(sender), Some(template)) =
-            (self.senders.get_mut(number), self.templates.get(turn))
-        else {
+    /// Queues a request on a connection. Returns false if the connection has no free slot. If `stamp` is given, the
+    /// body starts with it.
+    pub fn try_enqueue(
+        &mut self,
+        connection: usize,
+        scheduled_at: Instant,
+        stamp: Option<u64>,
+    ) -> bool {
+        let next_template = self.next_template;
+        let (Some(sender), Some(template)) = (
+            self.senders.get_mut(connection),
+            self.templates.get(next_template),
+        ) else {
             return false;
         };
-        let Some(request) = sender.free.pop() else {
+        let Some(request) = sender.free_slots.pop() else {
             return false;
         };
-        if let Some(began) = sender.began.get_mut(request as usize) {
-            *began = meant;
+        if let Some(began) = sender.scheduled_times.get_mut(request as usize) {
+            *began = scheduled_at;
         }
         match stamp.or_else(|| self.numbers.as_mut()?.next()) {
             Some(stamp) => template.put_stamped(request, stamp, &mut sender.peer.output),
             None => template.put(request, &mut sender.peer.output),
         }
-        if let Some(noise) = &mut self.noise {
-            noise.replace_body(&mut sender.peer.output);
+        if let Some(random_bodies) = &mut self.random_bodies {
+            random_bodies.replace_body(&mut sender.peer.output);
         }
-        self.turn = (turn + 1) % self.templates.len();
+        self.next_template = (next_template + 1) % self.templates.len();
         true
     }
 
-    /// Fills a connection with as many requests as may be under way.
-    fn fill(&mut self, number: usize) {
+    /// Queues requests until the connection has no free slot.
+    fn fill(&mut self, connection: usize) {
         let now = Instant::now();
-        while self.put(number, now, None) {}
+        while self.try_enqueue(connection, now, None) {}
     }
 
-    /// Handles the answers received on a connection. Returns the number of their messages.
-    pub fn take_answers(&mut self, number: usize, meter: &mut Meter) -> anyhow::Result<u64> {
-        let Some(Sender { peer, began, free }) = self.senders.get_mut(number) else {
+    /// Handles the answers received on a connection. Returns the number of messages that they confirm.
+    pub fn take_answers(&mut self, connection: usize, meter: &mut Meter) -> anyhow::Result<u64> {
+        let Some(Sender {
+            peer,
+            scheduled_times,
+            free_slots,
+        }) = self.senders.get_mut(connection)
+        else {
             return Ok(0);
         };
         let now = Instant::now();
         let mut answered = 0;
         let batch = self.batch;
         let open = peer.read_frames(|frame, _| {
-            let answer = glance(frame)?;
+            let answer = parse_summary(frame)?;
             let request = answer.opaque.wrapping_sub(FIRST_OPAQUE as u32);
-            let Some(began) = began.get(request as usize) else {
+            let Some(began) = scheduled_times.get(request as usize) else {
                 bail!("an answer to no request: opaque {}", answer.opaque);
             };
-            meter.took(now.saturating_duration_since(*began));
-            free.push(request);
+            meter.record_latency(now.saturating_duration_since(*began));
+            free_slots.push(request);
             match answer.code {
                 response::SUCCESS => answered += batch,
-                code => meter.failed(|| {
+                code => meter.record_failure(|| {
                     format!(
                         "code {code}, {}",
                         String::from_utf8_lossy(frame).escape_debug()
@@ -196,25 +208,25 @@ impl Senders {
         Ok(answered)
     }
 
-    /// Writes what waits on a connection.
-    pub fn flush(&mut self, number: usize) -> anyhow::Result<()> {
-        match self.senders.get_mut(number) {
+    /// Writes a connection's queued requests.
+    pub fn flush(&mut self, connection: usize) -> anyhow::Result<()> {
+        match self.senders.get_mut(connection) {
             Some(sender) => sender.peer.flush(),
             None => Ok(()),
         }
     }
 }
 
-/// Runs the load.
-pub fn run(load: &SendOptions) -> anyhow::Result<Report> {
-    let mut senders = Senders::connect(load)?;
-    match load.rate {
-        Some(rate) => at_rate(&mut senders, load, rate),
+/// Runs the benchmark: at a fixed rate if the options give one, otherwise in a closed loop.
+pub fn run(options: &SendOptions) -> anyhow::Result<Report> {
+    let mut senders = Senders::connect(options)?;
+    match options.rate {
+        Some(rate) => at_rate(&mut senders, options, rate),
         None => {
-            let mut meter = Meter::new(load.common.pid)?;
-            let mut phases = Phases::new(&load.common);
+            let mut meter = Meter::new(options.common.pid)?;
+            let mut phases = Phases::new(&options.common);
             closed_loop(&mut senders, &mut meter, |now, meter| {
-                phases.goes_on(now, meter)
+                phases.should_continue(now, meter)
             })?;
             meter.report("send")
         }
@@ -224,20 +236,20 @@ pub fn run(load: &SendOptions) -> anyhow::Result<Report> {
 /// The warm-up and the measured part of a run.
 #[derive(Debug)]
 pub struct Phases {
-    warm: Instant,
+    warmup_end: Instant,
     seconds: Duration,
     end: Option<Instant>,
 }
 
 impl Phases {
-    /// Begins now.
-    pub fn new(common: &Common) -> Self {
+    /// Starts the warm-up now.
+    pub fn new(common: &CommonOptions) -> Self {
         Self::of(common.warmup, common.seconds)
     }
 
     pub(crate) fn of(warmup: Duration, seconds: Duration) -> Self {
         Self {
-            warm: Instant::now() + warmup,
+            warmup_end: Instant::now() + warmup,
             seconds,
             end: None,
         }
@@ -245,11 +257,11 @@ impl Phases {
 
     /// Whether the run continues. Resets the counters at the end of the warm-up. A warm-up that takes longer does not
     /// shorten the measured part.
-    pub fn goes_on(&mut self, now: Instant, meter: &mut Meter) -> anyhow::Result<bool> {
+    pub fn should_continue(&mut self, now: Instant, meter: &mut Meter) -> anyhow::Result<bool> {
         match self.end {
             Some(end) => Ok(now < end),
             None => {
-                if now >= self.warm {
+                if now >= self.warmup_end {
                     meter.restart()?;
                     self.end = Some(now + self.seconds);
                 }
@@ -259,9 +271,9 @@ impl Phases {
     }
 }
 
-/// Sends this many messages as a preparation. Returns how many were stored.
-pub fn fill(load: &SendOptions, count: u64) -> anyhow::Result<u64> {
-    let mut senders = Senders::connect(load)?;
+/// Prefills the topics with at least `count` messages. Returns how many were confirmed.
+pub fn fill(options: &SendOptions, count: u64) -> anyhow::Result<u64> {
+    let mut senders = Senders::connect(options)?;
     let mut meter = Meter::new(None)?;
     closed_loop(&mut senders, &mut meter, |_, meter| {
         Ok(meter.messages < count)
@@ -275,14 +287,14 @@ pub fn fill(load: &SendOptions, count: u64) -> anyhow::Result<u64> {
     Ok(meter.messages)
 }
 
-/// Keeps the maximum number of open requests on all connections while `goes_on` returns true.
+/// Keeps the maximum number of requests in flight on all connections while `should_continue` returns true.
 fn closed_loop(
     senders: &mut Senders,
     meter: &mut Meter,
-    mut goes_on: impl FnMut(Instant, &mut Meter) -> anyhow::Result<bool>,
+    mut should_continue: impl FnMut(Instant, &mut Meter) -> anyhow::Result<bool>,
 ) -> anyhow::Result<()> {
     let mut poller = Poller::new()?;
-    senders.watch(&poller, 0)?;
+    senders.register(&poller, 0)?;
     for number in 0..senders.len() {
         senders.fill(number);
         senders.flush(number)?;
@@ -291,11 +303,11 @@ fn closed_loop(
     let mut last_answer = Instant::now();
     loop {
         let now = Instant::now();
-        if !goes_on(now, meter)? {
+        if !should_continue(now, meter)? {
             return Ok(());
         }
-        if now.duration_since(last_answer) > SILENCE {
-            bail!("no answer for {} s", SILENCE.as_secs());
+        if now.duration_since(last_answer) > ANSWER_TIMEOUT {
+            bail!("no answer for {} s", ANSWER_TIMEOUT.as_secs());
         }
         ready.clear();
         ready.extend(poller.wait(Duration::from_millis(100))?);
@@ -312,8 +324,8 @@ fn closed_loop(
 /// The times at which requests should be sent, at equal intervals.
 #[derive(Debug)]
 pub struct Schedule {
-    begin: Instant,
-    every: Duration,
+    started: Instant,
+    interval: Duration,
     next: u32,
     /// Requests that should have been sent but for which no connection had room.
     late: VecDeque<Instant>,
@@ -323,19 +335,19 @@ impl Schedule {
     /// Starts now, with this many requests per second.
     pub fn new(rate: u32) -> Self {
         Self {
-            begin: Instant::now(),
-            every: Duration::from_secs(1) / rate,
+            started: Instant::now(),
+            interval: Duration::from_secs(1) / rate,
             next: 0,
             late: VecDeque::new(),
         }
     }
 
     fn next_time(&self) -> Instant {
-        self.begin + self.every * self.next
+        self.started + self.interval * self.next
     }
 
-    /// The time of the next request that should have been sent by now.
-    pub fn due(&mut self, now: Instant) -> Option<Instant> {
+    /// Takes the next request that is due, and returns its scheduled time.
+    pub fn pop_due(&mut self, now: Instant) -> Option<Instant> {
         if let Some(late) = self.late.pop_front() {
             return Some(late);
         }
@@ -346,17 +358,18 @@ impl Schedule {
         })
     }
 
-    /// There was no room for a request: it is the next one again.
+    /// Returns a request that could not be sent to the front of the schedule.
     pub fn put_back(&mut self, time: Instant) {
         self.late.push_front(time);
     }
 
-    /// How long to sleep before the next request. Not at all if it is near: timers of a virtual machine are up to some
-    /// tenths of a millisecond late, which is not the server's latency. But at a rate at which the next request is
-    /// always near, staying awake would take a whole core from the server.
-    pub fn left(&self, now: Instant) -> Duration {
-        let awake = if self.every > NEAR {
-            NEAR
+    /// How long to sleep before the next request. The last `SPIN_TIME` is spent busy-waiting, because a virtual
+    /// machine's timers fire up to some tenths of a millisecond late, which would count as server latency. If the
+    /// interval is no longer than `SPIN_TIME`, there is no busy-waiting, since it would take a whole core from the
+    /// server.
+    pub fn sleep_time(&self, now: Instant) -> Duration {
+        let spin_time = if self.interval > SPIN_TIME {
+            SPIN_TIME
         } else {
             Duration::ZERO
         };
@@ -364,33 +377,33 @@ impl Schedule {
             true => self
                 .next_time()
                 .saturating_duration_since(now)
-                .saturating_sub(awake),
-            // An answer makes room.
+                .saturating_sub(spin_time),
+            // The overdue request needs a free slot. The answer that frees one ends the sleep.
             false => Duration::from_millis(100),
         }
     }
 }
 
-/// From here on the next request's time is waited for awake.
-const NEAR: Duration = Duration::from_micros(60);
+/// How long before a request's scheduled time the generator stops sleeping and busy-waits.
+const SPIN_TIME: Duration = Duration::from_micros(60);
 
-fn at_rate(senders: &mut Senders, load: &SendOptions, rate: u32) -> anyhow::Result<Report> {
-    let mut meter = Meter::new(load.common.pid)?;
+fn at_rate(senders: &mut Senders, options: &SendOptions, rate: u32) -> anyhow::Result<Report> {
+    let mut meter = Meter::new(options.common.pid)?;
     let mut poller = Poller::new()?;
-    senders.watch(&poller, 0)?;
+    senders.register(&poller, 0)?;
     let mut schedule = Schedule::new(rate);
-    let mut phases = Phases::new(&load.common);
+    let mut phases = Phases::new(&options.common);
     let mut connection = 0;
     let mut ready = Vec::new();
     loop {
         let now = Instant::now();
-        if !phases.goes_on(now, &mut meter)? {
+        if !phases.should_continue(now, &mut meter)? {
             return meter.report("send at a fixed rate");
         }
-        while let Some(meant) = schedule.due(now) {
+        while let Some(scheduled_at) = schedule.pop_due(now) {
             connection = (connection + 1) % senders.len();
-            if !senders.put(connection, meant, None) {
-                schedule.put_back(meant);
+            if !senders.try_enqueue(connection, scheduled_at, None) {
+                schedule.put_back(scheduled_at);
                 break;
             }
             senders.flush(connection)?;
@@ -399,7 +412,7 @@ fn at_rate(senders: &mut Senders, load: &SendOptions, rate: u32) -> anyhow::Resu
         ready.extend(
             poller.wait(
                 schedule
-                    .left(Instant::now())
+                    .sleep_time(Instant::now())
                     .min(Duration::from_millis(100)),
             )?,
         );
@@ -417,22 +430,25 @@ mod tests {
     #[test]
     fn a_schedule_is_even_and_skips_no_request() {
         let mut schedule = Schedule::new(1000);
-        let begin = schedule.begin;
+        let begin = schedule.started;
         let later = begin + Duration::from_micros(3_500);
-        let first = schedule.due(later).unwrap();
+        let first = schedule.pop_due(later).unwrap();
         assert_eq!(first, begin);
         schedule.put_back(first);
         let ms = |n| begin + Duration::from_millis(n);
-        let due: Vec<_> = std::iter::from_fn(|| schedule.due(later)).collect();
+        let due: Vec<_> = std::iter::from_fn(|| schedule.pop_due(later)).collect();
         assert_eq!(due, [ms(0), ms(1), ms(2), ms(3)]);
-        assert_eq!(schedule.left(later), Duration::from_micros(500) - NEAR);
-        assert_eq!(schedule.left(ms(4) - NEAR / 2), Duration::ZERO);
+        assert_eq!(
+            schedule.sleep_time(later),
+            Duration::from_micros(500) - SPIN_TIME
+        );
+        assert_eq!(schedule.sleep_time(ms(4) - SPIN_TIME / 2), Duration::ZERO);
     }
 
     #[test]
     fn a_fast_schedule_sleeps_between_its_requests() {
         let mut schedule = Schedule::new(20_000);
-        let begin = schedule.due(schedule.begin).unwrap();
-        assert_eq!(schedule.left(begin), Duration::from_micros(50));
+        let begin = schedule.pop_due(schedule.started).unwrap();
+        assert_eq!(schedule.sleep_time(begin), Duration::from_micros(50));
     }
 }

@@ -1,5 +1,8 @@
-//! The suite: every load of the table against the yardstick and a broker, in turn, each with an empty store, several
-//! times over; and what a broker uses while it does nothing. Prints a table in Markdown.
+//! The standard benchmark suite. Runs each workload several times against a new broker and against append-echo, a
+//! reference server that only appends requests to a file, then measures an idle broker, and prints a Markdown table.
+//! "8×32" means 8 connections with 32 requests in flight each.
+//!
+//! Also has the helpers with which the other benchmarks start server processes.
 
 use std::fmt::Write as _;
 use std::io::{BufRead, BufReader};
@@ -14,17 +17,17 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::measure::{Memory, Report};
 use crate::options::{Mode, Options, SuiteOptions};
-use crate::output::tell;
+use crate::output::print_line;
 use crate::{cold, e2e, pull, send};
 
-/// One line of the table.
+/// A workload: its label in the table, and its `minimq-bench` subcommand with arguments.
 struct Row {
     name: &'static str,
     load: &'static str,
-    /// Synchronous flush, and fdatasync in the yardstick.
+    /// Whether the broker flushes synchronously, and the reference server calls fdatasync.
     sync: bool,
-    /// The yardstick can do it too.
-    compared: bool,
+    /// Whether the workload also runs against the reference server.
+    runs_on_reference: bool,
 }
 
 const fn row(name: &'static str, load: &'static str) -> Row {
@@ -32,7 +35,7 @@ const fn row(name: &'static str, load: &'static str) -> Row {
         name,
         load,
         sync: false,
-        compared: true,
+        runs_on_reference: true,
     }
 }
 
@@ -69,18 +72,18 @@ const ROWS: [Row; 13] = [
         "send --connections 8 --in-flight 32 --topics 1000 --queues 1",
     ),
     Row {
-        compared: false,
+        runs_on_reference: false,
         ..row(
             "end to end, 2,000/s",
             "e2e --rate 2000 --queues 4 --connections 4",
         )
     },
     Row {
-        compared: false,
+        runs_on_reference: false,
         ..row("send 1 KiB, 10,000/s", "cold --rate 10000 --alone")
     },
     Row {
-        compared: false,
+        runs_on_reference: false,
         ..row(
             "send 1 KiB, 10,000/s, beside a consumer of old messages",
             "cold --rate 10000",
@@ -93,14 +96,14 @@ pub(crate) struct Server {
     process: Child,
     command: Command,
     pub(crate) addr: SocketAddr,
-    pub(crate) ready: Duration,
-    folder: Folder,
+    pub(crate) startup_time: Duration,
+    folder: TempFolder,
 }
 
 /// A folder that is removed when dropped.
-pub(crate) struct Folder(pub(crate) PathBuf);
+pub(crate) struct TempFolder(pub(crate) PathBuf);
 
-impl Folder {
+impl TempFolder {
     pub(crate) fn create(&self) -> anyhow::Result<()> {
         let path = self.0.display();
         std::fs::create_dir_all(&self.0)
@@ -108,7 +111,7 @@ impl Folder {
     }
 }
 
-impl Drop for Folder {
+impl Drop for TempFolder {
     fn drop(&mut self) {
         // If this fails, only a temporary folder is left.
         let _ = std::fs::remove_dir_all(&self.0);
@@ -123,17 +126,18 @@ impl Drop for Server {
 }
 
 impl Server {
-    pub(crate) fn start(command: Command, folder: Folder) -> anyhow::Result<Self> {
+    pub(crate) fn start(command: Command, folder: TempFolder) -> anyhow::Result<Self> {
         let (server, [_]) = Self::start_roles(command, folder)?;
         Ok(server)
     }
 
-    /// Waits until `N` roles have printed their addresses, and returns these too.
+    /// Starts a process that runs `N` server roles, such as proxy and broker. Waits until each has printed its address,
+    /// and also returns the addresses.
     pub(crate) fn start_roles<const N: usize>(
         mut command: Command,
-        folder: Folder,
+        folder: TempFolder,
     ) -> anyhow::Result<(Self, [SocketAddr; N])> {
-        let begin = Instant::now();
+        let started = Instant::now();
         let mut process = command
             .stdout(Stdio::piped())
             .stderr(Stdio::null())
@@ -158,26 +162,26 @@ impl Server {
             process,
             command,
             addr: addrs[0],
-            ready: begin.elapsed(),
+            startup_time: started.elapsed(),
             folder,
         };
         Ok((server, addrs))
     }
 
     /// Ends the process, and keeps its folder.
-    fn stop(&mut self, signal: Signal) -> anyhow::Result<Folder> {
+    fn stop(&mut self, signal: Signal) -> anyhow::Result<TempFolder> {
         kill_process(Pid::from_child(&self.process), signal)?;
         self.process.wait()?;
-        Ok(Folder(std::mem::take(&mut self.folder.0)))
+        Ok(TempFolder(std::mem::take(&mut self.folder.0)))
     }
 
-    /// Starts it again in the same folder.
-    pub(crate) fn kill_and_start(mut self) -> anyhow::Result<Self> {
+    /// Kills the process, and starts the same command again on the same folder.
+    pub(crate) fn kill_and_restart(mut self) -> anyhow::Result<Self> {
         let command = std::mem::replace(&mut self.command, Command::new(""));
         Self::start(command, self.stop(Signal::KILL)?)
     }
 
-    /// Ends it with a signal, and starts `program` on the same store.
+    /// Stops the broker with `signal`, and starts `program` on the same store.
     pub(crate) fn restart_broker(
         &mut self,
         signal: Signal,
@@ -192,8 +196,8 @@ impl Server {
         self.process.id()
     }
 
-    pub(crate) fn yardstick(folder: &Path, sync: bool) -> anyhow::Result<Self> {
-        let folder = Folder(folder.join("append-echo"));
+    pub(crate) fn append_echo(folder: &Path, sync: bool) -> anyhow::Result<Self> {
+        let folder = TempFolder(folder.join("append-echo"));
         folder.create()?;
         let mut command = Command::new(std::env::current_exe()?);
         command.args(["append-echo", "--listen", "127.0.0.1:0", "--file"]);
@@ -204,19 +208,19 @@ impl Server {
         Self::start(command, folder)
     }
 
-    /// `program` is mqbroker; the settings come beside the usual ones.
+    /// Starts the mqbroker at `program`, with `settings` added to the benchmark defaults.
     pub(crate) fn broker(
         program: &Path,
-        folder: Folder,
+        folder: TempFolder,
         settings: &[&str],
     ) -> anyhow::Result<Self> {
         Self::start(Self::broker_command(program, &folder, settings)?, folder)
     }
 
-    /// Also creates the folder.
+    /// Builds a broker's command line, and creates its store folder.
     pub(crate) fn broker_command(
         program: &Path,
-        folder: &Folder,
+        folder: &TempFolder,
         settings: &[&str],
     ) -> anyhow::Result<Command> {
         folder.create()?;
@@ -237,9 +241,9 @@ impl Server {
         Ok(command)
     }
 
-    fn measured(options: &SuiteOptions, sync: bool) -> anyhow::Result<Self> {
+    fn broker_under_test(options: &SuiteOptions, sync: bool) -> anyhow::Result<Self> {
         let flush = if sync { "SYNC_FLUSH" } else { "ASYNC_FLUSH" };
-        let folder = Folder(options.folder.join("broker"));
+        let folder = TempFolder(options.folder.join("broker"));
         Self::broker(
             &options.broker,
             folder,
@@ -247,14 +251,14 @@ impl Server {
         )
     }
 
-    /// Where its files are.
+    /// The server's data folder.
     pub(crate) fn folder(&self) -> &Path {
         &self.folder.0
     }
 }
 
 /// Runs a row's load; `store`: where the server's files are, if that is known.
-fn load(
+fn run_row(
     row: &Row,
     options: &SuiteOptions,
     (addr, pid): (SocketAddr, u32),
@@ -266,18 +270,18 @@ fn load(
     let line = format!(
         "minimq-bench {} --addr {addr} --pid {pid} --warmup {warmup} --seconds {}",
         row.load,
-        // Reading all messages ends by itself.
+        // A pull run ends when the queues are drained, so its duration is only a timeout.
         if drains { 60.0 } else { seconds }
     );
-    let line = match (drains, options.yardstick_pulls(addr)) {
+    let line = match (drains, options.is_reference_server(addr)) {
         (true, true) => line.replace("--seconds 60", &format!("--prefill 0 --seconds {seconds}")),
         _ => line,
     };
-    Ok(run_line(&line, store)?.0)
+    Ok(run_command_line(&line, store)?.0)
 }
 
 /// Runs a command line of this program, and fails if a request fails. Also returns how many old messages `cold` has read.
-pub(crate) fn run_line(line: &str, store: Option<&Path>) -> anyhow::Result<(Report, u64)> {
+pub(crate) fn run_command_line(line: &str, store: Option<&Path>) -> anyhow::Result<(Report, u64)> {
     let parsed = Options::try_parse_from(line.split(' ')).with_context(|| line.to_owned())?;
     let (report, read) = match parsed.mode {
         Mode::Send(load) => send::run(&load).map(|report| (report, 0)),
@@ -285,7 +289,7 @@ pub(crate) fn run_line(line: &str, store: Option<&Path>) -> anyhow::Result<(Repo
         Mode::E2e(load) => e2e::run(&load).map(|report| (report, 0)),
         Mode::Cold(mut load) => {
             load.store = store.map(Path::to_owned).or(load.store);
-            cold::run(&load).map(|done| (done.report, done.read))
+            cold::run(&load).map(|done| (done.report, done.messages_read))
         }
         _ => bail!("{line}: no load"),
     }
@@ -294,8 +298,8 @@ pub(crate) fn run_line(line: &str, store: Option<&Path>) -> anyhow::Result<(Repo
     Ok((report, read))
 }
 
-/// The middle of some numbers and their range.
-pub(crate) fn spread(mut numbers: Vec<f64>, digits: usize) -> String {
+/// Formats samples as "median (min–max)", with `digits` decimal places.
+pub(crate) fn median_and_range(mut numbers: Vec<f64>, digits: usize) -> String {
     numbers.sort_by(f64::total_cmp);
     let at = |i: usize| numbers.get(i).copied().unwrap_or(0.0);
     let (low, high) = (at(0), at(numbers.len().saturating_sub(1)));
@@ -303,25 +307,26 @@ pub(crate) fn spread(mut numbers: Vec<f64>, digits: usize) -> String {
     format!("{middle:.digits$} ({low:.digits$}–{high:.digits$})")
 }
 
-pub(crate) fn cells(reports: &[Report]) -> String {
+/// Formats the table cells for throughput, server CPU time, and p50, p99 and p99.9 latency.
+pub(crate) fn report_cells(reports: &[Report]) -> String {
     let all = |of: &dyn Fn(&Report) -> f64| reports.iter().map(of).collect::<Vec<f64>>();
     let server = |r: &Report| r.server.map_or(0.0, |s| s.cpu_per_million);
     format!(
         "{} | {} | {} | {} | {}",
-        spread(all(&|r| r.rate() / 1e3), 0),
-        spread(all(&server), 2),
-        spread(all(&|r| r.micros(50.0)), 0),
-        spread(all(&|r| r.micros(99.0)), 0),
-        spread(all(&|r| r.micros(99.9)), 0)
+        median_and_range(all(&|r| r.rate() / 1e3), 0),
+        median_and_range(all(&server), 2),
+        median_and_range(all(&|r| r.latency_micros(50.0)), 0),
+        median_and_range(all(&|r| r.latency_micros(99.0)), 0),
+        median_and_range(all(&|r| r.latency_micros(99.9)), 0)
     )
 }
 
-/// Runs everything; prints lines as they are known.
+/// Runs the suite, and prints each row as soon as it is measured.
 pub fn run(options: &SuiteOptions) -> anyhow::Result<()> {
-    tell(format_args!(
+    print_line(format_args!(
         "| load | server | 1000 messages/s | CPU s a million | p50 µs | p99 µs | p99.9 µs |"
     ))?;
-    tell(format_args!("|---|---|---|---|---|---|---|"))?;
+    print_line(format_args!("|---|---|---|---|---|---|---|"))?;
     for row in ROWS {
         if !options
             .only
@@ -339,19 +344,19 @@ pub fn run(options: &SuiteOptions) -> anyhow::Result<()> {
             None => by_server.push((name.to_owned(), vec![report])),
         };
         for _ in 0..options.rounds {
-            if row.compared {
-                let server = Server::yardstick(&options.folder, row.sync)?;
+            if row.runs_on_reference {
+                let server = Server::append_echo(&options.folder, row.sync)?;
                 let options = SuiteOptions {
                     yardstick: Some(server.addr),
                     ..options.clone()
                 };
-                let report = load(&row, &options, (server.addr, server.pid()), None)?;
+                let report = run_row(&row, &options, (server.addr, server.pid()), None)?;
                 add("append-echo", report);
             }
-            let server = Server::measured(options, row.sync)?;
+            let server = Server::broker_under_test(options, row.sync)?;
             add(
                 "mini-MQ",
-                load(
+                run_row(
                     &row,
                     options,
                     (server.addr, server.pid()),
@@ -362,36 +367,40 @@ pub fn run(options: &SuiteOptions) -> anyhow::Result<()> {
             if let Some(also) = options.also.as_ref().filter(|also| also.sync == row.sync) {
                 add(
                     &also.name,
-                    load(&row, options, (also.addr, also.pid), None)?,
+                    run_row(&row, options, (also.addr, also.pid), None)?,
                 );
             }
         }
         for (server, reports) in &by_server {
-            tell(format_args!(
+            print_line(format_args!(
                 "| {} | {server} | {} |",
                 row.name,
-                cells(reports)
+                report_cells(reports)
             ))?;
         }
     }
     if options.only.is_none() {
-        tell(format_args!("\n{}", idle(options)?))?;
+        print_line(format_args!("\n{}", measure_idle_broker(options)?))?;
     }
     Ok(())
 }
 
 /// Time to start, and memory without load and with many connections.
-fn idle(options: &SuiteOptions) -> anyhow::Result<String> {
+fn measure_idle_broker(options: &SuiteOptions) -> anyhow::Result<String> {
     let mut text = String::new();
     let mut ready = Vec::new();
     for _ in 0..options.rounds {
-        let server = Server::measured(options, false)?;
-        ready.push(server.ready.as_secs_f64() * 1e3);
+        let server = Server::broker_under_test(options, false)?;
+        ready.push(server.startup_time.as_secs_f64() * 1e3);
     }
-    writeln!(text, "ready on an empty store: {} ms", spread(ready, 0))?;
-    let server = Server::measured(options, false)?;
+    writeln!(
+        text,
+        "ready on an empty store: {} ms",
+        median_and_range(ready, 0)
+    )?;
+    let server = Server::broker_under_test(options, false)?;
     let pid = server.process.id();
-    // Its first seconds are over: what it makes ready ahead is ready.
+    // Give the broker time to finish preallocating.
     std::thread::sleep(Duration::from_secs(2));
     let mib = |memory: Memory| memory.rss_anon as f64 / 1024.0;
     writeln!(text, "idle: RssAnon {:.1} MiB", mib(Memory::of(pid)?))?;
@@ -429,7 +438,7 @@ mod tests {
 
     #[test]
     fn a_spread_shows_the_middle_and_the_range() {
-        assert_eq!(spread(vec![3.0, 1.0, 2.0], 0), "2 (1–3)");
-        assert_eq!(spread(vec![], 1), "0.0 (0.0–0.0)");
+        assert_eq!(median_and_range(vec![3.0, 1.0, 2.0], 0), "2 (1–3)");
+        assert_eq!(median_and_range(vec![], 1), "0.0 (0.0–0.0)");
     }
 }

@@ -28,7 +28,7 @@ fn run_for(line: &str, seconds: f64) -> Report {
         Mode::Pull(load) => pull::run(&load),
         Mode::E2e(load) => e2e::run(&load),
         Mode::Cold(load) => cold::run(&load).map(|done| {
-            assert_eq!(done.read > 0, !load.alone);
+            assert_eq!(done.messages_read > 0, !load.alone);
             done.report
         }),
         _ => panic!("no load"),
@@ -44,20 +44,25 @@ fn is_sound(line: &str, report: &Report) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_topic_with_a_window_stores_every_message_only_of_a_distinct_load() {
-    use crate::dedup::{ONCE, create_topic_with_window};
+    use crate::dedup::{DEDUP_TOPIC, create_topic_with_window};
 
     let folder = minimq_common::temporary::TemporaryFolder::new().unwrap();
     let mut broker = LocalBroker::start(Keys::broker(folder.path())).await;
     create_topic_with_window(broker.addr()).unwrap();
     let load = async |more: &str| {
         let report = run(&format!(
-            "send --addr {} --topic {ONCE} --queues 1 --size 8{more}",
+            "send --addr {} --topic {DEDUP_TOPIC} --queues 1 --size 8{more}",
             broker.addr()
         ));
         broker.settle().await;
         (
             report.messages as i64,
-            broker.state().store.reader().max_offset(ONCE, 0).get(),
+            broker
+                .state()
+                .store
+                .reader()
+                .max_offset(DEDUP_TOPIC, 0)
+                .get(),
         )
     };
     assert_eq!(load("").await.1, 1);
@@ -131,7 +136,7 @@ async fn a_load_whose_requests_are_refused_fails() {
     let line = format!("send --size 5000 --rate 100 --addr {}", broker.addr());
     let loading = tokio::task::spawn_blocking(move || {
         minimq_testkit::wait::until("a refusal within the run", || {
-            let error = run_for(&line, 0.2).conclude(true).unwrap_err();
+            let error = run_for(&line, 0.2).print_and_check(true).unwrap_err();
             error.to_string().contains("of the requests failed")
         })
     });

@@ -1,4 +1,5 @@
-//! Timed messages: how late they are, what they cost, a burst that is due at once, and very many that wait.
+//! Benchmarks timers, which are messages scheduled for later delivery: their lateness, their send throughput, a burst
+//! that is due at one instant, and the broker's memory and restart time with very many pending timers.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -10,33 +11,32 @@ use minimq_protocol::code::request;
 
 use crate::measure::{Memory, Report};
 use crate::options::{Mode, Options, SendOptions, TimersOptions};
-use crate::output::tell;
+use crate::output::print_line;
 use crate::peer::call_once;
-use crate::suite::{Folder, Server, spread};
+use crate::suite::{Server, TempFolder, median_and_range};
 use crate::{e2e, send};
 
 const QUEUES: i32 = 8;
-const AN_HOUR: &str = "--delay-ms 3600000";
-/// How long the last timer may take.
-const PATIENCE: Duration = Duration::from_secs(600);
-const POLL: Duration = Duration::from_millis(25);
+const ONE_HOUR_DELAY: &str = "--delay-ms 3600000";
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(600);
+const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
-fn mode(addr: SocketAddr, line: &str) -> anyhow::Result<Mode> {
+fn parse_mode(addr: SocketAddr, line: &str) -> anyhow::Result<Mode> {
     let line = format!("minimq-bench {line} --addr {addr} --queues {QUEUES}");
     Ok(Options::try_parse_from(line.split_whitespace())
         .with_context(|| line.clone())?
         .mode)
 }
 
-pub(crate) fn sends(addr: SocketAddr, line: &str) -> anyhow::Result<SendOptions> {
-    match mode(addr, &format!("send {line}"))? {
+pub(crate) fn parse_send_options(addr: SocketAddr, line: &str) -> anyhow::Result<SendOptions> {
+    match parse_mode(addr, &format!("send {line}"))? {
         Mode::Send(load) => Ok(load),
         _ => bail!("{line}: no send"),
     }
 }
 
-/// The messages that a topic has had.
-fn stored(addr: SocketAddr, topic: &str) -> anyhow::Result<u64> {
+/// Returns how many messages have ever reached the topic's queues. Pending timers do not count.
+fn count_stored(addr: SocketAddr, topic: &str) -> anyhow::Result<u64> {
     (0..QUEUES)
         .map(|queue| {
             let request = Command::request(request::GET_MAX_OFFSET).with_ext("topic", topic);
@@ -50,25 +50,25 @@ fn stored(addr: SocketAddr, topic: &str) -> anyhow::Result<u64> {
         .sum()
 }
 
-fn until_stored(addr: SocketAddr, topic: &str, count: u64) -> anyhow::Result<()> {
-    let begun = Instant::now();
-    while stored(addr, topic)? < count {
-        if begun.elapsed() > PATIENCE {
-            bail!("{topic} has not had {count} messages after {PATIENCE:?}");
+fn wait_until_stored(addr: SocketAddr, topic: &str, count: u64) -> anyhow::Result<()> {
+    let started = Instant::now();
+    while count_stored(addr, topic)? < count {
+        if started.elapsed() > DELIVERY_TIMEOUT {
+            bail!("{topic} has not had {count} messages after {DELIVERY_TIMEOUT:?}");
         }
-        std::thread::sleep(POLL);
+        std::thread::sleep(POLL_INTERVAL);
     }
     Ok(())
 }
 
-/// From the time for which a message is meant to a consumer that waits for it.
+/// Measures the time from a timer's due time to its arrival at a waiting consumer.
 fn lateness(addr: SocketAddr, delay: Duration, seconds: Duration) -> anyhow::Result<Report> {
     let (ms, warmup, seconds) = (
         delay.as_millis(),
         (delay * 2).as_secs_f64(),
         seconds.as_secs_f64(),
     );
-    match mode(
+    match parse_mode(
         addr,
         &format!(
             "e2e --topic Late --rate 1000 --delay-ms {ms} --warmup {warmup} --seconds {seconds}"
@@ -79,7 +79,8 @@ fn lateness(addr: SocketAddr, delay: Duration, seconds: Duration) -> anyhow::Res
     }
 }
 
-/// Deliveries a second of timers that are due at once, and the sends of another producer meanwhile.
+/// Schedules `count` timers for the same instant. Returns their deliveries a second, and the report of another producer
+/// that sends during the burst. `timed_rate` is the expected rate of sending timers.
 fn burst(addr: SocketAddr, count: u64, timed_rate: f64) -> anyhow::Result<(f64, Report)> {
     let ahead = Duration::from_secs_f64(2.0 * count as f64 / timed_rate + 3.0);
     let (due, due_ms) = (
@@ -88,9 +89,9 @@ fn burst(addr: SocketAddr, count: u64, timed_rate: f64) -> anyhow::Result<(f64, 
             .duration_since(UNIX_EPOCH)?
             .as_millis(),
     );
-    let load = sends(addr, &format!("--topic Burst --deliver-ms {due_ms}"))?;
-    let count = stored(addr, "Burst")? + send::fill(&load, count)?;
-    let beside = sends(
+    let load = parse_send_options(addr, &format!("--topic Burst --deliver-ms {due_ms}"))?;
+    let count = count_stored(addr, "Burst")? + send::fill(&load, count)?;
+    let concurrent_sends = parse_send_options(
         addr,
         "--topic Beside --connections 1 --rate 1000 --warmup 0 --seconds 1",
     )?;
@@ -98,10 +99,10 @@ fn burst(addr: SocketAddr, count: u64, timed_rate: f64) -> anyhow::Result<(f64, 
         due.checked_duration_since(Instant::now())
             .context("the timers were due before all were sent")?,
     );
-    let before = stored(addr, "Burst")?;
+    let before = count_stored(addr, "Burst")?;
     std::thread::scope(|scope| {
-        let other = scope.spawn(|| send::run(&beside));
-        until_stored(addr, "Burst", count)?;
+        let other = scope.spawn(|| send::run(&concurrent_sends));
+        wait_until_stored(addr, "Burst", count)?;
         let rate = count.saturating_sub(before) as f64 / due.elapsed().as_secs_f64();
         Ok((
             rate,
@@ -113,24 +114,25 @@ fn burst(addr: SocketAddr, count: u64, timed_rate: f64) -> anyhow::Result<(f64, 
     })
 }
 
-/// One round: the figures of a row.
+/// Runs one round, and returns a value for each column of the table. `server` provides the broker for each measurement:
+/// its address, and its process if it was started for the purpose.
 fn measure(
     options: &TimersOptions,
     mut server: impl FnMut() -> anyhow::Result<(SocketAddr, Option<Server>)>,
 ) -> anyhow::Result<[f64; 8]> {
     let seconds = options.seconds.as_secs_f64();
-    let late = server().and_then(|(addr, _own)| {
+    let late = server().and_then(|(addr, _process)| {
         lateness(addr, Duration::from_millis(1500), options.seconds * 3)
     })?;
-    let mut rate = |more: &str| {
-        let (addr, _own) = server()?;
-        let load = sends(addr, &format!("--seconds {seconds} {more}"))?;
+    let mut rate = |extra_arguments: &str| {
+        let (addr, _process) = server()?;
+        let load = parse_send_options(addr, &format!("--seconds {seconds} {extra_arguments}"))?;
         anyhow::Ok(send::run(&load)?.without_failures()?.rate())
     };
-    let (plain, timed) = (rate("")?, rate(AN_HOUR)?);
-    let (delivered, beside) =
-        server().and_then(|(addr, _own)| burst(addr, options.burst, timed))?;
-    let ms = |report: &Report, percentile| report.micros(percentile) / 1000.0;
+    let (plain, timed) = (rate("")?, rate(ONE_HOUR_DELAY)?);
+    let (delivered, concurrent_sends) =
+        server().and_then(|(addr, _process)| burst(addr, options.burst, timed))?;
+    let ms = |report: &Report, percentile| report.latency_micros(percentile) / 1000.0;
     Ok([
         ms(&late, 50.0),
         ms(&late, 99.0),
@@ -138,37 +140,37 @@ fn measure(
         plain / 1000.0,
         timed / plain * 100.0,
         delivered / plain * 100.0,
-        ms(&beside, 99.0),
-        beside.failures as f64,
+        ms(&concurrent_sends, 99.0),
+        concurrent_sends.failures as f64,
     ])
 }
 
-/// Memory with very many timers, and a start after a kill.
-fn many(options: &TimersOptions, mut server: Server) -> anyhow::Result<()> {
+/// Prints the broker's memory with very many pending timers, and its recovery time after a kill.
+fn measure_many_pending(options: &TimersOptions, mut server: Server) -> anyhow::Result<()> {
     let mib = |server: &Server| anyhow::Ok(Memory::of(server.pid())?.rss_anon as f64 / 1024.0);
     let soon = |addr| {
-        sends(
+        parse_send_options(
             addr,
             "--topic Soon --delay-ms 1 --connections 1 --in-flight 1",
         )
     };
     let idle = mib(&server)?;
     let count = send::fill(
-        &sends(server.addr, &format!("--size 128 {AN_HOUR}"))?,
+        &parse_send_options(server.addr, &format!("--size 128 {ONE_HOUR_DELAY}"))?,
         options.waiting,
     )?;
-    // A timer is delivered only when the broker knows all that wait.
-    until_stored(server.addr, "Soon", send::fill(&soon(server.addr)?, 1)?)?;
-    let (filled, begun) = (mib(&server)?, Instant::now());
-    server = server.kill_and_start()?;
-    let (ready, before) = (begun.elapsed(), stored(server.addr, "Soon")?);
-    until_stored(
+    // The broker delivers a timer only once it has loaded all pending timers, so this waits for the loading.
+    wait_until_stored(server.addr, "Soon", send::fill(&soon(server.addr)?, 1)?)?;
+    let (filled, started) = (mib(&server)?, Instant::now());
+    server = server.kill_and_restart()?;
+    let (ready, before) = (started.elapsed(), count_stored(server.addr, "Soon")?);
+    wait_until_stored(
         server.addr,
         "Soon",
         before + send::fill(&soon(server.addr)?, 1)?,
     )?;
-    let (first, again) = (begun.elapsed(), mib(&server)?);
-    tell(format_args!(
+    let (first, again) = (started.elapsed(), mib(&server)?);
+    print_line(format_args!(
         "\n{count} timers of 128 B wait: {filled:.0} MiB (RssAnon), {idle:.0} MiB before. After a kill: ready in {ready:.1?}, \
          the next timer in {first:.1?}, {again:.0} MiB"
     ))
@@ -176,31 +178,37 @@ fn many(options: &TimersOptions, mut server: Server) -> anyhow::Result<()> {
 
 /// Runs everything, and prints a table.
 pub fn run(options: &TimersOptions) -> anyhow::Result<()> {
-    let start = || Server::broker(&options.broker, Folder(options.folder.join("timers")), &[]);
-    let (mut own, mut other) = (Vec::new(), Vec::new());
+    let start = || {
+        Server::broker(
+            &options.broker,
+            TempFolder(options.folder.join("timers")),
+            &[],
+        )
+    };
+    let (mut minimq_rounds, mut other) = (Vec::new(), Vec::new());
     for _ in 0..options.rounds {
-        own.push(measure(options, || {
+        minimq_rounds.push(measure(options, || {
             start().map(|server| (server.addr, Some(server)))
         })?);
         if let Some(also) = &options.also {
             other.push(measure(options, || Ok((also.addr, None)))?);
         }
     }
-    tell(format_args!(
+    print_line(format_args!(
         "| 1 KiB | late at 1,000/s: p50 ms | p99 ms | most ms | 1000 plain sends/s | timed sends, % of these | {} due at once, % | \
          sends beside them: p99 ms | failed |\n|---|---|---|---|---|---|---|---|---|",
         options.burst
     ))?;
-    let has_failed = own.iter().any(|[.., failures]| *failures > 0.0);
+    let has_failed = minimq_rounds.iter().any(|[.., failures]| *failures > 0.0);
     let also = options.also.as_ref().map(|also| (&*also.name, other));
-    for (name, rounds) in [("mini-MQ", own)].into_iter().chain(also) {
+    for (name, rounds) in [("mini-MQ", minimq_rounds)].into_iter().chain(also) {
         let cell = |at: usize| {
-            spread(
+            median_and_range(
                 rounds.iter().map(|round| round[at]).collect(),
                 usize::from(at < 3 || at == 6),
             )
         };
-        tell(format_args!(
+        print_line(format_args!(
             "| {name} | {} |",
             (0..8).map(cell).collect::<Vec<_>>().join(" | ")
         ))?;
@@ -209,5 +217,5 @@ pub fn run(options: &TimersOptions) -> anyhow::Result<()> {
         !has_failed,
         "sends beside the burst have failed: see the last column"
     );
-    many(options, start()?)
+    measure_many_pending(options, start()?)
 }

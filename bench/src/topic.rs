@@ -1,10 +1,10 @@
-//! Creates the topic of a load that needs attributes.
+//! Creates a benchmark topic with topic attributes, such as `+dedup.window=120`.
 
 use std::net::SocketAddr;
 
 use minimq_protocol::SerializeType;
 
-use crate::frames::Requests;
+use crate::frames::RequestFactory;
 use crate::peer::call_once;
 
 pub(crate) fn create_topic(
@@ -13,7 +13,7 @@ pub(crate) fn create_topic(
     queues: u16,
     attributes: &str,
 ) -> anyhow::Result<()> {
-    let requests = Requests {
+    let requests = RequestFactory {
         serialize: SerializeType::Json,
         queues,
         size: 0,

@@ -1,4 +1,6 @@
-//! What the archive costs producers, how fast consumers read it, and how the broker grows with it.
+//! Benchmarks the archive, to which a broker uploads messages so that they outlive its commit log: the cost for
+//! producers, the read throughput from a folder and from S3, and the broker's memory and startup time as the archive
+//! grows.
 //!
 //! Bodies are random, so compression saves nothing.
 
@@ -13,47 +15,62 @@ use clap::ValueEnum;
 
 use crate::measure::{Memory, Report};
 use crate::options::{ArchiveOptions, ArchivePart};
-use crate::ratios::{Line, figures, in_turn, tell_header, tell_line};
-use crate::suite::{Folder, Server, run_line};
+use crate::ratios::{
+    Comparison, extract_metric, measure_alternately, print_comparison, print_comparison_header,
+};
+use crate::suite::{Server, TempFolder, run_command_line};
 
-use prepare::{KEPT, SMALL_FILES, create_kept_topic, fill, fill_archive, status, until};
+use prepare::{
+    ARCHIVED_TOPIC, SMALL_FILES, archive_status, create_archived_topic, fill, fill_archive,
+    wait_until,
+};
 
 const S3_DELAY: Duration = Duration::from_millis(30);
 const WARMUP_S: f64 = 0.5;
 const BODY_BYTES: f64 = 1024.0;
 
 impl ArchiveOptions {
-    fn plain_broker(&self, keys: &[&str]) -> anyhow::Result<Server> {
-        Server::broker(&self.broker, Folder(self.folder.join("plain")), keys)
+    fn plain_broker(&self, settings: &[&str]) -> anyhow::Result<Server> {
+        Server::broker(
+            &self.broker,
+            TempFolder(self.folder.join("plain")),
+            settings,
+        )
     }
 
-    fn broker_with_folder(&self, name: &str, keys: &[&str]) -> anyhow::Result<Server> {
+    fn broker_with_folder_archive(&self, name: &str, settings: &[&str]) -> anyhow::Result<Server> {
         let folder = self.folder.join(name);
         let location = format!("archiveLocation={}", folder.join("archive").display());
-        let broker = Server::broker(&self.broker, Folder(folder), &[keys, &[&location]].concat())?;
-        create_kept_topic(broker.addr)?;
+        let broker = Server::broker(
+            &self.broker,
+            TempFolder(folder),
+            &[settings, &[&location]].concat(),
+        )?;
+        create_archived_topic(broker.addr)?;
         Ok(broker)
     }
 
-    /// Runs a load. Returns its report, and the megabytes of old bodies that were read each second beside it.
-    fn load(&self, addr: SocketAddr, load: &str) -> anyhow::Result<(Report, f64)> {
+    /// Runs `load`, a subcommand of `minimq-bench` with its arguments. Returns its report, and the MB/s of old messages
+    /// that were consumed concurrently (zero unless the subcommand is `cold`).
+    fn run_load(&self, addr: SocketAddr, run_load: &str) -> anyhow::Result<(Report, f64)> {
         let seconds = self.seconds.as_secs_f64();
-        let line =
-            format!("minimq-bench {load} --addr {addr} --warmup {WARMUP_S} --seconds {seconds}");
-        let (report, read) = run_line(&line, None)?;
+        let line = format!(
+            "minimq-bench {run_load} --addr {addr} --warmup {WARMUP_S} --seconds {seconds}"
+        );
+        let (report, read) = run_command_line(&line, None)?;
         Ok((
             report,
             read as f64 * BODY_BYTES / 1e6 / (WARMUP_S + seconds),
         ))
     }
 
-    /// Thousands of sends a second.
+    /// Returns the send throughput in thousands of messages a second.
     fn send_rate(&self, addr: SocketAddr, topic: &str) -> anyhow::Result<f64> {
-        let (report, _) = self.load(addr, &format!("send --random --topic {topic}"))?;
+        let (report, _) = self.run_load(addr, &format!("send --random --topic {topic}"))?;
         Ok(report.rate() / 1e3)
     }
 
-    /// Megabytes of bodies a second. Fails unless all messages come.
+    /// Pulls the whole archived topic, and returns the throughput of bodies in MB/s. Fails if a message is missing.
     fn drain_rate(&self, addr: SocketAddr, connections: u16) -> anyhow::Result<f64> {
         let report = drain(addr, connections)?;
         ensure!(
@@ -68,28 +85,28 @@ impl ArchiveOptions {
 
 fn drain(addr: SocketAddr, connections: u16) -> anyhow::Result<Report> {
     let line = format!(
-        "minimq-bench pull --topic {KEPT} --prefill 0 --seconds 600 --connections {connections} --addr {addr}"
+        "minimq-bench pull --topic {ARCHIVED_TOPIC} --prefill 0 --seconds 600 --connections {connections} --addr {addr}"
     );
-    Ok(run_line(&line, None)?.0)
+    Ok(run_command_line(&line, None)?.0)
 }
 
-fn sends(options: &ArchiveOptions) -> anyhow::Result<Vec<Line>> {
+fn measure_sends(options: &ArchiveOptions) -> anyhow::Result<Vec<Comparison>> {
     let rows: [(_, _, &[&str]); 3] = [
         ("sends beside an archived topic, k/s", "Bench", &[]),
-        ("sends to an archived topic, k/s", KEPT, &[]),
+        ("sends to an archived topic, k/s", ARCHIVED_TOPIC, &[]),
         (
             "the same while uploads may not rest, k/s",
-            KEPT,
+            ARCHIVED_TOPIC,
             &["archiveDelayMillis=200"],
         ),
     ];
-    let line = |(name, topic, keys)| {
-        let pairs = in_turn(options.rounds, |which| {
-            let broker = match which {
-                0 => options.broker_with_folder("archiving", keys)?,
+    let line = |(name, topic, settings)| {
+        let pairs = measure_alternately(options.rounds, |side| {
+            let broker = match side {
+                0 => options.broker_with_folder_archive("archiving", settings)?,
                 _ => options.plain_broker(&[])?,
             };
-            fill(broker.addr, KEPT, 1000)?;
+            fill(broker.addr, ARCHIVED_TOPIC, 1000)?;
             options.send_rate(broker.addr, topic)
         })?;
         Ok((name, "no archive", pairs))
@@ -97,15 +114,15 @@ fn sends(options: &ArchiveOptions) -> anyhow::Result<Vec<Line>> {
     rows.into_iter().map(line).collect()
 }
 
-fn folder(options: &ArchiveOptions) -> anyhow::Result<Vec<Line>> {
+fn measure_folder_reads(options: &ArchiveOptions) -> anyhow::Result<Vec<Comparison>> {
     let brokers = [
-        options.broker_with_folder("archiving", &[SMALL_FILES])?,
+        options.broker_with_folder_archive("archiving", &[SMALL_FILES])?,
         options.plain_broker(&[])?,
     ];
-    fill(brokers[1].addr, KEPT, options.messages)?;
+    fill(brokers[1].addr, ARCHIVED_TOPIC, options.messages)?;
     fill_archive(brokers[0].addr, options.messages)?;
-    let pairs = in_turn(options.rounds, |which| {
-        options.drain_rate(brokers[which].addr, 8)
+    let pairs = measure_alternately(options.rounds, |side| {
+        options.drain_rate(brokers[side].addr, 8)
     })?;
     Ok(vec![(
         "drain from a folder, MB/s",
@@ -114,7 +131,10 @@ fn folder(options: &ArchiveOptions) -> anyhow::Result<Vec<Line>> {
     )])
 }
 
-fn s3(options: &ArchiveOptions, server: SocketAddr) -> anyhow::Result<Vec<Line>> {
+fn measure_s3_reads(
+    options: &ArchiveOptions,
+    server: SocketAddr,
+) -> anyhow::Result<Vec<Comparison>> {
     for name in ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"] {
         ensure!(
             std::env::var_os(name).is_some(),
@@ -123,7 +143,7 @@ fn s3(options: &ArchiveOptions, server: SocketAddr) -> anyhow::Result<Vec<Line>>
     }
     let start = |delay: Duration| {
         let name = format!("s3-{}", UNIX_EPOCH.elapsed()?.as_millis());
-        let folder = Folder(options.folder.join(&name));
+        let folder = TempFolder(options.folder.join(&name));
         let location = format!("archiveLocation=s3://bench/{name}");
         let mut command =
             Server::broker_command(&options.broker, &folder, &[SMALL_FILES, &location])?;
@@ -138,17 +158,17 @@ fn s3(options: &ArchiveOptions, server: SocketAddr) -> anyhow::Result<Vec<Line>>
         anyhow::Ok(broker)
     };
     let brokers = [start(S3_DELAY)?, start(Duration::ZERO)?];
-    let drains = in_turn(options.rounds, |which| {
-        options.drain_rate(brokers[which].addr, 1)
+    let drains = measure_alternately(options.rounds, |side| {
+        options.drain_rate(brokers[side].addr, 1)
     })?;
-    let beside_sends = in_turn(options.rounds, |which| {
-        let load = ["cold --prefill 0", "cold --prefill 0 --alone"][which];
-        options.load(brokers[0].addr, load)
+    let beside_sends = measure_alternately(options.rounds, |side| {
+        let load = ["cold --prefill 0", "cold --prefill 0 --alone"][side];
+        options.run_load(brokers[0].addr, load)
     })?;
-    let latencies = figures(&beside_sends, |(sends, _)| sends.micros(99.0));
+    let latencies = extract_metric(&beside_sends, |(sends, _)| sends.latency_micros(99.0));
     let rounds = beside_sends.iter().zip(&drains);
-    let paced = rounds
-        .map(|([(_, paced), _], [alone, _])| [*paced, *alone])
+    let read_rates = rounds
+        .map(|([(_, during_sends), _], [alone, _])| [*during_sends, *alone])
         .collect();
     Ok(vec![
         (
@@ -164,15 +184,16 @@ fn s3(options: &ArchiveOptions, server: SocketAddr) -> anyhow::Result<Vec<Line>>
         (
             "that consumer beside the sends, MB/s",
             "the consumer alone",
-            paced,
+            read_rates,
         ),
     ])
 }
 
-/// Small segments make the list as long as that of a far larger archive.
-fn growth(options: &ArchiveOptions) -> anyhow::Result<Vec<Line>> {
+/// Compares memory and startup time for two archive sizes. Small segments make the segment list as long as that of a
+/// far larger archive.
+fn measure_growth(options: &ArchiveOptions) -> anyhow::Result<Vec<Comparison>> {
     let start = |messages: u64| {
-        let broker = options.broker_with_folder(
+        let broker = options.broker_with_folder_archive(
             &format!("archive-of-{messages}"),
             &[SMALL_FILES, "archiveSegmentBytes=2097152"],
         )?;
@@ -180,14 +201,14 @@ fn growth(options: &ArchiveOptions) -> anyhow::Result<Vec<Line>> {
         anyhow::Ok(broker)
     };
     let mut brokers = vec![start(options.messages)?, start(options.messages / 10)?];
-    let pairs = in_turn(options.rounds, |which| {
-        let broker = brokers.remove(which).kill_and_start()?;
+    let pairs = measure_alternately(options.rounds, |side| {
+        let broker = brokers.remove(side).kill_and_restart()?;
         let measured = [
-            status(broker.addr)?.segments as f64,
+            archive_status(broker.addr)?.segments as f64,
             Memory::of(broker.pid())?.rss_anon as f64,
-            broker.ready.as_secs_f64() * 1e3,
+            broker.startup_time.as_secs_f64() * 1e3,
         ];
-        brokers.insert(which, broker);
+        brokers.insert(side, broker);
         Ok(measured)
     })?;
     let names = [
@@ -199,26 +220,29 @@ fn growth(options: &ArchiveOptions) -> anyhow::Result<Vec<Line>> {
         (
             name,
             "a tenth of the archive",
-            figures(&pairs, |all| all[at]),
+            extract_metric(&pairs, |all| all[at]),
         )
     };
     Ok(names.into_iter().enumerate().map(line).collect())
 }
 
-fn tiered(options: &ArchiveOptions, rocketmq: SocketAddr) -> anyhow::Result<Vec<Line>> {
+fn compare_with_tiered_store(
+    options: &ArchiveOptions,
+    rocketmq: SocketAddr,
+) -> anyhow::Result<Vec<Comparison>> {
     const OTHER: &str = "RocketMQ's tiered store";
-    fill(rocketmq, KEPT, options.messages)?;
-    let ours = options.broker_with_folder("filled", &[SMALL_FILES])?;
+    fill(rocketmq, ARCHIVED_TOPIC, options.messages)?;
+    let ours = options.broker_with_folder_archive("filled", &[SMALL_FILES])?;
     fill_archive(ours.addr, options.messages)?;
-    until("the tiered store still lacks messages", || {
+    wait_until("the tiered store still lacks messages", || {
         Ok(drain(rocketmq, 8)?.messages >= options.messages)
     })?;
-    let drains = in_turn(options.rounds, |which| {
-        options.drain_rate([ours.addr, rocketmq][which], 8)
+    let drains = measure_alternately(options.rounds, |side| {
+        options.drain_rate([ours.addr, rocketmq][side], 8)
     })?;
-    let sends = in_turn(options.rounds, |which| {
-        let ours = options.broker_with_folder("archiving", &[])?;
-        options.send_rate([ours.addr, rocketmq][which], KEPT)
+    let sends = measure_alternately(options.rounds, |side| {
+        let ours = options.broker_with_folder_archive("archiving", &[])?;
+        options.send_rate([ours.addr, rocketmq][side], ARCHIVED_TOPIC)
     })?;
     Ok(vec![
         ("drain from a folder, MB/s", OTHER, drains),
@@ -226,20 +250,22 @@ fn tiered(options: &ArchiveOptions, rocketmq: SocketAddr) -> anyhow::Result<Vec<
     ])
 }
 
-/// Runs the parts for which it has servers, and prints a table.
+/// Runs the selected benchmarks and prints a table. Skips those whose external server (S3 or RocketMQ) was not given.
 pub fn run(options: &ArchiveOptions) -> anyhow::Result<()> {
-    tell_header()?;
+    print_comparison_header()?;
     let parts = ArchivePart::value_variants().iter();
     for part in parts.filter(|part| options.only.is_none_or(|only| only == **part)) {
         let lines = match (part, options.s3, options.tiered) {
-            (ArchivePart::Sends, ..) => sends(options)?,
-            (ArchivePart::Folder, ..) => folder(options)?,
-            (ArchivePart::Growth, ..) => growth(options)?,
-            (ArchivePart::S3, Some(server), _) => s3(options, server)?,
-            (ArchivePart::Tiered, _, Some(rocketmq)) => tiered(options, rocketmq)?,
+            (ArchivePart::Sends, ..) => measure_sends(options)?,
+            (ArchivePart::Folder, ..) => measure_folder_reads(options)?,
+            (ArchivePart::Growth, ..) => measure_growth(options)?,
+            (ArchivePart::S3, Some(server), _) => measure_s3_reads(options, server)?,
+            (ArchivePart::Tiered, _, Some(rocketmq)) => {
+                compare_with_tiered_store(options, rocketmq)?
+            }
             (ArchivePart::S3 | ArchivePart::Tiered, ..) => continue,
         };
-        lines.into_iter().try_for_each(tell_line)?;
+        lines.into_iter().try_for_each(print_comparison)?;
     }
     Ok(())
 }

@@ -1,4 +1,5 @@
-//! Prepares brokers: gives them a topic with a long time, fills it, and waits until only the archive has its messages.
+//! Prepares a broker for the archive benchmarks: creates a topic with a long retention time, which the broker therefore
+//! archives, fills it, and waits until its messages are in the archive only and no longer in the commit log.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -11,42 +12,43 @@ use minimq_protocol::code::request;
 use crate::peer::call_once;
 use crate::replication::log_end;
 use crate::send;
-use crate::timers::sends;
+use crate::timers::parse_send_options;
 use crate::topic::create_topic;
 
-/// The topic with a long time. The load `cold` reads a topic of this name.
-pub(super) const KEPT: &str = "BenchCold";
-/// Retention never deletes the last file of the log, so small files need little filler.
+/// The topic with a long retention time. The `cold` benchmark reads a topic of this name by default.
+pub(super) const ARCHIVED_TOPIC: &str = "BenchCold";
+/// Retention never deletes the last commit log file, so filler messages must start a new one. Small files need fewer of
+/// them.
 pub(super) const SMALL_FILES: &str = "mappedFileSizeCommitLog=33554432";
 const FILLER_MESSAGES: u64 = 40_000;
-const PATIENCE: Duration = Duration::from_secs(300);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(300);
 
-pub(super) fn create_kept_topic(broker: SocketAddr) -> anyhow::Result<()> {
-    create_topic(broker, KEPT, 8, "+reserve.time=720")
+pub(super) fn create_archived_topic(broker: SocketAddr) -> anyhow::Result<()> {
+    create_topic(broker, ARCHIVED_TOPIC, 8, "+reserve.time=720")
 }
 
-/// Returns how many messages were confirmed.
+/// Sends at least `messages` messages with random bodies. Returns how many were confirmed.
 pub(super) fn fill(broker: SocketAddr, topic: &str, messages: u64) -> anyhow::Result<u64> {
     send::fill(
-        &sends(broker, &format!("--random --topic {topic}"))?,
+        &parse_send_options(broker, &format!("--random --topic {topic}"))?,
         messages,
     )
 }
 
-pub(super) fn status(broker: SocketAddr) -> anyhow::Result<TopicRetention> {
+pub(super) fn archive_status(broker: SocketAddr) -> anyhow::Result<TopicRetention> {
     let answer = call_once(broker, &Command::request(request::GET_ARCHIVE_STATUS))?;
     let topics = ArchiveStatus::from_json(&answer.body)?.topics;
     topics
         .into_iter()
-        .find(|one| one.topic == KEPT)
+        .find(|entry| entry.topic == ARCHIVED_TOPIC)
         .context("the broker does not archive the topic")
 }
 
 /// Sends messages to a broker with [`SMALL_FILES`], and returns when they have left its log.
 pub(super) fn fill_archive(broker: SocketAddr, messages: u64) -> anyhow::Result<()> {
-    create_kept_topic(broker)?;
-    fill(broker, KEPT, messages)?;
-    // Some sends may still be under way, and these follow them.
+    create_archived_topic(broker)?;
+    fill(broker, ARCHIVED_TOPIC, messages)?;
+    // Some sends to the archived topic may still be in flight. Send filler first, so that `end` lies beyond them.
     fill(broker, "Filler", 1000)?;
     let end = log_end(broker)?;
     fill(broker, "Filler", FILLER_MESSAGES)?;
@@ -57,7 +59,7 @@ pub(super) fn fill_archive(broker: SocketAddr, messages: u64) -> anyhow::Result<
             "fileReservedTime=0\ndeleteWhen={hours}\ncleanResourceInterval=100\ndeleteCommitLogFilesInterval=0"
         ),
     )?;
-    until(
+    wait_until(
         "the messages have not left the log: check the archive",
         || Ok(log_start(broker)? >= end),
     )?;
@@ -67,15 +69,15 @@ pub(super) fn fill_archive(broker: SocketAddr, messages: u64) -> anyhow::Result<
     )
 }
 
-pub(super) fn until(
-    otherwise: &str,
+pub(super) fn wait_until(
+    timeout_message: &str,
     is_done: impl Fn() -> anyhow::Result<bool>,
 ) -> anyhow::Result<()> {
-    let begun = Instant::now();
+    let started = Instant::now();
     while !is_done()? {
         ensure!(
-            begun.elapsed() < PATIENCE,
-            "after {PATIENCE:?}, {otherwise}"
+            started.elapsed() < WAIT_TIMEOUT,
+            "after {WAIT_TIMEOUT:?}, {timeout_message}"
         );
         std::thread::sleep(Duration::from_millis(500));
     }
@@ -92,8 +94,8 @@ fn configure(broker: SocketAddr, properties: String) -> anyhow::Result<()> {
 
 fn log_start(broker: SocketAddr) -> anyhow::Result<u64> {
     let answer = call_once(broker, &Command::request(request::GET_BROKER_RUNTIME_INFO))?;
-    let figures = KvTable::from_json(&answer.body)?.table;
-    Ok(figures
+    let runtime_info = KvTable::from_json(&answer.body)?.table;
+    Ok(runtime_info
         .get("commitLogMinOffset")
         .context("the broker does not tell commitLogMinOffset")?
         .parse()?)

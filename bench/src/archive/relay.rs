@@ -1,4 +1,5 @@
-//! Makes an S3 server on this machine as slow to answer as a distant one.
+//! A TCP relay that delays each request, so that the archive benchmark can give a local S3 server the latency of a
+//! remote one.
 
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -32,10 +33,10 @@ fn relay(client: &TcpStream, server: &TcpStream, delay: Duration) -> io::Result<
 
 fn copy(mut from: &TcpStream, mut to: &TcpStream, before_write: impl Fn()) -> io::Result<()> {
     to.set_nodelay(true)?;
-    let mut piece = vec![0; 256 << 10];
-    while let Ok(len @ 1..) = from.read(&mut piece) {
+    let mut buffer = vec![0; 256 << 10];
+    while let Ok(len @ 1..) = from.read(&mut buffer) {
         before_write();
-        to.write_all(&piece[..len])?;
+        to.write_all(&buffer[..len])?;
     }
     to.shutdown(Shutdown::Both)
 }
