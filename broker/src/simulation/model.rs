@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use minimq_protocol::message::MessageView;
 
-use super::actors::Notes;
+use super::actors::ActorState;
 use super::now_ms;
 use super::scenario::{Scenario, Selector};
 
@@ -133,7 +133,7 @@ pub(super) struct Model {
     /// The groups for which an operator has tried to replay a dead letter.
     pub(super) replayed: BTreeSet<&'static str>,
     pub(super) turns: BTreeMap<String, Arc<tokio::sync::Mutex<()>>>,
-    pub(super) notes: Notes,
+    pub(super) notes: ActorState,
 }
 
 impl Model {
@@ -153,7 +153,7 @@ impl Model {
             purged_below: BTreeMap::new(),
             replayed: BTreeSet::new(),
             turns: BTreeMap::new(),
-            notes: Notes::default(),
+            notes: ActorState::default(),
         }
     }
 

@@ -254,7 +254,7 @@ impl World {
             faults::fill_disk_until_cleaned(self, set);
         }
         self.repeat(set, |world| {
-            for actor in actors::AT_THE_END {
+            for actor in actors::FINAL_ACTORS {
                 world.start_at_master(set, *actor);
             }
             let Set { model, audit, .. } = &world.sets[set];

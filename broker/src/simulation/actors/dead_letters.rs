@@ -1,4 +1,6 @@
-//! An operator who reads and replays dead letters.
+//! Actors (client tasks) of the broker simulation that read and replay a group's dead letters, as an operator would.
+//! They update the model, which tracks the messages that each group must still get. `None` means that an actor gave up,
+//! for example after a failed request.
 
 use minimq_protocol::code::request;
 use minimq_protocol::header::{
@@ -11,20 +13,21 @@ use crate::simulation::client::Client;
 use crate::simulation::model::{GROUPS, number_of};
 use crate::simulation::now_ms;
 
-use super::Manner;
-use super::pulls::{Pulled, Reader};
+use super::ConsumeStyle;
+use super::pulls::{Pulled, QueueReader};
 
-/// The group in whose name operators pull.
-pub(in crate::simulation) const INSPECTOR: &str = "Inspector";
+/// The consumer group that operators use to inspect messages.
+pub(in crate::simulation) const INSPECTOR_GROUP: &str = "Inspector";
 
 impl Client {
-    async fn letters_from(&mut self, group: &'static str, offset: i64) -> Option<Pulled> {
-        let reader = Reader {
-            group: INSPECTOR,
+    /// Pulls from the group's dead-letter queue, and marks the messages found there as finished for that group.
+    async fn pull_dead_letters(&mut self, group: &'static str, offset: i64) -> Option<Pulled> {
+        let reader = QueueReader {
+            group: INSPECTOR_GROUP,
             topic: &name::dlq_topic(group),
             queue_id: 0,
         };
-        let pulled = self.pull_at(reader, offset, Manner::Thorough).await?;
+        let pulled = self.pull_at(reader, offset, ConsumeStyle::Reliable).await?;
         for number in pulled.records.iter().filter_map(number_of) {
             self.model.get().consumption(group, number).is_finished = true;
         }
@@ -33,25 +36,32 @@ impl Client {
 }
 
 pub(super) async fn read(mut client: Client, group: &'static str) -> Option<()> {
-    let _turn = client.take_turn(&name::dlq_topic(group))?;
-    let mut pulled = client.letters_from(group, 0).await?;
+    let _guard = client.take_turn(&name::dlq_topic(group))?;
+    let mut pulled = client.pull_dead_letters(group, 0).await?;
     while pulled.has_more {
-        pulled = client.letters_from(group, pulled.next_offset).await?;
+        pulled = client.pull_dead_letters(group, pulled.next_offset).await?;
     }
     Some(())
 }
 
-/// Replays the oldest open letter of a group, which then has to get the message again.
+/// Replays the oldest unhandled dead letter of a random group. The model then requires that the group gets the message
+/// again.
 pub(super) async fn replay(mut client: Client) -> Option<()> {
     let group = client.rng.choice(GROUPS)?;
-    let open = client
+    let unhandled = client
         .ask(request::GET_DEAD_LETTERS, &GetDeadLettersRequest { group })
         .await
         .ok()?;
-    let first = ranges_of(str::from_utf8(&open.body).unwrap())?
+    let first = ranges_of(str::from_utf8(&unhandled.body).unwrap())?
         .first()?
         .start;
-    let number = number_of(client.letters_from(group, first).await?.records.first()?)?;
+    let number = number_of(
+        client
+            .pull_dead_letters(group, first)
+            .await?
+            .records
+            .first()?,
+    )?;
     let offsets = ranges_text(std::slice::from_ref(&(first..first + 1)));
     let header = HandleDeadLettersRequest {
         group,
@@ -59,7 +69,7 @@ pub(super) async fn replay(mut client: Client) -> Option<()> {
         replay: true,
     };
     client.model.get().replayed.insert(group);
-    let begun_ms = now_ms();
+    let started_ms = now_ms();
     let deliveries = client.model.get().consumption(group, number).deliveries;
     let answer = client
         .ask(request::HANDLE_DEAD_LETTERS, &header)
@@ -74,7 +84,7 @@ pub(super) async fn replay(mut client: Client) -> Option<()> {
         && model.wants(group, number)
         && model.consumption(group, number).deliveries == deliveries
     {
-        model.consumption(group, number).replayed_ms = Some(begun_ms);
+        model.consumption(group, number).replayed_ms = Some(started_ms);
     }
     Some(())
 }

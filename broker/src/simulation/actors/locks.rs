@@ -1,4 +1,5 @@
-//! Two consumers that want the lock of one queue.
+//! An actor (client task) of the broker simulation in which two consumers compete for the lock of one queue. It checks
+//! that the broker never grants the lock while the other consumer still relies on it.
 
 use minimq_protocol::Command;
 use minimq_protocol::body::{LockBatchBody, LockBatchResponseBody, MessageQueue};
@@ -8,18 +9,20 @@ use crate::simulation::client::Client;
 use crate::simulation::model::{KEPT, PULLING};
 use crate::simulation::now_ms;
 
-/// How long a stock consumer relies on a lock.
-const TRUSTED_MS: i64 = 30_000;
+/// How long a standard RocketMQ consumer relies on a lock after requesting it.
+const LOCK_LEASE_MS: i64 = 30_000;
 
+/// The consumer that was last granted the lock, and the end of its lease.
 #[derive(Default)]
-pub(super) struct Notes {
+pub(super) struct LockState {
     holder: Option<&'static str>,
     until_ms: i64,
 }
 
+/// Locks or unlocks the queue as one of the two consumers. Returns `None` if that does not succeed.
 pub(super) async fn lock_or_unlock(mut client: Client) -> Option<()> {
     let name = client.rng.choice(["first", "second"])?;
-    let _turn = client.take_turn(name)?;
+    let _guard = client.take_turn(name)?;
     let body = LockBatchBody {
         client_id: name.to_owned(),
         consumer_group: PULLING.to_owned(),
@@ -40,22 +43,22 @@ pub(super) async fn lock_or_unlock(mut client: Client) -> Option<()> {
             .ok()
             .map(drop);
     }
-    let until_ms = now_ms() + TRUSTED_MS;
+    let until_ms = now_ms() + LOCK_LEASE_MS;
     let answer = client.call(request(request::LOCK_BATCH_MQ)).await.ok()?;
     LockBatchResponseBody::from_json(&answer.body)
         .unwrap()
         .lock_ok_mq_set
         .first()?;
-    let before = std::mem::replace(
+    let previous = std::mem::replace(
         &mut client.model.get().notes.locks,
-        Notes {
+        LockState {
             holder: Some(name),
             until_ms,
         },
     );
-    let other = before
+    let conflicting_holder = previous
         .holder
-        .filter(|holder| *holder != name && now_ms() < before.until_ms);
-    assert_eq!(other, None, "{name} gets the lock");
+        .filter(|holder| *holder != name && now_ms() < previous.until_ms);
+    assert_eq!(conflicting_holder, None, "{name} gets the lock");
     Some(())
 }

@@ -1,7 +1,8 @@
-//! Clients and operators. An actor is an `async fn(Client) -> Option<()>` that sends frames, checks the answers, and records in the
-//! model what it was promised. With `?` it gives up, as after a refusal or a lost connection.
+//! The workload of the broker simulation. An actor is an `async fn(Client) -> Option<()>` that plays a client or an
+//! operator: it sends requests, checks the answers, and records in the model (the expected state) what the broker has
+//! guaranteed. It returns `None` to give up, for example after a refusal or a lost connection.
 //!
-//! To add one, name it in [`ALL`]. What it has to remember between its runs goes into [`Notes`].
+//! To add an actor, list it in [`ALL`]. State that must outlive one run of an actor goes into `ActorState`.
 
 mod dead_letters;
 mod locks;
@@ -19,9 +20,9 @@ use super::client::Client;
 use super::model::{CHANGING, FILTERED, GROUPS, PULLING, TOPICS};
 use super::now_ms;
 
-pub(super) use dead_letters::INSPECTOR;
+pub(super) use dead_letters::INSPECTOR_GROUP;
 pub(super) use operators::group_request;
-pub(super) use pulls::Reader;
+pub(super) use pulls::QueueReader;
 pub(super) use transactions::SimulatedProducers;
 pub(super) use users::log_in_all;
 
@@ -38,12 +39,12 @@ const ALL: &[(Actor, usize)] = &[
     (SEND, 2),
     (actor!(producers::send_again), 3),
     (actor!(producers::send_changed), 1),
-    (actor!(producers::send_with_level), 2),
+    (actor!(producers::send_with_delay_level), 2),
     (actor!(producers::send_with_priority), 2),
     (actor!(producers::send_timer), 2),
     (actor!(producers::send_and_recall), 1),
     (actor!(transactions::send), 2),
-    (actor!(transactions::send_twins), 1),
+    (actor!(transactions::send_duplicates), 1),
     (actor!(transactions::answer_checks), 1),
     (actor!(pulls::pull), 6),
     (actor!(pulls::heartbeat), 1),
@@ -60,23 +61,23 @@ const ALL: &[(Actor, usize)] = &[
 
 pub(super) const SEND: Actor = actor!(producers::send);
 const CHANGE_USERS: Actor = actor!(users::change);
-/// Runs until the model says that the set is set up.
+/// Creates the topics and groups. It is restarted until it has succeeded on the broker set.
 pub(super) const SET_UP: Actor = actor!(operators::set_up);
-/// These run after the faults, until nothing is missing.
-pub(super) const AT_THE_END: &[Actor] = &[actor!(transactions::answer_checks), actor!(drain)];
+/// Actors that run repeatedly after fault injection has ended, until all expected messages are delivered.
+pub(super) const FINAL_ACTORS: &[Actor] = &[actor!(transactions::answer_checks), actor!(drain)];
 
-/// What actors remember between their runs.
+/// State that actors keep between their runs.
 #[derive(Default)]
-pub(super) struct Notes {
-    repeatable: Vec<producers::Draft>,
-    questions: Vec<transactions::Half>,
-    pub(super) receives: receives::Notes,
-    locks: locks::Notes,
-    operators: operators::Notes,
-    users: Vec<users::User>,
+pub(super) struct ActorState {
+    resendable_drafts: Vec<producers::Draft>,
+    pending_transactions: Vec<transactions::HalfMessage>,
+    pub(super) receives: receives::ReceiveState,
+    locks: locks::LockState,
+    operators: operators::OperatorState,
+    users: Vec<users::UserState>,
 }
 
-/// The actors of a seed, each as often as its weight says.
+/// Picks a random subset of the actors for one seed. Each is repeated according to its weight.
 pub(super) fn choose(rng: &mut Rng) -> Vec<Actor> {
     let used = ALL.iter().filter(|_| rng.u8(..3) > 0);
     used.flat_map(|(actor, weight)| std::iter::repeat_n(*actor, *weight))
@@ -86,23 +87,24 @@ pub(super) fn choose(rng: &mut Rng) -> Vec<Actor> {
 
 /// How a consumer treats its messages.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Manner {
-    /// It takes few, and fails at some.
-    Careless,
-    /// It takes many, and handles all.
-    Thorough,
+pub(super) enum ConsumeStyle {
+    /// Fetches small batches, and fails to process some messages.
+    Flaky,
+    /// Fetches large batches, and processes every message.
+    Reliable,
 }
 
-impl Manner {
-    fn count(self, rng: &mut Rng) -> i32 {
+impl ConsumeStyle {
+    fn batch_size(self, rng: &mut Rng) -> i32 {
         match self {
-            Self::Careless => rng.i32(1..6),
-            Self::Thorough => 32,
+            Self::Flaky => rng.i32(1..6),
+            Self::Reliable => 32,
         }
     }
 }
 
-/// Each group consumes the topics in which it lacks messages. Those that have pulled and received in turn now keep to one way.
+/// Lets each group consume the topics from which it must still get messages. Groups that have mixed pulls and receives
+/// (POP) now use only one of the two.
 async fn drain(mut client: Client) -> Option<()> {
     let model = client.model.clone();
     let model = model.get();
@@ -110,10 +112,10 @@ async fn drain(mut client: Client) -> Option<()> {
     for group in GROUPS {
         for topic in TOPICS {
             let messages = model.messages.iter().enumerate();
-            let owed = messages
+            let undelivered = messages
                 .filter(|(number, message)| message.topic == topic && model.owes(group, *number));
-            // Asking before the last one is due would only cost time.
-            if owed
+            // Consuming before the last message is due would only waste time.
+            if undelivered
                 .map(|(_, message)| message.due_ms.unwrap_or(i64::MAX))
                 .max()
                 .is_none_or(|due_ms| due_ms > now_ms())

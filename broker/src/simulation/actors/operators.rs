@@ -1,4 +1,6 @@
-//! Operators who change topics, groups, quotas and filters.
+//! Actors (client tasks) of the broker simulation that change topics, groups, quotas and filters, as operators would.
+//! They record each outcome in the model, the expected state against which the brokers are checked. `None` means that
+//! an actor gave up.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,28 +24,30 @@ use crate::simulation::now_ms;
 use crate::simulation::scenario::{ACCOUNT, Access};
 use crate::simulation::world::QUIET_TICK;
 
-use super::dead_letters::INSPECTOR;
-use super::pulls::Reader;
+use super::dead_letters::INSPECTOR_GROUP;
+use super::pulls::QueueReader;
 
 /// The group whose settings are changed and compared.
-const WATCHED: &str = "Watched";
+const WATCHED_GROUP: &str = "Watched";
 /// The default of `catalogWaitMillis`.
 const CATALOG_WAIT_MS: i64 = 10_000;
 /// An offset that no queue reaches.
 pub(super) const BEYOND_THE_END: i64 = 1_000_000;
 
 #[derive(Default)]
-pub(super) struct Notes {
+pub(super) struct OperatorState {
     /// The numbers of write queues that each topic may have had.
     pub(super) write_queues: BTreeMap<&'static str, BTreeSet<i32>>,
-    /// An operator stops the consumers that pull from a topic before deleting it.
-    pub(super) deletion: Arc<RwLock<()>>,
-    /// The latest time at which the group that is deleted may have lost its offsets.
+    /// Pull consumers hold this lock for reading. An operator takes it for writing, to stop them while their topic is
+    /// deleted.
+    pub(super) deletion_lock: Arc<RwLock<()>>,
+    /// The latest time at which a deletion of `RECREATED_GROUP` may have removed its offsets.
     pub(super) group_deleted_ms: i64,
     /// The values that each setting may have: the last acknowledged one, and later ones that were not refused.
     settings: BTreeMap<&'static str, Vec<i64>>,
 }
 
+/// Builds a request that creates or updates a group. `setting` is an arbitrary value that can be read back.
 pub(in crate::simulation) fn group_request(name: &str, setting: i64) -> Command {
     let group = SubscriptionGroupConfig {
         retry_max_times: RETRIES,
@@ -55,7 +59,7 @@ pub(in crate::simulation) fn group_request(name: &str, setting: i64) -> Command 
 }
 
 impl Client {
-    /// Sends the requests in one read. `None` unless all succeed.
+    /// Pipelines the requests, so that the broker reads them together. Returns `None` unless all succeed.
     async fn call_all(&self, requests: Vec<Command>) -> Option<()> {
         let answers = join_all(requests.into_iter().map(|request| self.call(request))).await;
         answers
@@ -63,7 +67,7 @@ impl Client {
             .try_for_each(|answer| answer.ok().map(drop))
     }
 
-    /// Queues that are read never become fewer.
+    /// Builds a request that creates or updates a topic. The number of read queues never decreases.
     fn topic_request(&self, topic: &'static str, write_queues: i32) -> Command {
         let mut model = self.model.get();
         let counts = model.notes.operators.write_queues.entry(topic).or_default();
@@ -86,7 +90,7 @@ impl Client {
         Command::request_with(request::UPDATE_AND_CREATE_TOPIC, &header)
     }
 
-    /// Deploys a version, and attaches it for both topics.
+    /// Deploys a filter version, and attaches it to `FILTERED_GROUP` for both topics.
     async fn attach_filter(&self, version: i32) -> Option<()> {
         let header = FilterVersionRequest {
             name: "chosen",
@@ -108,9 +112,10 @@ impl Client {
         self.call_all(TOPICS.map(attach).into()).await
     }
 
-    async fn remove(&self, topic: &'static str, reach: Reach) -> Outcome {
+    /// Deletes or purges a topic, and records the attempt in the model.
+    async fn remove(&self, topic: &'static str, scope: Reach) -> Outcome {
         let purge = Command::request(request::PURGE_TOPIC);
-        let request = match reach {
+        let request = match scope {
             Reach::Everything => Command::request(request::DELETE_TOPIC_IN_BROKER),
             Reach::Arrived => purge,
             Reach::ArrivedBefore(before_ms) => {
@@ -120,18 +125,19 @@ impl Client {
         let index = self.model.get().removals.len();
         self.model.get().removals.push(Removal {
             topic,
-            reach,
+            reach: scope,
             begun_ms: now_ms(),
             answered_ms: None,
             outcome: Outcome::Unknown,
         });
-        let is_forwarded = reach == Reach::Everything && !self.is_at_master();
+        let is_forwarded = scope == Reach::Everything && !self.is_at_master();
         let outcome = self.call(request.with_ext("topic", topic)).await.outcome();
         self.note(format!(
-            "the removal of {reach:?} from {topic} is {outcome:?}"
+            "the removal of {scope:?} from {topic} is {outcome:?}"
         ));
         let removal = &mut self.model.get().removals[index];
-        // The slave that has forwarded it may fail before its master gets the request. A new master holds it until it has the catalog.
+        // A forwarded request may take effect late: the slave may fail before its master gets the request, and a new
+        // master holds requests until it has loaded the catalog (the cluster-wide metadata).
         let late_ms = match outcome {
             Outcome::Unknown if is_forwarded && self.scenario.has_catalog => CATALOG_WAIT_MS,
             Outcome::Unknown if is_forwarded => QUIET_TICK.as_millis() as i64,
@@ -142,17 +148,18 @@ impl Client {
         outcome
     }
 
-    /// Checks the value that a master has of a setting, which is 0 at first, and then writes a new one.
+    /// Reads a setting and writes a new value. If a master answered, checks that earlier writes allow the value read.
+    /// Settings start at 0.
     async fn change_setting(
         &self,
         name: &'static str,
         read: Command,
-        value_in: fn(&[u8]) -> i64,
+        parse_value: fn(&[u8]) -> i64,
         write: fn(i64) -> Command,
     ) -> Option<()> {
-        let _turn = self.take_turn(name)?;
+        let _guard = self.take_turn(name)?;
         let was_at_master = self.is_at_master();
-        let found = value_in(&self.call(read).await.ok()?.body);
+        let found = parse_value(&self.call(read).await.ok()?.body);
         let value = now_ms();
         let outcome = self.call(write(value)).await.outcome();
         let mut model = self.model.get();
@@ -176,7 +183,7 @@ impl Client {
 }
 
 pub(super) async fn set_up(client: Client) -> Option<()> {
-    let _turn = client
+    let _guard = client
         .take_turn("topics")
         .filter(|_| !client.model.get().is_set_up)?;
     let queues = client.scenario.first_queues;
@@ -184,18 +191,18 @@ pub(super) async fn set_up(client: Client) -> Option<()> {
     requests.extend(
         GROUPS
             .into_iter()
-            .chain([WATCHED, INSPECTOR])
+            .chain([WATCHED_GROUP, INSPECTOR_GROUP])
             .map(|group| group_request(group, 0)),
     );
     client.call_all(requests).await?;
     if !client.scenario.joins_later {
         let start = |group| {
-            Reader {
+            QueueReader {
                 group,
                 topic: KEPT,
                 queue_id: 0,
             }
-            .commit(0)
+            .commit_request(0)
         };
         client.call_all(GROUPS.map(start).into()).await?;
     }
@@ -206,10 +213,10 @@ pub(super) async fn set_up(client: Client) -> Option<()> {
 
 /// Deletes a topic, or creates it, or changes the number of its queues.
 pub(super) async fn change_topic(mut client: Client) -> Option<()> {
-    let _turn = client.take_turn("topics")?;
+    let _guard = client.take_turn("topics")?;
     let topic = client.rng.choice(TOPICS)?;
     if topic == DELETED && client.one_in(4) {
-        let deletion = client.model.get().notes.operators.deletion.clone();
+        let deletion = client.model.get().notes.operators.deletion_lock.clone();
         let _stopped = deletion.write().await;
         client.remove(topic, Reach::Everything).await;
         client.rng.bool().then_some(())?;
@@ -222,7 +229,7 @@ pub(super) async fn change_topic(mut client: Client) -> Option<()> {
         .map(drop)
 }
 
-/// Purges a topic, or its older part. That is rare, since a purged message cannot show other faults.
+/// Purges a topic, or its older messages. Does so rarely, because a purge would hide the loss of a message.
 pub(super) async fn purge(mut client: Client) -> Option<()> {
     client.one_in(6).then_some(())?;
     let topic = client.rng.choice(TOPICS)?;
@@ -244,7 +251,7 @@ pub(super) async fn purge(mut client: Client) -> Option<()> {
     Some(())
 }
 
-/// Deletes a group, or changes a setting of another.
+/// Deletes `RECREATED_GROUP`, or changes a setting of `WATCHED_GROUP`.
 pub(super) async fn change_group(mut client: Client) -> Option<()> {
     if client.one_in(4) {
         let header = DeleteSubscriptionGroupRequest {
@@ -260,23 +267,25 @@ pub(super) async fn change_group(mut client: Client) -> Option<()> {
     }
     let read = Command::request_with(
         request::GET_SUBSCRIPTIONGROUP_CONFIG,
-        &GetSubscriptionGroupConfigRequest { group: WATCHED },
+        &GetSubscriptionGroupConfigRequest {
+            group: WATCHED_GROUP,
+        },
     );
-    let value_in = |body: &[u8]| {
+    let parse_value = |body: &[u8]| {
         FullGroup::from_json(body)
             .unwrap()
             .which_broker_when_consume_slowly
     };
     client
-        .change_setting(WATCHED, read, value_in, |value| {
-            group_request(WATCHED, value)
+        .change_setting(WATCHED_GROUP, read, parse_value, |value| {
+            group_request(WATCHED_GROUP, value)
         })
         .await
 }
 
 pub(super) async fn change_account_quota(client: Client) -> Option<()> {
     (client.scenario.access != Access::Open).then_some(())?;
-    let value_in = |body: &[u8]| {
+    let parse_value = |body: &[u8]| {
         QuotaList::from_json(body)
             .unwrap()
             .quotas
@@ -292,7 +301,7 @@ pub(super) async fn change_account_quota(client: Client) -> Option<()> {
         .change_setting(
             ACCOUNT,
             Command::request(request::GET_QUOTAS),
-            value_in,
+            parse_value,
             write,
         )
         .await
@@ -303,17 +312,18 @@ pub(super) async fn deploy_filter(mut client: Client) -> Option<()> {
     client.attach_filter(version).await
 }
 
-/// Gives a group an offset that its queue never reaches, as a file of another broker may. The group must skip nothing.
+/// Commits an offset that the queue never reaches, as an offset file copied from another broker might contain. The
+/// group must still skip no message.
 pub(super) async fn set_offset_beyond_end(mut client: Client) -> Option<()> {
     client.one_in(8).then_some(())?;
     client.note(format!("{CHANGING} is set beyond the end"));
-    let reader = Reader {
+    let reader = QueueReader {
         group: CHANGING,
         topic: KEPT,
         queue_id: 0,
     };
     client
-        .call(reader.commit(BEYOND_THE_END))
+        .call(reader.commit_request(BEYOND_THE_END))
         .await
         .ok()
         .map(drop)

@@ -1,4 +1,6 @@
-//! Sends of all kinds, their repeats, and recalls.
+//! The producer actors (client tasks) of the broker simulation: plain, delayed, timed and priority sends, resends, and
+//! recalls of timers. They record each outcome in the model, which decides whether a message must, may or must not be
+//! delivered. `None` means that an actor gave up.
 
 use futures_util::future::join_all;
 use minimq_protocol::Command;
@@ -17,22 +19,22 @@ use crate::simulation::model::{KEPT, Message, NUMBER, Outcome, Receipt, TOPICS};
 use crate::simulation::now_ms;
 use crate::simulation::scenario::Selector;
 
-pub(super) const GROUP: &str = "Producers";
+pub(super) const PRODUCER_GROUP: &str = "Producers";
 
-/// What a producer sends in each attempt.
+/// A message to send. Every attempt sends the same content. `number` is the message's index in the model.
 #[derive(Clone)]
 pub(super) struct Draft {
     pub(super) number: usize,
     pub(super) unique_key: String,
-    /// Of a half message: whether it is to commit.
+    /// For a half (transactional) message, whether its transaction will commit. `None` for other messages.
     pub(super) commits: Option<bool>,
     topic: &'static str,
     properties: Vec<(&'static str, String)>,
     body_len: usize,
 }
 
-/// The answer `SEND_OK`.
-pub(super) struct Stored {
+/// The fields of a `SEND_OK` answer.
+pub(super) struct SendResult {
     pub(super) log_offset: i64,
     pub(super) queue_offset: i64,
     queue_id: i32,
@@ -40,7 +42,7 @@ pub(super) struct Stored {
 }
 
 impl Draft {
-    pub(super) fn with(mut self, name: &'static str, value: impl ToString) -> Self {
+    pub(super) fn with_property(mut self, name: &'static str, value: impl ToString) -> Self {
         self.properties.push((name, value.to_string()));
         self
     }
@@ -56,7 +58,7 @@ impl Draft {
             properties.push(name, value);
         }
         let header = SendMessageRequestV2(SendMessageRequest {
-            producer_group: GROUP,
+            producer_group: PRODUCER_GROUP,
             topic: self.topic,
             default_topic: AUTO_CREATE_TOPIC,
             queue_id: -1,
@@ -73,7 +75,7 @@ impl Draft {
 }
 
 impl Client {
-    /// A new message, which is due after `delay_ms`.
+    /// Adds a new message to the model, due after `delay_ms`, and returns its draft.
     pub(super) fn draft_for(&mut self, topic: &'static str, delay_ms: i64) -> Draft {
         let messages = &mut self.model.get().messages;
         let number = messages.len();
@@ -98,21 +100,25 @@ impl Client {
         self.draft_for(topic, delay_ms)
     }
 
-    fn timer(&mut self) -> Draft {
+    fn timer_draft(&mut self) -> Draft {
         let delay_ms = self.rng.i64(1..12_000);
         self.draft(delay_ms)
-            .with(property::TIMER_DELAY_MS, delay_ms)
+            .with_property(property::TIMER_DELAY_MS, delay_ms)
     }
 
-    /// Queues one attempt at once, and records its outcome.
-    pub(super) fn attempt(&self, draft: &Draft) -> impl Future<Output = Option<Stored>> + use<> {
+    /// Queues a send immediately, before the future is polled. The future records the outcome in the model, and yields
+    /// `None` unless the send succeeded.
+    pub(super) fn attempt_send(
+        &self,
+        draft: &Draft,
+    ) -> impl Future<Output = Option<SendResult>> + use<> {
         let Draft {
             number,
             topic,
             commits,
             ..
         } = *draft;
-        let (model, begun_ms) = (self.model.clone(), now_ms());
+        let (model, started_ms) = (self.model.clone(), now_ms());
         model.get().messages[number].sends += 1;
         self.note(format!(
             "message {number} is sent to {topic} with {:.120}",
@@ -127,7 +133,7 @@ impl Client {
             message.sends -= usize::from(answer.outcome() == Outcome::Refused);
             let answer = answer.ok()?;
             if commits != Some(false) {
-                message.promise = Some(begun_ms..=now_ms());
+                message.promise = Some(started_ms..=now_ms());
             }
             let header: SendMessageResponse<'_> = answer.header().unwrap();
             let log_offset = header.msg_id.parse::<OffsetId>().unwrap().physical_offset;
@@ -135,7 +141,7 @@ impl Client {
                 log_offset,
                 answered_ms: now_ms(),
             });
-            Some(Stored {
+            Some(SendResult {
                 log_offset,
                 queue_offset: header.queue_offset,
                 queue_id: header.queue_id,
@@ -144,23 +150,23 @@ impl Client {
         }
     }
 
-    /// The first attempt of a message that may be repeated at any time.
-    async fn send(&self, draft: Draft) -> Option<Stored> {
-        let attempt = self.attempt(&draft);
+    /// Sends a message for the first time. If its topic deduplicates, other actors may resend it from now on.
+    async fn send(&self, draft: Draft) -> Option<SendResult> {
+        let attempt = self.attempt_send(&draft);
         if draft.topic == KEPT {
-            self.model.get().notes.repeatable.push(draft);
+            self.model.get().notes.resendable_drafts.push(draft);
         }
         attempt.await
     }
 
-    /// One of the last messages for the topic with `dedup.window`, above all one whose outcome is unknown.
+    /// Picks a recent message of the deduplicating topic, preferring those that were never acknowledged.
     fn recent_draft(&mut self) -> Option<Draft> {
         let wants_unknown = self.rng.bool();
         let model = self.model.get();
-        let drafts = model.notes.repeatable.iter().rev();
-        let fitting =
+        let drafts = model.notes.resendable_drafts.iter().rev();
+        let candidates =
             drafts.filter(|draft| !wants_unknown || model.messages[draft.number].promise.is_none());
-        fitting.take(self.rng.usize(1..20)).last().cloned()
+        candidates.take(self.rng.usize(1..20)).last().cloned()
     }
 }
 
@@ -169,15 +175,16 @@ pub(super) async fn send(mut client: Client) -> Option<()> {
     client.send(draft).await.map(drop)
 }
 
-/// Repeats a recent send, perhaps twice in one read.
+/// Resends a recent message, sometimes twice in a row so that the broker reads both requests together.
 pub(super) async fn send_again(mut client: Client) -> Option<()> {
     let draft = client.recent_draft()?;
     let count = client.rng.u8(1..=2);
-    join_all((0..count).map(|_| client.attempt(&draft))).await;
+    join_all((0..count).map(|_| client.attempt_send(&draft))).await;
     Some(())
 }
 
-/// Java keeps the unique key when an application changes a message and sends it again.
+/// Sends a different message with a recent unique key, as the Java client does when an application modifies a message
+/// and sends it again.
 pub(super) async fn send_changed(mut client: Client) -> Option<()> {
     let Draft {
         unique_key,
@@ -187,12 +194,12 @@ pub(super) async fn send_changed(mut client: Client) -> Option<()> {
     let changed = if client.rng.bool() {
         client
             .draft_for(KEPT, LEVELS_MS[0])
-            .with(property::DELAY, 1)
+            .with_property(property::DELAY, 1)
     } else {
         client.draft_for(KEPT, 0)
     };
     client
-        .attempt(&Draft {
+        .attempt_send(&Draft {
             unique_key,
             body_len,
             ..changed
@@ -201,11 +208,11 @@ pub(super) async fn send_changed(mut client: Client) -> Option<()> {
         .map(drop)
 }
 
-pub(super) async fn send_with_level(mut client: Client) -> Option<()> {
+pub(super) async fn send_with_delay_level(mut client: Client) -> Option<()> {
     let level = client.rng.usize(1..=LEVELS_MS.len());
     let draft = client
         .draft(LEVELS_MS[level - 1])
-        .with(property::DELAY, level);
+        .with_property(property::DELAY, level);
     client.send(draft).await.map(drop)
 }
 
@@ -216,7 +223,7 @@ pub(super) async fn send_with_priority(mut client: Client) -> Option<()> {
     draft.properties.clear();
     client.model.get().messages[number].priority = Some(priority);
     let stored = client
-        .send(draft.with(property::PRIORITY, priority))
+        .send(draft.with_property(property::PRIORITY, priority))
         .await?;
     let model = client.model.get();
     let mut counts = model.notes.operators.write_queues[topic].iter();
@@ -228,27 +235,27 @@ pub(super) async fn send_with_priority(mut client: Client) -> Option<()> {
 }
 
 pub(super) async fn send_timer(mut client: Client) -> Option<()> {
-    let draft = client.timer();
+    let draft = client.timer_draft();
     client.send(draft).await.map(drop)
 }
 
-/// Recalls a timer, and perhaps sends it again in the same read.
+/// Sends a timer and recalls it. Sometimes pipelines a resend right after the recall.
 pub(super) async fn send_and_recall(mut client: Client) -> Option<()> {
-    let draft = client.timer();
+    let draft = client.timer_draft();
     let Draft { number, topic, .. } = draft;
-    let handle = client.attempt(&draft).await?.recall_handle?;
+    let handle = client.attempt_send(&draft).await?.recall_handle?;
     if client.one_in(32) {
-        // The keys of other timers must not hide this one in the index.
+        // Flood the key index with this timer's key. The recall must still find the timer.
         let keys = vec![&*draft.unique_key; 400].join(" ");
         for _ in 0..3 {
-            let decoy = client.draft(100).with(property::KEYS, &keys);
+            let decoy = client.draft(100).with_property(property::KEYS, &keys);
             client
-                .attempt(&decoy.with(property::TIMER_DELAY_MS, 100))
+                .attempt_send(&decoy.with_property(property::TIMER_DELAY_MS, 100))
                 .await;
         }
     }
     client.pause_up_to(4_000).await;
-    // A former master passes the requests on.
+    // Reconnect only if necessary: a former master forwards the requests to its successor.
     if client.connection.is_closed() {
         client = client.reconnect().await?;
     }
@@ -258,7 +265,7 @@ pub(super) async fn send_and_recall(mut client: Client) -> Option<()> {
         recall_handle: &handle,
     };
     let recall = client.ask(request::RECALL_MESSAGE, &header);
-    let again = (topic == KEPT && client.rng.bool()).then(|| client.attempt(&draft));
+    let again = (topic == KEPT && client.rng.bool()).then(|| client.attempt_send(&draft));
     let outcome = recall.await.outcome();
     client.note(format!("the recall of message {number} is {outcome:?}"));
     if outcome != Outcome::Refused {

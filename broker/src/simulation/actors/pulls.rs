@@ -1,4 +1,6 @@
-//! Groups that pull, as stock consumers do. They send some messages back.
+//! The pull consumers of the broker simulation. Like standard RocketMQ consumers they pull, commit offsets, and send
+//! failed messages back for a retry. Each delivery is checked against the model (the expected state). `None` means that
+//! a consumer gave up, for example after a failed request.
 
 use futures_util::future::join_all;
 use minimq_protocol::body::{ConsumerData, FullTopic, HeartbeatData, SubscriptionData};
@@ -15,12 +17,12 @@ use crate::simulation::client::Client;
 use crate::simulation::model::{CHANGING, DELETED, FILTERED, KEPT, PULLING, starts_at_end};
 use crate::simulation::now_ms;
 
-use super::Manner;
+use super::ConsumeStyle;
 use super::operators::BEYOND_THE_END;
 
-/// A group in a queue.
+/// A consumer group and the queue that it reads.
 #[derive(Clone, Copy)]
-pub(in crate::simulation) struct Reader<'t> {
+pub(in crate::simulation) struct QueueReader<'t> {
     pub(in crate::simulation) group: &'static str,
     pub(in crate::simulation) topic: &'t str,
     pub(in crate::simulation) queue_id: i32,
@@ -32,8 +34,8 @@ pub(in crate::simulation) struct Pulled {
     pub(in crate::simulation) has_more: bool,
 }
 
-impl Reader<'_> {
-    pub(in crate::simulation) fn commit(self, offset: i64) -> Command {
+impl QueueReader<'_> {
+    pub(in crate::simulation) fn commit_request(self, offset: i64) -> Command {
         let header = UpdateConsumerOffsetRequest {
             consumer_group: self.group,
             topic: self.topic,
@@ -46,7 +48,8 @@ impl Reader<'_> {
 }
 
 impl Client {
-    /// No answer to a request that begins now may have a message of the topic below this log offset. A slave may lag.
+    /// The commit log offset below which the topic is known to be purged: a request that starts now must return no
+    /// message below it. Returns 0 on a slave, which may lag.
     pub(super) fn purged_below(&self, topic: &str) -> i64 {
         let below = self.model.get().purged_below.get(topic).copied();
         below.filter(|_| self.is_at_master()).unwrap_or(0)
@@ -54,11 +57,11 @@ impl Client {
 
     async fn start_offset(
         &self,
-        Reader {
+        QueueReader {
             group,
             topic,
             queue_id,
-        }: Reader<'_>,
+        }: QueueReader<'_>,
     ) -> Option<i64> {
         let was_at_master = self.is_at_master();
         let query = QueryConsumerOffsetRequest {
@@ -72,7 +75,7 @@ impl Client {
             if !starts_at_end(group, topic) {
                 return Some(0);
             }
-            // Stock consumers ask only a master for the end.
+            // Standard consumers query the max offset only from a master.
             was_at_master.then_some(())?;
             self.note(format!("{group} starts at the end of queue {queue_id}"));
             let end = GetMaxOffsetRequest {
@@ -87,24 +90,24 @@ impl Client {
 
     pub(in crate::simulation) async fn pull_at(
         &mut self,
-        reader: Reader<'_>,
+        reader: QueueReader<'_>,
         offset: i64,
-        manner: Manner,
+        style: ConsumeStyle,
     ) -> Option<Pulled> {
-        let Reader {
+        let QueueReader {
             group,
             topic,
             queue_id,
         } = reader;
         let selector = self.model.get().selector_of(group);
-        let waits = manner == Manner::Careless && self.one_in(4);
+        let is_long_poll = style == ConsumeStyle::Flaky && self.one_in(4);
         let header = PullMessageRequest {
             consumer_group: group,
             topic,
             queue_id,
             queue_offset: offset,
-            max_msg_nums: manner.count(&mut self.rng),
-            sys_flag: pull_flag::SUBSCRIPTION | if waits { pull_flag::SUSPEND } else { 0 },
+            max_msg_nums: style.batch_size(&mut self.rng),
+            sys_flag: pull_flag::SUBSCRIPTION | if is_long_poll { pull_flag::SUSPEND } else { 0 },
             suspend_timeout_millis: 500,
             subscription: Some(selector.expression()),
             expression_type: Some(selector.language()),
@@ -129,42 +132,43 @@ impl Client {
     }
 
     /// Pulls from the group's offset on, and commits.
-    async fn consume(mut self, reader: Reader<'_>, manner: Manner) -> Option<()> {
-        let Reader {
+    async fn consume(mut self, reader: QueueReader<'_>, style: ConsumeStyle) -> Option<()> {
+        let QueueReader {
             group,
             topic,
             queue_id,
         } = reader;
-        let _turn = self.take_turn(&format!("{group} {topic} {queue_id}"))?;
-        let deletion = self.model.get().notes.operators.deletion.clone();
-        let _running = if topic == DELETED {
+        let _guard = self.take_turn(&format!("{group} {topic} {queue_id}"))?;
+        let deletion = self.model.get().notes.operators.deletion_lock.clone();
+        let _deletion_guard = if topic == DELETED {
             Some(deletion.try_read().ok()?)
         } else {
             None
         };
-        let begun_ms = now_ms();
+        let started_ms = now_ms();
         let mut offset = self.start_offset(reader).await?;
         loop {
-            let pulled = self.pull_at(reader, offset, manner).await?;
-            // Once the group's wrong offset is deleted, the broker takes this pull for a seek to the end.
+            let pulled = self.pull_at(reader, offset, style).await?;
+            // If the group's deletion has removed this out-of-range offset meanwhile, the broker treats the pull as a
+            // seek to the end.
             if offset == BEYOND_THE_END
-                && self.model.get().notes.operators.group_deleted_ms >= begun_ms
+                && self.model.get().notes.operators.group_deleted_ms >= started_ms
             {
                 return None;
             }
             for record in &pulled.records {
-                self.handle(reader, record, manner).await?;
+                self.handle(reader, record, style).await?;
             }
             offset = pulled.next_offset;
             self.note(format!(
                 "{group} commits {offset} in queue {queue_id} of {topic}"
             ));
             if topic != DELETED && self.rng.bool() {
-                self.oneway(reader.commit(offset))?;
+                self.oneway(reader.commit_request(offset))?;
             } else {
-                self.call(reader.commit(offset)).await;
+                self.call(reader.commit_request(offset)).await;
             }
-            if manner == Manner::Careless || !pulled.has_more {
+            if style == ConsumeStyle::Flaky || !pulled.has_more {
                 return Some(());
             }
         }
@@ -172,14 +176,14 @@ impl Client {
 
     async fn handle(
         &mut self,
-        Reader { group, topic, .. }: Reader<'_>,
+        QueueReader { group, topic, .. }: QueueReader<'_>,
         record: &MessageView,
-        manner: Manner,
+        style: ConsumeStyle,
     ) -> Option<()> {
         let number = self.model.get().delivered(group, record);
         // A message that has failed once is likely to fail again.
         let odds = if record.reconsume_times() > 0 { 2 } else { 4 };
-        if manner == Manner::Thorough || !self.one_in(odds) {
+        if style == ConsumeStyle::Reliable || !self.one_in(odds) {
             self.model.get().consumption(group, number).is_finished = true;
             return Some(());
         }
@@ -205,7 +209,7 @@ impl Client {
         Some(())
     }
 
-    async fn queues_of(&self, topic: &str) -> Option<i32> {
+    async fn read_queue_count(&self, topic: &str) -> Option<i32> {
         let answer = self
             .ask(request::GET_TOPIC_CONFIG, &GetTopicConfigRequest { topic })
             .await
@@ -218,37 +222,37 @@ pub(super) async fn pull(mut client: Client) -> Option<()> {
     let group = client.rng.choice([PULLING, PULLING, FILTERED, CHANGING])?;
     let retry_topic = name::retry_topic(group);
     let topic = client.rng.choice([KEPT, DELETED, &retry_topic])?;
-    let queues = client.queues_of(topic).await?;
+    let queues = client.read_queue_count(topic).await?;
     let queue_id = client.rng.choice(0..queues)?;
     client
         .consume(
-            Reader {
+            QueueReader {
                 group,
                 topic,
                 queue_id,
             },
-            Manner::Careless,
+            ConsumeStyle::Flaky,
         )
         .await
 }
 
-/// Pulls all queues of a topic in one read, and then the group's retries.
+/// Drains all queues of a topic concurrently, and then the group's retry topic.
 pub(super) async fn drain(
     mut client: Client,
     group: &'static str,
     topic: &'static str,
 ) -> Option<()> {
-    let _turn = client.take_turn(&format!("{group} {topic}"))?;
+    let _guard = client.take_turn(&format!("{group} {topic}"))?;
     for topic in [topic, &name::retry_topic(group)] {
-        let queues = 0..client.queues_of(topic).await?;
+        let queues = 0..client.read_queue_count(topic).await?;
         join_all(queues.map(|queue_id| {
             client.fork().consume(
-                Reader {
+                QueueReader {
                     group,
                     topic,
                     queue_id,
                 },
-                Manner::Thorough,
+                ConsumeStyle::Reliable,
             )
         }))
         .await;
@@ -256,7 +260,7 @@ pub(super) async fn drain(
     Some(())
 }
 
-/// Registers a member, and with it the group's SQL filter if it has one.
+/// Sends a consumer heartbeat, which also registers the group's SQL filter if it has one.
 pub(super) async fn heartbeat(client: Client) -> Option<()> {
     let selector = client.scenario.pull_selector;
     let subscription = SubscriptionData {

@@ -1,4 +1,6 @@
-//! Groups that receive, directly or as SDKs do through a proxy. They lose answers, renew, give messages back, and forget some.
+//! The POP ("receive") consumers of the broker simulation, which call the broker directly or as gRPC SDKs do through a
+//! proxy. They drop answers, extend invisible times, request retries and abandon messages. They check that a message is
+//! not redelivered while it is invisible or after its acknowledgement, and that order is kept.
 
 use std::collections::BTreeMap;
 
@@ -22,47 +24,48 @@ use crate::simulation::scenario::Access;
 use crate::simulation::world::QUIET_TICK;
 use crate::state::MAX_QUEUES;
 
-use super::Manner;
+use super::ConsumeStyle;
 
-/// A proxy gives a broker a second beyond the time of the poll.
-const RESERVE_MS: i64 = 1_000 + QUIET_TICK.as_millis() as i64;
-/// What other clients give it. Only an ordered delivery may use that, to wait for the slaves.
-const STOCK_RESERVE_MS: i64 = 10_000;
-/// The invisible time of a thorough consumer, and of messages that the broker renews.
+/// How long after its poll time a receive may be answered: the second that a proxy allows, plus one simulation tick.
+const PROXY_DEADLINE_SLACK_MS: i64 = 1_000 + QUIET_TICK.as_millis() as i64;
+/// The slack that direct clients allow. Only an ordered delivery may use it, to wait for the slaves.
+const DIRECT_DEADLINE_SLACK_MS: i64 = 10_000;
+/// The invisible time for reliable consumers, and for messages that the broker renews automatically.
 const LONG_INVISIBLE_MS: i64 = 2_000;
 
-/// A record, as one group has it.
+/// Identifies a stored message within one consumer group.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Taken {
+struct DeliveryKey {
     group: &'static str,
     log_offset: i64,
 }
 
-/// The time in which a consumer relies on having a message to itself.
-struct Hold {
+/// The period in which a message must stay invisible to other consumers.
+struct Lease {
     since_ms: i64,
     until_ms: i64,
 }
 
-/// The messages that the ordered group gets one after the other.
+/// Identifies a sequence of messages that must be delivered in order.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Lane {
+struct OrderingKey {
     topic: &'static str,
     queue_id: i32,
     message_group: String,
 }
 
 #[derive(Default)]
-pub(in crate::simulation) struct Notes {
+pub(in crate::simulation) struct ReceiveState {
     /// When each acknowledgement was confirmed.
-    acknowledged_ms: BTreeMap<Taken, i64>,
-    holds: BTreeMap<Taken, Hold>,
-    /// The log offset of each lane's last message.
-    last_in_order: BTreeMap<Lane, i64>,
+    acknowledged_ms: BTreeMap<DeliveryKey, i64>,
+    leases: BTreeMap<DeliveryKey, Lease>,
+    /// The commit log offset of the last delivered message of each sequence.
+    last_in_order: BTreeMap<OrderingKey, i64>,
 }
 
-impl Notes {
-    /// A delayed message that had not reached the disk comes again at another offset.
+impl ReceiveState {
+    /// Resets the order check at a power cut: a delayed message whose delivery was not flushed is delivered again at
+    /// another offset.
     pub(in crate::simulation) fn forget_order(&mut self) {
         self.last_in_order.clear();
     }
@@ -72,7 +75,7 @@ impl Notes {
 struct Consumer {
     group: &'static str,
     topic: &'static str,
-    manner: Manner,
+    style: ConsumeStyle,
     renews: bool,
     /// The id of a client behind a proxy.
     sdk_client: Option<u64>,
@@ -80,12 +83,12 @@ struct Consumer {
 
 struct Delivery {
     number: usize,
-    taken: Taken,
+    key: DeliveryKey,
     handle: ReceiptHandle<'static>,
 }
 
 impl Consumer {
-    fn signed(self, request: Command) -> Command {
+    fn with_proxy_fields(self, request: Command) -> Command {
         match self.sdk_client {
             Some(id) => request
                 .with_ext(SDK_PEER, "127.0.0.1:9")
@@ -94,7 +97,7 @@ impl Consumer {
         }
     }
 
-    fn about(self, code: i32, handle: &ReceiptHandle<'_>) -> Command {
+    fn request_for_handle(self, code: i32, handle: &ReceiptHandle<'_>) -> Command {
         let header = AckMessageRequest {
             consumer_group: self.group,
             topic: self.topic,
@@ -102,10 +105,10 @@ impl Consumer {
             offset: handle.offset,
             extra_info: &handle.to_string(),
         };
-        self.signed(Command::request_with(code, &header))
+        self.with_proxy_fields(Command::request_with(code, &header))
     }
 
-    fn change(
+    fn change_invisible_request(
         self,
         handle: &ReceiptHandle<'_>,
         invisible_time: i64,
@@ -116,11 +119,12 @@ impl Consumer {
             outcome,
             ..Default::default()
         };
-        self.about(request::CHANGE_MESSAGE_INVISIBLETIME, handle)
+        self.request_for_handle(request::CHANGE_MESSAGE_INVISIBLETIME, handle)
             .with_header(&header)
     }
 
-    /// A group that also pulls goes back to its oldest message that is not acknowledged.
+    /// Whether the group never pulls. A group that also pulls rewinds to its oldest unacknowledged message, so it may
+    /// see redeliveries.
     fn only_receives(self) -> bool {
         [RECEIVING, ORDERED].contains(&self.group)
     }
@@ -135,7 +139,7 @@ impl Client {
         let Consumer {
             group,
             topic,
-            manner,
+            style,
             renews,
             ..
         } = consumer;
@@ -144,8 +148,8 @@ impl Client {
             consumer_group: group,
             topic,
             queue_id: -1,
-            max_msg_nums: manner.count(&mut self.rng),
-            invisible_time: if renews || manner == Manner::Thorough {
+            max_msg_nums: style.batch_size(&mut self.rng),
+            invisible_time: if renews || style == ConsumeStyle::Reliable {
                 LONG_INVISIBLE_MS
             } else {
                 self.rng.i64(200..2_000)
@@ -159,18 +163,19 @@ impl Client {
             auto_renew: renews,
             ..Default::default()
         };
-        let (begun_ms, purged_below) = (now_ms(), self.purged_below(topic));
+        let (started_ms, purged_below) = (now_ms(), self.purged_below(topic));
         let stalled_before = self.stalled_ms();
         let answer = self
-            .call(consumer.signed(Command::request_with(request::POP_MESSAGE, &header)))
+            .call(consumer.with_proxy_fields(Command::request_with(request::POP_MESSAGE, &header)))
             .await;
-        let late_ms = now_ms() - begun_ms - header.poll_time - (self.stalled_ms() - stalled_before);
+        let late_ms =
+            now_ms() - started_ms - header.poll_time - (self.stalled_ms() - stalled_before);
         assert!(
             late_ms
                 <= if group == ORDERED && consumer.sdk_client.is_none() {
-                    STOCK_RESERVE_MS
+                    DIRECT_DEADLINE_SLACK_MS
                 } else {
-                    RESERVE_MS
+                    PROXY_DEADLINE_SLACK_MS
                 },
             "a receive of {group} is answered {late_ms} ms after its deadline"
         );
@@ -182,23 +187,26 @@ impl Client {
             ..
         } = answer.header().unwrap();
         let records = Vec::from_iter(split_records(answer.body.clone()).map(Result::unwrap));
-        let own = || {
+        let topic_records = || {
             records
                 .iter()
                 .filter(|record| record.queue_id() < MAX_QUEUES)
         };
         assert!(
-            own().all(|record| record.physical_offset() >= purged_below),
+            topic_records().all(|record| record.physical_offset() >= purged_below),
             "{group} receives a purged message"
         );
         let is_by_priority = topic == KEPT && group != ORDERED;
         assert!(
-            !is_by_priority || own().rev().is_sorted_by_key(|record| record.queue_id()),
+            !is_by_priority
+                || topic_records()
+                    .rev()
+                    .is_sorted_by_key(|record| record.queue_id()),
             "a lower priority comes first"
         );
         let deliveries = records.iter().map(|record| {
             let number = self.model.get().delivered(group, record);
-            let taken = Taken {
+            let key = DeliveryKey {
                 group,
                 log_offset: record.physical_offset(),
             };
@@ -206,12 +214,12 @@ impl Client {
                 let until_ms = if renews {
                     i64::MAX
                 } else {
-                    begun_ms + invisible_time
+                    started_ms + invisible_time
                 };
-                self.check_is_free(
-                    taken,
-                    Hold {
-                        since_ms: begun_ms,
+                self.acquire_lease(
+                    key,
+                    Lease {
+                        since_ms: started_ms,
                         until_ms,
                     },
                 );
@@ -229,23 +237,24 @@ impl Client {
             };
             Delivery {
                 number,
-                taken,
+                key,
                 handle,
             }
         });
         Some(deliveries.collect())
     }
 
-    /// A message is neither acknowledged, nor invisible for another consumer.
-    fn check_is_free(&self, taken: Taken, hold: Hold) {
-        let Taken { group, log_offset } = taken;
+    /// Records a new lease. Panics if the message was already acknowledged, or if an earlier lease is still valid and
+    /// no fault can explain its loss.
+    fn acquire_lease(&self, key: DeliveryKey, lease: Lease) {
+        let DeliveryKey { group, log_offset } = key;
         let mut model = self.model.get();
-        let acknowledged_ms = model.notes.receives.acknowledged_ms.get(&taken);
+        let acknowledged_ms = model.notes.receives.acknowledged_ms.get(&key);
         assert!(
-            acknowledged_ms.is_none_or(|at_ms| *at_ms > hold.since_ms),
+            acknowledged_ms.is_none_or(|at_ms| *at_ms > lease.since_ms),
             "{group} has acknowledged the message at {log_offset}"
         );
-        let other = model.notes.receives.holds.insert(taken, hold);
+        let other = model.notes.receives.leases.insert(key, lease);
         let is_held = other
             .is_some_and(|other| now_ms() < other.until_ms && model.is_calm_since(other.since_ms));
         assert!(
@@ -254,14 +263,14 @@ impl Client {
         );
     }
 
-    /// A message of a message group never comes after a later one.
+    /// Panics if a later message of the same message group was already delivered.
     fn check_order(&self, topic: &'static str, record: &MessageView) {
         let message_group = record
             .properties()
             .get(property::SHARDING_KEY)
             .unwrap_or_default()
             .to_owned();
-        let lane = Lane {
+        let ordering_key = OrderingKey {
             topic,
             queue_id: record.queue_id(),
             message_group,
@@ -273,24 +282,20 @@ impl Client {
             .notes
             .receives
             .last_in_order
-            .insert(lane, at);
+            .insert(ordering_key, at);
         assert!(
             last <= Some(at),
             "the message at {at} comes after that at {last:?}"
         );
     }
 
-    fn let_go(&self, delivery: &Delivery) {
-        self.model
-            .get()
-            .notes
-            .receives
-            .holds
-            .remove(&delivery.taken);
+    fn release_lease(&self, delivery: &Delivery) {
+        self.model.get().notes.receives.leases.remove(&delivery.key);
     }
 
+    /// Acknowledges a message. A flaky consumer may instead abandon it or request a retry.
     async fn settle(mut self, consumer: Consumer, mut delivery: Delivery) -> Option<()> {
-        if consumer.manner == Manner::Careless {
+        if consumer.style == ConsumeStyle::Flaky {
             if !consumer.renews && self.one_in(4) {
                 self.extend(consumer, &mut delivery).await?;
             }
@@ -298,14 +303,18 @@ impl Client {
                 .await;
             match self.rng.u8(..6) {
                 0 if consumer.renews => {
-                    self.let_go(&delivery);
+                    self.release_lease(&delivery);
                     return None;
                 }
                 0 => return None,
                 1 => {
-                    self.let_go(&delivery);
+                    self.release_lease(&delivery);
                     return self
-                        .call(consumer.change(&delivery.handle, 100, Some("retry")))
+                        .call(consumer.change_invisible_request(
+                            &delivery.handle,
+                            100,
+                            Some("retry"),
+                        ))
                         .await
                         .ok()
                         .map(drop);
@@ -313,13 +322,13 @@ impl Client {
                 _ => {}
             }
         }
-        self.let_go(&delivery);
+        self.release_lease(&delivery);
         self.model
             .get()
             .consumption(consumer.group, delivery.number)
             .is_finished = true;
         let answer = self
-            .call(consumer.about(request::ACK_MESSAGE, &delivery.handle))
+            .call(consumer.request_for_handle(request::ACK_MESSAGE, &delivery.handle))
             .await
             .ok()?;
         if !answer.ext.contains(STALE) {
@@ -328,19 +337,19 @@ impl Client {
                 .notes
                 .receives
                 .acknowledged_ms
-                .insert(delivery.taken, now_ms());
+                .insert(delivery.key, now_ms());
         }
         Some(())
     }
 
-    /// A simple consumer renews by itself, and gets a new handle.
+    /// Extends the invisible time explicitly, as the SDKs' `SimpleConsumer` does, and updates the receipt handle.
     async fn extend(&self, consumer: Consumer, delivery: &mut Delivery) -> Option<()> {
-        let hold = Hold {
+        let lease = Lease {
             since_ms: now_ms(),
             until_ms: now_ms() + LONG_INVISIBLE_MS,
         };
         let answer = self
-            .call(consumer.change(&delivery.handle, LONG_INVISIBLE_MS, None))
+            .call(consumer.change_invisible_request(&delivery.handle, LONG_INVISIBLE_MS, None))
             .await
             .ok()?;
         let renewed: PopMessageResponse<'_> = answer.header().unwrap();
@@ -350,22 +359,22 @@ impl Client {
             .get()
             .notes
             .receives
-            .holds
-            .insert(delivery.taken, hold);
+            .leases
+            .insert(delivery.key, lease);
         Some(())
     }
 
-    /// Receives once on the connection of `receiver`, and settles on this one.
+    /// Receives one batch on the connection of `receiver`, and settles its messages on the connection of `self`.
     async fn receive_and_settle(&mut self, receiver: &mut Self, consumer: Consumer) -> Option<()> {
         let attempt_id = consumer.sdk_client.map(|id| format!("attempt{id}"));
         let mut deliveries = receiver.receive(consumer, attempt_id.as_deref()).await?;
         if attempt_id.is_some() {
-            // An SDK repeats the id of a request whose answer it has not got.
+            // Simulate lost answers: an SDK then retries with the same attempt id.
             while self.one_in(3) {
-                deliveries.iter().for_each(|lost| self.let_go(lost));
+                deliveries.iter().for_each(|lost| self.release_lease(lost));
                 deliveries = receiver.receive(consumer, attempt_id.as_deref()).await?;
             }
-            let passed_on = consumer.about(
+            let passed_on = consumer.request_for_handle(
                 request::CHANGE_MESSAGE_INVISIBLETIME,
                 &deliveries.first()?.handle,
             );
@@ -380,14 +389,15 @@ impl Client {
         Some(())
     }
 
-    /// The life of a consumer. It has its own connection, since the broker renews for as long as that is open.
+    /// Runs a consumer until it shuts down. It needs a dedicated connection, because the broker renews its messages for
+    /// as long as that connection is open.
     async fn run_consumer(mut self, consumer: Consumer) -> Option<()> {
         let mut receiver = self.on_own_connection().await?;
         while self
             .receive_and_settle(&mut receiver, consumer)
             .await
             .is_some()
-            && consumer.manner == Manner::Thorough
+            && consumer.style == ConsumeStyle::Reliable
         {}
         if consumer.sdk_client.is_some() {
             let header = UnregisterClientRequest {
@@ -396,7 +406,12 @@ impl Client {
                 ..Default::default()
             };
             receiver
-                .call(consumer.signed(Command::request_with(request::UNREGISTER_CLIENT, &header)))
+                .call(
+                    consumer.with_proxy_fields(Command::request_with(
+                        request::UNREGISTER_CLIENT,
+                        &header,
+                    )),
+                )
                 .await;
         }
         receiver
@@ -412,9 +427,9 @@ pub(super) async fn receive(mut client: Client) -> Option<()> {
             .rng
             .choice([RECEIVING, RECEIVING, ORDERED, ORDERED, FILTERED, CHANGING])?,
         topic: client.rng.choice(TOPICS)?,
-        manner: Manner::Careless,
+        style: ConsumeStyle::Flaky,
         renews: client.one_in(3),
-        // The white list does not count for the clients of a proxy.
+        // The IP white list does not apply to the clients of a proxy.
         sdk_client: (client.scenario.access == Access::Open && !client.one_in(3))
             .then(|| client.rng.u64(..)),
     };
@@ -422,12 +437,12 @@ pub(super) async fn receive(mut client: Client) -> Option<()> {
 }
 
 pub(super) async fn drain(client: Client, group: &'static str, topic: &'static str) -> Option<()> {
-    let _turn = client.take_turn(&format!("{group} {topic}"))?;
+    let _guard = client.take_turn(&format!("{group} {topic}"))?;
     client
         .run_consumer(Consumer {
             group,
             topic,
-            manner: Manner::Thorough,
+            style: ConsumeStyle::Reliable,
             renews: false,
             sdk_client: None,
         })

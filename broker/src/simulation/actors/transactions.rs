@@ -1,4 +1,6 @@
-//! Transactions, also several with one message, and the answers to a broker's checks.
+//! The transactional producers of the broker simulation. They send half messages, commit or roll them back, and answer
+//! the broker's transaction checks. To test deduplication, one message may be sent in several transactions. `None`
+//! means that a producer gave up.
 
 use futures_util::future::join_all;
 use minimq_protocol::Command;
@@ -14,23 +16,23 @@ use crate::simulation::model::{KEPT, Model, number_of};
 use crate::simulation::{Shared, now_ms};
 use crate::transaction::Producers;
 
-use super::producers::{Draft, GROUP};
+use super::producers::{Draft, PRODUCER_GROUP};
 
-/// The property with the index of a transaction among those of its message.
-const TRANSACTION: &str = "transaction";
+/// The message property that holds a transaction's index among all transactions of the same message.
+const TRANSACTION_INDEX_PROPERTY: &str = "transaction";
 
-/// A half message, or the copy of one about which a broker asks.
-pub(super) struct Half {
+/// A stored half message, or the copy that the broker appends when it checks the transaction.
+pub(super) struct HalfMessage {
     number: usize,
     commits: bool,
     log_offset: i64,
     queue_offset: i64,
 }
 
-impl Half {
-    fn end_as(&self, commits: bool) -> Command {
+impl HalfMessage {
+    fn end_request(&self, commits: bool) -> Command {
         let header = EndTransactionRequest {
-            producer_group: GROUP,
+            producer_group: PRODUCER_GROUP,
             tran_state_table_offset: self.queue_offset,
             commit_log_offset: self.log_offset,
             commit_or_rollback: if commits {
@@ -46,8 +48,12 @@ impl Half {
 }
 
 impl Client {
-    /// Queues a half message at once.
-    fn begin(&self, draft: &Draft, commits: bool) -> impl Future<Output = Option<Half>> + use<> {
+    /// Queues a half message immediately, before the future is polled. `commits` is the planned outcome.
+    fn begin_transaction(
+        &self,
+        draft: &Draft,
+        commits: bool,
+    ) -> impl Future<Output = Option<HalfMessage>> + use<> {
         let number = draft.number;
         let index = {
             let message = &mut self.model.get().messages[number];
@@ -59,14 +65,14 @@ impl Client {
         };
         let mut half = draft
             .clone()
-            .with(TRANSACTION, index)
-            .with(property::TRAN_MSG, true)
-            .with(property::PGROUP, GROUP);
+            .with_property(TRANSACTION_INDEX_PROPERTY, index)
+            .with_property(property::TRAN_MSG, true)
+            .with_property(property::PGROUP, PRODUCER_GROUP);
         half.commits = Some(commits);
-        let attempt = self.attempt(&half);
+        let attempt = self.attempt_send(&half);
         async move {
             let stored = attempt.await?;
-            Some(Half {
+            Some(HalfMessage {
                 number,
                 commits,
                 log_offset: stored.log_offset,
@@ -75,9 +81,10 @@ impl Client {
         }
     }
 
-    /// The request for the end that the producer has decided on.
-    fn decide(&self, half: &Half) -> Command {
-        let Half {
+    /// Records the planned outcome in the model (the expected state), and returns the request that commits or rolls
+    /// back.
+    fn decide(&self, half: &HalfMessage) -> Command {
+        let HalfMessage {
             number,
             commits,
             log_offset,
@@ -91,89 +98,91 @@ impl Client {
                 .due_ms
                 .get_or_insert(now_ms());
         }
-        half.end_as(commits)
+        half.end_request(commits)
     }
 
-    /// Stock producers ask for no answer.
-    fn end(&self, half: &Half) -> Option<()> {
+    /// Ends the transaction with a one-way request, as standard RocketMQ producers do.
+    fn end_transaction(&self, half: &HalfMessage) -> Option<()> {
         self.oneway(self.decide(half))
     }
 }
 
 pub(super) async fn send(mut client: Client) -> Option<()> {
     let (draft, commits) = (client.draft(0), !client.one_in(3));
-    let half = client.begin(&draft, commits).await?;
+    let half = client.begin_transaction(&draft, commits).await?;
     match client.rng.u8(..3) {
         0 => {
             client.call(client.decide(&half)).await.ok()?;
-            let opposite = client.call(half.end_as(!commits)).await.ok();
+            let opposite = client.call(half.end_request(!commits)).await.ok();
             assert!(
                 opposite.is_none(),
                 "the transaction of message {} has ended in both ways",
                 half.number
             );
         }
-        // It ends later, perhaps at another master, and perhaps after a check has ended it.
-        1 => client.model.get().notes.questions.push(half),
+        // `answer_checks` ends the transaction later, perhaps on another master, and perhaps after a check has already
+        // ended it.
+        1 => client.model.get().notes.pending_transactions.push(half),
         _ => {}
     }
     Some(())
 }
 
-/// Opens several transactions with one message. Their ends take any connection, and race with a retry.
-pub(super) async fn send_twins(mut client: Client) -> Option<()> {
+/// Opens up to three transactions with the same message. They are ended on arbitrary connections, racing with one more
+/// transaction that commits.
+pub(super) async fn send_duplicates(mut client: Client) -> Option<()> {
     let draft = client.draft_for(KEPT, 0);
-    let draft = draft.clone().with(DEDUP_ID, draft.number);
+    let draft = draft.clone().with_property(DEDUP_ID, draft.number);
     let decisions = Vec::from_iter((0..client.rng.u8(1..=3)).map(|_| client.one_in(4)));
     let open = join_all(
         decisions
             .into_iter()
-            .map(|commits| client.begin(&draft, commits)),
+            .map(|commits| client.begin_transaction(&draft, commits)),
     )
     .await;
     for half in open.into_iter().flatten() {
         let mut other = client.reconnect().await?;
         if other.rng.bool() {
-            other.end(&half);
+            other.end_transaction(&half);
         } else {
             tokio::spawn(async move {
                 other.pause_up_to(200).await;
-                other.end(&half)
+                other.end_transaction(&half)
             });
         }
     }
-    let retry = client.begin(&draft, true).await?;
+    let retry = client.begin_transaction(&draft, true).await?;
     client.pause_up_to(200).await;
-    client.end(&retry)
+    client.end_transaction(&retry)
 }
 
 pub(super) async fn answer_checks(client: Client) -> Option<()> {
-    let questions = std::mem::take(&mut client.model.get().notes.questions);
-    // The last ones are about the newest copies.
-    questions
+    let pending = std::mem::take(&mut client.model.get().notes.pending_transactions);
+    // Start at the end: the latest checks refer to the newest copies of the half messages.
+    pending
         .iter()
         .rev()
         .take(40)
-        .try_for_each(|half| client.end(half))
+        .try_for_each(|half| client.end_transaction(half))
 }
 
-/// Notes the questions of a broker for [`answer_checks`].
+/// Queues the broker's transaction checks for [`answer_checks`].
 pub(in crate::simulation) struct SimulatedProducers(pub(in crate::simulation) Shared<Model>);
 
 impl Producers for SimulatedProducers {
-    /// They are away for a third of the time.
+    /// The producers are unreachable for a third of the time.
     fn can_be_asked(&self, _: &MessageView) -> bool {
         now_ms() % 7_500 >= 2_500
     }
 
     fn ask(&self, half: &MessageView, _: &PropertiesBuf, copy: &AppendResult) {
-        // The producers of `cluster::scaling` do not know their outcome when they are asked.
-        let Some(index) = half.properties().get(TRANSACTION) else {
+        // Half messages from `cluster::scaling` lack this property, and their checks stay unanswered.
+        let Some(index) = half.properties().get(TRANSACTION_INDEX_PROPERTY) else {
             return;
         };
         let (number, index): (_, usize) = (number_of(half).unwrap(), index.parse().unwrap());
         let model = &mut *self.0.get();
-        model.notes.questions.push(Half {
+        model.notes.pending_transactions.push(HalfMessage {
             number,
             commits: model.messages[number].commits[index],
             log_offset: copy.physical_offset.get(),

@@ -1,4 +1,5 @@
-//! An operator who creates and deletes users, and the applications that sign as them. No name is used twice.
+//! An actor (client task) of the broker simulation that creates and deletes users, and sends requests signed as them. A
+//! master must admit every created user and refuse every deleted user. No user name is reused.
 
 use futures_util::future::join_all;
 use minimq_protocol::Command;
@@ -10,12 +11,12 @@ use crate::simulation::client::Client;
 use crate::simulation::model::{KEPT, Outcome};
 use crate::simulation::scenario::{Access, PASSWORD};
 
-/// After each change, so many of the last users log in.
-const RECENT: usize = 4;
+/// How many of the newest users try to log in after each change.
+const RECENT_USERS: usize = 4;
 
-/// What the operator knows of a user.
+/// What is known about a user. `MayBe…` means that the request was sent but not acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum User {
+pub(super) enum UserState {
     MayBeCreated,
     Created,
     MayBeDeleted,
@@ -27,18 +28,18 @@ fn name_of(number: usize) -> String {
 }
 
 impl Client {
-    fn user(&self, number: usize) -> User {
+    fn user_state(&self, number: usize) -> UserState {
         self.model.get().notes.users[number]
     }
 
-    fn set_user(&self, number: usize, user: User) {
+    fn set_user_state(&self, number: usize, user: UserState) {
         self.note(format!("user {number} is {user:?}"));
         self.model.get().notes.users[number] = user;
     }
 
     async fn create_user(&self) -> Option<()> {
         let number = self.model.get().notes.users.len();
-        self.model.get().notes.users.push(User::MayBeCreated);
+        self.model.get().notes.users.push(UserState::MayBeCreated);
         let name = name_of(number);
         let user = format!(r#"{{"username":"{name}","password":"{PASSWORD}"}}"#);
         let create = Command::request(request::AUTH_CREATE_USER).with_ext("username", &name);
@@ -49,40 +50,42 @@ impl Client {
         let acl = format!(r#"{{"subject":"{subject}","policies":[{{"entries":[{entry}]}}]}}"#);
         let allow = Command::request(request::AUTH_CREATE_ACL).with_ext("subject", &subject);
         self.call(allow.with_body(acl.into_bytes())).await.ok()?;
-        self.set_user(number, User::Created);
+        self.set_user_state(number, UserState::Created);
         Some(())
     }
 
     async fn delete_user(&self, number: usize) -> Option<()> {
         let name = name_of(number);
-        let _turn = self.take_turn(&name)?;
-        self.set_user(number, User::MayBeDeleted);
+        let _guard = self.take_turn(&name)?;
+        self.set_user_state(number, UserState::MayBeDeleted);
         let delete = Command::request(request::AUTH_DELETE_USER).with_ext("username", &name);
         let outcome = self.call(delete).await.outcome();
-        (outcome == Outcome::Acknowledged).then(|| self.set_user(number, User::Deleted))
+        (outcome == Outcome::Acknowledged).then(|| self.set_user_state(number, UserState::Deleted))
     }
 
-    /// `None` unless a master has answered. A slave may lag.
+    /// Sends a request as this user, and checks that it is admitted or refused as expected. Returns `None` unless a
+    /// master answered, since a slave may lag.
     async fn log_in(&self, number: usize) -> Option<()> {
         self.is_at_master().then_some(())?;
-        let user = self.user(number);
+        let user = self.user_state(number);
         let header = GetTopicConfigRequest { topic: KEPT };
         let request = Command::request_with(request::GET_TOPIC_CONFIG, &header);
         let answer = self.call_as(&name_of(number), request).await.0?;
         self.is_at_master().then_some(())?;
-        // A master that catches up with the catalog refuses everybody, before it looks at the user.
+        // A master that is still loading the catalog (the cluster-wide metadata) refuses requests before it
+        // authenticates them.
         if RefusalKind::of(&answer) == Some(RefusalKind::NotMaster) {
             return None;
         }
         if answer.code == response::NO_PERMISSION {
             assert!(
-                user != User::Created || self.user(number) != user,
+                user != UserState::Created || self.user_state(number) != user,
                 "the master locks out user {number}: {}",
                 answer.remark()
             );
         } else {
             assert!(
-                user != User::Deleted,
+                user != UserState::Deleted,
                 "the master admits the deleted user {number}"
             );
         }
@@ -101,9 +104,14 @@ impl Client {
 pub(super) async fn change(mut client: Client) -> Option<()> {
     (client.scenario.access == Access::Users).then_some(())?;
     let count = client.model.get().notes.users.len();
-    let first = count.saturating_sub(RECENT);
+    let first = count.saturating_sub(RECENT_USERS);
     match client.rng.choice(first..count) {
-        Some(number) if matches!(client.user(number), User::Created | User::MayBeDeleted) => {
+        Some(number)
+            if matches!(
+                client.user_state(number),
+                UserState::Created | UserState::MayBeDeleted
+            ) =>
+        {
             client.delete_user(number).await
         }
         _ => client.create_user().await,

@@ -12,7 +12,7 @@ use minimq_protocol::message_id::OffsetId;
 use minimq_protocol::sys_flag::pull as pull_flag;
 use minimq_protocol::{Command, name, perm};
 
-use crate::simulation::actors::INSPECTOR;
+use crate::simulation::actors::INSPECTOR_GROUP;
 use crate::simulation::client::Client;
 
 use super::model::{Position, Reading};
@@ -85,7 +85,7 @@ pub(super) async fn read_all(client: Client, positions: Vec<Position>) -> Option
 
 async fn read(client: &Client, position: Position) -> Option<Reading> {
     let header = PullMessageRequest {
-        consumer_group: INSPECTOR,
+        consumer_group: INSPECTOR_GROUP,
         topic: TOPIC,
         queue_id: position.queue_id,
         queue_offset: position.queue_offset,

@@ -19,7 +19,7 @@ use minimq_protocol::{Command, sys_flag};
 use minimq_testkit::Ledger;
 
 use super::settings::Setting;
-use crate::simulation::actors::{Manner, Reader, group_request};
+use crate::simulation::actors::{ConsumeStyle, QueueReader, group_request};
 use crate::simulation::faults::{RESTARTS, disturb_by_chance, mend_all};
 use crate::simulation::host::START_MS;
 use crate::simulation::{note, now_ms};
@@ -29,7 +29,7 @@ use super::{Operator, Run, SETTLING_TICKS};
 
 const TOPIC: &str = "Leaving";
 const PRODUCERS: &str = "Undecided";
-const READER: Reader<'static> = Reader {
+const READER: QueueReader<'static> = QueueReader {
     group: "Staying",
     topic: TOPIC,
     queue_id: 0,
@@ -92,7 +92,7 @@ impl Operator {
         for request in [
             topic_request(TOPIC),
             group_request(READER.group, 0),
-            READER.commit(0),
+            READER.commit_request(0),
         ] {
             self.client.call(request).await.ok()?;
         }
@@ -167,19 +167,22 @@ impl Operator {
     }
 
     async fn consume(&mut self) -> Option<()> {
-        let mut pulled = self.client.pull_at(READER, 0, Manner::Thorough).await?;
+        let mut pulled = self
+            .client
+            .pull_at(READER, 0, ConsumeStyle::Reliable)
+            .await?;
         if pulled.records.is_empty() && pulled.has_more {
             // The first message has expired, so the broker only names the next one.
             pulled = self
                 .client
-                .pull_at(READER, pulled.next_offset, Manner::Thorough)
+                .pull_at(READER, pulled.next_offset, ConsumeStyle::Reliable)
                 .await?;
         }
         for record in &pulled.records {
             self.model.get().scaling.ledger.deliver(number_of(record));
         }
         self.client
-            .call(READER.commit(pulled.next_offset))
+            .call(READER.commit_request(pulled.next_offset))
             .await
             .ok()
             .map(drop)

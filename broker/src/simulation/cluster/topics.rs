@@ -15,7 +15,7 @@ use minimq_protocol::name::AUTO_CREATE_TOPIC;
 use minimq_protocol::refusal::FORWARDED;
 use minimq_protocol::{Command, perm};
 
-use crate::simulation::actors::{INSPECTOR, Manner, Reader};
+use crate::simulation::actors::{ConsumeStyle, INSPECTOR_GROUP, QueueReader};
 use crate::simulation::model::Outcome;
 
 use super::Operator;
@@ -138,12 +138,16 @@ impl Operator {
     /// Gives [`GROUP`] the offset 1.
     pub(super) async fn consume_first_message(&self) -> Option<()> {
         self.send(LASTING).await?;
-        let reader = Reader {
+        let reader = QueueReader {
             group: GROUP,
             topic: LASTING,
             queue_id: 0,
         };
-        self.client.call(reader.commit(1)).await.ok().map(drop)
+        self.client
+            .call(reader.commit_request(1))
+            .await
+            .ok()
+            .map(drop)
     }
 
     pub(super) async fn check_offset(&self) -> Option<()> {
@@ -167,8 +171,8 @@ impl Operator {
     pub(super) async fn check_messages(&mut self) -> Option<()> {
         let mut found = BTreeSet::new();
         for topic in all_topics() {
-            let reader = Reader {
-                group: INSPECTOR,
+            let reader = QueueReader {
+                group: INSPECTOR_GROUP,
                 topic,
                 queue_id: 0,
             };
@@ -176,7 +180,7 @@ impl Operator {
             while let Some(offset) = next {
                 let pulled = self
                     .client
-                    .pull_at(reader, offset, Manner::Thorough)
+                    .pull_at(reader, offset, ConsumeStyle::Reliable)
                     .await?;
                 found.extend(pulled.records.iter().map(number_of));
                 next = pulled.has_more.then_some(pulled.next_offset);
