@@ -1,4 +1,6 @@
-//! A segment loses its object, or the record that lists it, or both. An operator does what `docs/reference/recovery.md` says.
+//! Archive losses in the retention ("ageing") phase of the broker simulation. A segment is a part of a topic, stored as
+//! one archive object and listed by a record in the journal (the broker's metadata log). Here a segment loses its
+//! object, its journal record or both, and a simulated operator follows `docs/reference/recovery.md`.
 
 use minimq_archive::Segment;
 use minimq_protocol::Command;
@@ -13,17 +15,17 @@ use crate::simulation::scenario::Roles;
 use crate::state::{ArchiveEdit, Change};
 
 use super::Ageing;
-use super::model::{Message, Reading};
+use super::model::{Message, ReadOutcome};
 use super::requests::{self, TOPIC};
 
 impl Ageing<'_> {
     pub(super) fn lose_segment(&mut self) {
-        self.upload();
-        // New messages follow the loss.
+        self.wait_until_archived();
+        // Make sure that newer messages follow the lost segment.
         self.send();
         faults::delete_old_files(self.set());
         let segments = self.set().archive.get().segments_of(TOPIC);
-        // Mostly one of those that the log no longer has.
+        // Prefer segments whose messages have left the commit log.
         let log_start = self.set().model.get().expiry.log_offset;
         let count = 1 + segments.partition_point(|segment| segment.from < log_start);
         let Some(segment) = self.rng.choice(segments.into_iter().take(count)) else {
@@ -32,7 +34,7 @@ impl Ageing<'_> {
         let name = self.set().archive.get().object_name(TOPIC, &segment);
         let objects = self.set().archive.get().objects.clone();
         let copy = objects.object(&name);
-        // Any other member would have a sound copy of the record.
+        // Only on a standalone master: a replica would have an intact copy of the record.
         let is_unlisted =
             self.set().scenario.roles == Roles::LoneMaster && self.lose_record_of(&segment);
         if is_unlisted && self.rng.u8(..4) == 0 {
@@ -42,25 +44,26 @@ impl Ageing<'_> {
         objects.replace(&name, None);
         // An operator may also learn of the loss before any reader does.
         if self.rng.bool() {
-            self.disturb();
+            self.inject_fault();
             self.read();
         }
         if self.rng.u8(..4) == 0 {
             self.set().note(format!("the object {name} is put back"));
             objects.replace(&name, copy);
-            self.adopt();
+            self.adopt_archive();
         } else {
-            self.give_up(&segment);
+            self.accept_loss(&segment);
         }
     }
 
-    /// Damages and repairs the journal. Returns whether the log still had the record.
+    /// Corrupts the journal record that lists `segment`, and runs the journal repair. Returns false if no such record
+    /// is found in the log.
     fn lose_record_of(&mut self, segment: &Segment) -> bool {
         let host = &mut self.set().hosts[0];
-        let Some(at) = body_that_lists(host, segment) else {
+        let Some(at) = find_listing_record(host, segment) else {
             return false;
         };
-        // Damage in what was not flushed may pass for the end of the log.
+        // Flush first: recovery may mistake corruption in unflushed data for the end of the log.
         host.flush();
         host.kill();
         host.damage_log(at + 1);
@@ -72,29 +75,31 @@ impl Ageing<'_> {
         true
     }
 
-    fn adopt(&mut self) {
+    /// Makes the master reconcile its segment list with the objects that are in the archive.
+    fn adopt_archive(&mut self) {
         self.call_with_fault(&Command::request(request::ADOPT_ARCHIVE));
     }
 
     fn lost_messages(&mut self) -> i64 {
         self.world
-            .complete(self.index, requests::status)
+            .complete(self.set_index, requests::status)
             .lost_messages
     }
 
-    /// Fails unless the count grows by what readers now skip. What all logs still have is not given up.
-    fn give_up(&mut self, segment: &Segment) {
+    /// Accepts the loss of a segment, and checks that the broker's count of lost messages grows by at least what
+    /// readers now skip. Messages that are still in every replica's log must stay readable.
+    fn accept_loss(&mut self, segment: &Segment) {
         let before = self.lost_messages();
-        let owed = Vec::from_iter(self.model.messages.iter().map(Message::is_owed));
+        let required = Vec::from_iter(self.model.messages.iter().map(Message::must_be_readable));
         let log_start = self.set().model.get().expiry.log_offset;
         let at_most = self
             .model
-            .give_up(&(segment.from..segment.to.min(log_start)))
+            .mark_lost(&(segment.from..segment.to.min(log_start)))
             + self.model.failed_sends;
-        self.adopt();
-        let readings = self.settle().into_iter().zip(owed);
+        self.adopt_archive();
+        let readings = self.read_until_settled().into_iter().zip(required);
         let skipped = readings
-            .filter(|(reading, was_owed)| *was_owed && *reading == Reading::Skipped)
+            .filter(|(reading, was_required)| *was_required && *reading == ReadOutcome::Skipped)
             .count();
         let counted = self.lost_messages() - before;
         self.set().note(format!("{counted} messages are given up"));
@@ -104,7 +109,8 @@ impl Ageing<'_> {
         );
     }
 
-    /// Fails unless the master deletes the objects that it lists. Others are orphans, which only an operator removes.
+    /// Waits until the master has deleted the objects of all segments that it lists, and panics on timeout. Unlisted
+    /// objects are orphans, which only an operator removes.
     pub(super) fn await_deletion(&mut self) {
         let Some(master) = self.set().master() else {
             return;
@@ -116,7 +122,7 @@ impl Ageing<'_> {
             .archived
             .segments(TOPIC);
         let archive = self.set().archive.clone();
-        self.world.repeat(self.index, |_| {
+        self.world.repeat(self.set_index, |_| {
             let archive = archive.get();
             let mut names = listed
                 .iter()
@@ -127,9 +133,10 @@ impl Ageing<'_> {
     }
 }
 
-/// The log offset of the body of the record that adds a segment, and changes nothing but the topic's list.
-fn body_that_lists(host: &Host, segment: &Segment) -> Option<u64> {
-    let is_of_list =
+/// Finds the journal record that adds `segment` and changes nothing but the topic's segment list. Returns the log
+/// offset of its body.
+fn find_listing_record(host: &Host, segment: &Segment) -> Option<u64> {
+    let edits_segment_list =
         |change: &Change| matches!(change, Change::Archive { topic, .. } if topic == TOPIC);
     let adds = |change: &Change| match change {
         Change::Archive {
@@ -145,16 +152,16 @@ fn body_that_lists(host: &Host, segment: &Segment) -> Option<u64> {
     let end = log.max_offset().get();
     let mut found = None;
     let scanned = LogScanner::over(log.clone(), log.min_offset().get()).each(end, |record| {
-        // The audit compares the last record with its own copy.
+        // Skip the last record: the simulation's log audit compares it with a saved copy.
         if is_journal_record(record) && record.physical_offset() + (record.size() as i64) < end {
             let changes = changes_in(record.body());
-            if changes.iter().all(is_of_list) && changes.iter().any(adds) {
+            if changes.iter().all(edits_segment_list) && changes.iter().any(adds) {
                 let head_len = record.body().as_ptr().addr() - record.raw().as_ptr().addr();
                 found.get_or_insert(record.physical_offset() as u64 + head_len as u64);
             }
         }
         Ok(())
     });
-    // The scan may end at earlier damage.
+    // The scan may fail on corruption that was injected earlier.
     scanned.ok().and(found)
 }

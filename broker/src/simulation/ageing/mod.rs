@@ -1,12 +1,12 @@
-//! The last part of a run, in which months pass for one topic. Leaps of time would void what the other actors rely on, such as locks
-//! and invisible times.
+//! The last phase of a broker simulation run, which tests retention by letting months pass for one topic. It runs
+//! alone, because the jumps in time would expire the locks and invisible times of the other simulated clients.
 //!
-//! | module | what |
+//! | module | contents |
 //! |---|---|
-//! | `times` | episodes in which time elapses, clocks step, and expired messages are brought back |
-//! | `losses` | episodes with lost objects and a damaged journal |
-//! | `requests` | the frames |
-//! | `model` | what is right |
+//! | `times` | episodes in which time passes, clocks jump, and expired messages are recovered |
+//! | `losses` | episodes with lost archive objects and corrupt metadata |
+//! | `requests` | the requests to the broker |
+//! | `model` | which messages must be readable, and which must have expired |
 
 mod losses;
 mod model;
@@ -23,29 +23,30 @@ use super::set::Set;
 use super::world::World;
 use super::{faults, now_ms};
 
-use model::{Lifetimes, MINUTE_MS, Reading};
+use model::{MINUTE_MS, ReadOutcome, RetentionModel};
 
 const EPISODES: usize = 2;
-/// Above and below `fileReservedTime`.
+/// The topic's retention time with an archive: longer than the commit log's (`fileReservedTime`).
 const ARCHIVED_HOURS: i64 = 200;
+/// The topic's retention time without an archive: shorter than the commit log's.
 const LOCAL_HOURS: i64 = 20;
 
 struct Ageing<'w> {
     world: &'w mut World,
-    index: usize,
+    set_index: usize,
     rng: Rng,
-    model: Lifetimes,
-    /// No clock has been further behind.
+    model: RetentionModel,
+    /// The furthest that any clock has been set back.
     max_behind_ms: i64,
 }
 
-pub(super) fn run(world: &mut World, index: usize) {
-    let uses_archive = world.sets[index].scenario.uses_archive;
+pub(super) fn run(world: &mut World, set_index: usize) {
+    let uses_archive = world.sets[set_index].scenario.uses_archive;
     let mut ageing = Ageing {
-        rng: world.sets[index].rng.fork(),
+        rng: world.sets[set_index].rng.fork(),
         world,
-        index,
-        model: Lifetimes::default(),
+        set_index,
+        model: RetentionModel::default(),
         max_behind_ms: 0,
     };
     ageing.begin(if uses_archive {
@@ -62,18 +63,18 @@ pub(super) fn run(world: &mut World, index: usize) {
             4 => ageing.expire_and_recover(),
             _ => ageing.lose_segment(),
         }
-        ageing.settle();
+        ageing.read_until_settled();
     }
     ageing.expire_all();
 }
 
 impl Ageing<'_> {
     fn set(&mut self) -> &mut Set {
-        &mut self.world.sets[self.index]
+        &mut self.world.sets[self.set_index]
     }
 
     fn begin(&mut self, hours: i64) {
-        // The first leap would deliver waiting messages early.
+        // Wait for all delayed messages, which the first jump in time would deliver early.
         let model = self.set().model.clone();
         let last_due_ms = model
             .get()
@@ -84,12 +85,12 @@ impl Ageing<'_> {
         while Some(now_ms()) < last_due_ms {
             self.world.tick();
         }
-        self.model.hours = hours;
+        self.model.retention_hours = hours;
         let queues = self.set().scenario.first_queues;
         self.call(&requests::create_topic(queues, hours));
-        // The other set is finished, and would only cost time.
+        // Stop the other broker set: its checks are done, and it would only slow the run.
         for (index, set) in self.world.sets.iter_mut().enumerate() {
-            if index != self.index {
+            if index != self.set_index {
                 set.hosts.clear();
             }
         }
@@ -97,29 +98,29 @@ impl Ageing<'_> {
 
     /// Repeats a request until the master acknowledges it.
     fn call(&mut self, request: &Command) {
-        self.world.complete(self.index, |client| {
+        self.world.complete(self.set_index, |client| {
             let answer = client.call(request.clone());
             async { answer.await.ok() }
         });
     }
 
-    /// As [`Ageing::call`]. A fault may end a first attempt between two of its steps.
+    /// Like [`Ageing::call`], but may first start an attempt and interrupt it with a fault.
     fn call_with_fault(&mut self, request: &Command) {
         if self.rng.bool() {
             let slow = Condition::Slow(Duration::from_millis(50));
             self.set().archive.get().objects.set(slow);
-            self.world.complete(self.index, |client| {
+            self.world.complete(self.set_index, |client| {
                 tokio::spawn(client.call(request.clone()));
                 async { Some(()) }
             });
             (0..self.rng.u8(..6)).for_each(|_| self.world.tick());
-            self.disturb();
+            self.inject_fault();
         }
         self.call(request);
     }
 
-    /// A restart, a failover or a new member.
-    fn disturb(&mut self) {
+    /// Causes a restart, a handover or the replacement of a broker, and then heals all faults.
+    fn inject_fault(&mut self) {
         match self.rng.u8(..4) {
             0 => faults::hand_over(self.set()),
             1 => faults::replace_member(self.set()),
@@ -129,7 +130,7 @@ impl Ageing<'_> {
     }
 
     fn send(&mut self) {
-        for sent in self.world.complete(self.index, requests::send_batch) {
+        for sent in self.world.complete(self.set_index, requests::send_batch) {
             self.set().note(format!("an ageing message is at {sent:?}"));
             match sent {
                 Some(position) => self.model.add(position),
@@ -138,18 +139,18 @@ impl Ageing<'_> {
         }
     }
 
-    /// Waits until the archive has all messages. Members may then delete them from their logs.
-    fn upload(&mut self) {
+    /// Waits until the archive has all messages. The brokers may then delete them from their commit logs.
+    fn wait_until_archived(&mut self) {
         if !self.set().scenario.uses_archive {
             return;
         }
-        // This asks for a snapshot, without which no file goes.
+        // This first pass requests a metadata snapshot, without which no log file can be deleted.
         faults::delete_old_files(self.set());
         for host in &self.set().hosts {
             host.flush();
         }
         self.elapse(MINUTE_MS);
-        self.world.complete(self.index, |client| async {
+        self.world.complete(self.set_index, |client| async {
             requests::status(client)
                 .await
                 .filter(|status| status.waiting_messages == 0)
@@ -159,21 +160,22 @@ impl Ageing<'_> {
 
     /// Tries to read each message, and fails if one is skipped too early.
     fn read(&mut self) {
-        read(self.world, self.index, &mut self.model);
+        read(self.world, self.set_index, &mut self.model);
     }
 
-    /// Reads until no reader stops, and nothing is left that has to expire.
-    fn settle(&mut self) -> Vec<Reading> {
+    /// Repeats the reads until none is blocked and all overdue messages have expired. Returns the last outcome for each
+    /// message.
+    fn read_until_settled(&mut self) -> Vec<ReadOutcome> {
         let mut readings = Vec::new();
-        self.world.repeat(self.index, |world| {
-            readings = read(world, self.index, &mut self.model);
-            self.model.missing(&readings)
+        self.world.repeat(self.set_index, |world| {
+            readings = read(world, self.set_index, &mut self.model);
+            self.model.unmet_expectation(&readings)
         });
         readings
     }
 }
 
-fn read(world: &mut World, index: usize, model: &mut Lifetimes) -> Vec<Reading> {
+fn read(world: &mut World, index: usize, model: &mut RetentionModel) -> Vec<ReadOutcome> {
     let positions = Vec::from_iter(model.messages.iter().map(|message| message.position));
     let readings = world.complete(index, |client| {
         requests::read_all(client, positions.clone())

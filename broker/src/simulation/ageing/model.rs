@@ -1,4 +1,6 @@
-//! Which messages of the ageing topic have to be readable, and which have to be gone. All times are true ones.
+//! The expected state for the retention ("ageing") phase of the broker simulation: which messages of the test topic
+//! must be readable, and which must have expired. All times are true simulation times, unaffected by the brokers' wrong
+//! clocks.
 
 use std::ops::Range;
 
@@ -7,10 +9,10 @@ use crate::simulation::now_ms;
 
 pub(super) const MINUTE_MS: i64 = 60_000;
 pub(super) const HOUR_MS: i64 = 60 * MINUTE_MS;
-/// A master looks at an archived topic once an hour.
+/// How late a message may expire. A master checks an archived topic's retention once an hour.
 pub(super) const MAX_LATENESS_MS: i64 = HOUR_MS + MINUTE_MS;
 
-/// Where a producer was told that its message is.
+/// A message's position, from the answer to its send.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Position {
     pub(super) queue_id: i32,
@@ -18,11 +20,13 @@ pub(super) struct Position {
     pub(super) log_offset: i64,
 }
 
-/// What happens to a reader at a message.
+/// The result of pulling at a message's position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Reading {
+pub(super) enum ReadOutcome {
     Found,
+    /// The broker moved the reader past the message.
     Skipped,
+    /// The broker neither returned the message nor moved the reader on.
     Stopped,
 }
 
@@ -30,37 +34,39 @@ pub(super) enum Reading {
 pub(super) struct Message {
     pub(super) position: Position,
     sent_ms: i64,
-    /// Since when it may have expired, by [`now_ms`]. The grace period counts only the time in which brokers run.
+    /// When the message became eligible for expiry, by [`now_ms`]. That clock excludes the jumps in time, as does the
+    /// grace period in which expired messages can be recovered.
     expired_ms: Option<i64>,
+    /// Whether an operator has accepted the loss of this message.
     is_given_up: bool,
 }
 
 #[derive(Default)]
-pub(super) struct Lifetimes {
-    /// The topic's `reserve.time`.
-    pub(super) hours: i64,
+pub(super) struct RetentionModel {
+    /// The topic's retention time (`reserve.time`).
+    pub(super) retention_hours: i64,
     pub(super) messages: Vec<Message>,
-    /// These sends may have stored further messages.
+    /// Number of failed sends, each of which may have stored a message that is not in `messages`.
     pub(super) failed_sends: usize,
-    /// The time that has elapsed between ticks.
+    /// The sum of all jumps in time.
     skipped_ms: i64,
-    /// A wrong clock may make messages count as stored this late.
+    /// The latest store time that a wrong clock may have given to a message.
     misdated_ms: i64,
 }
 
 impl Message {
-    pub(super) fn is_owed(&self) -> bool {
+    pub(super) fn must_be_readable(&self) -> bool {
         self.expired_ms.is_none() && !self.is_given_up
     }
 }
 
-impl Lifetimes {
+impl RetentionModel {
     fn time_ms(&self) -> i64 {
         now_ms() + self.skipped_ms
     }
 
-    pub(super) fn kept_ms(&self) -> i64 {
-        self.hours * HOUR_MS
+    pub(super) fn retention_ms(&self) -> i64 {
+        self.retention_hours * HOUR_MS
     }
 
     pub(super) fn add(&mut self, position: Position) {
@@ -72,20 +78,25 @@ impl Lifetimes {
         });
     }
 
-    /// How long the oldest message still has.
+    /// The time until the oldest message that must be readable expires.
     pub(super) fn until_next_expiry_ms(&self) -> i64 {
-        let oldest = self.messages.iter().find(|message| message.is_owed());
-        oldest.map_or(0, |oldest| oldest.sent_ms + self.kept_ms() - self.time_ms())
+        let oldest = self
+            .messages
+            .iter()
+            .find(|message| message.must_be_readable());
+        oldest.map_or(0, |oldest| {
+            oldest.sent_ms + self.retention_ms() - self.time_ms()
+        })
     }
 
     pub(super) fn until_all_are_gone_ms(&self) -> i64 {
-        (self.misdated_ms - self.time_ms()).max(0) + self.kept_ms() + MAX_LATENESS_MS
+        (self.misdated_ms - self.time_ms()).max(0) + self.retention_ms() + MAX_LATENESS_MS
     }
 
     pub(super) fn elapse(&mut self, time_ms: i64) {
         self.skipped_ms += time_ms;
-        // Right clocks differ by less than this minute.
-        let limit_ms = self.time_ms() - self.kept_ms() + MINUTE_MS;
+        // Allow a minute, which is more than the normal skew between the brokers' clocks.
+        let limit_ms = self.time_ms() - self.retention_ms() + MINUTE_MS;
         for message in self
             .messages
             .iter_mut()
@@ -95,14 +106,15 @@ impl Lifetimes {
         }
     }
 
-    /// A clock has been off until now. That may delay expiry, and never hastens it.
-    pub(super) fn note_wrong_clock(&mut self, ahead_ms: i64) {
+    /// Records that a clock was wrong until now. A wrong clock may delay expiry, but must never cause it early.
+    pub(super) fn record_wrong_clock(&mut self, ahead_ms: i64) {
         self.misdated_ms = self.misdated_ms.max(self.time_ms() + ahead_ms.max(0));
     }
 
-    /// An operator has brought back what was in its grace period, with a time that covers all messages.
+    /// Records that an operator has recovered the expired messages that were still in their grace period. The new
+    /// retention time `hours` must cover all messages.
     pub(super) fn recover(&mut self, hours: i64) {
-        self.hours = hours;
+        self.retention_hours = hours;
         for message in &mut self.messages {
             message
                 .expired_ms
@@ -110,8 +122,8 @@ impl Lifetimes {
         }
     }
 
-    /// Returns the number of messages in this part of the log.
-    pub(super) fn give_up(&mut self, log: &Range<i64>) -> usize {
+    /// Marks the messages in this range of log offsets as lost, and returns their number.
+    pub(super) fn mark_lost(&mut self, log: &Range<i64>) -> usize {
         let mut count = 0;
         for message in &mut self.messages {
             if log.contains(&message.position.log_offset) {
@@ -122,28 +134,28 @@ impl Lifetimes {
         count
     }
 
-    /// Fails if a reader has skipped a message that is owed.
-    pub(super) fn check(&mut self, readings: &[Reading]) {
+    /// Panics if a reader has skipped a message that must be readable.
+    pub(super) fn check(&mut self, readings: &[ReadOutcome]) {
         self.elapse(0);
         for (message, reading) in self.messages.iter().zip(readings) {
             assert!(
-                *reading != Reading::Skipped || !message.is_owed(),
+                *reading != ReadOutcome::Skipped || !message.must_be_readable(),
                 "a reader skips {message:?}, which is {} of {} hours old",
                 (self.time_ms() - message.sent_ms) / HOUR_MS,
-                self.hours
+                self.retention_hours
             );
         }
     }
 
-    /// The first thing that has to happen and has not.
-    pub(super) fn missing(&self, readings: &[Reading]) -> Option<String> {
-        let limit_ms = self.time_ms() - self.kept_ms() - MAX_LATENESS_MS;
+    /// Describes the first message that blocks readers or is overdue for expiry, if any.
+    pub(super) fn unmet_expectation(&self, readings: &[ReadOutcome]) -> Option<String> {
+        let limit_ms = self.time_ms() - self.retention_ms() - MAX_LATENESS_MS;
         self.messages
             .iter()
             .zip(readings)
             .find_map(|(message, reading)| match reading {
-                Reading::Stopped => Some(format!("readers stop at {message:?}")),
-                Reading::Found if message.sent_ms.max(self.misdated_ms) <= limit_ms => {
+                ReadOutcome::Stopped => Some(format!("readers stop at {message:?}")),
+                ReadOutcome::Found if message.sent_ms.max(self.misdated_ms) <= limit_ms => {
                     Some(format!("{message:?} never expires"))
                 }
                 _ => None,

@@ -1,4 +1,5 @@
-//! What producers, readers and operators ask about the ageing topic.
+//! The requests of the retention ("ageing") phase of the broker simulation: creating its topic, sending, probing
+//! whether messages are still readable, and recovering expired messages. `None` means that a request failed.
 
 use futures_util::future::join_all;
 use minimq_protocol::body::{ArchiveStatus, TopicRetention};
@@ -15,11 +16,11 @@ use minimq_protocol::{Command, name, perm};
 use crate::simulation::actors::INSPECTOR_GROUP;
 use crate::simulation::client::Client;
 
-use super::model::{Position, Reading};
+use super::model::{Position, ReadOutcome};
 
 pub(super) const TOPIC: &str = "Ageing";
-/// So many messages make several segments, and fill about one log file.
-const BATCH: usize = 7;
+/// Messages per batch: enough for several archive segments, and about one commit log file.
+const BATCH_SIZE: usize = 7;
 
 pub(super) fn create_topic(queues: i32, hours: i64) -> Command {
     let attributes = format!("+reserve.time={hours}");
@@ -48,9 +49,9 @@ pub(super) async fn status(client: Client) -> Option<TopicRetention> {
     ArchiveStatus::from_json(&answer.body).unwrap().topics.pop()
 }
 
-/// Each send that has failed gives `None`.
+/// Sends a batch of messages concurrently. Returns each message's position, or `None` where its send failed.
 pub(super) async fn send_batch(mut client: Client) -> Option<Vec<Option<Position>>> {
-    Some(join_all((0..BATCH).map(|_| send(client.fork()))).await)
+    Some(join_all((0..BATCH_SIZE).map(|_| send(client.fork()))).await)
 }
 
 async fn send(mut client: Client) -> Option<Position> {
@@ -72,7 +73,8 @@ async fn send(mut client: Client) -> Option<Position> {
     })
 }
 
-pub(super) async fn read_all(client: Client, positions: Vec<Position>) -> Option<Vec<Reading>> {
+/// Pulls at each position. Returns `None` if the connection is lost or the broker is no longer master.
+pub(super) async fn read_all(client: Client, positions: Vec<Position>) -> Option<Vec<ReadOutcome>> {
     let readings = join_all(
         positions
             .into_iter()
@@ -83,7 +85,7 @@ pub(super) async fn read_all(client: Client, positions: Vec<Position>) -> Option
     readings.into_iter().collect()
 }
 
-async fn read(client: &Client, position: Position) -> Option<Reading> {
+async fn read(client: &Client, position: Position) -> Option<ReadOutcome> {
     let header = PullMessageRequest {
         consumer_group: INSPECTOR_GROUP,
         topic: TOPIC,
@@ -97,10 +99,10 @@ async fn read(client: &Client, position: Position) -> Option<Reading> {
     let answer = client.ask(request::PULL_MESSAGE, &header).await.0?;
     let mut records = split_records(answer.body.clone());
     if records.any(|record| record.unwrap().physical_offset() == position.log_offset) {
-        return Some(Reading::Found);
+        return Some(ReadOutcome::Found);
     }
     Some(match answer.header::<PullMessageResponse>() {
-        Ok(header) if header.next_begin_offset > position.queue_offset => Reading::Skipped,
-        _ => Reading::Stopped,
+        Ok(header) if header.next_begin_offset > position.queue_offset => ReadOutcome::Skipped,
+        _ => ReadOutcome::Stopped,
     })
 }

@@ -1,4 +1,5 @@
-//! Time elapses, clocks step, and expired messages are brought back.
+//! The time-related episodes of the broker simulation's retention ("ageing") phase: time passes, wall clocks jump, and
+//! an operator recovers expired messages. No episode may make a message expire early.
 
 use std::time::Duration;
 
@@ -7,7 +8,7 @@ use crate::simulation::host::START_MS;
 use super::model::{HOUR_MS, MAX_LATENESS_MS, MINUTE_MS};
 use super::{Ageing, requests};
 
-/// Brokers look at their clocks and at the ages of messages once a second.
+/// Enough simulation ticks for the brokers to check their clocks and message ages, which they do once a second.
 const TICKS_TO_NOTICE: u32 = 6;
 
 impl Ageing<'_> {
@@ -15,6 +16,7 @@ impl Ageing<'_> {
         (0..TICKS_TO_NOTICE).for_each(|_| self.world.tick());
     }
 
+    /// Advances the true time, in the model and on all hosts.
     pub(super) fn elapse(&mut self, time_ms: i64) {
         self.set()
             .note(format!("{} minutes elapse", time_ms / MINUTE_MS));
@@ -25,7 +27,7 @@ impl Ageing<'_> {
         self.let_brokers_notice();
     }
 
-    fn step(&mut self, host: usize, by_ms: i64) {
+    fn step_clock(&mut self, host: usize, by_ms: i64) {
         self.set().note(format!(
             "the clock of {host} steps by {} hours",
             by_ms / HOUR_MS
@@ -33,57 +35,57 @@ impl Ageing<'_> {
         self.set().hosts[host].time.step_ms(by_ms);
     }
 
-    /// A step by which all messages would be too old.
+    /// Picks a clock step so large that all messages would appear expired.
     fn long_step_ms(&mut self) -> i64 {
-        self.model.kept_ms() * self.rng.i64(2..10)
+        self.model.retention_ms() * self.rng.i64(2..10)
     }
 
-    /// Goes to the last minutes of the oldest message.
+    /// Advances the time to five minutes before the oldest message expires.
     pub(super) fn approach_expiry(&mut self) {
-        self.upload();
-        self.disturb();
+        self.wait_until_archived();
+        self.inject_fault();
         self.elapse((self.model.until_next_expiry_ms() - 5 * MINUTE_MS).max(0));
     }
 
-    /// A clock is wrong for some seconds.
+    /// Sets one host's clock far ahead or back for some seconds, and then corrects it.
     pub(super) fn step_one_clock(&mut self) {
-        self.upload();
+        self.wait_until_archived();
         let Some(host) = self.set().victim() else {
             return;
         };
         let by_ms = self.long_step_ms() * self.rng.choice([1, 1, -1]).unwrap();
-        self.step(host, by_ms);
+        self.step_clock(host, by_ms);
         if self.rng.bool() {
             self.send();
         }
         self.let_brokers_notice();
         if self.rng.bool() {
-            self.disturb();
+            self.inject_fault();
             self.read();
         }
-        self.step(host, -by_ms);
+        self.step_clock(host, -by_ms);
         self.let_brokers_notice();
-        self.model.note_wrong_clock(by_ms);
+        self.model.record_wrong_clock(by_ms);
         self.max_behind_ms = self.max_behind_ms.max(-by_ms);
         self.elapse(MAX_LATENESS_MS);
     }
 
-    /// The time server steps forward for good, and the brokers come to trust it.
+    /// Steps all clocks forward permanently, as a time server might, and waits until the brokers trust the new time.
     pub(super) fn step_all_clocks(&mut self) {
-        self.upload();
+        self.wait_until_archived();
         let by_ms = self.long_step_ms();
-        (0..self.set().hosts.len()).for_each(|host| self.step(host, by_ms));
+        (0..self.set().hosts.len()).for_each(|host| self.step_clock(host, by_ms));
         self.let_brokers_notice();
         self.elapse(2 * HOUR_MS);
-        self.model.note_wrong_clock(0);
-        self.disturb();
+        self.model.record_wrong_clock(0);
+        self.inject_fault();
     }
 
     pub(super) fn expire_and_recover(&mut self) {
-        self.upload();
+        self.wait_until_archived();
         self.elapse(self.model.until_next_expiry_ms().max(0) + MAX_LATENESS_MS + MINUTE_MS);
-        self.settle();
-        let hours = self.model.hours
+        self.read_until_settled();
+        let hours = self.model.retention_hours
             + (self.set().hosts[0].now_ms() - START_MS + self.max_behind_ms) / HOUR_MS;
         self.call_with_fault(&requests::recover(hours));
         self.set()
@@ -91,10 +93,11 @@ impl Ageing<'_> {
         self.model.recover(hours);
     }
 
-    /// Fails unless all messages go, and then their objects.
+    /// Advances the time beyond retention, and checks that all messages expire and that their archive objects are
+    /// deleted.
     pub(super) fn expire_all(&mut self) {
         self.elapse(self.model.until_all_are_gone_ms());
-        self.settle();
+        self.read_until_settled();
         self.await_deletion();
     }
 }
