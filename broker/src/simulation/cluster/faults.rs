@@ -1,4 +1,5 @@
-//! What goes wrong with a whole set, or with the name servers.
+//! Faults of the cluster simulation that hit a whole broker set (a master and its slaves), or the name servers, which
+//! hold the catalog (the cluster-wide metadata).
 
 use std::sync::Arc;
 
@@ -7,13 +8,13 @@ use minimq_namesrv::internal::LocalCatalogs;
 use crate::simulation::network::CLIENTS;
 use crate::simulation::{note, now_ms};
 
-use super::model::{Loss, NEVER_MS};
-use super::{DELETE, Run, SETS};
+use super::model::{CatalogLoss, NEVER_MS};
+use super::{ClusterRun, DELETE, SETS};
 
-/// It can outlast a broker's wait for the catalog, and the grace of a mark.
+/// Long enough to outlast both a broker's wait for the catalog and the grace period of a deleted topic's tombstone.
 const MAX_OUTAGE_MS: i64 = 20_000;
 
-pub(super) type Fault = fn(&mut Run);
+pub(super) type Fault = fn(&mut ClusterRun);
 
 pub(super) const ALL: [Fault; 8] = [
     stop_set,
@@ -22,7 +23,7 @@ pub(super) const ALL: [Fault; 8] = [
     cut_off_set,
     lose_leader,
     lose_answers,
-    empty_name_servers,
+    wipe_name_servers,
     back_up_or_restore,
 ];
 
@@ -32,13 +33,14 @@ pub(super) struct Backup {
     taken_ms: i64,
 }
 
-fn begin_outage(run: &mut Run, what: &str, max_ms: i64) -> i64 {
+/// Picks and logs the end time of an outage, and returns it.
+fn begin_outage(run: &mut ClusterRun, what: &str, max_ms: i64) -> i64 {
     let until_ms = now_ms() + run.world.rng.i64(0..max_ms);
     note(format_args!("{what} until {until_ms} ms"));
     until_ms
 }
 
-fn stop_set(run: &mut Run) {
+fn stop_set(run: &mut ClusterRun) {
     let set = run.any_set();
     let what = format!("{} is down", run.world.sets[set].scenario.name);
     run.down_until_ms[set] = begin_outage(run, &what, MAX_OUTAGE_MS);
@@ -51,7 +53,7 @@ fn stop_set(run: &mut Run) {
     }
 }
 
-fn cut_off_set(run: &mut Run) {
+fn cut_off_set(run: &mut ClusterRun) {
     let set = run.any_set();
     let what = format!(
         "{} is cut off from the catalog",
@@ -61,8 +63,9 @@ fn cut_off_set(run: &mut Run) {
     cut_off_until(run, set, until_ms);
 }
 
-/// The other set deletes a topic, for which this one goes on taking messages.
-pub(super) fn cut_off_until(run: &mut Run, set: usize, until_ms: i64) {
+/// Disconnects a set from the catalog, and has the other set delete a topic for which the disconnected set keeps
+/// accepting messages.
+pub(super) fn cut_off_until(run: &mut ClusterRun, set: usize, until_ms: i64) {
     let nodes = run.world.sets[set]
         .hosts
         .iter()
@@ -78,7 +81,7 @@ pub(super) fn cut_off_until(run: &mut Run, set: usize, until_ms: i64) {
     run.start(other, host, DELETE);
 }
 
-fn lose_leader(run: &mut Run) {
+fn lose_leader(run: &mut ClusterRun) {
     let until_ms = begin_outage(run, "the catalog is away", MAX_OUTAGE_MS / 4);
     let nodes = (0..=CLIENTS).map(|node| (node, until_ms));
     run.world
@@ -89,16 +92,16 @@ fn lose_leader(run: &mut Run) {
         .extend(nodes);
 }
 
-fn lose_answers(run: &mut Run) {
+fn lose_answers(run: &mut ClusterRun) {
     let until_ms = begin_outage(run, "calls to the catalog are late or lost", MAX_OUTAGE_MS);
     run.world.network.get().leader.unreliable_until_ms = until_ms;
 }
 
-fn empty_name_servers(run: &mut Run) {
+fn wipe_name_servers(run: &mut ClusterRun) {
     replace_catalogs(run, LocalCatalogs::default(), None);
 }
 
-fn back_up_or_restore(run: &mut Run) {
+fn back_up_or_restore(run: &mut ClusterRun) {
     match run.backup.take() {
         Some(Backup { catalogs, taken_ms }) => replace_catalogs(run, catalogs, Some(taken_ms)),
         None if run.model.get().is_catalog_lost() => {}
@@ -112,15 +115,15 @@ fn back_up_or_restore(run: &mut Run) {
     }
 }
 
-fn replace_catalogs(run: &mut Run, catalogs: LocalCatalogs, backup_ms: Option<i64>) {
+fn replace_catalogs(run: &mut ClusterRun, catalogs: LocalCatalogs, backup_ms: Option<i64>) {
     let mut model = run.model.get();
     if !model.is_catalog_lost() {
         note(format_args!(
             "the name servers lose the catalog, and have a backup from {backup_ms:?}"
         ));
-        model.losses.push(Loss {
+        model.losses.push(CatalogLoss {
             backup_ms,
-            mended_ms: NEVER_MS,
+            rebuilt_ms: NEVER_MS,
         });
         run.world.network.get().leader.catalogs = Arc::new(catalogs);
     }

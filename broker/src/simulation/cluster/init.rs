@@ -1,4 +1,6 @@
-//! What `mqadmin cluster init` and `cluster join` ask of brokers and name servers, for sets whose settings need no merging.
+//! Reproduces `mqadmin cluster init` and `cluster join` in the cluster simulation. These commands build the catalog
+//! (the cluster-wide metadata on the name servers) from the settings of the broker sets, and make each set follow it.
+//! Merging conflicting settings is not simulated. `None` means that a request failed.
 
 use std::collections::BTreeMap;
 
@@ -21,8 +23,10 @@ fn kind_of(key: &str) -> Kind {
     Kind::split(key).unwrap().0
 }
 
-/// The newest copy without its marks, and the newest users. For the first catalog, the settings of the first set.
-fn newest_values(sets: &[SetSettings], left: &Content) -> BTreeMap<String, Opaque> {
+/// Chooses the entries of the new catalog: the newest copy without its tombstones, and the newest users. The candidates
+/// are the sets' copies and `existing`, which the name servers still hold. If no set has a copy, takes the first set's
+/// local settings.
+fn newest_values(sets: &[SetSettings], existing: &Content) -> BTreeMap<String, Opaque> {
     let value_of = |entry: &Entry| (entry.key.clone(), entry.value.clone());
     let newest = sets
         .iter()
@@ -30,8 +34,8 @@ fn newest_values(sets: &[SetSettings], left: &Content) -> BTreeMap<String, Opaqu
         .unwrap();
     let mut values = match revision_of(&newest.report.applied) {
         ABSENT => return sets[0].own.clone(),
-        revision if revision < left.version.revision => {
-            BTreeMap::from_iter(left.entries.values().map(value_of))
+        revision if revision < existing.version.revision => {
+            BTreeMap::from_iter(existing.entries.values().map(value_of))
         }
         _ => newest.copy.iter().map(value_of).collect(),
     };
@@ -40,8 +44,8 @@ fn newest_values(sets: &[SetSettings], left: &Content) -> BTreeMap<String, Opaqu
         .iter()
         .max_by_key(|set| revision_of(&set.users_version))
         .unwrap();
-    if revision_of(&newest.users_version) < left.version.revision {
-        values.extend(left.of_kind(Kind::User).map(value_of));
+    if revision_of(&newest.users_version) < existing.version.revision {
+        values.extend(existing.of_kind(Kind::User).map(value_of));
     } else {
         values.extend(
             newest
@@ -61,7 +65,7 @@ impl Operator {
         Some(content)
     }
 
-    pub(super) async fn standing(&self) -> Option<MembershipReport> {
+    pub(super) async fn membership(&self) -> Option<MembershipReport> {
         let answer = self
             .client
             .call(Command::request(request::GET_CATALOG_STANDING))
@@ -79,7 +83,7 @@ impl Operator {
         Some(SetSettings::from_json(&answer.body).unwrap())
     }
 
-    /// The set skips all marks so far.
+    /// Makes the broker's set join the current catalog. The set skips all existing tombstones of deleted topics.
     pub(super) async fn join(&self) -> Option<()> {
         let join = Join::new(
             self.read_catalog().await?.version,
@@ -95,10 +99,11 @@ impl Operator {
     }
 }
 
-/// Makes or rebuilds the catalog, with an operator at the master of each set. A run that has published one only needs the joins.
+/// Creates or rebuilds the catalog `id`, given a connection to each set's master. If an earlier attempt has already
+/// published it, only the joins are repeated.
 pub(super) async fn init(masters: &[Operator], id: &str) -> Option<()> {
-    let left = masters[0].read_catalog().await?;
-    if left.version.id != id {
+    let existing = masters[0].read_catalog().await?;
+    if existing.version.id != id {
         let mut sets = Vec::new();
         for master in masters {
             sets.push(master.settings().await?);
@@ -108,13 +113,13 @@ pub(super) async fn init(masters: &[Operator], id: &str) -> Option<()> {
             .flat_map(|set| [&set.report.applied, &set.users_version]);
         let highest = versions
             .map(revision_of)
-            .fold(left.version.revision, i64::max);
+            .fold(existing.version.revision, i64::max);
         let version = Version::new(id.to_owned(), highest + 1);
-        let values = newest_values(&sets, &left).into_iter();
+        let values = newest_values(&sets, &existing).into_iter();
         let entries = values
             .map(|(key, value)| Entry::new(key, ABSENT, value))
             .collect();
-        let replaces = Some(left.version).filter(|version| version.revision != ABSENT);
+        let replaces = Some(existing.version).filter(|version| version.revision != ABSENT);
         let catalog = &masters[0].catalog;
         let draft = catalog.stage(version, replaces, entries).await.ok()?;
         catalog.publish(draft).await.ok()?;
@@ -125,7 +130,7 @@ pub(super) async fn init(masters: &[Operator], id: &str) -> Option<()> {
     let mut model = masters[0].model.get();
     model.is_initialized = true;
     if let Some(loss) = model.losses.last_mut() {
-        loss.mended_ms = now_ms();
+        loss.rebuilt_ms = now_ms();
     }
     Some(())
 }

@@ -1,11 +1,13 @@
-//! A run of two sets with one catalog. Operators change it at either set, while the other is down, cut off or failing over.
+//! Simulates a cluster of two broker sets (each a master with its slaves) that share a catalog, the cluster-wide
+//! metadata on the name servers. Operators change the catalog through either set while the other is down, disconnected
+//! or failing over.
 //!
-//! | module | what |
+//! | module | contents |
 //! |---|---|
-//! | `settings`, `topics`, `init` | what operators and producers do, and what they check |
-//! | `scaling` | a topic leaves a set, and a set retires, while transactions and timers wait |
-//! | `faults` | what goes wrong, beside the faults of single brokers |
-//! | `model` | what is right |
+//! | `settings`, `topics`, `init` | the requests of operators and producers, and their checks |
+//! | `scaling` | removing a topic from a set and retiring a set, with pending transactions and timers |
+//! | `faults` | faults of whole sets and of the name servers |
+//! | `model` | the expected state |
 
 mod faults;
 mod init;
@@ -29,7 +31,7 @@ use super::scenario::Scenario;
 use super::world::{MAX_QUIET_MS, QUIET_TICK, World};
 use super::{Shared, note, now_ms};
 
-use model::{ClusterModel, MARK_GRACE_MS, NEVER_MS, Term};
+use model::{ClusterModel, NEVER_MS, RoleTerm, TOMBSTONE_GRACE_MS};
 use settings::Setting;
 
 const SETS: usize = 2;
@@ -37,10 +39,10 @@ const BUSY_TICK: Duration = Duration::from_millis(100);
 const BUSY_TICKS: u32 = 400;
 const MEAN_TICKS_PER_FAULT: u32 = 60;
 const MEAN_TICKS_TO_REBUILD: u32 = 25;
-/// After so many quiet ticks, offsets are in the journal, and late requests have arrived.
+/// Number of fault-free ticks after which consumer offsets are persisted and delayed requests have arrived.
 const SETTLING_TICKS: u32 = 12;
 
-/// An operator or producer at one broker.
+/// A simulated operator or producer, connected to one broker.
 struct Operator {
     client: Client,
     catalog: CatalogClient,
@@ -48,7 +50,7 @@ struct Operator {
 }
 
 impl Operator {
-    fn term(&self) -> Option<Term> {
+    fn term(&self) -> Option<RoleTerm> {
         self.model.get().terms.get(&self.client.node()).copied()
     }
 }
@@ -58,7 +60,7 @@ type Work = fn(Operator) -> BoxFuture<'static, Option<()>>;
 const READ: Work = |operator| async move { operator.read_all().await.map(drop) }.boxed();
 const SEND: Work = |operator| operator.send_to_all().boxed();
 const DELETE: Work = |operator| operator.delete_topic().boxed();
-/// Each with the mean number of ticks between two of its starts.
+/// The workload: each task, with the mean number of ticks between its starts.
 const WORK: [(Work, u32); 7] = [
     (READ, 6),
     (SEND, 10),
@@ -69,29 +71,29 @@ const WORK: [(Work, u32); 7] = [
     (|operator| operator.drain_or_resume().boxed(), 30),
 ];
 
-struct Run {
+struct ClusterRun {
     world: World,
     model: Shared<ClusterModel>,
     down_until_ms: [i64; SETS],
     backup: Option<faults::Backup>,
-    /// The last `cluster init`.
+    /// The task of the latest `cluster init`.
     init: Option<JoinHandle<Option<()>>>,
-    /// The work that was started among the faults.
-    started: Vec<JoinHandle<Option<()>>>,
+    /// All workload tasks started so far.
+    tasks: Vec<JoinHandle<Option<()>>>,
 }
 
 pub(super) fn run(world: World) {
-    let mut run = Run {
+    let mut run = ClusterRun {
         world,
         model: Shared::new(ClusterModel::default()),
         down_until_ms: [0; SETS],
         backup: None,
         init: None,
-        started: Vec::new(),
+        tasks: Vec::new(),
     };
     run.set_up();
-    run.work_among_faults();
-    run.mend();
+    run.run_workload_with_faults();
+    run.heal();
     run.check_settings();
     run.check_topics();
     run.miss_deletion();
@@ -100,8 +102,9 @@ pub(super) fn run(world: World) {
     run.shrink();
 }
 
-impl Run {
-    /// The first set has settings from before the catalog. The second is empty, and starts before or after `cluster init`.
+impl ClusterRun {
+    /// Starts both sets and creates the catalog. The first set has settings that predate the catalog. The second is
+    /// empty, and starts before or after `cluster init`.
     fn set_up(&mut self) {
         let scenarios = Scenario::choose_cluster(&mut self.world.rng);
         note(format_args!("{scenarios:?}"));
@@ -109,7 +112,7 @@ impl Run {
         early
             .iter()
             .for_each(|scenario| self.world.add_set(*scenario));
-        self.complete(0, |operator| {
+        self.retry_at_master(0, |operator| {
             async move {
                 operator.create_all_topics().await?;
                 operator
@@ -130,7 +133,7 @@ impl Run {
         late.iter()
             .for_each(|scenario| self.world.add_set(*scenario));
         for set in 0..SETS {
-            self.complete(set, |operator| {
+            self.retry_at_master(set, |operator| {
                 async move {
                     operator.create_all_topics().await?;
                     operator.consume_first_message().await
@@ -141,11 +144,11 @@ impl Run {
         (0..SETTLING_TICKS).for_each(|_| self.tick());
     }
 
-    fn work_among_faults(&mut self) {
+    fn run_workload_with_faults(&mut self) {
         self.world.tick = BUSY_TICK;
         let rng = &mut self.world.rng;
-        let of_brokers = Vec::from_iter(OF_BROKERS.into_iter().filter(|_| rng.bool()));
-        let of_cluster = Vec::from_iter(faults::ALL.into_iter().filter(|_| rng.bool()));
+        let broker_faults = Vec::from_iter(OF_BROKERS.into_iter().filter(|_| rng.bool()));
+        let cluster_faults = Vec::from_iter(faults::ALL.into_iter().filter(|_| rng.bool()));
         for _ in 0..BUSY_TICKS {
             for (work, mean_ticks) in WORK {
                 if self.one_in(mean_ticks) {
@@ -155,15 +158,19 @@ impl Run {
                 }
             }
             if self.one_in(MEAN_TICKS_PER_FAULT)
-                && let Some(fault) = self.world.rng.choice(&of_cluster)
+                && let Some(fault) = self.world.rng.choice(&cluster_faults)
             {
                 fault(self);
             }
-            // With a fault in every second, an elected set would rarely have a master.
-            let of_brokers = if self.one_in(3) { &of_brokers[..] } else { &[] };
+            // Inject broker faults less often: at one a second, a set with elections would rarely have a master.
+            let broker_faults = if self.one_in(3) {
+                &broker_faults[..]
+            } else {
+                &[]
+            };
             for (set, down_until_ms) in self.world.sets.iter_mut().zip(self.down_until_ms) {
                 if now_ms() >= down_until_ms {
-                    disturb_by_chance(set, of_brokers);
+                    disturb_by_chance(set, broker_faults);
                 }
             }
             if self.one_in(MEAN_TICKS_TO_REBUILD) && self.model.get().is_catalog_lost() {
@@ -173,19 +180,16 @@ impl Run {
         }
     }
 
-    fn mend(&mut self) {
+    fn heal(&mut self) {
         self.world.tick = QUIET_TICK;
         self.world.sets.iter_mut().for_each(mend_all);
         self.world.network.get().leader.cut_off_until_ms.clear();
         self.world.network.get().leader.unreliable_until_ms = 0;
-        self.until("the end of all requests", |run| {
-            run.started
-                .iter()
-                .all(JoinHandle::is_finished)
-                .then_some(())
+        self.retry_until("the end of all requests", |run| {
+            run.tasks.iter().all(JoinHandle::is_finished).then_some(())
         });
         (0..SETTLING_TICKS).for_each(|_| self.tick());
-        self.until("a rebuilt catalog", |run| {
+        self.retry_until("a rebuilt catalog", |run| {
             let is_lost = run.model.get().is_catalog_lost();
             if is_lost {
                 run.start_init();
@@ -194,9 +198,10 @@ impl Run {
         });
     }
 
-    /// All brokers come to have the same values, and those agree with every answer to an operator.
+    /// Waits until all brokers have the same settings, and checks that these are consistent with every answer that an
+    /// operator got.
     fn check_settings(&mut self) {
-        let values = self.until("equal settings at all brokers", |run| {
+        let values = self.retry_until("equal settings at all brokers", |run| {
             let sets = &run.world.sets;
             let hosts = Vec::from_iter(
                 (0..SETS).flat_map(|set| (0..sets[set].hosts.len()).map(move |host| (set, host))),
@@ -224,11 +229,11 @@ impl Run {
 
     fn check_topics(&mut self) {
         for set in 0..SETS {
-            self.complete(set, |mut operator| {
+            self.retry_at_master(set, |mut operator| {
                 async move {
-                    // A mark has closed a topic, which the operator keeps.
+                    // A tombstone has closed a topic on this set. The operator keeps the topic by joining again.
                     if operator
-                        .standing()
+                        .membership()
                         .await?
                         .pending
                         .values()
@@ -243,10 +248,15 @@ impl Run {
                         )
                         .await?;
                     operator.create_all_topics().await?;
-                    operator.send(topics::LASTING).await?;
+                    operator.send(topics::PERMANENT_TOPIC).await?;
                     operator.check_offset().await?;
                     operator.check_messages().await?;
-                    operator.standing().await?.pending.is_empty().then_some(())
+                    operator
+                        .membership()
+                        .await?
+                        .pending
+                        .is_empty()
+                        .then_some(())
                 }
                 .boxed()
             });
@@ -254,18 +264,19 @@ impl Run {
         }
     }
 
-    /// Among the other faults, a set is rarely cut off for longer than a mark's grace, and later deletions hide what it has done then.
+    /// Disconnects a set during a topic deletion for longer than the tombstone's grace period, and then sends to it.
+    /// Random faults rarely produce this case, and later deletions would hide its effects.
     fn miss_deletion(&mut self) {
         let set = self.any_set();
         faults::cut_off_until(self, set, NEVER_MS);
-        let until_ms = now_ms() + MARK_GRACE_MS + 2_000;
-        self.until("the end of the grace", |_| {
+        let until_ms = now_ms() + TOMBSTONE_GRACE_MS + 2_000;
+        self.retry_until("the end of the grace", |_| {
             (now_ms() >= until_ms).then_some(())
         });
         let host = self.world.routed_host(set);
         self.start(set, host, SEND);
         self.tick();
-        self.mend();
+        self.heal();
     }
 
     fn one_in(&mut self, count: u32) -> bool {
@@ -291,14 +302,14 @@ impl Run {
 
     fn start(&mut self, set: usize, host: usize, work: Work) {
         let operator = self.operator(set, host);
-        self.started.push(
+        self.tasks.push(
             self.world
                 .runtime
                 .spawn(async move { work(operator.await?).await }),
         );
     }
 
-    /// `None` unless each set has a master.
+    /// Returns a future that runs `cluster init`, or `None` unless each set has a master.
     fn prepare_init(&mut self) -> Option<BoxFuture<'static, Option<()>>> {
         let sets = 0..self.world.sets.len();
         let at_master = |set: usize| Some(self.operator(set, self.world.sets[set].master()?));
@@ -322,7 +333,7 @@ impl Run {
     }
 
     fn finish_init(&mut self) {
-        self.until("the first catalog", |run| {
+        self.retry_until("the first catalog", |run| {
             let init = run.prepare_init()?;
             run.wait_for(init)
         });
@@ -330,12 +341,12 @@ impl Run {
 
     /// Repeats some work at the master until it succeeds.
     #[track_caller]
-    fn complete(
+    fn retry_at_master(
         &mut self,
         set: usize,
         work: impl Fn(Operator) -> BoxFuture<'static, Option<()>> + Copy + Send + Sync + 'static,
     ) {
-        self.until(
+        self.retry_until(
             &format!("the work at {}", std::panic::Location::caller()),
             |run| {
                 let operator = run.operator(set, run.world.sets[set].master()?);
@@ -352,7 +363,7 @@ impl Run {
         task.now_or_never().unwrap().unwrap()
     }
 
-    fn until<T>(&mut self, what: &str, mut attempt: impl FnMut(&mut Self) -> Option<T>) -> T {
+    fn retry_until<T>(&mut self, what: &str, mut attempt: impl FnMut(&mut Self) -> Option<T>) -> T {
         let deadline_ms = now_ms() + MAX_QUIET_MS;
         loop {
             if let Some(result) = attempt(self) {
@@ -367,7 +378,8 @@ impl Run {
         }
     }
 
-    /// A broker that has started or has a new role is asked at once.
+    /// Advances the simulation by one tick. A broker that has just started or changed its role is immediately probed
+    /// with reads and sends.
     fn tick(&mut self) {
         for set in 0..self.world.sets.len() {
             for host in 0..self.world.sets[set].hosts.len() {
@@ -380,7 +392,8 @@ impl Run {
         self.world.tick();
     }
 
-    /// Returns whether a term has begun.
+    /// Updates the model's record of a broker's current role. Returns whether a new term has begun, through a start or
+    /// a role change.
     fn update_term(&self, set: usize, host: usize) -> bool {
         let set = &self.world.sets[set];
         let host = &set.hosts[host];
@@ -395,15 +408,16 @@ impl Run {
         let is_master = !host.broker().config.get().is_slave();
         let has_catalog = !model.is_catalog_lost() && model.is_initialized;
         let reaches_catalog = has_catalog && network.reaches_leader(host.node());
-        let lasting = earlier.filter(|term| term.is_master == is_master);
-        let mut term = lasting.unwrap_or_else(|| {
+        let continued_term = earlier.filter(|term| term.is_master == is_master);
+        let mut term = continued_term.unwrap_or_else(|| {
             let begun_ms = now_ms() - QUIET_TICK.as_millis() as i64;
             let is_handover = earlier.is_some()
                 && network.wants_handover == Some(network.elected_set().epoch - 1);
             let awaited_ms = if is_master && has_catalog && !is_handover {
                 begun_ms
             } else if earlier.is_none() && reaches_catalog {
-                // A starting slave waits for its master, which may lag. An empty one needs a name server to know of the catalog.
+                // A starting slave waits only for its master, which may lag. A slave with an empty store must reach a
+                // name server to learn that a catalog exists.
                 let master = set
                     .master()
                     .and_then(|master| model.terms.get(&set.hosts[master].node()));
@@ -411,7 +425,7 @@ impl Run {
             } else {
                 0
             };
-            Term {
+            RoleTerm {
                 begun_ms,
                 starts: host.starts,
                 is_master,
@@ -424,6 +438,6 @@ impl Run {
         let is_reliable = reaches_catalog && now_ms() >= network.leader.unreliable_until_ms;
         term.pass_tick(is_reliable && host.takes_messages() && !host.has_small_disk);
         model.terms.insert(host.node(), term);
-        lasting.is_none()
+        continued_term.is_none()
     }
 }

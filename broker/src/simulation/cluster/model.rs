@@ -1,4 +1,9 @@
-//! What operators and producers were told, and how much of it each broker has to know.
+//! The expected state of the cluster simulation. From the answers that operators and producers got, it derives which
+//! settings a broker may report and which messages must survive.
+//!
+//! Brokers apply the catalog (the cluster-wide metadata) with a lag. A broker's *horizon* is the time before which it
+//! must have applied every acknowledged change. Deleting a topic on all broker sets leaves a *tombstone* in the
+//! catalog.
 
 use std::collections::BTreeMap;
 
@@ -9,20 +14,20 @@ use crate::simulation::world::QUIET_TICK;
 
 use super::settings::Setting;
 
-/// A running master obeys a change within this time.
-const OBEYS_WITHIN_MS: i64 = 1_000;
+/// A running master applies a catalog change within this time.
+const MAX_APPLY_LAG_MS: i64 = 1_000;
 /// The default of `catalogWaitMillis`.
 const CATALOG_WAIT_MS: i64 = 10_000;
-/// A mark also deletes what a set has stored within this time after it.
-pub(super) const MARK_GRACE_MS: i64 = 10_000;
-/// Later than any run, with room for sums.
+/// A tombstone also deletes the messages that a set stored up to this long after the deletion.
+pub(super) const TOMBSTONE_GRACE_MS: i64 = 10_000;
+/// A time after the end of any run, small enough that adding to it cannot overflow.
 pub(super) const NEVER_MS: i64 = i64::MAX / 2;
 
 /// A request, as its sender sees it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Attempt {
     pub(super) begun_ms: i64,
-    /// It takes no effect in the catalog after this time.
+    /// The latest time at which the request can take effect in the catalog.
     pub(super) ended_ms: i64,
     pub(super) outcome: Outcome,
 }
@@ -59,7 +64,7 @@ pub(super) struct Write {
 #[derive(Debug)]
 pub(super) struct Deletion {
     pub(super) topic: &'static str,
-    /// `None`: at all sets, with a mark.
+    /// The set on which the topic is deleted. `None` means all sets, with a tombstone.
     pub(super) set: Option<&'static str>,
     pub(super) attempt: Attempt,
 }
@@ -69,37 +74,38 @@ pub(super) struct Message {
     pub(super) topic: &'static str,
     pub(super) set: &'static str,
     pub(super) attempt: Attempt,
-    /// The [horizon](Term::horizon_ms) of the master that has taken it.
+    /// The horizon of the master that accepted the message.
     pub(super) horizon_ms: i64,
     pub(super) log_offset: i64,
 }
 
 /// The name servers have lost the catalog, or its newer part.
 #[derive(Debug)]
-pub(super) struct Loss {
-    /// They have gone back to a backup from this time. `None`: they are empty.
+pub(super) struct CatalogLoss {
+    /// When the restored backup was taken. `None` if the name servers restarted empty.
     pub(super) backup_ms: Option<i64>,
-    /// When all sets had joined the next catalog.
-    pub(super) mended_ms: i64,
+    /// When all sets had joined the rebuilt catalog, or `NEVER_MS` until then.
+    pub(super) rebuilt_ms: i64,
 }
 
-/// The time for which a broker has run in its present role.
+/// A period in which a broker runs without a restart or a role change.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Term {
+pub(super) struct RoleTerm {
     pub(super) begun_ms: i64,
     pub(super) starts: u32,
     pub(super) is_master: bool,
-    /// It has to obey what was acknowledged before this time, or wait.
+    /// At the start of the term, the broker must wait with serving until it has applied the changes acknowledged before
+    /// this time.
     pub(super) awaited_ms: i64,
     pub(super) waits_for_ever: bool,
-    /// It has had time to obey what was acknowledged before this time.
+    /// The broker has had enough time to apply the changes acknowledged before this time.
     pub(super) followed_ms: i64,
-    /// When something last kept it from following the catalog.
+    /// When the broker was last unable to follow the catalog.
     pub(super) disturbed_ms: i64,
 }
 
-impl Term {
-    /// If the broker serves now, it obeys all that was acknowledged before this time.
+impl RoleTerm {
+    /// If the broker serves requests now, it must have applied all changes acknowledged before the returned time.
     pub(super) fn horizon_ms(&self) -> i64 {
         if self.waits_for_ever || now_ms() < self.begun_ms + CATALOG_WAIT_MS {
             self.followed_ms.max(self.awaited_ms)
@@ -111,8 +117,8 @@ impl Term {
     pub(super) fn pass_tick(&mut self, can_follow: bool) {
         if !can_follow {
             self.disturbed_ms = now_ms();
-        } else if now_ms() > self.disturbed_ms + MAX_DELAY_MS + OBEYS_WITHIN_MS {
-            self.followed_ms = now_ms() - OBEYS_WITHIN_MS;
+        } else if now_ms() > self.disturbed_ms + MAX_DELAY_MS + MAX_APPLY_LAG_MS {
+            self.followed_ms = now_ms() - MAX_APPLY_LAG_MS;
         }
     }
 }
@@ -124,26 +130,27 @@ pub(super) struct ClusterModel {
     pub(super) writes: Vec<Write>,
     pub(super) deletions: Vec<Deletion>,
     pub(super) messages: Vec<Message>,
-    pub(super) losses: Vec<Loss>,
-    /// Of the running brokers, by node.
-    pub(super) terms: BTreeMap<usize, Term>,
+    pub(super) losses: Vec<CatalogLoss>,
+    /// The current term of each running broker, by network node.
+    pub(super) terms: BTreeMap<usize, RoleTerm>,
 }
 
 impl ClusterModel {
     pub(super) fn is_catalog_lost(&self) -> bool {
         self.losses
             .last()
-            .is_some_and(|loss| loss.mended_ms == NEVER_MS)
+            .is_some_and(|loss| loss.rebuilt_ms == NEVER_MS)
     }
 
-    /// The horizon for a request that has begun in this term, and is answered now.
-    pub(super) fn horizon_ms(&self, node: usize, term: Option<Term>) -> i64 {
-        let lasts = |term: &Term| {
+    /// The horizon for a request that started in `term` and is answered now. Returns 0, which requires nothing, if the
+    /// term has ended.
+    pub(super) fn horizon_ms(&self, node: usize, term: Option<RoleTerm>) -> i64 {
+        let is_current = |term: &RoleTerm| {
             self.terms
                 .get(&node)
                 .is_some_and(|now| now.begun_ms == term.begun_ms)
         };
-        let Some(term) = term.filter(lasts) else {
+        let Some(term) = term.filter(is_current) else {
             return 0;
         };
         // A broker does not wait for a catalog that is lost.
@@ -154,14 +161,15 @@ impl ClusterModel {
         }
     }
 
-    fn losses_after(&self, at_ms: i64) -> impl Iterator<Item = &Loss> {
+    fn losses_after(&self, at_ms: i64) -> impl Iterator<Item = &CatalogLoss> {
         self.losses
             .iter()
-            .filter(move |loss| loss.mended_ms >= at_ms)
+            .filter(move |loss| loss.rebuilt_ms >= at_ms)
     }
 
-    /// What a master has acknowledged is in its copy, and so outlives empty name servers. But a set that lags may take a backup for
-    /// the catalog and change it, and only one of the two histories is rebuilt.
+    /// Whether a loss of the catalog may have undone this write. A write acknowledged by a master is in that master's
+    /// copy, so it survives wiped name servers. After a restore, however, a lagging set may accept the backup as
+    /// current and change it, and only one of the two histories is rebuilt.
     fn may_be_lost(&self, write: &Write) -> bool {
         self.losses_after(write.attempt.begun_ms)
             .any(|loss| match loss.backup_ms {
@@ -176,10 +184,10 @@ impl ClusterModel {
             .writes
             .iter()
             .filter(|write| write.setting == setting && write.attempt.outcome != Outcome::Refused);
-        let binding = writes.clone().filter(|write| {
+        let must_be_applied = writes.clone().filter(|write| {
             write.attempt.is_acknowledged_before(horizon_ms) && !self.may_be_lost(write)
         });
-        let last_begun_ms = binding.map(|write| write.attempt.begun_ms).max();
+        let last_begun_ms = must_be_applied.map(|write| write.attempt.begun_ms).max();
         writes
             .filter(|write| Some(write.attempt.ended_ms) >= last_begun_ms)
             .map(|write| write.value)
@@ -196,14 +204,15 @@ impl ClusterModel {
     }
 
     pub(super) fn must_keep(&self, message: &Message) -> bool {
-        let spares = |Deletion { set, attempt, .. }: &Deletion| match set {
+        let cannot_affect_message = |Deletion { set, attempt, .. }: &Deletion| match set {
             Some(_) => attempt.ended_ms < message.attempt.begun_ms,
             None => {
                 attempt.ended_ms < message.horizon_ms
-                    || attempt.ended_ms + MARK_GRACE_MS < message.attempt.begun_ms
+                    || attempt.ended_ms + TOMBSTONE_GRACE_MS < message.attempt.begun_ms
             }
         };
-        message.attempt.outcome == Outcome::Acknowledged && self.deletions_of(message).all(spares)
+        message.attempt.outcome == Outcome::Acknowledged
+            && self.deletions_of(message).all(cannot_affect_message)
     }
 
     pub(super) fn must_be_gone(&self, message: &Message) -> bool {
@@ -211,18 +220,23 @@ impl ClusterModel {
             .any(|Deletion { set, attempt, .. }| {
                 attempt.outcome == Outcome::Acknowledged
                     && message.attempt.is_acknowledged_before(attempt.begun_ms)
-                    && (set.is_some() || !self.may_skip_mark(attempt, message))
+                    && (set.is_some() || !self.may_skip_tombstone(attempt, message))
             })
     }
 
-    /// A rebuilt catalog has no marks, and a set keeps a topic in which it has stored messages while it did not know of the mark.
-    fn may_skip_mark(&self, mark: &Attempt, Message { topic, set, .. }: &Message) -> bool {
+    /// Whether the message's set may ignore a tombstone. A rebuilt catalog has no tombstones, and a set keeps a topic
+    /// in which it stored messages while it did not know of the tombstone.
+    fn may_skip_tombstone(
+        &self,
+        tombstone: &Attempt,
+        Message { topic, set, .. }: &Message,
+    ) -> bool {
         let is_later = |later: &Message| {
             (later.topic, later.set) == (*topic, *set)
                 && later.attempt.outcome != Outcome::Refused
-                && later.attempt.ended_ms >= mark.begun_ms
-                && later.horizon_ms <= mark.ended_ms
+                && later.attempt.ended_ms >= tombstone.begun_ms
+                && later.horizon_ms <= tombstone.ended_ms
         };
-        self.losses_after(mark.begun_ms).next().is_some() || self.messages.iter().any(is_later)
+        self.losses_after(tombstone.begun_ms).next().is_some() || self.messages.iter().any(is_later)
     }
 }

@@ -1,6 +1,7 @@
-//! An operator takes a topic's queue away from a set, while transactions and timers wait there and its brokers fail. The steps are
-//! those of `mqadmin`: close the queue for sends, wait until the set counts nothing, and remove the queue. By then the group must
-//! have every message.
+//! The scale-in phase of the cluster simulation. An operator removes a topic's queue from a broker set (a master and
+//! its slaves), while transactions and timers are pending there and its brokers fail. The steps are those of `mqadmin`:
+//! close the queue for sends, wait until the set reports no remaining messages, and remove the queue. By then the
+//! consumer group must have every message.
 
 use std::collections::BTreeMap;
 
@@ -25,7 +26,7 @@ use crate::simulation::host::START_MS;
 use crate::simulation::{note, now_ms};
 
 use super::topics::{number_of, topic_request};
-use super::{Operator, Run, SETTLING_TICKS};
+use super::{ClusterRun, Operator, SETTLING_TICKS};
 
 const TOPIC: &str = "Leaving";
 const PRODUCERS: &str = "Undecided";
@@ -34,17 +35,17 @@ const READER: QueueReader<'static> = QueueReader {
     topic: TOPIC,
     queue_id: 0,
 };
-/// Most transactions stay open for longer than the interval of the checks.
+/// Maximum duration of a transaction. Most then outlast the broker's transaction check interval.
 const MAX_OPEN_MS: i64 = 30_000;
 const MAX_DELAY_MS: i64 = 15_000;
 
 #[derive(Clone, Copy, Debug)]
-enum Way {
+enum RemovalMethod {
     Resize,
     DrainAndRetire,
 }
 
-/// What the producers have been promised, and what the group has got.
+/// The messages acknowledged to producers, those delivered to the group, and the open transactions.
 #[derive(Default)]
 pub(super) struct Traffic {
     attempts: usize,
@@ -58,19 +59,19 @@ struct OpenTransaction {
     commit: Command,
 }
 
-impl Run {
+impl ClusterRun {
     pub(super) fn shrink(&mut self) {
         let set = self.any_set();
-        let way = if self.one_in(2) {
-            Way::Resize
+        let method = if self.one_in(2) {
+            RemovalMethod::Resize
         } else {
-            Way::DrainAndRetire
+            RemovalMethod::DrainAndRetire
         };
-        note(format_args!("{TOPIC} leaves set {set} by {way:?}"));
-        self.complete(set, |operator| operator.leave_messages_waiting().boxed());
+        note(format_args!("{TOPIC} leaves set {set} by {method:?}"));
+        self.retry_at_master(set, |operator| operator.send_pending_messages().boxed());
         (0..SETTLING_TICKS).for_each(|_| self.tick());
-        self.complete(set, move |operator| operator.close_queue(way).boxed());
-        self.until("a queue in which nothing remains", |run| {
+        self.retry_at_master(set, move |operator| operator.close_queue(method).boxed());
+        self.retry_until("a queue in which nothing remains", |run| {
             disturb_by_chance(&mut run.world.sets[set], &RESTARTS);
             mend_all(&mut run.world.sets[set]);
             let operator = run.operator(set, run.world.sets[set].master()?);
@@ -78,17 +79,17 @@ impl Run {
                 let mut operator = operator.await?;
                 operator.consume().await?;
                 operator.commit_decided().await;
-                operator.find_no_remains(way).await
+                operator.confirm_drained(method).await
             })
         });
-        self.complete(set, move |operator| operator.remove_queue(way).boxed());
+        self.retry_at_master(set, move |operator| operator.remove_queue(method).boxed());
         let lost = self.model.get().scaling.ledger.faults();
         assert!(lost.is_empty(), "the queue has gone too early: {lost:?}");
     }
 }
 
 impl Operator {
-    async fn leave_messages_waiting(mut self) -> Option<()> {
+    async fn send_pending_messages(mut self) -> Option<()> {
         for request in [
             topic_request(TOPIC),
             group_request(READER.group, 0),
@@ -172,7 +173,7 @@ impl Operator {
             .pull_at(READER, 0, ConsumeStyle::Reliable)
             .await?;
         if pulled.records.is_empty() && pulled.has_more {
-            // The first message has expired, so the broker only names the next one.
+            // The first message has expired, so the answer only gives the next valid offset.
             pulled = self
                 .client
                 .pull_at(READER, pulled.next_offset, ConsumeStyle::Reliable)
@@ -188,10 +189,11 @@ impl Operator {
             .map(drop)
     }
 
-    /// The operator gives up the messages of the other topics, which nobody reads.
-    async fn find_no_remains(&self, way: Way) -> Option<()> {
+    /// Returns `Some` if the broker reports nothing remaining for `TOPIC`. Other topics are ignored, since nobody
+    /// consumes them.
+    async fn confirm_drained(&self, method: RemovalMethod) -> Option<()> {
         let mut query = RemainsQuery::default();
-        if let Way::Resize = way {
+        if let RemovalMethod::Resize = method {
             query.first_queues = Some([(TOPIC.to_owned(), 0)].into());
         }
         let request = Command::request(request::COUNT_REMAINS).with_body(query.to_wire());
@@ -202,22 +204,24 @@ impl Operator {
         items.is_empty().then_some(())
     }
 
-    async fn close_queue(self, way: Way) -> Option<()> {
+    async fn close_queue(self, method: RemovalMethod) -> Option<()> {
         let name = self.client.scenario.name;
-        match way {
-            Way::Resize => {
+        match method {
+            RemovalMethod::Resize => {
                 self.edit_entries(|_, topic| topic.sets.get_mut(name).unwrap().write = 0)
                     .await
             }
-            Way::DrainAndRetire => self.change(Setting::Drained(name), Setting::PRESENT).await,
+            RemovalMethod::DrainAndRetire => {
+                self.change(Setting::Drained(name), Setting::PRESENT).await
+            }
         }
     }
 
-    async fn remove_queue(self, way: Way) -> Option<()> {
+    async fn remove_queue(self, method: RemovalMethod) -> Option<()> {
         let name = self.client.scenario.name;
         self.edit_entries(|set, topic| {
             topic.leave(name);
-            if let Way::DrainAndRetire = way {
+            if let RemovalMethod::DrainAndRetire = method {
                 set.state = SetState::Retired;
             }
         })

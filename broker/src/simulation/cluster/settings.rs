@@ -1,4 +1,6 @@
-//! Settings of every kind of entry. Each is a number, which operators change at any broker and read at any other.
+//! The settings workload of the cluster simulation. It covers each kind of entry in the catalog (the cluster-wide
+//! metadata) with a numeric setting. Operators write a setting through any broker, read it from any other, and check
+//! the value against the history of writes.
 
 use futures_util::future::join_all;
 use minimq_common::properties_file::PropertiesFile;
@@ -19,10 +21,10 @@ use crate::simulation::model::{FILTERED, Outcome};
 use crate::simulation::scenario::{ACCOUNT, Access, PASSWORD};
 
 use super::Operator;
-use super::model::{Attempt, Term, Write};
-use super::topics::{LASTING, topic_request};
+use super::model::{Attempt, RoleTerm, Write};
+use super::topics::{PERMANENT_TOPIC, topic_request};
 
-/// It is deleted and made again, and keeps its offsets.
+/// A consumer group that is deleted and recreated, and must keep its offsets.
 pub(super) const GROUP: &str = "Watched";
 const KEY: &str = "maxOffsets";
 const FILTER: &str = "chosen";
@@ -33,16 +35,17 @@ const FIRST_VALUE: i64 = 1_000_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Setting {
-    /// Of the topic [`LASTING`]. Several share its entry, so a change must not undo another.
+    /// An attribute of `PERMANENT_TOPIC`. All attributes share one catalog entry, and changing one must not undo
+    /// another.
     Attribute(&'static str),
     Group,
     Attachment,
     Quota,
-    /// The broker key [`KEY`].
+    /// The broker configuration key [`KEY`].
     BrokerKey,
     /// Whether this user exists.
     User(&'static str),
-    /// Whether this set refuses new messages. Only sends show that.
+    /// Whether this broker set refuses new messages. Only a send can observe this setting.
     Drained(&'static str),
 }
 
@@ -50,7 +53,7 @@ impl Setting {
     pub(super) const ABSENT: i64 = 0;
     pub(super) const PRESENT: i64 = 1;
 
-    /// Those that a request can read.
+    /// The settings that a request can read back.
     pub(super) fn all(access: Access) -> Vec<Self> {
         let mut all = vec![
             Self::Attribute("send.rate"),
@@ -116,10 +119,10 @@ impl Operator {
         (outcome == Outcome::Acknowledged).then_some(())
     }
 
-    /// `None`: a step before the change has failed.
+    /// Sends the change and returns its outcome, or `None` if a preparatory step failed.
     async fn write(&self, setting: Setting, value: i64) -> Option<Outcome> {
         let request = match (setting, value) {
-            (Setting::Attribute(key), _) => topic_request(LASTING)
+            (Setting::Attribute(key), _) => topic_request(PERMANENT_TOPIC)
                 .with_ext(SETS_FIELD, "")
                 .with_ext("attributes", &attribute_change(key, value)),
             (Setting::Group, Setting::ABSENT) => {
@@ -130,7 +133,7 @@ impl Operator {
                 request::DETACH_FILTER,
                 &DetachFilterRequest {
                     group: FILTERED,
-                    topic: LASTING,
+                    topic: PERMANENT_TOPIC,
                 },
             ),
             (Setting::Attachment, _) => self.prepare_attachment(value).await?,
@@ -161,7 +164,7 @@ impl Operator {
         Some(self.client.call(request).await.outcome())
     }
 
-    /// Deploys a version, and returns the request that attaches it.
+    /// Deploys a filter version, and returns the request that attaches it.
     async fn prepare_attachment(&self, value: i64) -> Option<Command> {
         let version = filter_version(value);
         let deploy = Command::request_with(
@@ -177,7 +180,7 @@ impl Operator {
             .ok()?;
         let mut attachment = FilterAttachment::default();
         attachment.group = FILTERED.to_owned();
-        attachment.topic = LASTING.to_owned();
+        attachment.topic = PERMANENT_TOPIC.to_owned();
         attachment.name = FILTER.to_owned();
         attachment.version = version;
         attachment
@@ -186,7 +189,7 @@ impl Operator {
         Some(Command::request(request::ATTACH_FILTER).with_body(attachment.to_wire()))
     }
 
-    /// It has to be refused for the version that is attached.
+    /// Tries to delete a random filter version. The broker must refuse if that version is attached.
     pub(super) async fn delete_filter(mut self) -> Option<()> {
         let header = FilterVersionRequest {
             name: FILTER,
@@ -202,7 +205,7 @@ impl Operator {
         Some(())
     }
 
-    /// The last step of `broker drain`, or `broker resume`. They go straight to the name servers.
+    /// Performs the last step of `mqadmin broker drain`, or `broker resume`. Both write directly to the name servers.
     async fn write_state(&self, set: &str, is_drained: bool) -> Option<Outcome> {
         let content = self.read_catalog().await?;
         let mut entry: SetEntry = content.get(set).unwrap()?;
@@ -231,8 +234,8 @@ impl Operator {
         Some(DeployedFilters::from_json(&answer.body).unwrap())
     }
 
-    /// `None` while the broker lacks the module of an attachment.
-    async fn find_modules(&self) -> Option<()> {
+    /// Returns `Some` if the broker has the module of every attached filter.
+    async fn confirm_modules_stored(&self) -> Option<()> {
         let DeployedFilters {
             attached, versions, ..
         } = self.filters().await?;
@@ -243,10 +246,11 @@ impl Operator {
             .then_some(())
     }
 
-    /// `None`: the broker does not serve.
+    /// Reads a setting from the broker. Returns `None` if the broker is not serving requests.
     async fn read(&self, setting: Setting) -> Option<i64> {
         let client = &self.client;
-        let read_topic = Command::request(request::GET_TOPIC_CONFIG).with_ext("topic", LASTING);
+        let read_topic =
+            Command::request(request::GET_TOPIC_CONFIG).with_ext("topic", PERMANENT_TOPIC);
         let value = match setting {
             Setting::Attribute(key) => {
                 let topic =
@@ -262,7 +266,7 @@ impl Operator {
                 let read = Command::request(request::GET_SUBSCRIPTIONGROUP_CONFIG)
                     .with_ext("group", GROUP);
                 let answer = client.call(read).await.0?;
-                let of_first_use =
+                let default_value =
                     SubscriptionGroupConfig::new(GROUP).which_broker_when_consume_slowly;
                 match answer.code {
                     response::SUCCESS => Some(
@@ -270,7 +274,7 @@ impl Operator {
                             .unwrap()
                             .which_broker_when_consume_slowly,
                     )
-                    .filter(|value| *value != of_first_use),
+                    .filter(|value| *value != default_value),
                     response::SUBSCRIPTION_GROUP_NOT_EXIST => None,
                     _ => return None,
                 }
@@ -280,7 +284,8 @@ impl Operator {
                 attached.map(|attached| attached.attachment.parameters[PARAMETER].parse().unwrap())
             }
             Setting::BrokerKey => {
-                // A broker lists its keys even before it serves.
+                // A broker returns its configuration even before it serves other requests, so probe with a topic read
+                // first.
                 client.call(read_topic).await.ok()?;
                 let answer = client
                     .call(Command::request(request::GET_BROKER_CONFIG))
@@ -325,10 +330,10 @@ impl Operator {
         join_all(settings.map(read)).await.into_iter().collect()
     }
 
-    /// As [`Operator::read_all`], once the broker says that it has the whole catalog.
+    /// Like [`Operator::read_all`], but returns `None` until the broker reports that it has applied the whole catalog.
     pub(super) async fn settled_values(&self) -> Option<Vec<i64>> {
         let version = self.read_catalog().await?.version;
-        let report = self.standing().await?;
+        let report = self.membership().await?;
         if report.standing != CatalogMembership::Member
             || !report.is_caught_up
             || report.applied != Some(version)
@@ -338,12 +343,13 @@ impl Operator {
         }
         let values = self.read_all().await;
         self.client.note(format!("the settings are {values:?}"));
-        self.find_modules().await?;
+        self.confirm_modules_stored().await?;
         values
     }
 
-    /// The broker has shown this value to a request that has begun in `term`.
-    pub(super) fn check(&self, setting: Setting, value: i64, term: Option<Term>) {
+    /// Panics unless the history of writes allows `value`. `term` is the broker's period in its role at the time when
+    /// the request started.
+    pub(super) fn check(&self, setting: Setting, value: i64, term: Option<RoleTerm>) {
         let (model, node) = (self.model.get(), self.client.node());
         let possible = model.possible_values(setting, model.horizon_ms(node, term));
         assert!(

@@ -1,4 +1,5 @@
-//! Topics that are created and deleted, at one set or at all, and the messages that have to stay or go.
+//! The topic workload of the cluster simulation. Creates and deletes topics on one broker set (a master and its slaves)
+//! or on all, sends to them, and checks that the right messages survive. `None` means that a request failed.
 
 use std::collections::BTreeSet;
 
@@ -22,13 +23,14 @@ use super::Operator;
 use super::model::{Attempt, Deletion, Message};
 use super::settings::{GROUP, Setting};
 
-/// It is never deleted.
-pub(super) const LASTING: &str = "Lasting";
-/// Several, since a later deletion of a topic hides what an earlier one has done.
-const PASSING: [&str; 4] = ["First", "Second", "Third", "Fourth"];
+/// The topic that is never deleted.
+pub(super) const PERMANENT_TOPIC: &str = "Lasting";
+/// Topics that are deleted and recreated. There are several, because deleting a topic again hides the effects of the
+/// earlier deletion.
+const TRANSIENT_TOPICS: [&str; 4] = ["First", "Second", "Third", "Fourth"];
 
 fn all_topics() -> impl Iterator<Item = &'static str> {
-    PASSING.into_iter().chain([LASTING])
+    TRANSIENT_TOPICS.into_iter().chain([PERMANENT_TOPIC])
 }
 
 pub(super) fn topic_request(topic: &str) -> Command {
@@ -60,7 +62,7 @@ pub(super) fn number_of(message: &MessageView) -> usize {
 }
 
 impl Operator {
-    /// At this set.
+    /// Creates every topic on the connected broker's set.
     pub(super) async fn create_all_topics(&self) -> Option<()> {
         for topic in all_topics() {
             self.client.call(topic_request(topic)).await.ok()?;
@@ -69,7 +71,7 @@ impl Operator {
     }
 
     pub(super) async fn create_topic(mut self) -> Option<()> {
-        let topic = self.client.rng.choice(PASSING)?;
+        let topic = self.client.rng.choice(TRANSIENT_TOPICS)?;
         let sets = self.client.rng.choice(["a", "b", "a;b"])?;
         let request = topic_request(topic).with_ext(SETS_FIELD, sets);
         let outcome = self.client.call(request).await.outcome();
@@ -79,7 +81,7 @@ impl Operator {
     }
 
     pub(super) async fn delete_topic(mut self) -> Option<()> {
-        let topic = self.client.rng.choice(PASSING)?;
+        let topic = self.client.rng.choice(TRANSIENT_TOPICS)?;
         let set = self.client.one_in(3).then_some(self.client.scenario.name);
         let mut request =
             Command::request(request::DELETE_TOPIC_IN_BROKER).with_ext("topic", topic);
@@ -120,7 +122,8 @@ impl Operator {
             .note(format!("message {number} to {topic} is {outcome:?}"));
         self.model.get().messages[number].attempt.end(outcome);
         let answer = answer.0?;
-        // A former master passes sends on to one with another horizon.
+        // The horizon is the time up to which this broker must have applied metadata changes. It says nothing about a
+        // send that was forwarded to a new master.
         let term = term.filter(|_| !answer.ext.contains(FORWARDED));
         let horizon_ms = self.model.get().horizon_ms(self.client.node(), term);
         self.model.get().messages[number].horizon_ms = horizon_ms;
@@ -135,12 +138,12 @@ impl Operator {
         Some(())
     }
 
-    /// Gives [`GROUP`] the offset 1.
+    /// Sends a message, and commits offset 1 for [`GROUP`].
     pub(super) async fn consume_first_message(&self) -> Option<()> {
-        self.send(LASTING).await?;
+        self.send(PERMANENT_TOPIC).await?;
         let reader = QueueReader {
             group: GROUP,
-            topic: LASTING,
+            topic: PERMANENT_TOPIC,
             queue_id: 0,
         };
         self.client
@@ -153,7 +156,7 @@ impl Operator {
     pub(super) async fn check_offset(&self) -> Option<()> {
         let query = QueryConsumerOffsetRequest {
             consumer_group: GROUP,
-            topic: LASTING,
+            topic: PERMANENT_TOPIC,
             ..Default::default()
         };
         let answer = self
