@@ -1,4 +1,6 @@
-//! An archive that fails and stalls, and what has to hold for it. Every broker has it, but the topics of only some seeds use it.
+//! Fault injection and invariant checks for the archive in the broker simulation. The archive is object storage to
+//! which a master uploads segments of a topic, so that they outlive the commit log. No message may leave the log before
+//! it is archived, and no needed object may be deleted. Every broker has an archive, but only some seeds use it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,20 +17,21 @@ use crate::state::{ArchiveEdit, Change};
 
 use super::model::TOPICS;
 use super::scenario::Scenario;
-use super::set::Set;
+use super::set::SimulatedSet;
 use super::world::World;
-use super::{Shared, note};
+use super::{Shared, log_event};
 
-/// The objects, and what the confirmed log says about them.
+/// The simulated object storage, and what it must contain according to the confirmed commit log.
 #[derive(Default)]
 pub(super) struct ArchiveAudit {
     set_name: &'static str,
     is_used: bool,
     pub(super) objects: Simulated,
-    /// The log is read up to here.
+    /// The log offset up to which records have been audited.
     position: i64,
-    /// The topics of the messages that only the log has, by log offset.
-    waiting: BTreeMap<i64, String>,
+    /// The topic of each message that is not archived yet, by log offset.
+    unarchived: BTreeMap<i64, String>,
+    /// The segments whose objects must exist, each with its topic.
     listed: Vec<(String, Segment)>,
     is_verified: bool,
 }
@@ -42,7 +45,8 @@ impl ArchiveAudit {
         }
     }
 
-    /// Reads further than the audit does. A full disk can stop the queues, and a confirmed segment releases the log all the same.
+    /// Audits the log up to `confirmed`, even beyond the dispatched offset. A full disk can stall the consume queues,
+    /// while a confirmed segment still allows log files to be deleted.
     pub(super) fn read_log(&mut self, master: &Broker, confirmed: i64) {
         let log = master.store.log();
         if confirmed > self.position {
@@ -57,11 +61,12 @@ impl ArchiveAudit {
 
     fn read(&mut self, record: &RecordRef<'_>) {
         if self.is_used && TOPICS.contains(&record.topic()) {
-            self.waiting
+            self.unarchived
                 .insert(record.physical_offset(), record.topic().to_owned());
         }
         if is_journal_record(record) {
-            // If the record of a segment was damaged before it was confirmed, only a snapshot names that segment.
+            // If the journal record that adds a segment was corrupted before it was confirmed, only a metadata snapshot
+            // lists that segment.
             let mut repeated = changes_in_snapshot(record.body());
             repeated.retain(|change| matches!(change, Change::Archive { .. }));
             changes_in(record.body())
@@ -83,11 +88,13 @@ impl ArchiveAudit {
                 edit: ArchiveEdit::Added(segments),
             } => {
                 for segment in segments {
-                    let before = self.waiting.len();
-                    self.waiting
-                        .retain(|at, of| *of != topic || !(segment.from..segment.to).contains(at));
-                    // Otherwise a snapshot repeats it, or its messages were purged during the upload.
-                    if self.waiting.len() < before {
+                    let before = self.unarchived.len();
+                    self.unarchived.retain(|at, entry_topic| {
+                        *entry_topic != topic || !(segment.from..segment.to).contains(at)
+                    });
+                    // Skip a segment that covers no new message: a snapshot repeats it, or its messages were purged
+                    // during the upload.
+                    if self.unarchived.len() < before {
                         self.listed.push((topic.clone(), segment));
                     }
                 }
@@ -97,9 +104,10 @@ impl ArchiveAudit {
     }
 
     fn forget_below(&mut self, topic: &str, below: i64) {
-        self.waiting.retain(|at, of| of != topic || *at >= below);
+        self.unarchived
+            .retain(|at, entry_topic| entry_topic != topic || *at >= below);
         self.listed
-            .retain(|(of, segment)| of != topic || segment.to > below);
+            .retain(|(entry_topic, segment)| entry_topic != topic || segment.to > below);
     }
 
     fn folder(&self) -> String {
@@ -110,19 +118,20 @@ impl ArchiveAudit {
         self.folder() + &segment.name(topic)
     }
 
-    /// What the names of a topic's objects say.
+    /// Returns a topic's segments, parsed from the names of the stored objects.
     pub(super) fn segments_of(&self, topic: &str) -> Vec<Segment> {
         let segment_of = |name: &String| {
-            let (of, segment) = Segment::of_name(name.strip_prefix(&self.folder())?)?;
-            (of == topic).then_some(segment)
+            let (entry_topic, segment) = Segment::of_name(name.strip_prefix(&self.folder())?)?;
+            (entry_topic == topic).then_some(segment)
         };
         self.objects.names().iter().filter_map(segment_of).collect()
     }
 
-    /// Some member has deleted its log below this offset.
+    /// Panics if a needed object is missing, or if a message below `expired_below`, up to which some broker has deleted
+    /// its log, is not archived.
     pub(super) fn check(&self, expired_below: i64) {
         assert_eq!(
-            self.waiting.range(..expired_below).next(),
+            self.unarchived.range(..expired_below).next(),
             None,
             "a message is deleted before it is archived"
         );
@@ -136,8 +145,8 @@ impl ArchiveAudit {
     }
 }
 
-/// Called at each tick while there are faults.
-pub(super) fn disturb_by_chance(set: &mut Set) {
+/// Occasionally changes how the object storage behaves. Called on each tick during fault injection.
+pub(super) fn inject_random_fault(set: &mut SimulatedSet) {
     if !set.scenario.uses_archive {
         return;
     }
@@ -151,17 +160,18 @@ pub(super) fn disturb_by_chance(set: &mut Set) {
         _ => return,
     };
     set.archive.get().objects.set(condition);
-    set.note(format!("the archive is {condition:?}"));
+    set.log_event(format!("the archive is {condition:?}"));
 }
 
-/// Fails unless all messages reach the archive, all unneeded objects leave it, and the rest is sound.
+/// Waits until all messages are archived and all unneeded objects are deleted, and verifies the remaining objects.
+/// Panics on timeout.
 pub(super) fn finish(world: &mut World, set: usize) {
     let audit = world.sets[set].archive.clone();
     if !audit.get().is_used {
         assert!(audit.get().objects.names().is_empty());
         return;
     }
-    world.repeat(set, |world| {
+    world.poll_until_done(set, |world| {
         let set = &world.sets[set];
         let master = &set.hosts[set.master().unwrap()];
         master.spawn(verify(master.broker().clone(), audit.clone()));
@@ -169,12 +179,13 @@ pub(super) fn finish(world: &mut World, set: usize) {
     });
 }
 
-/// Calls the service, since the handlers of these two requests block their thread until the archive answers.
+/// Removes orphans and verifies the archive, once the archiver is idle. Calls the archiver directly, because the
+/// request handlers for these two operations would block the simulation's only thread.
 async fn verify(broker: Arc<Broker>, audit: Shared<ArchiveAudit>) {
     let archiver = &broker.archiver;
     let status = archiver.status();
-    note(format_args!("{status:?}"));
-    let is_complete = audit.get().waiting.is_empty();
+    log_event(format_args!("{status:?}"));
+    let is_complete = audit.get().unarchived.is_empty();
     if !is_complete
         || status.awaiting_deletion > 0
         || status.problem.is_some()

@@ -1,4 +1,6 @@
-//! Reads each record of the log once, when it is confirmed, and holds it against the model. Compares the members with each other.
+//! Invariant checks on broker internals during the simulation. Reads each commit log record once it is confirmed, and
+//! checks it against the model (what the clients were told). Also checks that replicas have equal metadata tables,
+//! which they build from the journal (the metadata records in the log).
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -15,30 +17,31 @@ use crate::log::records::read_bytes;
 use crate::services::Broker;
 use crate::state::Change;
 
-use super::floors::FloorAudit;
 use super::host::{Host, START_MS};
-use super::model::{GROUPS, Model, Outcome, Reach, number_of};
+use super::low_watermarks::LowWatermarkAudit;
+use super::model::{GROUPS, Model, Outcome, RemovalScope, number_of};
 use super::tables::{assert_same, content_of};
 
 #[derive(Default)]
 pub(super) struct Audit {
-    /// The log is read up to here.
+    /// The log offset up to which records have been audited.
     position: i64,
-    /// Place and bytes of the last record. Each later master must have them.
-    last: Option<(Range<i64>, Vec<u8>)>,
+    /// The offset range and bytes of the last audited record. Every later master must have the same record.
+    last_record: Option<(Range<i64>, Vec<u8>)>,
     /// The last offset of each queue.
     queues: BTreeMap<(String, i32), i64>,
-    /// The tables after the journal's record of an epoch at a log offset. A former master may have another record there. The epoch is
-    /// given by its mark, because a master whose disk was rolled back uses a number again.
+    /// The tables' content after a journal record, keyed by the record's epoch and log offset. The offset alone is
+    /// ambiguous, since a former master may have a different record there. The epoch is identified by its nonce,
+    /// because a master whose disk was rolled back reuses an epoch number.
     tables: BTreeMap<(Option<u64>, i64), Vec<String>>,
-    floors: FloorAudit,
+    low_watermarks: LowWatermarkAudit,
     /// How often each message has reached its topic.
     arrivals: BTreeMap<usize, usize>,
     /// Each message's last dead letter in a group.
-    letters: BTreeMap<(&'static str, usize), Letter>,
+    dead_letters: BTreeMap<(&'static str, usize), DeadLetter>,
 }
 
-struct Letter {
+struct DeadLetter {
     at: i64,
     attempts: i32,
 }
@@ -48,22 +51,22 @@ impl Audit {
         self.position
     }
 
-    /// A record that the simulation itself has damaged can no longer be compared.
-    pub(super) fn note_damage(&mut self, at: i64) {
-        self.last.take_if(|(place, _)| place.contains(&at));
+    /// Stops comparing the last record if the simulation has corrupted it at log offset `at`.
+    pub(super) fn record_corruption(&mut self, at: i64) {
+        self.last_record.take_if(|(range, _)| range.contains(&at));
     }
 
     pub(super) fn read_log(&mut self, master: &Broker, confirmed: i64, model: &Model) {
         let log = master.store.log();
-        if let Some((place, bytes)) = self
-            .last
+        if let Some((range, bytes)) = self
+            .last_record
             .as_ref()
-            .filter(|(place, _)| place.start >= log.min_offset().get())
+            .filter(|(range, _)| range.start >= log.min_offset().get())
         {
-            let own = read_bytes(&master.store, place.clone()).unwrap();
+            let local = read_bytes(&master.store, range.clone()).unwrap();
             assert!(
-                own.is_some_and(|own| own == bytes),
-                "the master lacks the confirmed record at {place:?}"
+                local.is_some_and(|local| local == bytes),
+                "the master lacks the confirmed record at {range:?}"
             );
         }
         let confirmed = master.store.dispatcher().position().get().min(confirmed);
@@ -77,19 +80,20 @@ impl Audit {
             } else {
                 Vec::new()
             };
-            self.floors.read(record, &changes);
+            self.low_watermarks.read(record, &changes);
             self.check_numbering(record, &changes);
             self.check_content(record, model);
             let at = record.physical_offset();
-            self.last = Some((at..at + record.size() as i64, record.raw().to_vec()));
+            self.last_record = Some((at..at + record.size() as i64, record.raw().to_vec()));
             Ok(())
         });
         scanned.unwrap();
         self.position = confirmed;
     }
 
-    /// The first message that has to be in its topic, and is not. Also fails for one that has arrived before its recall or refusal.
-    pub(super) fn missing(&self, model: &Model) -> Option<String> {
+    /// Describes the first message that must reach its topic and has not, if any. Panics if a message arrived although
+    /// its recall or refusal was reported afterwards.
+    pub(super) fn unmet_expectation(&self, model: &Model) -> Option<String> {
         self.arrivals
             .keys()
             .for_each(|number| model.check_may_arrive(*number));
@@ -107,7 +111,7 @@ impl Audit {
             return;
         };
         let (topic, at) = (record.topic(), record.physical_offset());
-        model.note(format!("message {number} is in {topic} at {at}"));
+        model.log_event(format!("message {number} is in {topic} at {at}"));
         let message = &model.messages[number];
         let priority = record
             .properties()
@@ -133,9 +137,9 @@ impl Audit {
                 let is_older = message
                     .promise
                     .as_ref()
-                    .is_some_and(|promise| *promise.end() <= removal.begun_ms);
+                    .is_some_and(|promise| *promise.end() <= removal.started_ms);
                 is_older
-                    && removal.reach == Reach::Everything
+                    && removal.scope == RemovalScope::Everything
                     && removal.outcome == Outcome::Acknowledged
                     && removal.answered_ms
                         < Some(record.store_timestamp() - START_MS - model.clock_error_ms())
@@ -150,9 +154,10 @@ impl Audit {
         {
             let attempts = record.reconsume_times();
             let earlier = self
-                .letters
-                .insert((group, number), Letter { at, attempts });
-            // A copy that has failed more often than its letter says looks like a replay.
+                .dead_letters
+                .insert((group, number), DeadLetter { at, attempts });
+            // A copy with more attempts than the earlier dead letter looks like a replay, and may be dead-lettered
+            // again.
             let has_open_letter = earlier.is_some_and(|earlier| {
                 earlier.at >= model.expiry.log_offset && earlier.attempts >= attempts
             }) && !model.replayed.contains(group);
@@ -163,7 +168,7 @@ impl Audit {
         }
     }
 
-    /// No offset is used again or skipped, unless the topic was deleted.
+    /// Checks that no queue offset is reused or skipped, unless the topic was deleted.
     fn check_numbering(&mut self, record: &RecordRef<'_>, changes: &[Change]) {
         let queue = (record.topic().to_owned(), record.queue_id());
         let expected = self
@@ -185,7 +190,8 @@ impl Audit {
         }
     }
 
-    /// A member with the whole log knows where each queue goes on, even if all of its messages have expired.
+    /// Checks that a replica that has caught up knows each queue's next offset, even if all of the queue's messages
+    /// have expired.
     fn compare_queue_ends(&self, host: &Host) {
         let Broker { store, log, .. } = &**host.broker();
         let has_applied_all =
@@ -204,16 +210,17 @@ impl Audit {
         }
     }
 
-    /// Members that have applied the same confirmed records have the same tables.
+    /// Checks that replicas that have applied the same confirmed records have the same tables.
     pub(super) fn compare_tables(&mut self, hosts: &[Host]) {
         for host in hosts.iter().filter(|host| host.is_up()) {
             let journal = &host.broker().log.journal;
-            // A former master keeps the commits that it could no longer write, and such progress until it joins the next master.
-            let has_gathered = journal.tables().offsets.has_unwritten()
+            // Skip tables with changes that are not in the log. A former master keeps the offset commits that it could
+            // no longer write, and similar progress, until it joins the next master.
+            let has_unwritten_changes = journal.tables().offsets.has_unwritten()
                 || journal.is_ahead_of_log()
                 || journal.writer().is_ok_and(|writer| writer.has_buffered());
             let is_from_log =
-                journal.is_source_of_tables() && journal.gap().is_none() && !has_gathered;
+                journal.is_source_of_tables() && journal.gap().is_none() && !has_unwritten_changes;
             let Some(at) = journal
                 .last_record()
                 .filter(|at| is_from_log && *at < self.position)
@@ -221,10 +228,10 @@ impl Audit {
                 continue;
             };
             self.compare_queue_ends(host);
-            super::floors::check_queues(host.broker());
-            let own = content_of(journal.tables());
+            super::low_watermarks::check_queues(host.broker());
+            let local = content_of(journal.tables());
             let epochs = host.broker().store.log_store().epochs();
-            let epochs = epochs.into_iter().flat_map(|own| own.epochs);
+            let epochs = epochs.into_iter().flat_map(|local| local.epochs);
             let epoch = epochs
                 .rev()
                 .find(|epoch| epoch.start <= PhysicalOffset(at))
@@ -232,10 +239,10 @@ impl Audit {
             let known = self
                 .tables
                 .entry((epoch, at))
-                .or_insert_with(|| own.clone());
+                .or_insert_with(|| local.clone());
             assert_same(
                 known,
-                &own,
+                &local,
                 &format!("the tables of {} after the record at {at}", host.id),
             );
         }

@@ -1,4 +1,5 @@
-//! The leader of the name servers with the real map of catalogs, and the unreliable way to it.
+//! The simulated leader of the name servers, as far as it serves the catalog (the cluster-wide metadata). It runs the
+//! real catalog code behind a connection that can delay requests, and delay or drop answers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,21 +26,21 @@ pub(super) const MAX_DELAY_MS: i64 = 1_500;
 #[derive(Default)]
 pub(super) struct CatalogServer {
     pub(super) catalogs: Arc<LocalCatalogs>,
-    /// Not that of a broker, so that a request outlives its sender.
+    /// The runtime that handles requests. It belongs to no broker, so a request survives the crash of its sender.
     pub(super) runtime: Option<Handle>,
-    /// Until when each node finds no leader.
+    /// For each network node, the time until which it cannot reach the leader.
     pub(super) cut_off_until_ms: BTreeMap<usize, i64>,
-    /// Until then, requests and answers are late or lost.
+    /// Until this time, calls are randomly delayed or lose their answers.
     pub(super) unreliable_until_ms: i64,
 }
 
-/// What becomes of a call.
+/// How the simulated network treats a call.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Fate {
+enum CallFate {
     Answered,
     AnsweredLate,
     AnswerLost,
-    /// The request arrives when its sender has given up.
+    /// The request arrives after its sender has timed out.
     ArrivesLate,
 }
 
@@ -50,13 +51,13 @@ impl CatalogServer {
         announces_catalog(&self.catalogs.announce(answer), CLUSTER)
     }
 
-    fn choose_fate(&self) -> Fate {
+    fn choose_fate(&self) -> CallFate {
         match fastrand::u8(..8) {
-            _ if now_ms() >= self.unreliable_until_ms => Fate::Answered,
-            0 => Fate::AnsweredLate,
-            1 => Fate::AnswerLost,
-            2 => Fate::ArrivesLate,
-            _ => Fate::Answered,
+            _ if now_ms() >= self.unreliable_until_ms => CallFate::Answered,
+            0 => CallFate::AnsweredLate,
+            1 => CallFate::AnswerLost,
+            2 => CallFate::ArrivesLate,
+            _ => CallFate::Answered,
         }
     }
 }
@@ -89,34 +90,34 @@ async fn call(
     };
     let catalogs = network.get().leader.catalogs.clone();
     let runtime = network.get().leader.runtime.clone().unwrap();
-    let asked = catalogs.clone();
+    let task_catalogs = catalogs.clone();
     let answering = runtime.spawn(async move {
-        if fate == Fate::ArrivesLate {
+        if fate == CallFate::ArrivesLate {
             sleep(delay).await;
         }
-        asked.answer(&request).await
+        task_catalogs.answer(&request).await
     });
-    if fate == Fate::ArrivesLate {
+    if fate == CallFate::ArrivesLate {
         return Err(lost);
     }
     let answer = answering.await.ok();
-    if fate == Fate::AnsweredLate {
+    if fate == CallFate::AnsweredLate {
         sleep(delay).await;
     }
     let network = network.get();
     let is_connected =
         network.reaches_leader(node) && Arc::ptr_eq(&catalogs, &network.leader.catalogs);
     answer
-        .filter(|_| is_connected && fate != Fate::AnswerLost)
+        .filter(|_| is_connected && fate != CallFate::AnswerLost)
         .ok_or(lost)
 }
 
-pub(super) struct WayToLeader {
+pub(super) struct LeaderTransport {
     pub(super) network: Shared<Network>,
     pub(super) node: usize,
 }
 
-impl NameServers for WayToLeader {
+impl NameServers for LeaderTransport {
     fn addresses(&self) -> Vec<String> {
         vec![ADDRESS.to_owned()]
     }
@@ -131,10 +132,10 @@ impl NameServers for WayToLeader {
     }
 }
 
-/// The catalog as `mqadmin` reaches it.
-pub(super) fn client_of_tools(network: &Shared<Network>) -> CatalogClient {
+/// A catalog client that connects from the clients' node, as `mqadmin` would.
+pub(super) fn admin_catalog_client(network: &Shared<Network>) -> CatalogClient {
     CatalogClient::new(
-        Arc::new(WayToLeader {
+        Arc::new(LeaderTransport {
             network: network.clone(),
             node: CLIENTS,
         }),
@@ -142,9 +143,9 @@ pub(super) fn client_of_tools(network: &Shared<Network>) -> CatalogClient {
     )
 }
 
-/// A catalog without entries, which empty sets join by themselves.
+/// Publishes a catalog without entries, which broker sets with empty stores join automatically.
 pub(super) async fn publish_empty(network: &Shared<Network>) {
-    let catalog = client_of_tools(network);
+    let catalog = admin_catalog_client(network);
     let version = Version::new("empty".to_owned(), 1);
     let draft = catalog.stage(version, None, Vec::new()).await.unwrap();
     catalog.publish(draft).await.unwrap();

@@ -1,4 +1,6 @@
-//! What an actor works with: a connection to a broker, the model of that broker's set, and random numbers.
+//! The client through which the simulation's actors (its producers, consumers and operators) call a broker. It bundles
+//! a connection, a seeded random generator, and the model, which is the expected state of that broker's set of
+//! replicas.
 
 use std::time::Duration;
 
@@ -14,12 +16,13 @@ use super::Shared;
 use super::model::{Model, Outcome};
 use super::scenario::{ACCOUNT, Access, PASSWORD, Scenario};
 
-/// Actors share so many connections to each broker, so the frames of several arrive in one read.
+/// Number of connections to each broker. Actors share them, so the broker reads the requests of several actors
+/// together.
 const SHARED_CONNECTIONS: u64 = 2;
-/// A living broker answers each request within this time, whatever else fails.
+/// A running broker must answer each request within this time, under any fault.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// `None`: the connection has ended.
+/// A broker's answer, or `None` if the connection was closed.
 pub(super) struct Answer(pub(super) Option<Command>);
 
 impl Answer {
@@ -60,12 +63,12 @@ pub(super) struct Client {
 }
 
 impl Client {
-    /// For how long its broker has stalled so far.
+    /// The total time for which the connected broker's process has been paused.
     pub(super) fn stalled_ms(&self) -> i64 {
         self.model.get().stalled_ms[self.host]
     }
 
-    /// `None`: the broker is down.
+    /// Connects to the broker on `host`. Returns `None` if it is down.
     pub(super) async fn connect(
         pool: minimq_remoting::Client,
         model: Shared<Model>,
@@ -96,14 +99,15 @@ impl Client {
         }
     }
 
-    /// Another client with a fresh route, on any of the shared connections.
+    /// Returns a client of the current master, or of the same broker if there is no master, on one of the shared
+    /// connections.
     pub(super) async fn reconnect(&mut self) -> Option<Self> {
         let host = self.model.get().master.unwrap_or(self.host);
         Self::connect(self.pool.clone(), self.model.clone(), self.rng.fork(), host).await
     }
 
     /// Another client of the same broker, on a connection that nobody else uses. The caller closes it.
-    pub(super) async fn on_own_connection(&mut self) -> Option<Self> {
+    pub(super) async fn with_dedicated_connection(&mut self) -> Option<Self> {
         let number = self.rng.u64(SHARED_CONNECTIONS..);
         let connection = open(&self.pool, self.node(), number).await?;
         Some(Self {
@@ -120,7 +124,8 @@ impl Client {
         self.model.get().master == Some(self.host)
     }
 
-    /// Queues the frame at once. Calls that begin before the next `await` arrive in one read, in their order.
+    /// Queues the request immediately, before the future is polled. The broker reads all calls made before the next
+    /// `await` together, in order.
     pub(super) fn call(&self, request: Command) -> impl Future<Output = Answer> + use<> {
         self.call_as(ACCOUNT, request)
     }
@@ -159,9 +164,10 @@ impl Client {
                     !remark.starts_with("header field"),
                     "request {code}: {remark}"
                 );
-                // Temporary folders differ from run to run.
+                // Drop paths from the logged text: temporary folders differ between runs, and the history must be
+                // reproducible.
                 let words = Vec::from_iter(remark.split(' ').filter(|word| !word.contains('/')));
-                model.get().note(format!(
+                model.get().log_event(format!(
                     "{host} refuses request {code}: {}",
                     words.join(" ")
                 ));
@@ -171,7 +177,7 @@ impl Client {
     }
 
     /// As [`Client::call`], for a request that is only a header.
-    pub(super) fn ask<'h>(
+    pub(super) fn call_with_header<'h>(
         &self,
         code: i32,
         header: &impl Header<'h>,
@@ -183,16 +189,17 @@ impl Client {
         self.connection.oneway(self.signed(ACCOUNT, request)).ok()
     }
 
-    /// `None` while another actor has the turn of this name.
-    pub(super) fn take_turn(&self, name: &str) -> Option<OwnedMutexGuard<()>> {
-        let turn = self
+    /// Takes a named lock that keeps actors from doing the same job concurrently. Returns `None` if another actor holds
+    /// it.
+    pub(super) fn try_lock(&self, name: &str) -> Option<OwnedMutexGuard<()>> {
+        let lock = self
             .model
             .get()
-            .turns
+            .actor_locks
             .entry(name.to_owned())
             .or_default()
             .clone();
-        turn.try_lock_owned().ok()
+        lock.try_lock_owned().ok()
     }
 
     pub(super) fn one_in(&mut self, count: u8) -> bool {
@@ -203,12 +210,15 @@ impl Client {
         tokio::time::sleep(Duration::from_millis(self.rng.u64(..max_ms))).await;
     }
 
-    pub(super) fn note(&self, event: String) {
-        self.model.get().note(format!("at {}, {event}", self.host));
+    pub(super) fn log_event(&self, event: String) {
+        self.model
+            .get()
+            .log_event(format!("at {}, {event}", self.host));
     }
 }
 
-/// The pool has one connection for each address.
+/// Opens connection `number` to a node. The number is part of the address, because the pool keeps one connection per
+/// address.
 async fn open(pool: &minimq_remoting::Client, node: usize, number: u64) -> Option<Connection> {
     pool.connect(&format!("{number}.broker:{node}")).await.ok()
 }

@@ -1,53 +1,56 @@
-//! What goes wrong, and how it ends.
+//! The faults that the simulation injects into a broker set (a master and its slaves), and the functions that heal
+//! them: crashes, power cuts, partitions, full disks, corruption and clock skew. A fault does nothing when its
+//! precondition does not hold.
 
 use fastrand::Rng;
 use minimq_archive::Condition;
 use minimq_store::io::Disk;
 
-use super::damage::{Harm, LISTS_OF_DAMAGE, Victim};
+use super::corruption::{CORRUPTION_LIST_FILES, CorruptionKind, RecordAtRisk};
 use super::host::{Host, LOG_FILE_SIZE};
 use super::network::NAME_SERVERS;
-use super::scenario::Roles;
-use super::set::Set;
+use super::scenario::Topology;
+use super::set::SimulatedSet;
 use super::world::World;
 use super::{actors, archive, now_ms};
 
-pub(super) type Fault = fn(&mut Set);
+pub(super) type Fault = fn(&mut SimulatedSet);
 
 pub(super) const ALL: [Fault; 11] = [
     kill,
     cut_power,
-    divide_network,
+    partition_network,
     hand_over,
     replace_member,
     delete_old_files,
     delete_old_files,
     fill_disk,
-    damage_record,
-    set_clock,
+    corrupt_journal_record,
+    skew_clock,
     stop_filter_server,
 ];
 
-/// Those that leave clocks and filter servers alone.
-pub(super) const OF_BROKERS: [Fault; 8] = [
+/// The faults that affect neither clocks nor the filter server.
+pub(super) const BROKER_FAULTS: [Fault; 8] = [
     kill,
     cut_power,
-    divide_network,
+    partition_network,
     hand_over,
     replace_member,
     delete_old_files,
     fill_disk,
-    damage_record,
+    corrupt_journal_record,
 ];
 
-/// Every elected set gets them.
-pub(super) const OF_ELECTIONS: [Fault; 4] = [isolate_master, isolate_master, suspect_master, stall];
+/// Faults that are always enabled for a set whose master is elected.
+pub(super) const ELECTION_FAULTS: [Fault; 4] =
+    [isolate_master, isolate_master, suspect_master, stall];
 
-/// These keep every log whole.
+/// Faults that lose no log data.
 pub(super) const RESTARTS: [Fault; 2] = [kill, hand_over];
 
-/// The folders and files of a store that a disk damages, by their frequency.
-const KINDS_OF_FILES: [&str; 12] = [
+/// The folders and files of a store that may be corrupted. Repeated entries are chosen more often.
+const CORRUPTION_TARGETS: [&str; 12] = [
     "commitlog",
     "commitlog",
     "commitlog",
@@ -62,22 +65,25 @@ const KINDS_OF_FILES: [&str; 12] = [
     "epochs",
 ];
 
-/// Clocks differ by at most twice this, ms. A consumer relies on its lock for half of its life, so the difference must be below 30 s.
-const MOST_SKEW_MS: i64 = 12_000;
-/// A smaller disk may hold nothing but waiting messages.
-const FILES_OF_A_USABLE_DISK: i64 = 6;
+/// Two clocks differ by at most twice this value. The difference must stay below 30 s, because a consumer relies on a
+/// queue lock for half of the lock's lifetime.
+const MAX_SKEW_MS: i64 = 12_000;
+/// Minimum length of the log, in files, for the full-disk test. A shorter log may hold only pending messages, which
+/// cannot be deleted.
+const MIN_LOG_FILES_FOR_FULL_DISK: i64 = 6;
 
-impl Set {
-    /// The master, as often as any other host. `None` if that host is down.
-    pub(super) fn victim(&mut self) -> Option<usize> {
+impl SimulatedSet {
+    /// Picks a host for a fault: half of the time the master, otherwise any host. Returns `None` if the picked host is
+    /// down.
+    pub(super) fn pick_victim(&mut self) -> Option<usize> {
         let any = self.rng.usize(..self.hosts.len());
         let host = self.master().filter(|_| self.rng.bool()).unwrap_or(any);
         self.hosts[host].is_up().then_some(host)
     }
 
-    /// A host that may lose data, since both others have all that was acknowledged.
-    fn victim_with_two_copies(&mut self) -> Option<usize> {
-        self.victim().filter(|_| self.has_three_copies())
+    /// Picks a host that may safely lose data, because both other hosts have everything that was acknowledged.
+    fn pick_redundant_victim(&mut self) -> Option<usize> {
+        self.pick_victim().filter(|_| self.has_three_copies())
     }
 
     pub(super) fn has_three_copies(&self) -> bool {
@@ -94,7 +100,7 @@ impl Set {
         let is_intact = |host: &Host| {
             host.is_up()
                 && host.stall.is_none()
-                && host.endangered.is_empty()
+                && host.records_at_risk.is_empty()
                 && host.broker().log.refuse_while_corrupt().is_ok()
                 && host
                     .broker()
@@ -103,95 +109,98 @@ impl Set {
                     .epochs()
                     .is_some_and(|own| own.intact)
         };
-        self.scenario.roles == Roles::Elected
+        self.scenario.roles == Topology::Elected
             && in_sync == self.hosts.len() - 1
             && self.network.get().elected_set().in_sync.len() == self.hosts.len()
-            && self.network.get().is_whole()
+            && self.network.get().is_fully_connected()
             && self.hosts.iter().all(is_intact)
     }
 }
 
-pub(super) fn kill(set: &mut Set) {
-    if let Some(host) = set.victim() {
-        set.note(format!("{host} is killed"));
+pub(super) fn kill(set: &mut SimulatedSet) {
+    if let Some(host) = set.pick_victim() {
+        set.log_event(format!("{host} is killed"));
         set.hosts[host].kill();
     }
 }
 
-fn cut_power(set: &mut Set) {
+fn cut_power(set: &mut SimulatedSet) {
     let victim = if set.scenario.relies_on_flush() {
-        set.model.get().notes.receives.forget_order();
-        set.victim()
+        set.model.get().actor_state.receives.forget_order();
+        set.pick_victim()
     } else {
-        set.victim_with_two_copies()
+        set.pick_redundant_victim()
     };
     if let Some(host) = victim {
-        set.note(format!("{host} loses power"));
+        set.log_event(format!("{host} loses power"));
         set.hosts[host].cut_power(&mut set.rng.fork());
     }
 }
 
-pub(super) fn replace_member(set: &mut Set) {
-    if let Some(host) = set.victim_with_two_copies() {
-        set.note(format!("{host} is replaced by an empty member"));
+pub(super) fn replace_member(set: &mut SimulatedSet) {
+    if let Some(host) = set.pick_redundant_victim() {
+        set.log_event(format!("{host} is replaced by an empty member"));
         set.hosts[host].replace_by_empty();
     }
 }
 
-fn divide_network(set: &mut Set) {
-    let Some(host) = set.victim() else { return };
+fn partition_network(set: &mut SimulatedSet) {
+    let Some(host) = set.pick_victim() else {
+        return;
+    };
     let node = set.scenario.first_node + host;
     for other in (0..=NAME_SERVERS).filter(|other| *other != node) {
         if set.rng.bool() {
-            set.note(format!("{host} is apart from node {other}"));
-            set.network.get().divide(node, other);
+            set.log_event(format!("{host} is apart from node {other}"));
+            set.network.get().partition(node, other);
         }
     }
 }
 
-/// It goes on taking messages that its slaves never get, and stays cut off for long enough to be replaced.
-fn isolate_master(set: &mut Set) {
+/// Partitions the master from all servers for long enough to be replaced. Clients still reach it, so it appends
+/// messages that its slaves never get.
+fn isolate_master(set: &mut SimulatedSet) {
     let Some(host) = set.master().filter(|_| set.has_three_copies()) else {
         return;
     };
-    set.note(format!("the master {host} is cut off from all servers"));
+    set.log_event(format!("the master {host} is cut off from all servers"));
     let node = set.hosts[host].node();
     for other in (0..=NAME_SERVERS).filter(|other| *other != node) {
-        set.network.get().divide(node, other);
+        set.network.get().partition(node, other);
     }
     set.heals_after_ms = now_ms() + set.rng.i64(2_000..7_000);
 }
 
-/// A firewall resets the connections of a sound master to the name servers.
-fn suspect_master(set: &mut Set) {
+/// Resets a healthy master's connections to the name servers, as a firewall might, so that they suspect a crash.
+fn suspect_master(set: &mut SimulatedSet) {
     let Some(host) = set.master().filter(|_| set.has_three_copies()) else {
         return;
     };
-    set.note(format!("the master {host} is suspected"));
+    set.log_event(format!("the master {host} is suspected"));
     let node = set.hosts[host].node();
-    set.network.get().divide(node, NAME_SERVERS);
-    set.network.get().close_reports(node);
+    set.network.get().partition(node, NAME_SERVERS);
+    set.network.get().close_heartbeat_connection(node);
 }
 
-fn stall(set: &mut Set) {
-    if let Some(host) = set.victim_with_two_copies() {
+fn stall(set: &mut SimulatedSet) {
+    if let Some(host) = set.pick_redundant_victim() {
         let ms = set.rng.i64(500..2_500);
-        set.note(format!("{host} stalls for {ms} ms"));
+        set.log_event(format!("{host} stalls for {ms} ms"));
         set.hosts[host].stall = Some(now_ms()..now_ms() + ms);
     }
 }
 
-pub(super) fn hand_over(set: &mut Set) {
-    if set.scenario.roles != Roles::Elected {
+pub(super) fn hand_over(set: &mut SimulatedSet) {
+    if set.scenario.roles != Topology::Elected {
         return;
     }
-    set.note("the master is to hand over".to_owned());
+    set.log_event("the master is to hand over".to_owned());
     let mut network = set.network.get();
-    network.wants_handover = Some(network.elected_set().epoch);
+    network.handover_epoch = Some(network.elected_set().epoch);
 }
 
-/// Retention, as if all messages were old.
-pub(super) fn delete_old_files(set: &mut Set) {
+/// Runs retention on most hosts, as if all messages had expired.
+pub(super) fn delete_old_files(set: &mut SimulatedSet) {
     for host in 0..set.hosts.len() {
         if set.hosts[host].is_up() && set.rng.u8(..4) > 0 {
             set.hosts[host].broker().store.cleaner().clean_now();
@@ -203,37 +212,39 @@ pub(super) fn delete_old_files(set: &mut Set) {
     }
 }
 
-/// One round of a host's cleaner. It deletes nothing that the audit has not read.
-fn clean(set: &mut Set, host: usize) {
+/// Runs one round of a host's log cleaner, unless the simulation's audit has yet to read some of the log.
+fn clean(set: &mut SimulatedSet, host: usize) {
     let store = set.hosts[host].broker().store.clone();
     if set.audit.position() < store.dispatcher().position().get() {
         return;
     }
     if store.cleaner().round().log_files > 0 {
         let first = store.log().min_offset().get();
-        set.note(format!("{host} deletes its log below {first}"));
+        set.log_event(format!("{host} deletes its log below {first}"));
         set.model.get().expire_below(first);
         set.archive.get().check(first);
     }
 }
 
-fn fill_disk(set: &mut Set) {
-    let Some(host) = set.victim() else { return };
+fn fill_disk(set: &mut SimulatedSet) {
+    let Some(host) = set.pick_victim() else {
+        return;
+    };
     let disk = &set.hosts[host].disk;
     let space = disk.space(set.hosts[host].root()).unwrap();
-    // One in four has not a byte left.
+    // In one case out of four, no byte is left free.
     let free = set
         .rng
         .u64(..4 * LOG_FILE_SIZE)
         .saturating_sub(LOG_FILE_SIZE);
     let capacity = space.total - space.free + free;
     set.hosts[host].set_capacity(Some(capacity));
-    set.note(format!("the disk of {host} has {capacity} bytes"));
+    set.log_event(format!("the disk of {host} has {capacity} bytes"));
 }
 
-/// Kills a broker, and changes a bit in the body of a record of its journal.
-fn damage_record(set: &mut Set) {
-    let Some(id) = set.victim_with_two_copies() else {
+/// Kills a broker, and flips a bit in the body of a journal (metadata) record in its last log file.
+fn corrupt_journal_record(set: &mut SimulatedSet) {
+    let Some(id) = set.pick_redundant_victim() else {
         return;
     };
     let host = &mut set.hosts[id];
@@ -244,106 +255,111 @@ fn damage_record(set: &mut Set) {
     host.kill();
     let base = (end - 1) / LOG_FILE_SIZE * LOG_FILE_SIZE;
     let bytes = host.disk.content(&host.log_file_at(base)).unwrap();
-    let mut victims = Victim::all_in(&bytes, base);
+    let mut victims = RecordAtRisk::all_in(&bytes, base);
     victims.retain(|victim| victim.is_of_journal);
     let last = victims.last().filter(|_| set.rng.bool());
     if let Some(victim) = last.or(set.rng.choice(&victims)) {
-        host.damage_log(victim.body);
-        set.note(format!(
+        host.corrupt_log(victim.body);
+        set.log_event(format!(
             "{id} is killed, and its log is damaged at {}",
             victim.at
         ));
     }
 }
 
-/// Kills a broker, and harms any file of its store.
-pub(super) fn damage_file(set: &mut Set) {
-    let Some(id) = set.victim_with_two_copies() else {
+/// Kills a broker, and corrupts a random file of its store.
+pub(super) fn corrupt_file(set: &mut SimulatedSet) {
+    let Some(id) = set.pick_redundant_victim() else {
         return;
     };
     let host = &mut set.hosts[id];
-    let harm = set.rng.choice(Harm::ALL).unwrap();
-    let kind = host.root().join(set.rng.choice(KINDS_OF_FILES).unwrap());
+    let corruption = set.rng.choice(CorruptionKind::ALL).unwrap();
+    let kind = host
+        .root()
+        .join(set.rng.choice(CORRUPTION_TARGETS).unwrap());
     let log_files = host.broker().store.log().file_list();
     let mut paths = host.disk.paths();
     paths.retain(|path| path.starts_with(&kind));
-    // A start refuses a store without any log file, since its volume may not be mounted.
-    paths.retain(|path| harm != Harm::Delete || log_files.len() > 1 || *path != log_files[0].0);
+    // Keep the only log file: a broker refuses to start without any, since its volume may not be mounted.
+    paths.retain(|path| {
+        corruption != CorruptionKind::Delete || log_files.len() > 1 || *path != log_files[0].0
+    });
     let Some(path) = set.rng.choice(paths).filter(|_| !host.has_small_disk) else {
         return;
     };
-    // Nothing tells that records have vanished without a trace before the checkpoint has named them.
-    if harm != Harm::FlipBit {
+    // Flush first: the store can detect vanished records only if the checkpoint covers them.
+    if corruption != CorruptionKind::FlipBit {
         host.flush();
     }
     host.kill();
     for (file, base, _) in log_files {
-        let victims = Victim::all_in(&host.disk.content(&file).unwrap(), base.get() as u64);
+        let victims = RecordAtRisk::all_in(&host.disk.content(&file).unwrap(), base.get() as u64);
         let confirmed = victims
             .into_iter()
             .filter(|victim| victim.at < set.audit.position());
-        host.endangered.extend(confirmed);
+        host.records_at_risk.extend(confirmed);
     }
-    let at = harm.strike(&host.disk, &path, &mut set.rng);
-    // A start refuses a damaged file `epochs`, and asks the operator to move it away.
+    let at = corruption.apply(&host.disk, &path, &mut set.rng);
+    // A broker refuses to start with a corrupt `epochs` file, and asks the operator to move it away.
     if path.ends_with("epochs") {
         host.disk.remove_file(&path).unwrap();
     }
     let file = path.strip_prefix(host.root()).unwrap().display();
-    set.note(format!(
-        "{id} is killed, and {file} suffers {harm:?} at {at:?}"
+    set.log_event(format!(
+        "{id} is killed, and {file} suffers {corruption:?} at {at:?}"
     ));
-    // A generator of its own keeps the course of the seeds that tests name.
+    // Use a separate generator, so that the regression seeds keep their random sequences.
     let mut rng = Rng::with_seed(at.unwrap_or(0) as u64);
     if kind.ends_with("commitlog") && rng.u8(..4) == 0 {
-        damage_list_of_damage(set, id, &mut rng);
+        corrupt_corruption_list(set, id, &mut rng);
     }
 }
 
-/// The lists name waiting parts only between a start and the repair, so that start is interrupted.
-fn damage_list_of_damage(set: &mut Set, id: usize, rng: &mut Rng) {
+/// Corrupts a file that lists the log's corrupt ranges. These files have unrepaired entries only between startup and
+/// repair, so a start is interrupted there first.
+fn corrupt_corruption_list(set: &mut SimulatedSet, id: usize, rng: &mut Rng) {
     let host = &mut set.hosts[id];
     host.interrupt_start();
-    let (list, harm) = (
-        rng.choice(LISTS_OF_DAMAGE).unwrap(),
-        rng.choice(Harm::ALL).unwrap(),
+    let (list, corruption) = (
+        rng.choice(CORRUPTION_LIST_FILES).unwrap(),
+        rng.choice(CorruptionKind::ALL).unwrap(),
     );
-    let at = harm.strike(&host.disk, &host.root().join(list), rng);
-    // The operator learns from this start what to do.
+    let at = corruption.apply(&host.disk, &host.root().join(list), rng);
+    // If this start fails on the corrupt list, the lists are removed, as the error advises.
     host.interrupt_start();
-    set.note(format!(
-        "a start of {id} is interrupted, and {list} suffers {harm:?} at {at:?}"
+    set.log_event(format!(
+        "a start of {id} is interrupted, and {list} suffers {corruption:?} at {at:?}"
     ));
 }
 
-fn set_clock(set: &mut Set) {
+fn skew_clock(set: &mut SimulatedSet) {
     let host = set.rng.usize(..set.hosts.len());
-    let skew_ms = set.rng.i64(-MOST_SKEW_MS..MOST_SKEW_MS);
+    let skew_ms = set.rng.i64(-MAX_SKEW_MS..MAX_SKEW_MS);
     let before_ms = std::mem::replace(&mut set.hosts[host].skew_ms, skew_ms);
     set.hosts[host].time.step_ms(skew_ms - before_ms);
     let skews_ms = set.model.get().skews_ms.clone();
     set.model.get().skews_ms = skew_ms.min(*skews_ms.start())..=skew_ms.max(*skews_ms.end());
-    set.note(format!("the clock of {host} is off by {skew_ms} ms"));
+    set.log_event(format!("the clock of {host} is off by {skew_ms} ms"));
 }
 
-fn stop_filter_server(set: &mut Set) {
-    set.note("the filter server is away".to_owned());
-    set.model.get().is_filter_server_away = true;
+fn stop_filter_server(set: &mut SimulatedSet) {
+    set.log_event("the filter server is away".to_owned());
+    set.model.get().is_filter_server_down = true;
 }
 
-/// Called at each tick.
-pub(super) fn disturb_by_chance(set: &mut Set, faults: &[Fault]) {
+/// Occasionally injects one of `faults`, and occasionally heals a fault. Called on each tick.
+pub(super) fn inject_random_fault(set: &mut SimulatedSet, faults: &[Fault]) {
     if set.rng.u8(..20) == 0
         && let Some(fault) = set.rng.choice(faults)
     {
-        set.model.get().disturbed_ms = now_ms();
+        set.model.get().last_fault_ms = now_ms();
         fault(set);
     }
-    mend_by_chance(set);
-    archive::disturb_by_chance(set);
+    heal_random_fault(set);
+    archive::inject_random_fault(set);
 }
 
-fn mend_by_chance(set: &mut Set) {
+fn heal_random_fault(set: &mut SimulatedSet) {
     let host = set.rng.usize(..set.hosts.len());
     let is_up = set.hosts[host].is_up();
     match set.rng.u16(..150) {
@@ -351,33 +367,36 @@ fn mend_by_chance(set: &mut Set) {
         // A cleaner deletes only if its disk is nearly full.
         20..40 if is_up => clean(set, host),
         60..62 => set.hosts[host].set_capacity(None),
-        62..65 if now_ms() >= set.heals_after_ms && !set.network.get().is_whole() => {
-            set.note("the network is whole".to_owned());
+        62..65 if now_ms() >= set.heals_after_ms && !set.network.get().is_fully_connected() => {
+            set.log_event("the network is whole".to_owned());
             set.network.get().heal();
         }
-        65..68 => set.model.get().is_filter_server_away = false,
+        65..68 => set.model.get().is_filter_server_down = false,
         _ => {}
     }
 }
 
-/// Fills the master's disk to the last byte, and fails unless its cleaner frees room for messages. Nothing that waits may prevent that.
+/// Fills the master's disk, and panics unless its cleaner then frees space. Pending messages, such as timers, must not
+/// prevent the cleanup.
 pub(super) fn fill_disk_until_cleaned(world: &mut World, index: usize) {
     let set = &mut world.sets[index];
     let Some(host) = set.master() else { return };
     let log = set.hosts[host].broker().store.log().clone();
-    if log.max_offset().get() - log.min_offset().get() < FILES_OF_A_USABLE_DISK * log.file_size() {
+    if log.max_offset().get() - log.min_offset().get()
+        < MIN_LOG_FILES_FOR_FULL_DISK * log.file_size()
+    {
         return;
     }
     let disk = &set.hosts[host].disk;
     let space = disk.space(set.hosts[host].root()).unwrap();
     set.hosts[host].set_capacity(Some(space.total - space.free + 2 * LOG_FILE_SIZE));
-    set.note(format!("the disk of {host} gets no larger"));
+    set.log_event(format!("the disk of {host} gets no larger"));
     let first = log.min_offset();
     for _ in 0..20 {
         (0..6).for_each(|_| world.start_at_master(index, actors::SEND));
         world.tick();
     }
-    world.repeat(index, |world| {
+    world.poll_until_done(index, |world| {
         let set = &mut world.sets[index];
         set.hosts[host].broker().store.cleaner().clean_now();
         clean(set, host);
@@ -392,32 +411,32 @@ pub(super) fn fill_disk_until_cleaned(world: &mut World, index: usize) {
 }
 
 /// Replaces the master by an empty member, and lets its successor hand over once that member is in sync.
-pub(super) fn renew_master(world: &mut World, index: usize) {
+pub(super) fn replace_master(world: &mut World, index: usize) {
     let lacks_copy = |world: &mut World| {
         (!world.sets[index].has_three_copies()).then(|| "a member never gets in sync".to_owned())
     };
-    world.repeat(index, lacks_copy);
+    world.poll_until_done(index, lacks_copy);
     let set = &mut world.sets[index];
     let Some(host) = set.master() else { return };
-    set.note(format!("the master {host} is replaced by an empty member"));
+    set.log_event(format!("the master {host} is replaced by an empty member"));
     set.hosts[host].replace_by_empty();
     set.hosts[host].start();
-    world.repeat(index, lacks_copy);
+    world.poll_until_done(index, lacks_copy);
     let epoch_of = |world: &World| world.sets[index].network.get().elected_set().epoch;
     let epoch = epoch_of(world);
     hand_over(&mut world.sets[index]);
-    world.repeat(index, |world| {
+    world.poll_until_done(index, |world| {
         (epoch_of(world) == epoch).then(|| "the master never hands over".to_owned())
     });
     let set = &world.sets[index];
-    set.note(format!("the master is now {:?}", set.master()));
+    set.log_event(format!("the master is now {:?}", set.master()));
 }
 
-pub(super) fn mend_all(set: &mut Set) {
-    set.note("all faults end".to_owned());
+pub(super) fn heal_all(set: &mut SimulatedSet) {
+    set.log_event("all faults end".to_owned());
     set.archive.get().objects.set(Condition::Working);
     set.network.get().heal();
-    set.model.get().is_filter_server_away = false;
+    set.model.get().is_filter_server_down = false;
     for host in &mut set.hosts {
         host.set_capacity(None);
         host.syncs.heal();
@@ -430,9 +449,12 @@ pub(super) fn mend_all(set: &mut Set) {
 
 /// If the only member in sync has lost its disk, the name servers cannot know what is missing. An operator then elects the member
 /// with the most complete log.
-pub(super) fn elect_if_none_is_in_sync(set: &mut Set) {
-    let agreed = set.network.get().elected_set();
-    if set.scenario.roles != Roles::Elected || agreed.epoch == 0 || !agreed.in_sync.is_empty() {
+pub(super) fn elect_if_none_is_in_sync(set: &mut SimulatedSet) {
+    let committed = set.network.get().elected_set();
+    if set.scenario.roles != Topology::Elected
+        || committed.epoch == 0
+        || !committed.in_sync.is_empty()
+    {
         return;
     }
     let log_of = |host: &&Host| {
@@ -444,6 +466,6 @@ pub(super) fn elect_if_none_is_in_sync(set: &mut Set) {
         )
     };
     let best = set.hosts.iter().max_by_key(log_of).unwrap().id;
-    set.note(format!("an operator elects {best}"));
+    set.log_event(format!("an operator elects {best}"));
     set.network.get().force_election(best as i64);
 }

@@ -1,4 +1,5 @@
-//! A filter server with one module, whose cost, verdicts and failures the seed chooses.
+//! A fake filter server for the broker simulation. Instead of running a WebAssembly filter module, it decides by a
+//! message's sequence number. The seed chooses the filter's cost, selectivity and failures.
 
 use std::time::Duration;
 
@@ -15,12 +16,12 @@ use crate::state::ActiveAttachment;
 use super::Shared;
 use super::model::{Model, number_of};
 
-/// After this time a filter server answers with the verdicts that it has.
+/// Time budget for a batch, after which the server returns the verdicts computed so far.
 const BATCH_TIME: Duration = Duration::from_millis(500);
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct FilterModule {
-    /// The time for one message.
+    /// The time to evaluate one message.
     cost: Duration,
     keeps_one_in: usize,
     fails_at_one_in: Option<usize>,
@@ -37,7 +38,7 @@ impl FilterModule {
         }
     }
 
-    /// `None`: it fails.
+    /// Whether the filter keeps the message, or `None` if the filter traps on it.
     fn verdict(self, number: usize) -> Option<bool> {
         let fails = self
             .fails_at_one_in
@@ -58,7 +59,7 @@ pub(super) struct SimulatedFilterServer(pub(super) Shared<Model>);
 
 impl FilterRunner for SimulatedFilterServer {
     fn is_available(&self) -> bool {
-        !self.0.get().is_filter_server_away
+        !self.0.get().is_filter_server_down
     }
 
     fn evaluate<'a>(

@@ -1,4 +1,5 @@
-//! One broker with its own clock, disk and runtime. Killing it drops the runtime with all its tasks.
+//! A simulated machine that runs one real broker, with its own clock, disk and tokio runtime. Killing the broker drops
+//! the runtime with all its tasks.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -28,27 +29,29 @@ use crate::services::Broker;
 
 use super::actors::SimulatedProducers;
 use super::archive::ArchiveAudit;
-use super::damage::{Victim, open_as_advised};
+use super::corruption::{RecordAtRisk, open_as_advised};
 use super::filter_server::SimulatedFilterServer;
 use super::model::Model;
 use super::network::{Network, Node, SimulatedPeers, client_at};
-use super::scenario::{ACCOUNT, Access, INNER_ACCOUNT, PASSWORD, Roles, Scenario};
-use super::sickness::Syncs;
+use super::scenario::{ACCOUNT, Access, INNER_ACCOUNT, PASSWORD, Scenario, Topology};
+use super::sickness::SyncLatency;
 use super::{Shared, catalog_server, now_ms};
 
-/// The year 2096. The simulated disk dates its files by the real clock, so retention takes each of them for expired.
+/// The origin of the simulated wall clocks, in the year 2096. The simulated disk dates files by the real clock, so
+/// retention considers every file expired.
 pub(super) const START_MS: i64 = 4_000_000_000_000;
 pub(super) const LOG_FILE_SIZE: u64 = 16 << 10;
-/// The delays of the levels. The last one outlasts several log files.
-pub(super) const LEVELS_MS: [i64; 3] = [1_000, 2_000, 12_000];
-/// Stands for the day for which expired segments stay. Leaps of time do not count towards it.
-pub(super) const GRACE_MS: i64 = 5_000;
+/// The duration of each delay level. Several log files are written during the longest.
+pub(super) const DELAY_LEVELS_MS: [i64; 3] = [1_000, 2_000, 12_000];
+/// How long expired archive segments stay recoverable; a day in production. Simulated jumps in time do not count
+/// towards it.
+pub(super) const ARCHIVE_GRACE_MS: i64 = 5_000;
 
-const KEYS: &[(&str, &str)] = &[
+const COMMON_SETTINGS: &[(&str, &str)] = &[
     ("archiveSegmentBytes", "4096"),
     ("archiveDelayMillis", "2000"),
     ("enablePropertyFilter", "true"),
-    // Any group reads a queue from the beginning while all of it is in memory.
+    // Otherwise every new group would read a queue from its beginning, as long as the whole queue is in memory.
     ("accessMessageInMemoryMaxRatio", "0"),
     ("namesrvAddr", catalog_server::ADDRESS),
     ("haMaxTimeSlaveNotCatchup", "3000"),
@@ -70,33 +73,33 @@ pub(super) struct Host {
     model: Shared<Model>,
     scenario: Scenario,
     archive: Shared<ArchiveAudit>,
-    /// For the files in `config/`, which are always on the machine's disk.
+    /// A real folder for the files in `config/`, which bypass the simulated disk.
     folder: TempDir,
     pub(super) disk: SimulatedDisk,
-    /// An earlier state of its disk.
+    /// An earlier state of `disk`, to which a fault may roll back.
     pub(super) snapshot: Option<SimulatedDisk>,
     pub(super) has_small_disk: bool,
-    pub(super) syncs: Syncs,
-    /// The confirmed records that were not read again since the disk damaged a file.
-    pub(super) endangered: Vec<Victim>,
+    pub(super) syncs: SyncLatency,
+    /// Confirmed records that have not been verified since a file on this host was corrupted.
+    pub(super) records_at_risk: Vec<RecordAtRisk>,
     clock: Clock,
     pub(super) time: ManualTime,
-    /// How far its clock is ahead.
+    /// How far this host's clock is ahead of the true simulation time.
     pub(super) skew_ms: i64,
     pub(super) starts: u32,
-    /// The true times between which its process does not run, ms.
+    /// The interval of true simulation time in which the process is paused, in ms.
     pub(super) stall: Option<std::ops::Range<i64>>,
     process: Option<Process>,
 }
 
 struct Process {
-    /// First, so that its tasks end before the broker is dropped.
+    /// Declared first, so that the tasks are dropped before the broker.
     runtime: Runtime,
     broker: Arc<Broker>,
     timers_busy_since: Option<Instant>,
 }
 
-/// Its time passes only while all its tasks wait.
+/// Creates a runtime whose clock advances only while all its tasks are idle.
 pub(super) fn paused_runtime() -> Runtime {
     tokio::runtime::Builder::new_current_thread()
         .enable_time()
@@ -122,8 +125,8 @@ impl Host {
             archive,
             snapshot: None,
             has_small_disk: false,
-            syncs: Syncs::default(),
-            endangered: Vec::new(),
+            syncs: SyncLatency::default(),
+            records_at_risk: Vec::new(),
             folder: minimq_testkit::folder_in_memory(),
             disk: internal::disk_without_threads(),
             clock,
@@ -151,16 +154,16 @@ impl Host {
         self.clock.now_ms()
     }
 
-    /// Whether it is master, and its slaves allow it to take messages. Its disk may be full.
-    pub(super) fn takes_messages(&self) -> bool {
+    /// Whether the broker is a running master whose replication state allows writes. Its disk may still be full.
+    pub(super) fn accepts_writes(&self) -> bool {
         self.stall.is_none()
             && self.process.as_ref().is_some_and(|Process { broker, .. }| {
                 !broker.config.get().is_slave() && broker.log.refuse_changes().is_ok()
             })
     }
 
-    /// The end of the log that no fault of the simulation may take from this master.
-    pub(super) fn confirmed(&self) -> i64 {
+    /// The log offset below which this master's records must survive every simulated fault.
+    pub(super) fn confirmed_offset(&self) -> i64 {
         let log = self.broker().store.log();
         if self.scenario.relies_on_flush() {
             log.flushed_offset().get()
@@ -173,12 +176,12 @@ impl Host {
         self.scenario.first_node + self.id
     }
 
-    fn set_chosen_keys(&self, sources: &mut Sources) {
+    fn apply_scenario_settings(&self, sources: &mut Sources) {
         let role = match self.scenario.roles {
-            Roles::Elected => {
+            Topology::Elected => {
                 sources.set_key("enableControllerMode", "true");
                 sources.set_key("minInSyncReplicas", "2");
-                // Members have different leases, and change them when they restart.
+                // Vary `quickFailover`, and with it the lease, between brokers and between restarts.
                 let is_quick = self
                     .scenario
                     .quick_starts
@@ -189,8 +192,8 @@ impl Host {
                 "SYNC_MASTER"
             }
             _ if self.id > 0 => "SLAVE",
-            Roles::SyncMasterAndSlave => "SYNC_MASTER",
-            Roles::AsyncMasterAndSlave | Roles::LoneMaster => "ASYNC_MASTER",
+            Topology::SyncMasterAndSlave => "SYNC_MASTER",
+            Topology::AsyncMasterAndSlave | Topology::LoneMaster => "ASYNC_MASTER",
         };
         sources.set_key("brokerRole", role);
         sources.set_key("brokerName", self.scenario.name);
@@ -221,14 +224,14 @@ impl Host {
 
     fn config(&self) -> Config<BrokerConfig> {
         let mut sources = Sources::default();
-        for (key, value) in KEYS {
+        for (key, value) in COMMON_SETTINGS {
             sources.set_key(key, value);
         }
-        self.set_chosen_keys(&mut sources);
-        // With a long interval, a half message stays in its file until retention wants that.
+        self.apply_scenario_settings(&mut sources);
+        // With the long interval, a half message stays in its log file until retention needs to delete the file.
         let interval = if self.id == 1 { "1000" } else { "12000" };
         sources.set_key("transactionCheckInterval", interval);
-        sources.set_key("archiveGraceMillis", &GRACE_MS.to_string());
+        sources.set_key("archiveGraceMillis", &ARCHIVE_GRACE_MS.to_string());
         sources.set_key("brokerId", &self.id.to_string());
         sources.set_key("mappedFileSizeCommitLog", &LOG_FILE_SIZE.to_string());
         sources.set_key("storePathRootDir", self.root().to_str().unwrap());
@@ -246,14 +249,14 @@ impl Host {
 
     fn peers(&self) -> SimulatedPeers {
         SimulatedPeers {
-            own: self.node(),
+            local_node: self.node(),
             scenario: self.scenario,
             remote: RemotePeers(client_at(self.node(), &self.network)),
             network: self.network.clone(),
         }
     }
 
-    /// `mqbroker --repair-journal`.
+    /// Does the work of `mqbroker --repair-journal`.
     pub(super) fn repair_journal(&mut self) {
         let runtime = paused_runtime();
         let _entered = runtime.enter();
@@ -261,7 +264,8 @@ impl Host {
         self.disk = internal::disk_after_kill(&self.disk);
     }
 
-    /// A start that is killed as soon as the store is open, before it asks another member for a copy.
+    /// Simulates a start that is killed as soon as the store is open, before corrupt data can be repaired from a
+    /// replica.
     pub(super) fn interrupt_start(&mut self) {
         let config = StoreConfig {
             role: StoreRole::Slave,
@@ -276,8 +280,8 @@ impl Host {
         self.root().join("commitlog").join(format!("{base:020}"))
     }
 
-    /// Changes one bit, while the broker is down.
-    pub(super) fn damage_log(&self, offset: u64) {
+    /// Flips one bit of the commit log. The broker must be down.
+    pub(super) fn corrupt_log(&self, offset: u64) {
         let path = self.log_file_at(offset);
         let mut bytes = self.disk.content(&path).unwrap();
         bytes[(offset % LOG_FILE_SIZE) as usize] ^= 1;
@@ -286,7 +290,7 @@ impl Host {
 
     /// As `Broker::start`, without sockets.
     pub(super) fn start(&mut self) {
-        self.model.get().note(format!("{} starts", self.id));
+        self.model.get().log_event(format!("{} starts", self.id));
         self.starts += 1;
         let runtime = paused_runtime();
         let entered = runtime.enter();
@@ -353,7 +357,7 @@ impl Host {
         });
     }
 
-    /// Lets one tick pass. With `checkpoint`, the store writes all to its disk.
+    /// Runs the broker for one tick. With `checkpoint`, the store also flushes everything to its disk.
     pub(super) fn tick(&mut self, tick: Duration, checkpoint: bool) {
         self.time.advance(tick);
         let Some(Process {
@@ -375,27 +379,28 @@ impl Host {
         }
         runtime.block_on(async {
             let may_flush = self.syncs.advance(&broker.store);
-            // A full disk fails here, and the threads of a store would try again.
+            // Errors from a full disk are ignored: the store's real background threads would retry too.
             let _ = internal::do_background_work(&broker.store, checkpoint && may_flush);
             broker.replication.check_machine_health();
             broker
                 .waiting
                 .deliver_round(broker.clock.now_ms(), timers_busy_since);
             tokio::time::sleep(tick).await;
-            // Otherwise no power cut could fall between an append and its flush.
+            // Skip this second pass if durability depends on the flush, so that a power cut can fall between an append
+            // and its flush.
             if !self.scenario.relies_on_flush() {
                 self.syncs.advance(&broker.store);
                 let _ = internal::do_background_work(&broker.store, false);
             }
         });
         let expired_below = self.model.get().expiry.log_offset;
-        self.endangered
-            .retain(|victim| !victim.is_settled_at(broker, expired_below));
+        self.records_at_risk
+            .retain(|record| !record.is_settled_at(broker, expired_below));
         if broker.start_again.is_cancelled() {
             let store = broker.store.clone();
             self.model
                 .get()
-                .note(format!("{} has to start again", self.id));
+                .log_event(format!("{} has to start again", self.id));
             self.end_process();
             let _ = store.close();
             self.disk = internal::disk_after_kill(&self.disk);
@@ -430,18 +435,18 @@ impl Host {
         }) = self.process.take()
         {
             drop(runtime);
-            // Changes that wait for slaves hold the log, which holds them.
+            // Break a reference cycle: changes that wait for slaves hold the log, and the log holds them.
             broker.slaves.close_all();
         }
     }
 
     pub(super) fn kill(&mut self) {
-        self.network.get().close_reports(self.node());
+        self.network.get().close_heartbeat_connection(self.node());
         self.disk = internal::disk_after_kill(&self.disk);
         self.end_process();
     }
 
-    /// Of what was not synced, the disk may keep some.
+    /// Simulates a power cut. A random part of the unsynced data survives.
     pub(super) fn cut_power(&mut self, rng: &mut Rng) {
         self.disk = self.disk.cut(|| rng.bool());
         self.end_process();

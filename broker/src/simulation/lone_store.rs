@@ -1,5 +1,5 @@
-//! A disk damages any file of a store that has no replica. The store must serve no wrong message, must raise an alarm for each
-//! missing one, and must lose no other message than those that the damage has touched.
+//! Simulates random file corruption in a message store that has no replica. The store must serve no wrong message, must
+//! report every loss, and may lose only the messages that the corruption has touched.
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -12,41 +12,42 @@ use minimq_store::{
     AppendMessage, Blocking, GetRequest, NoFilter, PhysicalOffset, QueueOffset, Store, StoreConfig,
 };
 
-use super::damage::{Harm, open_as_advised};
+use super::corruption::{CorruptionKind, open_as_advised};
 use super::host::LOG_FILE_SIZE;
-use super::note;
+use super::log_event;
 use super::world::World;
 
 const ROOT: &str = "/store";
 const TOPIC: &str = "T";
 const QUEUES: i32 = 3;
-/// Later rounds also damage the files that list the damage of earlier ones.
+/// Rounds of appending and corrupting. Later rounds may also hit the files that list the earlier corruption.
 const ROUNDS: usize = 3;
 
 #[derive(Debug, PartialEq, Eq)]
 struct Message {
     queue_id: i32,
     queue_offset: i64,
+    /// The record's byte range in the commit log.
     place: Range<i64>,
     checksum: u32,
 }
 
 pub(super) fn run(mut world: World) {
     let rng = &mut world.rng;
-    note("a lone store");
+    log_event("a lone store");
     let mut disk = internal::disk_without_threads();
     let mut store = open(&disk).unwrap();
     let mut stored = Vec::new();
     for _ in 0..ROUNDS {
         stored.extend((0..rng.usize(1..120)).map(|_| append(&store, rng)));
-        // Nothing tells that records have vanished without a trace before the checkpoint has named them.
+        // Write a checkpoint: the store can detect vanished records only if the checkpoint covers them.
         internal::do_background_work(&store, true).unwrap();
         if rng.bool() {
-            note("it stops");
+            log_event("it stops");
             store.close().unwrap();
         }
         disk = internal::disk_after_kill(&disk);
-        let touched = damage_file(&disk, rng);
+        let touched = corrupt_file(&disk, rng);
         let Some(opened) = open(&disk) else {
             return;
         };
@@ -61,7 +62,8 @@ pub(super) fn run(mut world: World) {
             assert!(is_touched, "{lost:?} is lost with {touched:?}");
             assert!(has_alarm_for(&store, &lost), "{lost:?} is lost in silence");
         }
-        // The operator ends the alarm, so that it does not cover the next loss.
+        // Clear the alarm as an operator would, by emptying the store's `cut` folder, so that it cannot mask the next
+        // loss.
         let cut = Path::new(ROOT).join("cut");
         for path in disk.paths().iter().filter(|path| path.starts_with(&cut)) {
             disk.remove_file(path).unwrap();
@@ -69,7 +71,7 @@ pub(super) fn run(mut world: World) {
     }
 }
 
-/// `None` if the whole log is gone.
+/// Opens the store. Returns `None` if that fails because no log file is left.
 fn open(disk: &SimulatedDisk) -> Option<Store> {
     let mut config = StoreConfig::new(ROOT);
     config.mapped_file_size_commit_log = LOG_FILE_SIZE;
@@ -106,8 +108,8 @@ fn append(store: &Store, rng: &mut Rng) -> Message {
     let mut outcomes = Vec::new();
     store.append_blocking(&[message], &mut outcomes);
     let appended = outcomes.remove(0).unwrap();
-    let place = (appended.physical_offset, appended.size as usize);
-    let record = store.reader().records(&[place]).unwrap().remove(0);
+    let location = (appended.physical_offset, appended.size as usize);
+    let record = store.reader().records(&[location]).unwrap().remove(0);
     describe(&MessageView::parse(record.unwrap()).unwrap())
 }
 
@@ -125,8 +127,9 @@ fn log_offset_of(path: &Path) -> Option<i64> {
     name.to_str()?.parse().ok()
 }
 
-/// Harms a file, of each kind equally often. Returns the part of the log that has changed.
-fn damage_file(disk: &SimulatedDisk, rng: &mut Rng) -> Range<i64> {
+/// Corrupts a random file: half of the time in the commit log, otherwise in any top-level entry of the store. Returns
+/// the affected range of the log, which is empty for other files.
+fn corrupt_file(disk: &SimulatedDisk, rng: &mut Rng) -> Range<i64> {
     let kinds = disk.list(Path::new(ROOT)).unwrap();
     let any = &rng.choice(&kinds).unwrap().name;
     let kind = Path::new(ROOT).join(if rng.bool() { "commitlog" } else { any });
@@ -135,20 +138,21 @@ fn damage_file(disk: &SimulatedDisk, rng: &mut Rng) -> Range<i64> {
     let Some(path) = rng.choice(paths) else {
         return 0..0;
     };
-    let harm = rng.choice(Harm::ALL).unwrap();
-    let at = harm.strike(disk, &path, rng);
-    note(format_args!(
-        "{} suffers {harm:?} at {at:?}",
+    let corruption = rng.choice(CorruptionKind::ALL).unwrap();
+    let at = corruption.apply(disk, &path, rng);
+    log_event(format_args!(
+        "{} suffers {corruption:?} at {at:?}",
         path.display()
     ));
     let Some((base, at)) = log_offset_of(&path).zip(at) else {
         return 0..0;
     };
-    let changed = harm.extent(at, LOG_FILE_SIZE as usize);
+    let changed = corruption.extent(at, LOG_FILE_SIZE as usize);
     base + changed.start as i64..base + changed.end as i64
 }
 
-/// As the broker does soon after its start. It gives up what it finds, since nobody has a copy.
+/// Scans the log for corruption, as a broker does soon after startup, and declares the corrupt ranges lost, since no
+/// replica can repair them.
 fn scrub(store: &Store) {
     internal::do_background_work(store, false).unwrap();
     let mut pass = ScrubPass::begin(store);
@@ -178,9 +182,10 @@ fn consume(store: &Store, queue_id: i32) -> Vec<Message> {
     }
     let parse = |record| describe(&MessageView::parse(record).unwrap());
     let served = Vec::from_iter(records.into_iter().map(parse));
-    let is_own = |message: &Message| message.queue_id == queue_id;
+    let is_from_queue = |message: &Message| message.queue_id == queue_id;
     assert!(
-        served.iter().all(is_own) && served.is_sorted_by(|a, b| a.queue_offset < b.queue_offset),
+        served.iter().all(is_from_queue)
+            && served.is_sorted_by(|a, b| a.queue_offset < b.queue_offset),
         "queue {queue_id} serves {served:?}"
     );
     served

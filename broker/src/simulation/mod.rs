@@ -1,21 +1,21 @@
-//! Whole brokers in one thread, with clients and operators that send them frames. Transport, handlers, services, journal, store,
-//! role machine and replication are the real ones. Clocks, disks, the network, the agreement of the name servers, and the modules of
-//! deployed filters are simulated.
+//! Deterministic simulation tests: complete brokers run in one thread, under a random workload and random faults that a
+//! seed determines. Transport, handlers, services, journal, store, role changes and replication are the real code.
+//! Clocks, disks, the network, the name servers' consensus, and filter modules are simulated.
 //!
-//! | module | what |
+//! | module | contents |
 //! |---|---|
-//! | `scenario` | what a seed chooses before it runs |
-//! | `world`, `set`, `host` | the course of a run, one broker set, and one broker with its own clock, disk and runtime |
-//! | `network`, `catalog_server`, `filter_server` | what brokers and clients reach |
-//! | `actors`, `client` | the work, and the connections over which it is done |
-//! | `faults`, `damage` | what goes wrong, and the files that a disk damages |
-//! | `rollback` | another course, for an elected set whose disks go back in time |
-//! | `sickness` | another course, with slow and hung disks and links that work one way |
-//! | `model` | what is right, by what the actors did and were answered |
-//! | `ageing` | the end of a run: expiry, wrong clocks, and losses in the archive |
-//! | `cluster` | another course of a run, for two sets with one catalog |
-//! | `lone_store` | another course, for a store that has nobody to repair its files |
-//! | `audit`, `tables`, `floors`, `archive` | checks inside the brokers, which excuse nothing that the model demands |
+//! | `scenario` | the configuration that a seed chooses |
+//! | `world`, `set`, `host` | the main loop, one broker set (a master and its slaves), and one machine |
+//! | `network`, `catalog_server`, `filter_server` | the simulated network and servers |
+//! | `actors`, `client` | the simulated clients and operators, and their connections |
+//! | `faults`, `corruption` | fault injection |
+//! | `model` | the expected state, derived from the actors' requests and answers |
+//! | `audit`, `tables`, `low_watermarks`, `archive` | checks of broker internals, in addition to the model's |
+//! | `ageing` | the last phase of a run: expiry, wrong clocks, and losses in the archive |
+//! | `rollback` | a separate test with disks that are restored from snapshots |
+//! | `sickness` | a separate test with slow or hung disks and one-way links |
+//! | `cluster` | a separate test of two broker sets with shared metadata |
+//! | `lone_store` | a separate test of corruption in a store without replicas |
 //!
 //! `MINIMQ_SEEDS=100..200` says which seeds are run, `MINIMQ_HISTORY` how many events a failure shows, and `MINIMQ_BROKER_LOG=1`
 //! prints what the brokers log.
@@ -27,12 +27,12 @@ mod audit;
 mod catalog_server;
 mod client;
 mod cluster;
-mod damage;
+mod corruption;
 mod faults;
 mod filter_server;
-mod floors;
 mod host;
 mod lone_store;
+mod low_watermarks;
 mod model;
 mod network;
 mod rollback;
@@ -56,18 +56,19 @@ thread_local! {
     static HAS_PANICKED: Cell<bool> = const { Cell::new(false) };
 }
 
-/// The true time. The clocks of brokers may differ from it.
+/// The true simulation time. The brokers' clocks may differ from it.
 fn now_ms() -> i64 {
     boot_time().as_millis() as i64
 }
 
-fn note(event: impl std::fmt::Display) {
+/// Adds an event to the history that is printed when a run fails.
+fn log_event(event: impl std::fmt::Display) {
     let line = format!("{} ms: {event}", now_ms());
     tracing::info!("{line}");
     HISTORY.with_borrow_mut(|history| history.push(line));
 }
 
-/// What the tasks of all hosts use. They run in turn, so nobody waits for it.
+/// State shared by the tasks of all hosts. They run on one thread, so the mutex is never contended.
 struct Shared<T>(Arc<std::sync::Mutex<T>>);
 
 impl<T> Shared<T> {
@@ -91,25 +92,25 @@ impl<T> Clone for Shared<T> {
 fn watch_panics() {
     static HOOK: Once = Once::new();
     HOOK.call_once(|| {
-        let usual = std::panic::take_hook();
+        let previous_hook = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |panic| {
             HAS_PANICKED.set(true);
-            usual(panic);
+            previous_hook(panic);
         }));
     });
 }
 
-type Course = fn(World);
+type SimulationTest = fn(World);
 
-/// Runs one seed. Returns what has happened, or panics with the end of that.
-fn run(seed: u64, course: Course) -> Vec<String> {
+/// Runs a test with one seed, and returns its event history. If the test fails, panics with the last events.
+fn run(seed: u64, test: SimulationTest) -> Vec<String> {
     watch_panics();
-    // A thread of its own, since the simulated time and the random numbers are those of the thread.
+    // Use a new thread, because the simulated time and the random generator are thread-local.
     let thread = std::thread::spawn(move || {
         let shows_log = std::env::var_os("MINIMQ_BROKER_LOG").is_some();
         let log = tracing_subscriber::fmt().with_test_writer().without_time();
         let _logging = shows_log.then(|| tracing::subscriber::set_default(log.finish()));
-        let outcome = std::panic::catch_unwind(|| course(World::new(seed)));
+        let outcome = std::panic::catch_unwind(|| test(World::new(seed)));
         (outcome, HISTORY.take())
     });
     let (outcome, history) = thread.join().unwrap();
@@ -131,9 +132,9 @@ fn seeds() -> Range<u64> {
     first.parse().unwrap()..end.parse().unwrap()
 }
 
-fn run_seeds(course: Course) {
+fn run_seeds(test: SimulationTest) {
     let failed: Vec<u64> = seeds()
-        .filter(|seed| std::panic::catch_unwind(|| run(*seed, course)).is_err())
+        .filter(|seed| std::panic::catch_unwind(|| run(*seed, test)).is_err())
         .collect();
     assert!(failed.is_empty(), "these seeds fail: {failed:?}");
 }
@@ -145,7 +146,7 @@ fn whole_brokers_lose_nothing_under_any_work_and_faults() {
 
 #[test]
 fn whole_sets_repair_the_messages_that_their_disks_damage() {
-    run_seeds(World::run_with_damage);
+    run_seeds(World::run_with_corruption);
 }
 
 #[test]
@@ -168,10 +169,11 @@ fn whole_clusters_obey_their_catalog_under_any_changes_and_faults() {
     run_seeds(cluster::run);
 }
 
+/// Regression seeds that produce rare interleavings.
 #[test]
 #[ignore = "a soak; .ci/run runs it"]
 fn seeds_with_rare_crossings_pass() {
-    let of_brokers = [
+    let broker_seeds = [
         1056,
         1396,
         1537,
@@ -187,38 +189,39 @@ fn seeds_with_rare_crossings_pass() {
         8930,
         1_798_708_111_152,
     ]
-    .map(|seed| (seed, World::run as Course));
-    let of_clusters = [66, 710, 988, 5_000_148].map(|seed| (seed, cluster::run as Course));
-    let of_stores = [134, 270, 1203].map(|seed| (seed, lone_store::run as Course));
-    let of_sets = [192, 752, 761, 867, 985, 1092, 1093, 1642, 1818]
-        .map(|seed| (seed, World::run_with_damage as Course));
-    let of_sick_sets = [212, 1538, 1974].map(|seed| (seed, sickness::run as Course));
-    let of_rollbacks = [612, 868, 1052, 1638].map(|seed| (seed, rollback::run as Course));
-    for (seed, course) in [
-        &of_brokers[..],
-        &of_clusters,
-        &of_stores,
-        &of_sets,
-        &of_sick_sets,
-        &of_rollbacks,
+    .map(|seed| (seed, World::run as SimulationTest));
+    let cluster_seeds =
+        [66, 710, 988, 5_000_148].map(|seed| (seed, cluster::run as SimulationTest));
+    let store_seeds = [134, 270, 1203].map(|seed| (seed, lone_store::run as SimulationTest));
+    let corruption_seeds = [192, 752, 761, 867, 985, 1092, 1093, 1642, 1818]
+        .map(|seed| (seed, World::run_with_corruption as SimulationTest));
+    let gray_failure_seeds = [212, 1538, 1974].map(|seed| (seed, sickness::run as SimulationTest));
+    let rollback_seeds = [612, 868, 1052, 1638].map(|seed| (seed, rollback::run as SimulationTest));
+    for (seed, test) in [
+        &broker_seeds[..],
+        &cluster_seeds,
+        &store_seeds,
+        &corruption_seeds,
+        &gray_failure_seeds,
+        &rollback_seeds,
     ]
     .concat()
     {
-        run(seed, course);
+        run(seed, test);
     }
 }
 
 #[test]
 #[ignore = "a soak; .ci/run runs it"]
 fn a_seed_repeats_exactly() {
-    let courses = [World::run as Course, cluster::run];
-    for (seed, course) in seeds()
+    let courses = [World::run as SimulationTest, cluster::run];
+    for (seed, test) in seeds()
         .take(6)
-        .flat_map(|seed| courses.map(|course| (seed, course)))
+        .flat_map(|seed| courses.map(|test| (seed, test)))
     {
-        let history = run(seed, course);
+        let history = run(seed, test);
         assert!(history.len() > 100);
-        let again = run(seed, course);
+        let again = run(seed, test);
         let difference = history
             .iter()
             .zip(&again)

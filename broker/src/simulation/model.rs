@@ -1,6 +1,8 @@
-//! What is right, by what clients and operators did and were answered. Nothing here comes from a broker's log or tables.
+//! The oracle of the broker simulation: the expected state of one broker set (a master and its slaves), derived from
+//! the clients' requests and the answers that they got. Nothing here comes from a broker's log or metadata.
 //!
-//! `SEND_OK` is a promise that each group gets the message. Only a recall, or a [`Removal`] that may have met the message, ends it.
+//! `SEND_OK` is a promise that each group gets the message. Only a recall, or a [`Removal`] that may have covered the
+//! message, cancels the promise.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -12,38 +14,45 @@ use super::actors::ActorState;
 use super::now_ms;
 use super::scenario::{Scenario, Selector};
 
-/// It has `dedup.window`, and is of type PRIORITY.
-pub(super) const KEPT: &str = "Kept";
-/// It is deleted and made again.
-pub(super) const DELETED: &str = "Deleted";
-pub(super) const TOPICS: [&str; 2] = [KEPT, DELETED];
+/// A topic of type PRIORITY with `dedup.window`. It is never deleted.
+pub(super) const DEDUP_TOPIC: &str = "Kept";
+/// A topic that is deleted and recreated.
+pub(super) const RECREATED_TOPIC: &str = "Deleted";
+pub(super) const TOPICS: [&str; 2] = [DEDUP_TOPIC, RECREATED_TOPIC];
 
-pub(super) const PULLING: &str = "Pulling";
-pub(super) const RECEIVING: &str = "Receiving";
-pub(super) const ORDERED: &str = "Ordered";
-/// It has a deployed filter, and both pulls and receives.
-pub(super) const FILTERED: &str = "Filtered";
-/// It both pulls and receives, and is deleted and made again.
-pub(super) const CHANGING: &str = "Changing";
-pub(super) const GROUPS: [&str; 5] = [PULLING, RECEIVING, ORDERED, FILTERED, CHANGING];
-/// How often each group tries a message again.
+pub(super) const PULL_GROUP: &str = "Pulling";
+pub(super) const RECEIVE_GROUP: &str = "Receiving";
+pub(super) const ORDERED_GROUP: &str = "Ordered";
+/// A group with a deployed filter, which both pulls and receives (POP).
+pub(super) const FILTERED_GROUP: &str = "Filtered";
+/// A group that both pulls and receives, and is deleted and recreated.
+pub(super) const RECREATED_GROUP: &str = "Changing";
+pub(super) const GROUPS: [&str; 5] = [
+    PULL_GROUP,
+    RECEIVE_GROUP,
+    ORDERED_GROUP,
+    FILTERED_GROUP,
+    RECREATED_GROUP,
+];
+/// Each group's maximum number of retries for a message.
 pub(super) const RETRIES: i32 = 2;
 
 /// The property with the index of a message in [`Model::messages`].
-pub(super) const NUMBER: &str = "number";
+pub(super) const NUMBER_PROPERTY: &str = "number";
 /// How long a fault may have effects after its end.
 const AFTERMATH_MS: i64 = 3_000;
 
 pub(super) fn number_of<B: AsRef<[u8]>>(record: &MessageView<B>) -> Option<usize> {
-    record.properties().get(NUMBER)?.parse().ok()
+    record.properties().get(NUMBER_PROPERTY)?.parse().ok()
 }
 
-/// Whether the group's consumers would start at the end of a queue. Such a group has read the topic since the first set got it.
+/// Whether the group's consumers start at the end of a queue for which they have no offset. Such a group has consumed
+/// the topic since it was created on the first set.
 pub(super) fn starts_at_end(group: &str, topic: &str) -> bool {
-    topic == KEPT && group != CHANGING
+    topic == DEDUP_TOPIC && group != RECREATED_GROUP
 }
 
-/// What the sender of a request knows.
+/// The result of a request, as far as its sender knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
     Unknown,
@@ -56,13 +65,13 @@ pub(super) struct Message {
     pub(super) topic: &'static str,
     pub(super) priority: Option<i32>,
     pub(super) first_sent_ms: i64,
-    /// How many of its sends were neither refused nor recalled.
+    /// Number of sends of this message that were neither refused nor recalled.
     pub(super) sends: usize,
-    /// When the last send began that binds the broker, and when that was answered.
+    /// The start and answer times of the last send that obliges the broker to deliver the message.
     pub(super) promise: Option<RangeInclusive<i64>>,
-    /// It cannot be in its topic before this time. `None`: nobody has committed it.
+    /// The earliest time at which the message may appear in its topic. `None` while no transaction has committed it.
     pub(super) due_ms: Option<i64>,
-    /// Whether each of its transactions is to commit.
+    /// For each transaction that carries the message, whether it will commit.
     pub(super) commits: Vec<bool>,
     pub(super) may_be_recalled: bool,
     pub(super) groups: BTreeMap<&'static str, Consumption>,
@@ -72,33 +81,35 @@ pub(super) struct Message {
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Consumption {
     pub(super) deliveries: i32,
-    /// It was handled, or an operator has seen its dead letter.
+    /// Whether the group has processed the message, or an operator has seen its dead letter.
     pub(super) is_finished: bool,
-    /// Since then, it may be in the group's retry topic or among its dead letters, which have no archive.
+    /// Since when the message may be in the group's retry or dead-letter topic. Those topics are not archived.
     pub(super) failed_ms: Option<i64>,
-    /// When its dead letter was replayed, until it comes again.
+    /// When the message's dead letter was replayed. Cleared at the next delivery.
     pub(super) replayed_ms: Option<i64>,
 }
 
-/// An operator's attempt to purge or delete a topic, unless it was refused.
+/// An operator's attempt to purge or delete a topic.
 #[derive(Debug)]
 pub(super) struct Removal {
     pub(super) topic: &'static str,
-    pub(super) reach: Reach,
-    pub(super) begun_ms: i64,
+    pub(super) scope: RemovalScope,
+    pub(super) started_ms: i64,
     pub(super) answered_ms: Option<i64>,
     pub(super) outcome: Outcome,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Reach {
-    /// A deletion also ends the messages that wait.
+pub(super) enum RemovalScope {
+    /// A topic deletion, which also drops pending messages such as timers.
     Everything,
+    /// A purge of all messages that have reached the topic.
     Arrived,
+    /// A purge of the messages that reached the topic before this time.
     ArrivedBefore(i64),
 }
 
-/// What a producer was told of a stored message.
+/// The log offset and the time of an acknowledged send.
 pub(super) struct Receipt {
     pub(super) log_offset: i64,
     pub(super) answered_ms: i64,
@@ -108,32 +119,33 @@ pub(super) struct Receipt {
 #[derive(Default)]
 pub(super) struct Expiry {
     pub(super) log_offset: i64,
-    /// All that was stored after this time is still there.
+    /// Everything stored after this time is still in the log.
     stored_ms: i64,
 }
 
 pub(super) struct Model {
     pub(super) scenario: Scenario,
     pub(super) is_set_up: bool,
-    pub(super) is_filter_server_away: bool,
-    /// The member that a fresh route names.
+    pub(super) is_filter_server_down: bool,
+    /// The host that is currently master.
     pub(super) master: Option<usize>,
     /// The last time with a fault, or without a master.
-    pub(super) disturbed_ms: i64,
+    pub(super) last_fault_ms: i64,
     /// For how long each host has stalled so far.
     pub(super) stalled_ms: [i64; 3],
-    /// How far any clock has been off.
+    /// The range of all clock skews so far.
     pub(super) skews_ms: RangeInclusive<i64>,
     pub(super) messages: Vec<Message>,
     pub(super) receipts: Vec<Receipt>,
     pub(super) removals: Vec<Removal>,
     pub(super) expiry: Expiry,
-    /// The log offset below which each topic was purged, by the receipts from before an acknowledged purge.
+    /// The log offset below which each topic is known to be purged, derived from the sends acknowledged before a
+    /// successful purge.
     pub(super) purged_below: BTreeMap<&'static str, i64>,
     /// The groups for which an operator has tried to replay a dead letter.
     pub(super) replayed: BTreeSet<&'static str>,
-    pub(super) turns: BTreeMap<String, Arc<tokio::sync::Mutex<()>>>,
-    pub(super) notes: ActorState,
+    pub(super) actor_locks: BTreeMap<String, Arc<tokio::sync::Mutex<()>>>,
+    pub(super) actor_state: ActorState,
 }
 
 impl Model {
@@ -141,9 +153,9 @@ impl Model {
         Self {
             scenario,
             is_set_up: false,
-            is_filter_server_away: false,
+            is_filter_server_down: false,
             master: None,
-            disturbed_ms: 0,
+            last_fault_ms: 0,
             stalled_ms: [0; 3],
             skews_ms: 0..=0,
             messages: Vec::new(),
@@ -152,24 +164,24 @@ impl Model {
             expiry: Expiry::default(),
             purged_below: BTreeMap::new(),
             replayed: BTreeSet::new(),
-            turns: BTreeMap::new(),
-            notes: ActorState::default(),
+            actor_locks: BTreeMap::new(),
+            actor_state: ActorState::default(),
         }
     }
 
-    pub(super) fn note(&self, event: String) {
-        super::note(format_args!("{}: {event}", self.scenario.name));
+    pub(super) fn log_event(&self, event: String) {
+        super::log_event(format_args!("{}: {event}", self.scenario.name));
     }
 
-    pub(super) fn is_calm_since(&self, since_ms: i64) -> bool {
-        self.disturbed_ms + AFTERMATH_MS < since_ms
+    pub(super) fn is_fault_free_since(&self, since_ms: i64) -> bool {
+        self.last_fault_ms + AFTERMATH_MS < since_ms
     }
 
     pub(super) fn clock_error_ms(&self) -> i64 {
         self.skews_ms.end() - self.skews_ms.start()
     }
 
-    /// An operator has had the files below this log offset deleted.
+    /// Records that retention has deleted a broker's log files below this offset.
     pub(super) fn expire_below(&mut self, log_offset: i64) {
         if log_offset > self.expiry.log_offset {
             let kept = self
@@ -186,34 +198,35 @@ impl Model {
 
     pub(super) fn selector_of(&self, group: &str) -> Selector {
         match group {
-            PULLING => self.scenario.pull_selector,
-            RECEIVING | ORDERED => self.scenario.receive_selector,
+            PULL_GROUP => self.scenario.pull_selector,
+            RECEIVE_GROUP | ORDERED_GROUP => self.scenario.receive_selector,
             _ => Selector::All,
         }
     }
 
-    pub(super) fn wants(&self, group: &str, number: usize) -> bool {
+    pub(super) fn passes_filters(&self, group: &str, number: usize) -> bool {
         self.selector_of(group).matches(number)
-            && (group != FILTERED || self.scenario.filter.passes(number))
+            && (group != FILTERED_GROUP || self.scenario.filter.passes(number))
     }
 
     pub(super) fn consumption(&mut self, group: &'static str, number: usize) -> &mut Consumption {
         self.messages[number].groups.entry(group).or_default()
     }
 
-    /// A consumer has got a message. Returns its number.
-    pub(super) fn delivered(&mut self, group: &'static str, record: &MessageView) -> usize {
+    /// Checks and records the delivery of a message to a group. Returns the message's number.
+    pub(super) fn record_delivery(&mut self, group: &'static str, record: &MessageView) -> usize {
         let number = number_of(record).unwrap();
-        self.note(format!(
+        self.log_event(format!(
             "{group} gets message {number} from {}",
             record.physical_offset()
         ));
         assert!(
-            self.wants(group, number),
+            self.passes_filters(group, number),
             "message {number} was not filtered for {group}"
         );
         self.check_may_arrive(number);
-        // What one group has got stays, whatever its producer was told. Only a power cut before the flush can take it.
+        // A message that one group has received must reach the others too, whatever its producer was told. The
+        // exception is a power cut before the flush.
         if !self.scenario.relies_on_flush() {
             let message = &mut self.messages[number];
             message
@@ -223,7 +236,8 @@ impl Model {
         let consumption = self.consumption(group, number);
         consumption.deliveries += 1;
         consumption.replayed_ms = None;
-        // One attempt may have been lost with its broker.
+        // The message may become a dead letter one delivery early, since an attempt may have been lost in a broker
+        // crash.
         if consumption.deliveries >= RETRIES {
             consumption
                 .failed_ms
@@ -270,11 +284,11 @@ impl Model {
         })
     }
 
-    /// Whether deduplication may have found no first copy for a repeat.
+    /// Whether deduplication may legitimately have missed a resend of this message.
     pub(super) fn may_arrive_twice(&self, message: &Message) -> bool {
         let since_ms = message.first_sent_ms;
-        // A commit does not wait for a window that is loading.
-        let is_in_doubt = !message.commits.is_empty() && !self.is_calm_since(since_ms);
+        // After a fault the deduplication window may still be loading, and a commit does not wait for it.
+        let is_in_doubt = !message.commits.is_empty() && !self.is_fault_free_since(since_ms);
         let may_be_gone = since_ms <= self.expiry.stored_ms
             || self
                 .removals_since(message.topic, since_ms)
@@ -287,7 +301,7 @@ impl Model {
     pub(super) fn must_arrive(&self, message: &Message) -> bool {
         message.promise.as_ref().is_some_and(|promise| {
             self.removals_since(message.topic, *promise.start())
-                .all(|removal| removal.reach != Reach::Everything)
+                .all(|removal| removal.scope != RemovalScope::Everything)
         })
     }
 
@@ -298,7 +312,7 @@ impl Model {
             .map_or(0, |promise| *promise.start());
         self.removals_since(message.topic, since_ms).any(|removal| {
             let mut last_ms = removal.answered_ms.unwrap_or(i64::MAX);
-            if let Reach::ArrivedBefore(before_ms) = removal.reach {
+            if let RemovalScope::ArrivedBefore(before_ms) = removal.scope {
                 last_ms = last_ms.min(before_ms + self.clock_error_ms());
             }
             self.may_be_due(message, last_ms)
@@ -306,19 +320,20 @@ impl Model {
     }
 
     /// Whether a group still has to get a message, or to have it as a dead letter.
-    pub(super) fn owes(&self, group: &str, number: usize) -> bool {
+    pub(super) fn must_still_deliver(&self, group: &str, number: usize) -> bool {
         let message = &self.messages[number];
         let consumption = message.groups.get(group).copied().unwrap_or_default();
         let expired_ms = self.expiry.stored_ms;
         if consumption.replayed_ms > Some(expired_ms) {
             return self.must_arrive(message);
         }
-        let is_letter = group == FILTERED && self.scenario.filter.makes_dead_letter(number);
-        if consumption.is_finished || !is_letter && !self.wants(group, number) {
+        let is_dead_letter =
+            group == FILTERED_GROUP && self.scenario.filter.makes_dead_letter(number);
+        if consumption.is_finished || !is_dead_letter && !self.passes_filters(group, number) {
             return false;
         }
         let is_archived = self.scenario.uses_archive
-            && !is_letter
+            && !is_dead_letter
             && consumption
                 .failed_ms
                 .is_none_or(|failed_ms| failed_ms > expired_ms);
@@ -326,13 +341,15 @@ impl Model {
         !may_have_expired && self.must_arrive(message) && !self.may_be_purged(message)
     }
 
-    /// The first thing that has to happen and has not.
-    pub(super) fn missing(&self) -> Option<String> {
+    /// Describes the first message that a group must still get, if any.
+    pub(super) fn unmet_expectation(&self) -> Option<String> {
         self.messages
             .iter()
             .enumerate()
             .find_map(|(number, message)| {
-                let group = GROUPS.into_iter().find(|group| self.owes(group, number))?;
+                let group = GROUPS
+                    .into_iter()
+                    .find(|group| self.must_still_deliver(group, number))?;
                 Some(format!(
                     "message {number} never reaches group {group}: {message:?}"
                 ))

@@ -1,4 +1,5 @@
-//! What a broker reaches: the name servers, with the real code that decides who is master, and the other brokers.
+//! The in-memory network of the broker simulation, with its partitions. Brokers, name servers and clients are numbered
+//! nodes. It also stands in for the name servers, using their real master election code with simulated consensus.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -39,12 +40,12 @@ use crate::requests::BrokerService;
 use crate::requests::outgoing::RemotePeers;
 use crate::services::Broker;
 
-use super::catalog_server::{CLUSTER, CatalogServer, WayToLeader};
-use super::scenario::{INNER_ACCOUNT, PASSWORD, Roles, Scenario};
+use super::catalog_server::{CLUSTER, CatalogServer, LeaderTransport};
+use super::scenario::{INNER_ACCOUNT, PASSWORD, Scenario, Topology};
 use super::{Shared, now_ms};
 
 const MAX_BROKERS: usize = 4;
-/// Stands for all name servers in a partition.
+/// The single node that represents all name servers.
 pub(super) const NAME_SERVERS: usize = MAX_BROKERS;
 /// The node of all clients, which reaches every broker.
 pub(super) const CLIENTS: usize = NAME_SERVERS + 1;
@@ -53,9 +54,11 @@ pub(super) const CLIENTS: usize = NAME_SERVERS + 1;
 pub(super) struct Node {
     broker: Arc<Broker>,
     runtime: Handle,
-    /// What serves each connection, until that ends. A runtime would drop them in an order that differs from run to run.
+    /// The future that serves each connection, until it completes. They are owned here, because a runtime would drop
+    /// them in a nondeterministic order.
     connections: Vec<Shared<Option<BoxFuture<'static, ()>>>>,
-    /// What serves its slaves. They are polled together, since a `watch` wakes tasks in a random order.
+    /// The futures that replicate the log to slaves. They are polled together, since a `watch` channel wakes tasks in
+    /// random order.
     feeds: Shared<Vec<BoxFuture<'static, ()>>>,
 }
 
@@ -70,10 +73,10 @@ impl Node {
     }
 
     fn accept(&mut self) -> DuplexStream {
-        let (near, far) = tokio::io::duplex(64 << 10);
+        let (client_end, server_end) = tokio::io::duplex(64 << 10);
         let service = Arc::new(BrokerService::new(self.broker.clone()));
         let id = self.connections.len() as u64 + 1;
-        let serving = Shared::new(Some(serve_in_memory(service, id, far).boxed()));
+        let serving = Shared::new(Some(serve_in_memory(service, id, server_end).boxed()));
         self.connections.push(serving.clone());
         self.runtime.spawn(std::future::poll_fn(move |cx| {
             let mut serving = serving.get();
@@ -84,7 +87,7 @@ impl Node {
                 Poll::Ready(())
             }
         }));
-        near
+        client_end
     }
 
     fn add_feed(&self, feed: BoxFuture<'static, ()>) {
@@ -107,13 +110,13 @@ impl Node {
     }
 }
 
-/// The connections from one node to the brokers' ports for clients.
-pub(super) fn client_at(own: usize, network: &Shared<Network>) -> Client {
+/// Creates a client that connects from `local_node` to the brokers' client ports.
+pub(super) fn client_at(local_node: usize, network: &Shared<Network>) -> Client {
     let network = network.clone();
     let dial = move |address: &str| {
-        let other = number_in(address);
+        let other = node_of_address(address);
         let mut network = network.get();
-        let is_reached = network.reaches(own, other);
+        let is_reached = network.reaches(local_node, other);
         let node = network
             .nodes
             .get_mut(other)
@@ -123,8 +126,9 @@ pub(super) fn client_at(own: usize, network: &Shared<Network>) -> Client {
     };
     let config = ClientConfig {
         backoff_max: Duration::ZERO,
-        // A broker without users signs too, since the other set may have some.
-        signer: (own != CLIENTS).then(|| Arc::new(Credentials::new(INNER_ACCOUNT, PASSWORD)) as _),
+        // Brokers always sign their requests, since the other broker set may require authentication.
+        signer: (local_node != CLIENTS)
+            .then(|| Arc::new(Credentials::new(INNER_ACCOUNT, PASSWORD)) as _),
         ..ClientConfig::default()
     };
     client_in_memory(config, Box::new(dial)).unwrap()
@@ -133,33 +137,34 @@ pub(super) fn client_at(own: usize, network: &Shared<Network>) -> Client {
 #[derive(Default)]
 pub(super) struct Network {
     pub(super) nodes: [Option<Node>; MAX_BROKERS],
-    /// The sets that have started. The name servers go on listing a broker that is down, as they do after a power cut.
+    /// The broker sets that have started. The name servers keep listing a broker that is down, as they do after a power
+    /// cut.
     pub(super) scenarios: Vec<Scenario>,
-    /// The pairs in which the first cannot use connections that it opens to the second.
+    /// (caller, callee) pairs whose connections carry no data. Connections opened by the callee still work.
     blocked: BTreeSet<(usize, usize)>,
-    /// The pairs in which no bytes get from the first to the second.
+    /// (from, to) pairs between which no bytes flow in that direction, on any connection.
     muted: BTreeSet<(usize, usize)>,
     /// Readers that wait for the end of a partition.
     stalled: Vec<Waker>,
     pub(super) leader: CatalogServer,
-    heard: Brokers,
+    heartbeats: Brokers,
     sets: Sets,
-    /// What the leader of the name servers has decided, and they have not agreed on yet.
+    /// Decisions of the name servers' leader that are not committed yet.
     pending: Vec<Decision>,
-    /// The master is to hand over.
-    pub(super) wants_handover: Option<i64>,
+    /// The epoch whose master is asked to hand over its role.
+    pub(super) handover_epoch: Option<i64>,
     pub(super) connections: u16,
 }
 
-/// The number in an address such as `broker:1`.
-fn number_in(address: &str) -> usize {
+/// The node number in an address such as `broker:1`.
+fn node_of_address(address: &str) -> usize {
     address.rsplit_once(':').unwrap().1.parse().unwrap()
 }
 
 impl Network {
-    pub(super) fn divide(&mut self, one: usize, other: usize) {
-        self.mute(one, other);
-        self.mute(other, one);
+    pub(super) fn partition(&mut self, first: usize, second: usize) {
+        self.mute(first, second);
+        self.mute(second, first);
     }
 
     pub(super) fn block(&mut self, caller: usize, callee: usize) {
@@ -170,9 +175,9 @@ impl Network {
         self.muted.insert((from, to));
     }
 
-    /// The name servers see the end of the connection on which this node reports.
-    pub(super) fn close_reports(&mut self, node: usize) {
-        self.heard.connection_closed(node as u64, now_ms());
+    /// Lets the name servers see this node's heartbeat connection close.
+    pub(super) fn close_heartbeat_connection(&mut self, node: usize) {
+        self.heartbeats.connection_closed(node as u64, now_ms());
     }
 
     pub(super) fn heal(&mut self) {
@@ -181,7 +186,7 @@ impl Network {
         self.stalled.drain(..).for_each(Waker::wake);
     }
 
-    pub(super) fn is_whole(&self) -> bool {
+    pub(super) fn is_fully_connected(&self) -> bool {
         self.blocked.is_empty() && self.muted.is_empty()
     }
 
@@ -191,17 +196,17 @@ impl Network {
         self.carries(there, there) && self.carries(there, back)
     }
 
-    /// Whether bytes get one `way` on a connection, which is given by its caller and its callee.
-    fn carries(&self, connection: (usize, usize), way: (usize, usize)) -> bool {
-        !self.blocked.contains(&connection) && !self.muted.contains(&way)
+    /// Whether bytes flow in `direction` (from, to) on `connection` (caller, callee).
+    fn carries(&self, connection: (usize, usize), direction: (usize, usize)) -> bool {
+        !self.blocked.contains(&connection) && !self.muted.contains(&direction)
     }
 
-    /// At most one set elects its master.
+    /// The name of the set whose master is elected, or "". There is at most one such set.
     fn elected_name(&self) -> &'static str {
         let elected = self
             .scenarios
             .iter()
-            .find(|set| set.roles == Roles::Elected);
+            .find(|set| set.roles == Topology::Elected);
         elected.map_or("", |set| set.name)
     }
 
@@ -213,7 +218,7 @@ impl Network {
     }
 
     fn route_of(&self, set: &Scenario) -> BrokerData {
-        let master = if set.roles == Roles::Elected {
+        let master = if set.roles == Topology::Elected {
             self.elected_set().master
         } else {
             Some(0)
@@ -233,17 +238,17 @@ impl Network {
         }
     }
 
-    /// The name servers decide, and agree a little later.
+    /// Runs one step of the name servers: computes new election decisions, or perhaps commits a pending one.
     pub(super) fn elect(&mut self, rng: &mut Rng) {
         if self.pending.is_empty() {
-            self.pending = self.heard.news(&self.sets, now_ms(), 0, false);
+            self.pending = self.heartbeats.news(&self.sets, now_ms(), 0, false);
         } else if rng.bool() {
-            // A decision that another one has outdated is refused.
+            // A decision that has become stale is rejected.
             let _ = self.sets.apply(self.pending.remove(0));
         }
     }
 
-    /// `mqadmin electMaster --force`.
+    /// Does the work of `mqadmin electMaster --force`.
     pub(super) fn force_election(&mut self, master: i64) {
         let set = self.elected_set();
         let change = Change::Elect {
@@ -261,7 +266,7 @@ impl Network {
             .unwrap();
     }
 
-    fn hear(
+    fn handle_heartbeat(
         &mut self,
         report: &ReportMemberRequest<'_>,
     ) -> Result<ReportMemberResponse<'static>, PeerError> {
@@ -270,13 +275,13 @@ impl Network {
             .members
             .get(&report.broker_id)
             .map(|member| member.store.as_str());
-        self.heard
+        self.heartbeats
             .hear(report, known_store, now_ms())
             .map_err(|refused| PeerError::Refused {
                 code: response::SYSTEM_ERROR,
                 remark: refused.to_string(),
             })?;
-        let may_act = minimq_namesrv::internal::may_act_on(&self.heard, report, &set);
+        let may_act = minimq_namesrv::internal::may_act_on(&self.heartbeats, report, &set);
         let set = if may_act { set } else { BrokerSet::default() };
         let in_sync: Vec<String> = set.in_sync.iter().map(i64::to_string).collect();
         let master = set.master_member();
@@ -287,7 +292,7 @@ impl Network {
             ha_server_addr: master.map(|master| Cow::Owned(master.ha_addr.clone())),
             in_sync: in_sync.join(",").into(),
             version: set.version,
-            step_down: self.wants_handover == Some(set.epoch)
+            step_down: self.handover_epoch == Some(set.epoch)
                 && set.master == Some(report.broker_id),
             time: None,
         })
@@ -296,13 +301,13 @@ impl Network {
 
 /// The network as one broker sees it.
 pub(super) struct SimulatedPeers {
-    pub(super) own: usize,
+    pub(super) local_node: usize,
     pub(super) scenario: Scenario,
     pub(super) remote: RemotePeers,
     pub(super) network: Shared<Network>,
 }
 
-fn at_once<T: Send + 'static>(outcome: Result<T, PeerError>) -> Call<T> {
+fn ready_call<T: Send + 'static>(outcome: Result<T, PeerError>) -> Call<T> {
     Box::pin(std::future::ready(outcome))
 }
 
@@ -316,25 +321,25 @@ fn no_answer() -> PeerError {
 impl SimulatedPeers {
     fn broker_at(&self, address: &str) -> Option<Arc<Broker>> {
         let network = self.network.get();
-        let other = number_in(address);
+        let other = node_of_address(address);
         let node = network.nodes[other]
             .as_ref()
-            .filter(|_| network.reaches(self.own, other))?;
+            .filter(|_| network.reaches(self.local_node, other))?;
         Some(node.broker.clone())
     }
 
-    fn if_reached<T: Send + 'static>(&self, broker: Target<'_>, call: Call<T>) -> Call<T> {
+    fn if_reachable<T: Send + 'static>(&self, broker: Target<'_>, call: Call<T>) -> Call<T> {
         match self.broker_at(broker.address) {
             Some(_) => call,
-            None => at_once(Err(no_answer())),
+            None => ready_call(Err(no_answer())),
         }
     }
 
     fn ask_name_servers<T: Send + 'static>(&self, answer: impl FnOnce(&Network) -> T) -> Call<T> {
         let network = self.network.get();
-        at_once(
+        ready_call(
             network
-                .reaches(self.own, NAME_SERVERS)
+                .reaches(self.local_node, NAME_SERVERS)
                 .then(|| answer(&network))
                 .ok_or_else(no_answer),
         )
@@ -347,18 +352,18 @@ impl Peers for SimulatedPeers {
     }
 
     fn name_servers(&self, _: Arc<Config<BrokerConfig>>) -> Arc<dyn NameServers> {
-        Arc::new(WayToLeader {
+        Arc::new(LeaderTransport {
             network: self.network.clone(),
-            node: self.own,
+            node: self.local_node,
         })
     }
 
     fn catalog_standing(&self, broker: Target<'_>) -> Call<MembershipReport> {
-        self.if_reached(broker, self.remote.catalog_standing(broker))
+        self.if_reachable(broker, self.remote.catalog_standing(broker))
     }
 
     fn filter_module(&self, broker: Target<'_>, version: &FilterVersionRequest<'_>) -> Call<Bytes> {
-        self.if_reached(broker, self.remote.filter_module(broker, version))
+        self.if_reachable(broker, self.remote.filter_module(broker, version))
     }
 
     fn register(
@@ -369,7 +374,8 @@ impl Peers for SimulatedPeers {
         _: Bytes,
     ) -> Call<RegistrationAnswer> {
         let master = self.scenario.first_node;
-        let is_configured_slave = self.scenario.roles != Roles::Elected && self.own != master;
+        let is_configured_slave =
+            self.scenario.roles != Topology::Elected && self.local_node != master;
         self.ask_name_servers(|network| RegistrationAnswer {
             has_catalog: network.leader.has_catalog(),
             accepts_incremental: true,
@@ -393,11 +399,11 @@ impl Peers for SimulatedPeers {
     }
 
     fn runtime_info(&self, broker: Target<'_>) -> Call<BTreeMap<String, String>> {
-        self.if_reached(broker, self.remote.runtime_info(broker))
+        self.if_reachable(broker, self.remote.runtime_info(broker))
     }
 
     fn table(&self, _: Target<'_>, _: MasterTable) -> Call<Bytes> {
-        at_once(Err(no_answer()))
+        ready_call(Err(no_answer()))
     }
 
     fn broker_sets(&self, _: Target<'_>) -> Call<BTreeMap<String, BrokerData>> {
@@ -426,15 +432,15 @@ impl Peers for SimulatedPeers {
     }
 
     fn readers(&self, broker: Target<'_>, topics: &[&str], greets: bool) -> Call<TopicReaders> {
-        self.if_reached(broker, self.remote.readers(broker, topics, greets))
+        self.if_reachable(broker, self.remote.readers(broker, topics, greets))
     }
 
     fn progress(&self, broker: Target<'_>, reader: &TopicReader) -> Call<ConsumeStats> {
-        self.if_reached(broker, self.remote.progress(broker, reader))
+        self.if_reachable(broker, self.remote.progress(broker, reader))
     }
 
     fn has_topic(&self, broker: Target<'_>, topic: &str) -> Call<bool> {
-        self.if_reached(broker, self.remote.has_topic(broker, topic))
+        self.if_reachable(broker, self.remote.has_topic(broker, topic))
     }
 
     fn report(
@@ -444,23 +450,25 @@ impl Peers for SimulatedPeers {
         extras: ReportExtras,
     ) -> Call<Option<ReportAnswer>> {
         let mut network = self.network.get();
-        if !network.reaches(self.own, NAME_SERVERS) {
-            return at_once(Ok(None));
+        if !network.reaches(self.local_node, NAME_SERVERS) {
+            return ready_call(Ok(None));
         }
-        let answer = network.hear(report);
+        let answer = network.handle_heartbeat(report);
         if let Some(ms) = extras.allowed_silence_ms.filter(|_| answer.is_ok()) {
-            network.heard.watch(report, ms, self.own as u64);
+            network.heartbeats.watch(report, ms, self.local_node as u64);
         }
-        at_once(answer.map(|mut header| {
+        ready_call(answer.map(|mut header| {
             let set = network.elected_set();
-            header.step_down |= network.heard.examine(report, extras.vitals, &set, now_ms());
-            let verdict = Some(network.heard.verdict(report.broker_name, now_ms()));
+            header.step_down |= network
+                .heartbeats
+                .examine(report, extras.vitals, &set, now_ms());
+            let verdict = Some(network.heartbeats.verdict(report.broker_name, now_ms()));
             Some(ReportAnswer { header, verdict })
         }))
     }
 
     fn hand_over(&self, master: Target<'_>, step: &HandOverRequest<'_>) -> Call<i64> {
-        self.if_reached(master, self.remote.hand_over(master, step))
+        self.if_reachable(master, self.remote.hand_over(master, step))
     }
 
     fn connect_for_log(&self, address: &str) -> BoxFuture<'static, io::Result<LogStream>> {
@@ -469,8 +477,8 @@ impl Peers for SimulatedPeers {
                 io::ErrorKind::ConnectionRefused.into()
             )));
         };
-        let (near, far) = tokio::io::duplex(8 << 10);
-        let (slave, master_node) = (self.own, number_in(address));
+        let (client_end, server_end) = tokio::io::duplex(8 << 10);
+        let (slave, master_node) = (self.local_node, node_of_address(address));
         let link = |pipe, incoming| -> LogStream {
             Box::new(Link {
                 pipe,
@@ -484,25 +492,30 @@ impl Peers for SimulatedPeers {
             network.connections += 1;
             network.connections
         };
-        let peer = ([127, 0, 0, 1 + self.own as u8], port).into();
-        let opened = std::future::ready(Ok(link(far, (slave, master_node))));
+        let peer = ([127, 0, 0, 1 + self.local_node as u8], port).into();
+        let opened = std::future::ready(Ok(link(server_end, (slave, master_node))));
         let eviction = UnidentifiedConnections::default().add();
         let feed = master.replication.clone().feed(opened, peer, eviction);
-        self.network.get().nodes[number_in(address)]
+        self.network.get().nodes[node_of_address(address)]
             .as_ref()
             .unwrap()
             .add_feed(feed.boxed());
-        Box::pin(std::future::ready(Ok(link(near, (master_node, slave)))))
+        Box::pin(std::future::ready(Ok(link(
+            client_end,
+            (master_node, slave),
+        ))))
     }
 
     fn log_range(&self, broker: Target<'_>) -> Call<Range<i64>> {
         let broker = self.broker_at(broker.address).ok_or_else(no_answer);
-        at_once(broker.map(|broker| broker.store.log().min_offset().get().max(0)..broker.log.end()))
+        ready_call(
+            broker.map(|broker| broker.store.log().min_offset().get().max(0)..broker.log.end()),
+        )
     }
 
     fn log_epoch(&self, broker: Target<'_>) -> Call<Option<i64>> {
         let broker = self.broker_at(broker.address).ok_or_else(no_answer);
-        at_once(broker.map(|broker| {
+        ready_call(broker.map(|broker| {
             let epochs = broker.store.log_store().epochs()?;
             Some(epochs.last_epoch(broker.store.log().max_offset()))
         }))
@@ -510,7 +523,7 @@ impl Peers for SimulatedPeers {
 
     fn damaged_parts(&self, broker: Target<'_>) -> Call<Vec<Range<i64>>> {
         let broker = self.broker_at(broker.address).ok_or_else(no_answer);
-        at_once(broker.map(|broker| {
+        ready_call(broker.map(|broker| {
             let ranges = broker.store.log_store().damage().ranges();
             ranges
                 .iter()
@@ -522,16 +535,16 @@ impl Peers for SimulatedPeers {
     fn read_log(&self, broker: Target<'_>, range: Range<i64>) -> Call<Bytes> {
         let broker = self.broker_at(broker.address);
         let bytes = broker.and_then(|broker| read_bytes(&broker.store, range).ok()?);
-        at_once(bytes.ok_or_else(no_answer))
+        ready_call(bytes.ok_or_else(no_answer))
     }
 }
 
-/// One end of a connection between two brokers. Nothing arrives while they are apart, not even the end of the connection.
+/// One end of a replication connection. During a partition nothing arrives, not even the end of the stream.
 struct Link {
     pipe: DuplexStream,
     /// The caller and the callee.
     ends: (usize, usize),
-    /// From and to which node the bytes go that this end reads.
+    /// The (from, to) nodes of the bytes that this end reads.
     incoming: (usize, usize),
     network: Shared<Network>,
 }

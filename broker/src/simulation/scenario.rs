@@ -1,20 +1,21 @@
-//! What a seed chooses before it runs.
+//! The random configuration of a simulation run, derived from its seed: the topology, flush mode, access control and
+//! subscriptions of each broker set (a master and its slaves).
 
 use fastrand::Rng;
 
 use super::filter_server::FilterModule;
 
-/// The members of a broker set.
+/// The brokers of a set, and how they get their roles.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Roles {
-    /// Three members, of which the name servers elect one.
+pub(super) enum Topology {
+    /// Three brokers, of which the name servers elect one as master.
     Elected,
     SyncMasterAndSlave,
     AsyncMasterAndSlave,
     LoneMaster,
 }
 
-impl Roles {
+impl Topology {
     pub(super) fn members(self) -> usize {
         match self {
             Self::Elected => 3,
@@ -24,11 +25,11 @@ impl Roles {
     }
 }
 
-/// Whom a set admits.
+/// A set's access control mode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Access {
     Open,
-    /// Clients and brokers pass by their addresses.
+    /// Clients and brokers are admitted by IP address.
     WhiteList,
     /// Clients sign as [`ACCOUNT`], and brokers as [`INNER_ACCOUNT`].
     Users,
@@ -36,10 +37,10 @@ pub(super) enum Access {
 
 pub(super) const ACCOUNT: &str = "a-tenant";
 pub(super) const INNER_ACCOUNT: &str = "the-brokers";
-/// Of all accounts and users.
+/// The password of all accounts and users.
 pub(super) const PASSWORD: &str = "the-secret";
 
-/// A subscription. Each message has a tag and the property `kind`, which follow from its number.
+/// A subscription filter. Each message has a tag and a property `kind`, both derived from its sequence number.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Selector {
     All,
@@ -76,22 +77,23 @@ impl Selector {
     }
 }
 
-/// The choices for one broker set.
+/// The configuration of one broker set.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Scenario {
     pub(super) name: &'static str,
-    /// It gets the topics when groups already read them at the other set.
+    /// Whether this set gets the topics only after groups have begun to consume them on the other set.
     pub(super) joins_later: bool,
-    /// The number of its broker 0 in the network.
+    /// The network node of this set's broker 0.
     pub(super) first_node: usize,
-    pub(super) roles: Roles,
+    pub(super) roles: Topology,
     pub(super) flushes_each_change: bool,
     pub(super) access: Access,
     pub(super) uses_archive: bool,
+    /// Whether the name servers hold a catalog (cluster-wide metadata) that the set follows.
     pub(super) has_catalog: bool,
-    /// `catalogWaitMillis=-1`.
+    /// Whether brokers wait indefinitely for the catalog before they serve (`catalogWaitMillis=-1`).
     pub(super) waits_for_catalog: bool,
-    /// Each bit says for one start of a member whether it has `quickFailover`.
+    /// A bit mask from which each start of a broker takes its `quickFailover` setting.
     pub(super) quick_starts: u16,
     pub(super) first_queues: i32,
     pub(super) max_queues: i32,
@@ -101,16 +103,16 @@ pub(super) struct Scenario {
 }
 
 impl Scenario {
-    /// One set, or two of which one is a lone master.
+    /// Chooses one set, or two sets of which at least one is a standalone master.
     pub(super) fn choose_all(rng: &mut Rng) -> Vec<Self> {
         let mut roles = vec![match rng.u8(..8) {
-            0 => Roles::SyncMasterAndSlave,
-            1 => Roles::AsyncMasterAndSlave,
-            2 | 3 => Roles::LoneMaster,
-            _ => Roles::Elected,
+            0 => Topology::SyncMasterAndSlave,
+            1 => Topology::AsyncMasterAndSlave,
+            2 | 3 => Topology::LoneMaster,
+            _ => Topology::Elected,
         }];
         if rng.u8(..3) == 0 {
-            roles.insert(rng.usize(..2), Roles::LoneMaster);
+            roles.insert(rng.usize(..2), Topology::LoneMaster);
         }
         let mut selector = || {
             rng.choice([Selector::All, Selector::Tags, Selector::Sql])
@@ -130,7 +132,8 @@ impl Scenario {
                     .choice([Access::WhiteList, Access::Users, Access::Open])
                     .unwrap(),
                 uses_archive: rng.bool(),
-                // The actors take the settings of a set for its own.
+                // Only a single set gets a catalog, because the simulated clients assume that sets do not share
+                // settings.
                 has_catalog: roles.len() == 1 && rng.clone().fork().u8(..3) == 0,
                 waits_for_catalog: false,
                 quick_starts: {
@@ -147,7 +150,7 @@ impl Scenario {
         (0..roles.len()).map(choose).collect()
     }
 
-    /// Two sets that can share a catalog.
+    /// Chooses two sets that can share a catalog.
     pub(super) fn choose_cluster(rng: &mut Rng) -> Vec<Self> {
         let access = if rng.u8(..3) == 0 {
             Access::Open
@@ -166,8 +169,8 @@ impl Scenario {
         sets
     }
 
-    /// Whether only the disk keeps what was acknowledged through a power cut.
+    /// Whether acknowledged messages survive a power cut through synchronous flush alone, without replicas.
     pub(super) fn relies_on_flush(&self) -> bool {
-        self.roles == Roles::LoneMaster && self.flushes_each_change
+        self.roles == Topology::LoneMaster && self.flushes_each_change
     }
 }

@@ -1,4 +1,6 @@
-//! One broker set, with its model and its audit. Sets share only the network.
+//! One simulated broker set (a master and its slaves), with its model (the state that clients expect) and its audits
+//! (checks of the brokers' logs and metadata tables). Each tick runs the brokers and then the audits. Sets share only
+//! the network.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -12,15 +14,16 @@ use super::audit::Audit;
 use super::host::Host;
 use super::model::Model;
 use super::network::Network;
-use super::scenario::{Roles, Scenario};
+use super::scenario::{Scenario, Topology};
 use super::{Shared, now_ms, tables};
 
-/// Reading all tables takes long, and a difference rarely heals.
+/// How often the replicas' tables are compared. Comparing is slow, and a difference rarely disappears between two
+/// checks.
 const TICKS_PER_COMPARISON: u32 = 25;
 const TICKS_PER_SNAPSHOT: u32 = 250;
 const MEAN_CHECKPOINT_MS: u32 = 1_500;
 
-pub(super) struct Set {
+pub(super) struct SimulatedSet {
     pub(super) scenario: Scenario,
     pub(super) rng: Rng,
     pub(super) hosts: Vec<Host>,
@@ -30,12 +33,12 @@ pub(super) struct Set {
     pub(super) archive: Shared<ArchiveAudit>,
     /// The broker that was last seen as master.
     last_master: Weak<Broker>,
-    /// No partition ends by chance before this time.
+    /// Random healing leaves network partitions in place until this time.
     pub(super) heals_after_ms: i64,
     ticks: u32,
 }
 
-impl Set {
+impl SimulatedSet {
     pub(super) fn start(scenario: Scenario, network: &Shared<Network>, rng: Rng) -> Self {
         network.get().scenarios.push(scenario);
         let model = Shared::new(Model::new(scenario));
@@ -58,12 +61,13 @@ impl Set {
     }
 
     pub(super) fn master(&self) -> Option<usize> {
-        self.hosts.iter().position(Host::takes_messages)
+        self.hosts.iter().position(Host::accepts_writes)
     }
 
-    /// It may take no messages yet, and still confirm what its predecessor has written.
+    /// The running master that the name servers have elected. It may not accept writes yet, but can already confirm its
+    /// predecessor's records.
     fn elected_master(&self) -> Option<&Host> {
-        if self.scenario.roles != Roles::Elected {
+        if self.scenario.roles != Topology::Elected {
             return None;
         }
         let id = self.network.get().elected_set().master?;
@@ -71,8 +75,8 @@ impl Set {
         (host.is_up() && !host.broker().config.get().is_slave()).then_some(host)
     }
 
-    pub(super) fn note(&self, event: String) {
-        self.model.get().note(event);
+    pub(super) fn log_event(&self, event: String) {
+        self.model.get().log_event(event);
     }
 
     pub(super) fn tick(&mut self, tick: Duration) {
@@ -83,32 +87,35 @@ impl Set {
                 self.rng.u32(..MEAN_CHECKPOINT_MS) < tick.as_millis() as u32,
             );
         }
-        let mut masters = self.hosts.iter().filter(|host| host.takes_messages());
+        let mut masters = self.hosts.iter().filter(|host| host.accepts_writes());
         let master = masters.next();
         assert!(masters.next().is_none(), "two masters take messages");
         let mut model = self.model.get();
         let former = std::mem::replace(&mut model.master, master.map(|host| host.id));
         for host in self.hosts.iter().filter(|host| host.stall.is_some()) {
             model.stalled_ms[host.id] += tick.as_millis() as i64;
-            model.disturbed_ms = now_ms();
+            model.last_fault_ms = now_ms();
         }
-        let has_slow_disk = self.hosts.iter().any(|host| host.syncs.are_slow());
+        let has_slow_disk = self.hosts.iter().any(|host| host.syncs.is_slow());
         if former != model.master || has_slow_disk || master.is_none_or(|host| host.has_small_disk)
         {
-            model.disturbed_ms = now_ms();
+            model.last_fault_ms = now_ms();
         }
         if let Some(master) = master {
             self.audit
-                .read_log(master.broker(), master.confirmed(), &model);
+                .read_log(master.broker(), master.confirmed_offset(), &model);
         }
         if let Some(master) = master.or_else(|| self.elected_master()) {
             self.last_master = Arc::downgrade(master.broker());
         }
-        // Slaves confirm the last segments of a master while it hands over. These release its log before the successor shows them.
+        // Keep auditing the previous master during a handover. Slaves still confirm its last archive segments, which
+        // lets it delete log files before the successor exposes those segments.
         let is_last_master =
             |host: &&Host| host.is_up() && Arc::as_ptr(host.broker()) == self.last_master.as_ptr();
         if let Some(host) = self.hosts.iter().find(is_last_master) {
-            self.archive.get().read_log(host.broker(), host.confirmed());
+            self.archive
+                .get()
+                .read_log(host.broker(), host.confirmed_offset());
         }
         if self.ticks.is_multiple_of(TICKS_PER_COMPARISON) {
             self.audit.compare_tables(&self.hosts);

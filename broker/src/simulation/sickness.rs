@@ -1,4 +1,5 @@
-//! Machines that run, but badly: slow and hung disks, and links that work one way.
+//! Gray failures for the broker simulation: machines that keep running, but with slow or hung disks, or with links that
+//! work in one direction only.
 
 mod episodes;
 
@@ -12,23 +13,24 @@ use crate::base::boot_time;
 use super::faults::Fault;
 use super::network::NAME_SERVERS;
 use super::now_ms;
-use super::set::Set;
+use super::set::SimulatedSet;
 use super::world::World;
 
 const FAULTS: [Fault; 5] = [slow_down, slow_down_all, hang, block_ports, mute];
 /// The default of `syncFlushTimeout`.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The syncs of one host's log. The simulated disk answers at once, so a flush starts only when its time has passed here.
+/// Simulates the fsync latency of one host's commit log. The simulated disk completes instantly, so the flush is held
+/// back until the delay has passed.
 #[derive(Default)]
-pub(super) struct Syncs {
+pub(super) struct SyncLatency {
     delay: Duration,
-    /// The true time at which the disk is quick again, ms.
+    /// The simulation time at which the disk becomes fast again.
     until_ms: i64,
     running: Option<RunningSync>,
 }
 
-impl Syncs {
+impl SyncLatency {
     fn slow_down(&mut self, delay: Duration, for_ms: i64) {
         (self.delay, self.until_ms) = (delay, now_ms() + for_ms);
     }
@@ -37,11 +39,11 @@ impl Syncs {
         self.until_ms = 0;
     }
 
-    pub(super) fn are_slow(&self) -> bool {
+    pub(super) fn is_slow(&self) -> bool {
         now_ms() < self.until_ms
     }
 
-    /// The process has ended.
+    /// Discards the sync in progress when the broker process ends.
     pub(super) fn abort(&mut self) {
         self.running = None;
     }
@@ -52,7 +54,7 @@ impl Syncs {
         if self.running.is_none() && store.log().flushed_offset() < store.log().max_offset() {
             self.running = Some(monitor.start(now, 0));
         }
-        let delay = if self.are_slow() {
+        let delay = if self.is_slow() {
             self.delay
         } else {
             Duration::ZERO
@@ -61,7 +63,7 @@ impl Syncs {
             let time = now - sync.start;
             monitor.finish(sync, time);
         }
-        // A simulated store has no thread that keeps this time limit.
+        // A simulated store has no background thread to enforce the flush timeout.
         if monitor.stall(now) >= FLUSH_TIMEOUT {
             time_out_flush_waiters(store);
         }
@@ -69,57 +71,65 @@ impl Syncs {
     }
 }
 
-/// Another course, for one elected set.
+/// Runs the usual workload on three brokers with an elected master, adding the faults of this file.
 pub(super) fn run(mut world: World) {
-    world.work_in_elected_set(&FAULTS);
+    world.run_elected_set(&FAULTS);
 }
 
-fn slow_down(set: &mut Set) {
-    let Some(host) = set.victim() else { return };
+fn slow_down(set: &mut SimulatedSet) {
+    let Some(host) = set.pick_victim() else {
+        return;
+    };
     let (delay_ms, for_ms) = (set.rng.u64(50..600), set.rng.i64(3_000..15_000));
-    set.note(format!(
+    set.log_event(format!(
         "the syncs of {host} take {delay_ms} ms for {for_ms} ms"
     ));
     let delay = Duration::from_millis(delay_ms);
     set.hosts[host].syncs.slow_down(delay, for_ms);
 }
 
-fn slow_down_all(set: &mut Set) {
+fn slow_down_all(set: &mut SimulatedSet) {
     let (delay_ms, for_ms) = (set.rng.u64(50..4_000), set.rng.i64(1_000..5_000));
-    set.note(format!("all syncs take {delay_ms} ms for {for_ms} ms"));
+    set.log_event(format!("all syncs take {delay_ms} ms for {for_ms} ms"));
     for host in &mut set.hosts {
         host.syncs
             .slow_down(Duration::from_millis(delay_ms), for_ms);
     }
 }
 
-fn hang(set: &mut Set) {
-    let Some(host) = set.victim() else { return };
+fn hang(set: &mut SimulatedSet) {
+    let Some(host) = set.pick_victim() else {
+        return;
+    };
     let for_ms = set.rng.i64(2_000..10_000);
-    set.note(format!("the disk of {host} hangs for {for_ms} ms"));
+    set.log_event(format!("the disk of {host} hangs for {for_ms} ms"));
     set.hosts[host].syncs.slow_down(Duration::MAX, for_ms);
 }
 
-/// A firewall drops what comes to a broker's ports. The connections that it opens itself work.
-fn block_ports(set: &mut Set) {
-    let Some(host) = set.victim() else { return };
-    set.note(format!("no member reaches {host}"));
+/// Blocks connections from other brokers to one broker, like a firewall. Its outgoing connections still work.
+fn block_ports(set: &mut SimulatedSet) {
+    let Some(host) = set.pick_victim() else {
+        return;
+    };
+    set.log_event(format!("no member reaches {host}"));
     block_ports_of(set, host);
     set.heals_after_ms = now_ms() + set.rng.i64(2_000..12_000);
 }
 
-fn block_ports_of(set: &Set, host: usize) {
+fn block_ports_of(set: &SimulatedSet, host: usize) {
     let node = set.hosts[host].node();
     for other in (0..NAME_SERVERS).filter(|other| *other != node) {
         set.network.get().block(other, node);
     }
 }
 
-/// What one broker sends to another is dropped, and not the other way.
-fn mute(set: &mut Set) {
-    let Some(from) = set.victim() else { return };
+/// Drops the traffic from one broker to another, in that direction only.
+fn mute(set: &mut SimulatedSet) {
+    let Some(from) = set.pick_victim() else {
+        return;
+    };
     let to = (from + set.rng.usize(1..set.hosts.len())) % set.hosts.len();
-    set.note(format!("nothing gets from {from} to {to}"));
+    set.log_event(format!("nothing gets from {from} to {to}"));
     let (from, to) = (set.hosts[from].node(), set.hosts[to].node());
     set.network.get().mute(from, to);
 }

@@ -1,13 +1,15 @@
-//! Compares tables. They are read one by one, since a snapshot cannot show what it leaves out.
+//! Compares a broker's metadata tables (topics, groups, offsets and so on) in the simulation: between replicas, and
+//! with tables rebuilt from a snapshot. Each table is read directly, because comparing snapshots would miss whatever
+//! the snapshot code omits.
 
 use std::sync::Arc;
 
 use crate::selector::registered::RegisteredFilters;
 use crate::state::{Change, Step, Tables};
 
-/// The content of the tables, in a form that is equal on all members.
+/// Renders the tables as sorted lines, leaving out whatever may differ between replicas.
 pub(super) fn content_of(tables: &Tables) -> Vec<String> {
-    // Without `..`, so that a new table has to be added here. Each member has SQL filters of its own.
+    // No `..`, so that the compiler demands each new table here. SQL filters are local to each broker.
     let Tables {
         topics,
         low_watermarks,
@@ -47,7 +49,7 @@ pub(super) fn content_of(tables: &Tables) -> Vec<String> {
         content.push(format!("{:?}", groups.entry(&group.group_name)));
     }
     for group in locks.groups() {
-        // Renewals are not in the journal.
+        // Compare only the holder: lock renewals are not replicated.
         for (queue, lock) in locks.of_group(&group) {
             content.push(format!("{group} {queue:?} {:?}", lock.client_id));
         }
@@ -70,7 +72,7 @@ pub(super) fn content_of(tables: &Tables) -> Vec<String> {
             topic,
             mut steps,
         } => {
-            // Only a master knows for whom it renews.
+            // Only the master knows the client for which it renews a message's invisible time.
             for (_, step) in &mut steps {
                 if let Step::AddPending(_, run) = step {
                     run.holder = 0;
@@ -84,15 +86,15 @@ pub(super) fn content_of(tables: &Tables) -> Vec<String> {
     content
 }
 
-/// A snapshot builds all tables again.
+/// Checks that applying a snapshot to empty tables reproduces all tables.
 pub(super) fn check_snapshot(tables: &Tables) {
     let built = Tables::empty(Arc::new(RegisteredFilters::unsaved()));
-    // Small limits split the items.
+    // Use small limits, so that large entries are split into parts.
     tables
         .snapshot(3, 256)
         .flatten()
         .for_each(|change| built.apply(change));
-    let whole = |tables: &Tables| {
+    let content_with_filters = |tables: &Tables| {
         let mut content = content_of(tables);
         content.extend(
             tables
@@ -105,24 +107,25 @@ pub(super) fn check_snapshot(tables: &Tables) {
         content
     };
     assert_same(
-        &whole(tables),
-        &whole(&built),
+        &content_with_filters(tables),
+        &content_with_filters(&built),
         "the tables and their snapshot",
     );
 }
 
-/// Fails with the lines that only one of the two has.
-pub(super) fn assert_same(one: &[String], other: &[String], what: &str) {
-    let only = |own: &[String], others: &[String]| -> Vec<String> {
-        own.iter()
+/// Panics if the two lists differ, showing the lines unique to each.
+pub(super) fn assert_same(left: &[String], right: &[String], what: &str) {
+    let difference = |lines: &[String], others: &[String]| -> Vec<String> {
+        lines
+            .iter()
             .filter(|line| !others.contains(line))
             .cloned()
             .collect()
     };
     assert!(
-        one == other,
+        left == right,
         "{what}: {:#?} against {:#?}",
-        only(one, other),
-        only(other, one)
+        difference(left, right),
+        difference(right, left)
     );
 }

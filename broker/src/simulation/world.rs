@@ -1,4 +1,6 @@
-//! The course of a run: work and faults, and then quiet until each group has had its messages.
+//! The main loop of the broker simulation. `World` owns the network, the broker sets (each a master with its slaves)
+//! and the actors (simulated clients), and advances them in ticks. A run applies a random workload with faults, heals
+//! the faults, and waits until each consumer group has all its messages.
 
 use std::time::Duration;
 
@@ -14,16 +16,16 @@ use super::client::Client;
 use super::faults::Fault;
 use super::host::paused_runtime;
 use super::network::{self, Network};
-use super::scenario::{Access, Roles, Scenario};
-use super::set::Set;
-use super::{HAS_PANICKED, Shared, ageing, archive, faults, note, now_ms};
+use super::scenario::{Access, Scenario, Topology};
+use super::set::SimulatedSet;
+use super::{HAS_PANICKED, Shared, ageing, archive, faults, log_event, now_ms};
 
-/// Time passes in these steps while there are faults. What a connection sends in one step arrives in one read.
+/// The tick length during fault injection. Whatever a connection sends within one tick arrives in one read.
 pub(super) const BUSY_TICK: Duration = Duration::from_millis(50);
 const BUSY_TICKS: u32 = 320;
-/// Before and after, the brokers mostly wait for an election or for delayed messages.
+/// The tick length before and after fault injection, when brokers mostly wait for an election or for delayed messages.
 pub(super) const QUIET_TICK: Duration = Duration::from_millis(200);
-/// How long anything may take without faults.
+/// The timeout for any wait while no faults are injected.
 pub(super) const MAX_QUIET_MS: i64 = 150_000;
 
 pub(super) struct World {
@@ -32,7 +34,7 @@ pub(super) struct World {
     pub(super) runtime: Runtime,
     pool: minimq_remoting::Client,
     pub(super) network: Shared<Network>,
-    pub(super) sets: Vec<Set>,
+    pub(super) sets: Vec<SimulatedSet>,
     pub(super) tick: Duration,
 }
 
@@ -55,51 +57,51 @@ impl World {
 
     pub(super) fn run(mut self) {
         let scenarios = Scenario::choose_all(&mut self.rng);
-        self.work_among_faults(scenarios, &[]);
+        self.run_workload_with_faults(scenarios, &[]);
         let with_archive = self.sets.iter().position(|set| set.scenario.uses_archive);
         let set = with_archive.unwrap_or(0);
         ageing::run(&mut self, set);
-        self.complete(set, actors::log_in_all);
+        self.retry_at_master(set, actors::log_in_all);
         self.sets[set].check_snapshot();
     }
 
-    /// Another course, for one elected set whose disks often damage a file.
-    pub(super) fn run_with_damage(mut self) {
-        self.work_in_elected_set(&[faults::damage_file as Fault; 6]);
-        self.repeat(0, |world| {
+    /// Runs one set with an elected master under frequent file corruption, and checks that all records are repaired.
+    pub(super) fn run_with_corruption(mut self) {
+        self.run_elected_set(&[faults::corrupt_file as Fault; 6]);
+        self.poll_until_done(0, |world| {
             let mut hosts = world.sets[0].hosts.iter();
-            let victim = hosts.find_map(|host| host.endangered.first())?;
-            Some(format!("{victim:?} is never repaired"))
+            let record = hosts.find_map(|host| host.records_at_risk.first())?;
+            Some(format!("{record:?} is never repaired"))
         });
     }
 
-    pub(super) fn work_in_elected_set(&mut self, further_faults: &[Fault]) {
+    pub(super) fn run_elected_set(&mut self, extra_faults: &[Fault]) {
         let scenarios = std::iter::repeat_with(|| Scenario::choose_all(&mut self.rng))
-            .find(|all| matches!(all[..], [only] if only.roles == Roles::Elected));
-        self.work_among_faults(scenarios.unwrap(), further_faults);
+            .find(|all| matches!(all[..], [only] if only.roles == Topology::Elected));
+        self.run_workload_with_faults(scenarios.unwrap(), extra_faults);
     }
 
-    fn work_among_faults(&mut self, scenarios: Vec<Scenario>, further_faults: &[Fault]) {
-        note(format_args!("{scenarios:?}"));
+    fn run_workload_with_faults(&mut self, scenarios: Vec<Scenario>, extra_faults: &[Fault]) {
+        log_event(format_args!("{scenarios:?}"));
         if scenarios.iter().any(|scenario| scenario.has_catalog) {
             self.runtime.block_on(publish_empty(&self.network));
         }
         for scenario in scenarios {
             self.add_set(scenario);
         }
-        // A first election would take most of the time that the later set has.
-        self.repeat(self.sets.len() - 1, |_| None);
+        // Wait until the last set has a master. Its first election would otherwise use up most of its time under load.
+        self.poll_until_done(self.sets.len() - 1, |_| None);
         self.finish_set_up(0);
         self.tick = BUSY_TICK;
         let actors = actors::choose(&mut self.rng);
         let mut faults = Vec::from_iter(faults::ALL.into_iter().filter(|_| self.rng.bool()));
-        faults.extend(further_faults);
+        faults.extend(extra_faults);
         if self
             .sets
             .iter()
-            .any(|set| set.scenario.roles == Roles::Elected)
+            .any(|set| set.scenario.roles == Topology::Elected)
         {
-            faults.extend(faults::OF_ELECTIONS);
+            faults.extend(faults::ELECTION_FAULTS);
         }
         let joins_at = self.rng.u32(..BUSY_TICKS / 2);
         for tick in 0..BUSY_TICKS {
@@ -110,25 +112,28 @@ impl World {
             };
             self.start_some_work(set, &actors);
             for set in &mut self.sets {
-                faults::disturb_by_chance(set, &faults);
+                faults::inject_random_fault(set, &faults);
             }
             self.tick();
         }
-        self.sets.iter_mut().for_each(faults::mend_all);
+        self.sets.iter_mut().for_each(faults::heal_all);
         self.tick = QUIET_TICK;
-        // The later set comes first, so that its groups may start before it has heard from the other.
+        // Finish the later set first, so that its groups may start before it has learned about them from the other set.
         for set in (0..self.sets.len()).rev() {
             self.finish(set);
         }
     }
 
     pub(super) fn add_set(&mut self, scenario: Scenario) {
-        self.sets
-            .push(Set::start(scenario, &self.network, self.rng.fork()));
+        self.sets.push(SimulatedSet::start(
+            scenario,
+            &self.network,
+            self.rng.fork(),
+        ));
     }
 
     pub(super) fn finish_set_up(&mut self, set: usize) {
-        self.repeat(set, |world| {
+        self.poll_until_done(set, |world| {
             world.start_at_master(set, actors::SET_UP);
             let is_set_up = world.sets[set].model.get().is_set_up;
             (!is_set_up).then(|| "the set cannot be set up".to_owned())
@@ -146,7 +151,7 @@ impl World {
         }
     }
 
-    /// Mostly the master. Clients with an old route ask a slave, or a master that was replaced.
+    /// Picks the host for a request: usually the master, but sometimes any host, as a client with a stale route would.
     pub(super) fn routed_host(&mut self, set: usize) -> usize {
         let any = self.rng.usize(..self.sets[set].hosts.len());
         let master = self.sets[set].master().filter(|_| self.rng.u8(..8) > 0);
@@ -180,14 +185,14 @@ impl World {
 
     /// Repeats some work at the master until it has a result.
     #[track_caller]
-    pub(super) fn complete<T, F>(&mut self, set: usize, work: impl Fn(Client) -> F) -> T
+    pub(super) fn retry_at_master<T, F>(&mut self, set: usize, work: impl Fn(Client) -> F) -> T
     where
         T: Send + 'static,
         F: Future<Output = Option<T>> + Send + 'static,
     {
         let caller = std::panic::Location::caller();
         let mut result = None;
-        self.repeat(set, |world| {
+        self.poll_until_done(set, |world| {
             result = world.attempt(set, &work);
             result
                 .is_none()
@@ -224,8 +229,9 @@ impl World {
         }
     }
 
-    /// Calls `attempt` from time to time, while the set has a master, until it no longer says what is missing.
-    pub(super) fn repeat(
+    /// Calls `attempt` every few ticks while the set has a master, until it returns `None`. `Some` describes what is
+    /// still missing, and becomes the panic message on timeout.
+    pub(super) fn poll_until_done(
         &mut self,
         set: usize,
         mut attempt: impl FnMut(&mut Self) -> Option<String>,
@@ -253,19 +259,21 @@ impl World {
         if self.rng.u8(..4) == 0 {
             faults::fill_disk_until_cleaned(self, set);
         }
-        self.repeat(set, |world| {
+        self.poll_until_done(set, |world| {
             for actor in actors::FINAL_ACTORS {
                 world.start_at_master(set, *actor);
             }
-            let Set { model, audit, .. } = &world.sets[set];
+            let SimulatedSet { model, audit, .. } = &world.sets[set];
             let model = model.get();
-            audit.missing(&model).or_else(|| model.missing())
+            audit
+                .unmet_expectation(&model)
+                .or_else(|| model.unmet_expectation())
         });
         let Scenario { roles, access, .. } = self.sets[set].scenario;
-        if roles == Roles::Elected && access == Access::Users {
-            faults::renew_master(self, set);
+        if roles == Topology::Elected && access == Access::Users {
+            faults::replace_master(self, set);
         }
-        self.complete(set, actors::log_in_all);
+        self.retry_at_master(set, actors::log_in_all);
         archive::finish(self, set);
         self.sets[set].check_snapshot();
     }

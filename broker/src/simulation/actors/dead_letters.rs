@@ -36,7 +36,7 @@ impl Client {
 }
 
 pub(super) async fn read(mut client: Client, group: &'static str) -> Option<()> {
-    let _guard = client.take_turn(&name::dlq_topic(group))?;
+    let _guard = client.try_lock(&name::dlq_topic(group))?;
     let mut pulled = client.pull_dead_letters(group, 0).await?;
     while pulled.has_more {
         pulled = client.pull_dead_letters(group, pulled.next_offset).await?;
@@ -49,7 +49,7 @@ pub(super) async fn read(mut client: Client, group: &'static str) -> Option<()> 
 pub(super) async fn replay(mut client: Client) -> Option<()> {
     let group = client.rng.choice(GROUPS)?;
     let unhandled = client
-        .ask(request::GET_DEAD_LETTERS, &GetDeadLettersRequest { group })
+        .call_with_header(request::GET_DEAD_LETTERS, &GetDeadLettersRequest { group })
         .await
         .ok()?;
     let first = ranges_of(str::from_utf8(&unhandled.body).unwrap())?
@@ -72,16 +72,16 @@ pub(super) async fn replay(mut client: Client) -> Option<()> {
     let started_ms = now_ms();
     let deliveries = client.model.get().consumption(group, number).deliveries;
     let answer = client
-        .ask(request::HANDLE_DEAD_LETTERS, &header)
+        .call_with_header(request::HANDLE_DEAD_LETTERS, &header)
         .await
         .ok()?;
     let HandleDeadLettersResponse { count } = answer.header().unwrap();
-    client.note(format!(
+    client.log_event(format!(
         "message {number} is replayed for {group} {count} times"
     ));
     let mut model = client.model.get();
     if count > 0
-        && model.wants(group, number)
+        && model.passes_filters(group, number)
         && model.consumption(group, number).deliveries == deliveries
     {
         model.consumption(group, number).replayed_ms = Some(started_ms);

@@ -6,7 +6,7 @@ use minimq_protocol::body::{LockBatchBody, LockBatchResponseBody, MessageQueue};
 use minimq_protocol::code::request;
 
 use crate::simulation::client::Client;
-use crate::simulation::model::{KEPT, PULLING};
+use crate::simulation::model::{DEDUP_TOPIC, PULL_GROUP};
 use crate::simulation::now_ms;
 
 /// How long a standard RocketMQ consumer relies on a lock after requesting it.
@@ -22,18 +22,18 @@ pub(super) struct LockState {
 /// Locks or unlocks the queue as one of the two consumers. Returns `None` if that does not succeed.
 pub(super) async fn lock_or_unlock(mut client: Client) -> Option<()> {
     let name = client.rng.choice(["first", "second"])?;
-    let _guard = client.take_turn(name)?;
+    let _guard = client.try_lock(name)?;
     let body = LockBatchBody {
         client_id: name.to_owned(),
-        consumer_group: PULLING.to_owned(),
-        mq_set: vec![MessageQueue::new(KEPT, client.scenario.name, 0)],
+        consumer_group: PULL_GROUP.to_owned(),
+        mq_set: vec![MessageQueue::new(DEDUP_TOPIC, client.scenario.name, 0)],
     };
     let request = |code| Command::request(code).with_body(body.to_wire());
     if client.one_in(3) {
         client
             .model
             .get()
-            .notes
+            .actor_state
             .locks
             .holder
             .take_if(|holder| *holder == name);
@@ -50,7 +50,7 @@ pub(super) async fn lock_or_unlock(mut client: Client) -> Option<()> {
         .lock_ok_mq_set
         .first()?;
     let previous = std::mem::replace(
-        &mut client.model.get().notes.locks,
+        &mut client.model.get().actor_state.locks,
         LockState {
             holder: Some(name),
             until_ms,

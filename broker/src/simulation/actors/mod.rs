@@ -17,7 +17,7 @@ use fastrand::Rng;
 use futures_util::future::BoxFuture;
 
 use super::client::Client;
-use super::model::{CHANGING, FILTERED, GROUPS, PULLING, TOPICS};
+use super::model::{FILTERED_GROUP, GROUPS, PULL_GROUP, RECREATED_GROUP, TOPICS};
 use super::now_ms;
 
 pub(super) use dead_letters::INSPECTOR_GROUP;
@@ -112,8 +112,9 @@ async fn drain(mut client: Client) -> Option<()> {
     for group in GROUPS {
         for topic in TOPICS {
             let messages = model.messages.iter().enumerate();
-            let undelivered = messages
-                .filter(|(number, message)| message.topic == topic && model.owes(group, *number));
+            let undelivered = messages.filter(|(number, message)| {
+                message.topic == topic && model.must_still_deliver(group, *number)
+            });
             // Consuming before the last message is due would only waste time.
             if undelivered
                 .map(|(_, message)| message.due_ms.unwrap_or(i64::MAX))
@@ -122,7 +123,9 @@ async fn drain(mut client: Client) -> Option<()> {
             {
                 continue;
             }
-            if group == PULLING || [FILTERED, CHANGING].contains(&group) && prefers_pulls {
+            if group == PULL_GROUP
+                || [FILTERED_GROUP, RECREATED_GROUP].contains(&group) && prefers_pulls
+            {
                 tokio::spawn(pulls::drain(client.fork(), group, topic));
             } else {
                 tokio::spawn(receives::drain(client.fork(), group, topic));

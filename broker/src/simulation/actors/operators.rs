@@ -18,7 +18,8 @@ use tokio::sync::RwLock;
 use crate::simulation::client::Client;
 use crate::simulation::host::START_MS;
 use crate::simulation::model::{
-    CHANGING, DELETED, FILTERED, GROUPS, KEPT, Outcome, RETRIES, Reach, Removal, TOPICS,
+    DEDUP_TOPIC, FILTERED_GROUP, GROUPS, Outcome, RECREATED_GROUP, RECREATED_TOPIC, RETRIES,
+    Removal, RemovalScope, TOPICS,
 };
 use crate::simulation::now_ms;
 use crate::simulation::scenario::{ACCOUNT, Access};
@@ -70,10 +71,15 @@ impl Client {
     /// Builds a request that creates or updates a topic. The number of read queues never decreases.
     fn topic_request(&self, topic: &'static str, write_queues: i32) -> Command {
         let mut model = self.model.get();
-        let counts = model.notes.operators.write_queues.entry(topic).or_default();
+        let counts = model
+            .actor_state
+            .operators
+            .write_queues
+            .entry(topic)
+            .or_default();
         counts.insert(write_queues);
         let attributes = [
-            (topic == KEPT).then_some("+dedup.window=3600,+message.type=PRIORITY"),
+            (topic == DEDUP_TOPIC).then_some("+dedup.window=3600,+message.type=PRIORITY"),
             self.scenario.uses_archive.then_some("+reserve.time=720"),
         ];
         let attributes = Vec::from_iter(attributes.into_iter().flatten()).join(",");
@@ -102,7 +108,7 @@ impl Client {
             .ok()?;
         let attach = |topic: &str| {
             let mut attachment = FilterAttachment::default();
-            attachment.group = FILTERED.to_owned();
+            attachment.group = FILTERED_GROUP.to_owned();
             attachment.topic = topic.to_owned();
             attachment.name = header.name.to_owned();
             attachment.version = version;
@@ -113,26 +119,26 @@ impl Client {
     }
 
     /// Deletes or purges a topic, and records the attempt in the model.
-    async fn remove(&self, topic: &'static str, scope: Reach) -> Outcome {
+    async fn remove(&self, topic: &'static str, scope: RemovalScope) -> Outcome {
         let purge = Command::request(request::PURGE_TOPIC);
         let request = match scope {
-            Reach::Everything => Command::request(request::DELETE_TOPIC_IN_BROKER),
-            Reach::Arrived => purge,
-            Reach::ArrivedBefore(before_ms) => {
+            RemovalScope::Everything => Command::request(request::DELETE_TOPIC_IN_BROKER),
+            RemovalScope::Arrived => purge,
+            RemovalScope::ArrivedBefore(before_ms) => {
                 purge.with_ext("before", &(START_MS + before_ms).to_string())
             }
         };
         let index = self.model.get().removals.len();
         self.model.get().removals.push(Removal {
             topic,
-            reach: scope,
-            begun_ms: now_ms(),
+            scope,
+            started_ms: now_ms(),
             answered_ms: None,
             outcome: Outcome::Unknown,
         });
-        let is_forwarded = scope == Reach::Everything && !self.is_at_master();
+        let is_forwarded = scope == RemovalScope::Everything && !self.is_at_master();
         let outcome = self.call(request.with_ext("topic", topic)).await.outcome();
-        self.note(format!(
+        self.log_event(format!(
             "the removal of {scope:?} from {topic} is {outcome:?}"
         ));
         let removal = &mut self.model.get().removals[index];
@@ -157,14 +163,14 @@ impl Client {
         parse_value: fn(&[u8]) -> i64,
         write: fn(i64) -> Command,
     ) -> Option<()> {
-        let _guard = self.take_turn(name)?;
+        let _guard = self.try_lock(name)?;
         let was_at_master = self.is_at_master();
         let found = parse_value(&self.call(read).await.ok()?.body);
         let value = now_ms();
         let outcome = self.call(write(value)).await.outcome();
         let mut model = self.model.get();
         let possible = model
-            .notes
+            .actor_state
             .operators
             .settings
             .entry(name)
@@ -184,7 +190,7 @@ impl Client {
 
 pub(super) async fn set_up(client: Client) -> Option<()> {
     let _guard = client
-        .take_turn("topics")
+        .try_lock("topics")
         .filter(|_| !client.model.get().is_set_up)?;
     let queues = client.scenario.first_queues;
     let mut requests = Vec::from(TOPICS.map(|topic| client.topic_request(topic, queues)));
@@ -199,7 +205,7 @@ pub(super) async fn set_up(client: Client) -> Option<()> {
         let start = |group| {
             QueueReader {
                 group,
-                topic: KEPT,
+                topic: DEDUP_TOPIC,
                 queue_id: 0,
             }
             .commit_request(0)
@@ -213,12 +219,18 @@ pub(super) async fn set_up(client: Client) -> Option<()> {
 
 /// Deletes a topic, or creates it, or changes the number of its queues.
 pub(super) async fn change_topic(mut client: Client) -> Option<()> {
-    let _guard = client.take_turn("topics")?;
+    let _guard = client.try_lock("topics")?;
     let topic = client.rng.choice(TOPICS)?;
-    if topic == DELETED && client.one_in(4) {
-        let deletion = client.model.get().notes.operators.deletion_lock.clone();
+    if topic == RECREATED_TOPIC && client.one_in(4) {
+        let deletion = client
+            .model
+            .get()
+            .actor_state
+            .operators
+            .deletion_lock
+            .clone();
         let _stopped = deletion.write().await;
-        client.remove(topic, Reach::Everything).await;
+        client.remove(topic, RemovalScope::Everything).await;
         client.rng.bool().then_some(())?;
     }
     let queues = client.rng.i32(1..=client.scenario.max_queues);
@@ -235,7 +247,9 @@ pub(super) async fn purge(mut client: Client) -> Option<()> {
     let topic = client.rng.choice(TOPICS)?;
     if !client.one_in(3) {
         let before_ms = now_ms() - client.rng.i64(0..10_000);
-        client.remove(topic, Reach::ArrivedBefore(before_ms)).await;
+        client
+            .remove(topic, RemovalScope::ArrivedBefore(before_ms))
+            .await;
         return Some(());
     }
     let last = client
@@ -245,7 +259,7 @@ pub(super) async fn purge(mut client: Client) -> Option<()> {
         .iter()
         .map(|receipt| receipt.log_offset)
         .max()?;
-    if client.remove(topic, Reach::Arrived).await == Outcome::Acknowledged {
+    if client.remove(topic, RemovalScope::Arrived).await == Outcome::Acknowledged {
         client.model.get().purged_below.insert(topic, last + 1);
     }
     Some(())
@@ -255,14 +269,16 @@ pub(super) async fn purge(mut client: Client) -> Option<()> {
 pub(super) async fn change_group(mut client: Client) -> Option<()> {
     if client.one_in(4) {
         let header = DeleteSubscriptionGroupRequest {
-            group_name: CHANGING,
+            group_name: RECREATED_GROUP,
             remove_offset: client.rng.bool(),
             clean_offset: None,
         };
-        client.note(format!("{header:?}"));
-        client.model.get().notes.operators.group_deleted_ms = i64::MAX;
-        let answer = client.ask(request::DELETE_SUBSCRIPTIONGROUP, &header).await;
-        client.model.get().notes.operators.group_deleted_ms = now_ms();
+        client.log_event(format!("{header:?}"));
+        client.model.get().actor_state.operators.group_deleted_ms = i64::MAX;
+        let answer = client
+            .call_with_header(request::DELETE_SUBSCRIPTIONGROUP, &header)
+            .await;
+        client.model.get().actor_state.operators.group_deleted_ms = now_ms();
         return answer.ok().map(drop);
     }
     let read = Command::request_with(
@@ -316,10 +332,10 @@ pub(super) async fn deploy_filter(mut client: Client) -> Option<()> {
 /// group must still skip no message.
 pub(super) async fn set_offset_beyond_end(mut client: Client) -> Option<()> {
     client.one_in(8).then_some(())?;
-    client.note(format!("{CHANGING} is set beyond the end"));
+    client.log_event(format!("{RECREATED_GROUP} is set beyond the end"));
     let reader = QueueReader {
-        group: CHANGING,
-        topic: KEPT,
+        group: RECREATED_GROUP,
+        topic: DEDUP_TOPIC,
         queue_id: 0,
     };
     client

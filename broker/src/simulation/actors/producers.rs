@@ -14,8 +14,8 @@ use minimq_protocol::properties::{PropertiesBuf, name as property};
 use minimq_protocol::sys_flag::message as message_flag;
 
 use crate::simulation::client::Client;
-use crate::simulation::host::{LEVELS_MS, START_MS};
-use crate::simulation::model::{KEPT, Message, NUMBER, Outcome, Receipt, TOPICS};
+use crate::simulation::host::{DELAY_LEVELS_MS, START_MS};
+use crate::simulation::model::{DEDUP_TOPIC, Message, NUMBER_PROPERTY, Outcome, Receipt, TOPICS};
 use crate::simulation::now_ms;
 use crate::simulation::scenario::Selector;
 
@@ -51,7 +51,7 @@ impl Draft {
         let kind = Selector::kind_of(self.number);
         let mut properties = PropertiesBuf::new();
         properties.push(property::UNIQ_KEY, &self.unique_key);
-        properties.push(NUMBER, &self.number.to_string());
+        properties.push(NUMBER_PROPERTY, &self.number.to_string());
         properties.push(property::TAGS, &format!("T{kind}"));
         properties.push("kind", &kind.to_string());
         for (name, value) in &self.properties {
@@ -120,7 +120,7 @@ impl Client {
         } = *draft;
         let (model, started_ms) = (self.model.clone(), now_ms());
         model.get().messages[number].sends += 1;
-        self.note(format!(
+        self.log_event(format!(
             "message {number} is sent to {topic} with {:.120}",
             format!("{:?}", draft.properties)
         ));
@@ -128,7 +128,7 @@ impl Client {
         async move {
             let answer = call.await;
             let mut model = model.get();
-            model.note(format!("message {number} is {:?}", answer.outcome()));
+            model.log_event(format!("message {number} is {:?}", answer.outcome()));
             let message = &mut model.messages[number];
             message.sends -= usize::from(answer.outcome() == Outcome::Refused);
             let answer = answer.ok()?;
@@ -153,8 +153,8 @@ impl Client {
     /// Sends a message for the first time. If its topic deduplicates, other actors may resend it from now on.
     async fn send(&self, draft: Draft) -> Option<SendResult> {
         let attempt = self.attempt_send(&draft);
-        if draft.topic == KEPT {
-            self.model.get().notes.resendable_drafts.push(draft);
+        if draft.topic == DEDUP_TOPIC {
+            self.model.get().actor_state.resendable_drafts.push(draft);
         }
         attempt.await
     }
@@ -163,7 +163,7 @@ impl Client {
     fn recent_draft(&mut self) -> Option<Draft> {
         let wants_unknown = self.rng.bool();
         let model = self.model.get();
-        let drafts = model.notes.resendable_drafts.iter().rev();
+        let drafts = model.actor_state.resendable_drafts.iter().rev();
         let candidates =
             drafts.filter(|draft| !wants_unknown || model.messages[draft.number].promise.is_none());
         candidates.take(self.rng.usize(1..20)).last().cloned()
@@ -193,10 +193,10 @@ pub(super) async fn send_changed(mut client: Client) -> Option<()> {
     } = client.recent_draft()?;
     let changed = if client.rng.bool() {
         client
-            .draft_for(KEPT, LEVELS_MS[0])
+            .draft_for(DEDUP_TOPIC, DELAY_LEVELS_MS[0])
             .with_property(property::DELAY, 1)
     } else {
-        client.draft_for(KEPT, 0)
+        client.draft_for(DEDUP_TOPIC, 0)
     };
     client
         .attempt_send(&Draft {
@@ -209,9 +209,9 @@ pub(super) async fn send_changed(mut client: Client) -> Option<()> {
 }
 
 pub(super) async fn send_with_delay_level(mut client: Client) -> Option<()> {
-    let level = client.rng.usize(1..=LEVELS_MS.len());
+    let level = client.rng.usize(1..=DELAY_LEVELS_MS.len());
     let draft = client
-        .draft(LEVELS_MS[level - 1])
+        .draft(DELAY_LEVELS_MS[level - 1])
         .with_property(property::DELAY, level);
     client.send(draft).await.map(drop)
 }
@@ -226,7 +226,7 @@ pub(super) async fn send_with_priority(mut client: Client) -> Option<()> {
         .send(draft.with_property(property::PRIORITY, priority))
         .await?;
     let model = client.model.get();
-    let mut counts = model.notes.operators.write_queues[topic].iter();
+    let mut counts = model.actor_state.operators.write_queues[topic].iter();
     assert!(
         counts.any(|count| stored.queue_id == priority.min(count - 1)),
         "the queue of message {number}"
@@ -264,10 +264,10 @@ pub(super) async fn send_and_recall(mut client: Client) -> Option<()> {
         topic,
         recall_handle: &handle,
     };
-    let recall = client.ask(request::RECALL_MESSAGE, &header);
-    let again = (topic == KEPT && client.rng.bool()).then(|| client.attempt_send(&draft));
+    let recall = client.call_with_header(request::RECALL_MESSAGE, &header);
+    let again = (topic == DEDUP_TOPIC && client.rng.bool()).then(|| client.attempt_send(&draft));
     let outcome = recall.await.outcome();
-    client.note(format!("the recall of message {number} is {outcome:?}"));
+    client.log_event(format!("the recall of message {number} is {outcome:?}"));
     if outcome != Outcome::Refused {
         let message = &mut client.model.get().messages[number];
         message.promise = None;

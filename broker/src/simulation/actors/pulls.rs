@@ -14,7 +14,9 @@ use minimq_protocol::sys_flag::pull as pull_flag;
 use minimq_protocol::{Command, name};
 
 use crate::simulation::client::Client;
-use crate::simulation::model::{CHANGING, DELETED, FILTERED, KEPT, PULLING, starts_at_end};
+use crate::simulation::model::{
+    DEDUP_TOPIC, FILTERED_GROUP, PULL_GROUP, RECREATED_GROUP, RECREATED_TOPIC, starts_at_end,
+};
 use crate::simulation::now_ms;
 
 use super::ConsumeStyle;
@@ -70,20 +72,26 @@ impl Client {
             queue_id,
             ..Default::default()
         };
-        let mut answer = self.ask(request::QUERY_CONSUMER_OFFSET, &query).await.0?;
+        let mut answer = self
+            .call_with_header(request::QUERY_CONSUMER_OFFSET, &query)
+            .await
+            .0?;
         if answer.code == response::QUERY_NOT_FOUND {
             if !starts_at_end(group, topic) {
                 return Some(0);
             }
             // Standard consumers query the max offset only from a master.
             was_at_master.then_some(())?;
-            self.note(format!("{group} starts at the end of queue {queue_id}"));
+            self.log_event(format!("{group} starts at the end of queue {queue_id}"));
             let end = GetMaxOffsetRequest {
                 topic,
                 queue_id,
                 bname: None,
             };
-            answer = self.ask(request::GET_MAX_OFFSET, &end).await.ok()?;
+            answer = self
+                .call_with_header(request::GET_MAX_OFFSET, &end)
+                .await
+                .ok()?;
         }
         answer.ext.get("offset")?.parse().ok()
     }
@@ -114,7 +122,10 @@ impl Client {
             ..PullMessageRequest::default()
         };
         let purged_below = self.purged_below(topic);
-        let answer = self.ask(request::PULL_MESSAGE, &header).await.0?;
+        let answer = self
+            .call_with_header(request::PULL_MESSAGE, &header)
+            .await
+            .0?;
         let header: PullMessageResponse = answer.header().ok()?;
         let records = Vec::from_iter(split_records(answer.body.clone()).map(Result::unwrap));
         assert!(
@@ -138,9 +149,9 @@ impl Client {
             topic,
             queue_id,
         } = reader;
-        let _guard = self.take_turn(&format!("{group} {topic} {queue_id}"))?;
-        let deletion = self.model.get().notes.operators.deletion_lock.clone();
-        let _deletion_guard = if topic == DELETED {
+        let _guard = self.try_lock(&format!("{group} {topic} {queue_id}"))?;
+        let deletion = self.model.get().actor_state.operators.deletion_lock.clone();
+        let _deletion_guard = if topic == RECREATED_TOPIC {
             Some(deletion.try_read().ok()?)
         } else {
             None
@@ -152,7 +163,7 @@ impl Client {
             // If the group's deletion has removed this out-of-range offset meanwhile, the broker treats the pull as a
             // seek to the end.
             if offset == BEYOND_THE_END
-                && self.model.get().notes.operators.group_deleted_ms >= started_ms
+                && self.model.get().actor_state.operators.group_deleted_ms >= started_ms
             {
                 return None;
             }
@@ -160,10 +171,10 @@ impl Client {
                 self.handle(reader, record, style).await?;
             }
             offset = pulled.next_offset;
-            self.note(format!(
+            self.log_event(format!(
                 "{group} commits {offset} in queue {queue_id} of {topic}"
             ));
-            if topic != DELETED && self.rng.bool() {
+            if topic != RECREATED_TOPIC && self.rng.bool() {
                 self.oneway(reader.commit_request(offset))?;
             } else {
                 self.call(reader.commit_request(offset)).await;
@@ -180,7 +191,7 @@ impl Client {
         record: &MessageView,
         style: ConsumeStyle,
     ) -> Option<()> {
-        let number = self.model.get().delivered(group, record);
+        let number = self.model.get().record_delivery(group, record);
         // A message that has failed once is likely to fail again.
         let odds = if record.reconsume_times() > 0 { 2 } else { 4 };
         if style == ConsumeStyle::Reliable || !self.one_in(odds) {
@@ -202,7 +213,7 @@ impl Client {
         };
         // A consumer repeats a request whose answer is late.
         for _ in 0..self.rng.u8(1..=2) {
-            self.ask(request::CONSUMER_SEND_MSG_BACK, &header)
+            self.call_with_header(request::CONSUMER_SEND_MSG_BACK, &header)
                 .await
                 .ok()?;
         }
@@ -211,7 +222,7 @@ impl Client {
 
     async fn read_queue_count(&self, topic: &str) -> Option<i32> {
         let answer = self
-            .ask(request::GET_TOPIC_CONFIG, &GetTopicConfigRequest { topic })
+            .call_with_header(request::GET_TOPIC_CONFIG, &GetTopicConfigRequest { topic })
             .await
             .ok()?;
         Some(FullTopic::from_json(&answer.body).unwrap().read_queue_nums)
@@ -219,9 +230,13 @@ impl Client {
 }
 
 pub(super) async fn pull(mut client: Client) -> Option<()> {
-    let group = client.rng.choice([PULLING, PULLING, FILTERED, CHANGING])?;
+    let group = client
+        .rng
+        .choice([PULL_GROUP, PULL_GROUP, FILTERED_GROUP, RECREATED_GROUP])?;
     let retry_topic = name::retry_topic(group);
-    let topic = client.rng.choice([KEPT, DELETED, &retry_topic])?;
+    let topic = client
+        .rng
+        .choice([DEDUP_TOPIC, RECREATED_TOPIC, &retry_topic])?;
     let queues = client.read_queue_count(topic).await?;
     let queue_id = client.rng.choice(0..queues)?;
     client
@@ -242,7 +257,7 @@ pub(super) async fn drain(
     group: &'static str,
     topic: &'static str,
 ) -> Option<()> {
-    let _guard = client.take_turn(&format!("{group} {topic}"))?;
+    let _guard = client.try_lock(&format!("{group} {topic}"))?;
     for topic in [topic, &name::retry_topic(group)] {
         let queues = 0..client.read_queue_count(topic).await?;
         join_all(queues.map(|queue_id| {
@@ -264,7 +279,7 @@ pub(super) async fn drain(
 pub(super) async fn heartbeat(client: Client) -> Option<()> {
     let selector = client.scenario.pull_selector;
     let subscription = SubscriptionData {
-        topic: KEPT.to_owned(),
+        topic: DEDUP_TOPIC.to_owned(),
         expression_type: selector.language().to_owned(),
         sub_string: selector.expression().to_owned(),
         sub_version: now_ms(),
@@ -273,7 +288,7 @@ pub(super) async fn heartbeat(client: Client) -> Option<()> {
     let heartbeat = HeartbeatData {
         client_id: format!("member{}", client.connection.id()),
         consumer_data_set: vec![ConsumerData {
-            group_name: PULLING.to_owned(),
+            group_name: PULL_GROUP.to_owned(),
             subscription_data_set: vec![subscription],
             ..Default::default()
         }],

@@ -17,7 +17,8 @@ use minimq_remoting::CloseReason;
 
 use crate::simulation::client::Client;
 use crate::simulation::model::{
-    CHANGING, FILTERED, KEPT, ORDERED, RECEIVING, TOPICS, starts_at_end,
+    DEDUP_TOPIC, FILTERED_GROUP, ORDERED_GROUP, RECEIVE_GROUP, RECREATED_GROUP, TOPICS,
+    starts_at_end,
 };
 use crate::simulation::now_ms;
 use crate::simulation::scenario::Access;
@@ -126,7 +127,7 @@ impl Consumer {
     /// Whether the group never pulls. A group that also pulls rewinds to its oldest unacknowledged message, so it may
     /// see redeliveries.
     fn only_receives(self) -> bool {
-        [RECEIVING, ORDERED].contains(&self.group)
+        [RECEIVE_GROUP, ORDERED_GROUP].contains(&self.group)
     }
 }
 
@@ -158,7 +159,7 @@ impl Client {
             init_mode: starts_at_end(group, topic).into(),
             exp_type: Some(selector.language()),
             exp: Some(selector.expression()),
-            order: group == ORDERED,
+            order: group == ORDERED_GROUP,
             attempt_id,
             auto_renew: renews,
             ..Default::default()
@@ -172,7 +173,7 @@ impl Client {
             now_ms() - started_ms - header.poll_time - (self.stalled_ms() - stalled_before);
         assert!(
             late_ms
-                <= if group == ORDERED && consumer.sdk_client.is_none() {
+                <= if group == ORDERED_GROUP && consumer.sdk_client.is_none() {
                     DIRECT_DEADLINE_SLACK_MS
                 } else {
                     PROXY_DEADLINE_SLACK_MS
@@ -196,7 +197,7 @@ impl Client {
             topic_records().all(|record| record.physical_offset() >= purged_below),
             "{group} receives a purged message"
         );
-        let is_by_priority = topic == KEPT && group != ORDERED;
+        let is_by_priority = topic == DEDUP_TOPIC && group != ORDERED_GROUP;
         assert!(
             !is_by_priority
                 || topic_records()
@@ -205,7 +206,7 @@ impl Client {
             "a lower priority comes first"
         );
         let deliveries = records.iter().map(|record| {
-            let number = self.model.get().delivered(group, record);
+            let number = self.model.get().record_delivery(group, record);
             let key = DeliveryKey {
                 group,
                 log_offset: record.physical_offset(),
@@ -224,7 +225,7 @@ impl Client {
                     },
                 );
             }
-            if group == ORDERED {
+            if group == ORDERED_GROUP {
                 self.check_order(topic, record);
             }
             let handle = ReceiptHandle {
@@ -249,14 +250,15 @@ impl Client {
     fn acquire_lease(&self, key: DeliveryKey, lease: Lease) {
         let DeliveryKey { group, log_offset } = key;
         let mut model = self.model.get();
-        let acknowledged_ms = model.notes.receives.acknowledged_ms.get(&key);
+        let acknowledged_ms = model.actor_state.receives.acknowledged_ms.get(&key);
         assert!(
             acknowledged_ms.is_none_or(|at_ms| *at_ms > lease.since_ms),
             "{group} has acknowledged the message at {log_offset}"
         );
-        let other = model.notes.receives.leases.insert(key, lease);
-        let is_held = other
-            .is_some_and(|other| now_ms() < other.until_ms && model.is_calm_since(other.since_ms));
+        let other = model.actor_state.receives.leases.insert(key, lease);
+        let is_held = other.is_some_and(|other| {
+            now_ms() < other.until_ms && model.is_fault_free_since(other.since_ms)
+        });
         assert!(
             !is_held,
             "the message at {log_offset} is still invisible for {group}"
@@ -279,7 +281,7 @@ impl Client {
         let last = self
             .model
             .get()
-            .notes
+            .actor_state
             .receives
             .last_in_order
             .insert(ordering_key, at);
@@ -290,7 +292,12 @@ impl Client {
     }
 
     fn release_lease(&self, delivery: &Delivery) {
-        self.model.get().notes.receives.leases.remove(&delivery.key);
+        self.model
+            .get()
+            .actor_state
+            .receives
+            .leases
+            .remove(&delivery.key);
     }
 
     /// Acknowledges a message. A flaky consumer may instead abandon it or request a retry.
@@ -334,7 +341,7 @@ impl Client {
         if !answer.ext.contains(STALE) {
             self.model
                 .get()
-                .notes
+                .actor_state
                 .receives
                 .acknowledged_ms
                 .insert(delivery.key, now_ms());
@@ -357,7 +364,7 @@ impl Client {
         delivery.handle.invisible_time = renewed.invisible_time;
         self.model
             .get()
-            .notes
+            .actor_state
             .receives
             .leases
             .insert(delivery.key, lease);
@@ -392,7 +399,7 @@ impl Client {
     /// Runs a consumer until it shuts down. It needs a dedicated connection, because the broker renews its messages for
     /// as long as that connection is open.
     async fn run_consumer(mut self, consumer: Consumer) -> Option<()> {
-        let mut receiver = self.on_own_connection().await?;
+        let mut receiver = self.with_dedicated_connection().await?;
         while self
             .receive_and_settle(&mut receiver, consumer)
             .await
@@ -423,9 +430,14 @@ impl Client {
 
 pub(super) async fn receive(mut client: Client) -> Option<()> {
     let consumer = Consumer {
-        group: client
-            .rng
-            .choice([RECEIVING, RECEIVING, ORDERED, ORDERED, FILTERED, CHANGING])?,
+        group: client.rng.choice([
+            RECEIVE_GROUP,
+            RECEIVE_GROUP,
+            ORDERED_GROUP,
+            ORDERED_GROUP,
+            FILTERED_GROUP,
+            RECREATED_GROUP,
+        ])?,
         topic: client.rng.choice(TOPICS)?,
         style: ConsumeStyle::Flaky,
         renews: client.one_in(3),
@@ -437,7 +449,7 @@ pub(super) async fn receive(mut client: Client) -> Option<()> {
 }
 
 pub(super) async fn drain(client: Client, group: &'static str, topic: &'static str) -> Option<()> {
-    let _guard = client.take_turn(&format!("{group} {topic}"))?;
+    let _guard = client.try_lock(&format!("{group} {topic}"))?;
     client
         .run_consumer(Consumer {
             group,

@@ -12,7 +12,7 @@ use minimq_protocol::properties::{PropertiesBuf, name as property};
 use minimq_store::AppendResult;
 
 use crate::simulation::client::Client;
-use crate::simulation::model::{KEPT, Model, number_of};
+use crate::simulation::model::{DEDUP_TOPIC, Model, number_of};
 use crate::simulation::{Shared, now_ms};
 use crate::transaction::Producers;
 
@@ -90,7 +90,7 @@ impl Client {
             log_offset,
             ..
         } = *half;
-        self.note(format!(
+        self.log_event(format!(
             "message {number} at {log_offset} commits: {commits}"
         ));
         if commits {
@@ -122,7 +122,12 @@ pub(super) async fn send(mut client: Client) -> Option<()> {
         }
         // `answer_checks` ends the transaction later, perhaps on another master, and perhaps after a check has already
         // ended it.
-        1 => client.model.get().notes.pending_transactions.push(half),
+        1 => client
+            .model
+            .get()
+            .actor_state
+            .pending_transactions
+            .push(half),
         _ => {}
     }
     Some(())
@@ -131,7 +136,7 @@ pub(super) async fn send(mut client: Client) -> Option<()> {
 /// Opens up to three transactions with the same message. They are ended on arbitrary connections, racing with one more
 /// transaction that commits.
 pub(super) async fn send_duplicates(mut client: Client) -> Option<()> {
-    let draft = client.draft_for(KEPT, 0);
+    let draft = client.draft_for(DEDUP_TOPIC, 0);
     let draft = draft.clone().with_property(DEDUP_ID, draft.number);
     let decisions = Vec::from_iter((0..client.rng.u8(1..=3)).map(|_| client.one_in(4)));
     let open = join_all(
@@ -157,7 +162,7 @@ pub(super) async fn send_duplicates(mut client: Client) -> Option<()> {
 }
 
 pub(super) async fn answer_checks(client: Client) -> Option<()> {
-    let pending = std::mem::take(&mut client.model.get().notes.pending_transactions);
+    let pending = std::mem::take(&mut client.model.get().actor_state.pending_transactions);
     // Start at the end: the latest checks refer to the newest copies of the half messages.
     pending
         .iter()
@@ -182,7 +187,7 @@ impl Producers for SimulatedProducers {
         };
         let (number, index): (_, usize) = (number_of(half).unwrap(), index.parse().unwrap());
         let model = &mut *self.0.get();
-        model.notes.pending_transactions.push(HalfMessage {
+        model.actor_state.pending_transactions.push(HalfMessage {
             number,
             commits: model.messages[number].commits[index],
             log_offset: copy.physical_offset.get(),

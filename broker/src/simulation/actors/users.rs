@@ -8,7 +8,7 @@ use minimq_protocol::header::GetTopicConfigRequest;
 use minimq_protocol::refusal::RefusalKind;
 
 use crate::simulation::client::Client;
-use crate::simulation::model::{KEPT, Outcome};
+use crate::simulation::model::{DEDUP_TOPIC, Outcome};
 use crate::simulation::scenario::{Access, PASSWORD};
 
 /// How many of the newest users try to log in after each change.
@@ -29,24 +29,28 @@ fn name_of(number: usize) -> String {
 
 impl Client {
     fn user_state(&self, number: usize) -> UserState {
-        self.model.get().notes.users[number]
+        self.model.get().actor_state.users[number]
     }
 
     fn set_user_state(&self, number: usize, user: UserState) {
-        self.note(format!("user {number} is {user:?}"));
-        self.model.get().notes.users[number] = user;
+        self.log_event(format!("user {number} is {user:?}"));
+        self.model.get().actor_state.users[number] = user;
     }
 
     async fn create_user(&self) -> Option<()> {
-        let number = self.model.get().notes.users.len();
-        self.model.get().notes.users.push(UserState::MayBeCreated);
+        let number = self.model.get().actor_state.users.len();
+        self.model
+            .get()
+            .actor_state
+            .users
+            .push(UserState::MayBeCreated);
         let name = name_of(number);
         let user = format!(r#"{{"username":"{name}","password":"{PASSWORD}"}}"#);
         let create = Command::request(request::AUTH_CREATE_USER).with_ext("username", &name);
         self.call(create.with_body(user.into_bytes())).await.ok()?;
         let subject = format!("User:{name}");
         let entry =
-            format!(r#"{{"resource":"Topic:{KEPT}","actions":["Get"],"decision":"Allow"}}"#);
+            format!(r#"{{"resource":"Topic:{DEDUP_TOPIC}","actions":["Get"],"decision":"Allow"}}"#);
         let acl = format!(r#"{{"subject":"{subject}","policies":[{{"entries":[{entry}]}}]}}"#);
         let allow = Command::request(request::AUTH_CREATE_ACL).with_ext("subject", &subject);
         self.call(allow.with_body(acl.into_bytes())).await.ok()?;
@@ -56,7 +60,7 @@ impl Client {
 
     async fn delete_user(&self, number: usize) -> Option<()> {
         let name = name_of(number);
-        let _guard = self.take_turn(&name)?;
+        let _guard = self.try_lock(&name)?;
         self.set_user_state(number, UserState::MayBeDeleted);
         let delete = Command::request(request::AUTH_DELETE_USER).with_ext("username", &name);
         let outcome = self.call(delete).await.outcome();
@@ -68,7 +72,7 @@ impl Client {
     async fn log_in(&self, number: usize) -> Option<()> {
         self.is_at_master().then_some(())?;
         let user = self.user_state(number);
-        let header = GetTopicConfigRequest { topic: KEPT };
+        let header = GetTopicConfigRequest { topic: DEDUP_TOPIC };
         let request = Command::request_with(request::GET_TOPIC_CONFIG, &header);
         let answer = self.call_as(&name_of(number), request).await.0?;
         self.is_at_master().then_some(())?;
@@ -93,7 +97,7 @@ impl Client {
     }
 
     async fn log_in_from(&self, first: usize) -> Option<()> {
-        let numbers = first..self.model.get().notes.users.len();
+        let numbers = first..self.model.get().actor_state.users.len();
         join_all(numbers.map(|number| self.log_in(number)))
             .await
             .into_iter()
@@ -103,7 +107,7 @@ impl Client {
 
 pub(super) async fn change(mut client: Client) -> Option<()> {
     (client.scenario.access == Access::Users).then_some(())?;
-    let count = client.model.get().notes.users.len();
+    let count = client.model.get().actor_state.users.len();
     let first = count.saturating_sub(RECENT_USERS);
     match client.rng.choice(first..count) {
         Some(number)

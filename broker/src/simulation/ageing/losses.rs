@@ -11,7 +11,7 @@ use crate::log::journal::is_journal_record;
 use crate::log::journal::record::changes_in;
 use crate::simulation::faults;
 use crate::simulation::host::Host;
-use crate::simulation::scenario::Roles;
+use crate::simulation::scenario::Topology;
 use crate::state::{ArchiveEdit, Change};
 
 use super::Ageing;
@@ -36,11 +36,11 @@ impl Ageing<'_> {
         let copy = objects.object(&name);
         // Only on a standalone master: a replica would have an intact copy of the record.
         let is_unlisted =
-            self.set().scenario.roles == Roles::LoneMaster && self.lose_record_of(&segment);
+            self.set().scenario.roles == Topology::LoneMaster && self.lose_record_of(&segment);
         if is_unlisted && self.rng.u8(..4) == 0 {
             return;
         }
-        self.set().note(format!("the object {name} is lost"));
+        self.set().log_event(format!("the object {name} is lost"));
         objects.replace(&name, None);
         // An operator may also learn of the loss before any reader does.
         if self.rng.bool() {
@@ -48,7 +48,8 @@ impl Ageing<'_> {
             self.read();
         }
         if self.rng.u8(..4) == 0 {
-            self.set().note(format!("the object {name} is put back"));
+            self.set()
+                .log_event(format!("the object {name} is put back"));
             objects.replace(&name, copy);
             self.adopt_archive();
         } else {
@@ -66,12 +67,12 @@ impl Ageing<'_> {
         // Flush first: recovery may mistake corruption in unflushed data for the end of the log.
         host.flush();
         host.kill();
-        host.damage_log(at + 1);
+        host.corrupt_log(at + 1);
         host.repair_journal();
         host.start();
-        self.set().audit.note_damage(at as i64);
+        self.set().audit.record_corruption(at as i64);
         self.set()
-            .note(format!("the journal was damaged at {at}, and is repaired"));
+            .log_event(format!("the journal was damaged at {at}, and is repaired"));
         true
     }
 
@@ -82,7 +83,7 @@ impl Ageing<'_> {
 
     fn lost_messages(&mut self) -> i64 {
         self.world
-            .complete(self.set_index, requests::status)
+            .retry_at_master(self.set_index, requests::status)
             .lost_messages
     }
 
@@ -102,7 +103,8 @@ impl Ageing<'_> {
             .filter(|(reading, was_required)| *was_required && *reading == ReadOutcome::Skipped)
             .count();
         let counted = self.lost_messages() - before;
-        self.set().note(format!("{counted} messages are given up"));
+        self.set()
+            .log_event(format!("{counted} messages are given up"));
         assert!(
             (skipped as i64..=at_most as i64).contains(&counted),
             "{counted} messages count as lost, but readers skip {skipped}, and at most {at_most} are lost"
@@ -122,7 +124,7 @@ impl Ageing<'_> {
             .archived
             .segments(TOPIC);
         let archive = self.set().archive.clone();
-        self.world.repeat(self.set_index, |_| {
+        self.world.poll_until_done(self.set_index, |_| {
             let archive = archive.get();
             let mut names = listed
                 .iter()

@@ -19,7 +19,7 @@ use fastrand::Rng;
 use minimq_archive::Condition;
 use minimq_protocol::Command;
 
-use super::set::Set;
+use super::set::SimulatedSet;
 use super::world::World;
 use super::{faults, now_ms};
 
@@ -69,7 +69,7 @@ pub(super) fn run(world: &mut World, set_index: usize) {
 }
 
 impl Ageing<'_> {
-    fn set(&mut self) -> &mut Set {
+    fn set(&mut self) -> &mut SimulatedSet {
         &mut self.world.sets[self.set_index]
     }
 
@@ -98,7 +98,7 @@ impl Ageing<'_> {
 
     /// Repeats a request until the master acknowledges it.
     fn call(&mut self, request: &Command) {
-        self.world.complete(self.set_index, |client| {
+        self.world.retry_at_master(self.set_index, |client| {
             let answer = client.call(request.clone());
             async { answer.await.ok() }
         });
@@ -109,7 +109,7 @@ impl Ageing<'_> {
         if self.rng.bool() {
             let slow = Condition::Slow(Duration::from_millis(50));
             self.set().archive.get().objects.set(slow);
-            self.world.complete(self.set_index, |client| {
+            self.world.retry_at_master(self.set_index, |client| {
                 tokio::spawn(client.call(request.clone()));
                 async { Some(()) }
             });
@@ -126,12 +126,16 @@ impl Ageing<'_> {
             1 => faults::replace_member(self.set()),
             _ => faults::kill(self.set()),
         }
-        faults::mend_all(self.set());
+        faults::heal_all(self.set());
     }
 
     fn send(&mut self) {
-        for sent in self.world.complete(self.set_index, requests::send_batch) {
-            self.set().note(format!("an ageing message is at {sent:?}"));
+        for sent in self
+            .world
+            .retry_at_master(self.set_index, requests::send_batch)
+        {
+            self.set()
+                .log_event(format!("an ageing message is at {sent:?}"));
             match sent {
                 Some(position) => self.model.add(position),
                 None => self.model.failed_sends += 1,
@@ -150,7 +154,7 @@ impl Ageing<'_> {
             host.flush();
         }
         self.elapse(MINUTE_MS);
-        self.world.complete(self.set_index, |client| async {
+        self.world.retry_at_master(self.set_index, |client| async {
             requests::status(client)
                 .await
                 .filter(|status| status.waiting_messages == 0)
@@ -167,7 +171,7 @@ impl Ageing<'_> {
     /// message.
     fn read_until_settled(&mut self) -> Vec<ReadOutcome> {
         let mut readings = Vec::new();
-        self.world.repeat(self.set_index, |world| {
+        self.world.poll_until_done(self.set_index, |world| {
             readings = read(world, self.set_index, &mut self.model);
             self.model.unmet_expectation(&readings)
         });
@@ -177,10 +181,10 @@ impl Ageing<'_> {
 
 fn read(world: &mut World, index: usize, model: &mut RetentionModel) -> Vec<ReadOutcome> {
     let positions = Vec::from_iter(model.messages.iter().map(|message| message.position));
-    let readings = world.complete(index, |client| {
+    let readings = world.retry_at_master(index, |client| {
         requests::read_all(client, positions.clone())
     });
-    world.sets[index].note(format!("the ageing messages are {readings:?}"));
+    world.sets[index].log_event(format!("the ageing messages are {readings:?}"));
     model.check(&readings);
     readings
 }

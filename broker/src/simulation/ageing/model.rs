@@ -4,7 +4,7 @@
 
 use std::ops::Range;
 
-use crate::simulation::host::GRACE_MS;
+use crate::simulation::host::ARCHIVE_GRACE_MS;
 use crate::simulation::now_ms;
 
 pub(super) const MINUTE_MS: i64 = 60_000;
@@ -118,7 +118,7 @@ impl RetentionModel {
         for message in &mut self.messages {
             message
                 .expired_ms
-                .take_if(|since_ms| now_ms() - *since_ms < GRACE_MS);
+                .take_if(|since_ms| now_ms() - *since_ms < ARCHIVE_GRACE_MS);
         }
     }
 

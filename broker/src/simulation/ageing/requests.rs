@@ -96,7 +96,10 @@ async fn read(client: &Client, position: Position) -> Option<ReadOutcome> {
         subscription: Some("*"),
         ..PullMessageRequest::default()
     };
-    let answer = client.ask(request::PULL_MESSAGE, &header).await.0?;
+    let answer = client
+        .call_with_header(request::PULL_MESSAGE, &header)
+        .await
+        .0?;
     let mut records = split_records(answer.body.clone());
     if records.any(|record| record.unwrap().physical_offset() == position.log_offset) {
         return Some(ReadOutcome::Found);

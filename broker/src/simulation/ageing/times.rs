@@ -19,7 +19,7 @@ impl Ageing<'_> {
     /// Advances the true time, in the model and on all hosts.
     pub(super) fn elapse(&mut self, time_ms: i64) {
         self.set()
-            .note(format!("{} minutes elapse", time_ms / MINUTE_MS));
+            .log_event(format!("{} minutes elapse", time_ms / MINUTE_MS));
         self.model.elapse(time_ms);
         for host in &self.set().hosts {
             host.time.advance(Duration::from_millis(time_ms as u64));
@@ -28,7 +28,7 @@ impl Ageing<'_> {
     }
 
     fn step_clock(&mut self, host: usize, by_ms: i64) {
-        self.set().note(format!(
+        self.set().log_event(format!(
             "the clock of {host} steps by {} hours",
             by_ms / HOUR_MS
         ));
@@ -50,7 +50,7 @@ impl Ageing<'_> {
     /// Sets one host's clock far ahead or back for some seconds, and then corrects it.
     pub(super) fn step_one_clock(&mut self) {
         self.wait_until_archived();
-        let Some(host) = self.set().victim() else {
+        let Some(host) = self.set().pick_victim() else {
             return;
         };
         let by_ms = self.long_step_ms() * self.rng.choice([1, 1, -1]).unwrap();
@@ -89,7 +89,7 @@ impl Ageing<'_> {
             + (self.set().hosts[0].now_ms() - START_MS + self.max_behind_ms) / HOUR_MS;
         self.call_with_fault(&requests::recover(hours));
         self.set()
-            .note(format!("the messages of {hours} hours are brought back"));
+            .log_event(format!("the messages of {hours} hours are brought back"));
         self.model.recover(hours);
     }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use minimq_namesrv::internal::LocalCatalogs;
 
 use crate::simulation::network::CLIENTS;
-use crate::simulation::{note, now_ms};
+use crate::simulation::{log_event, now_ms};
 
 use super::model::{CatalogLoss, NEVER_MS};
 use super::{ClusterRun, DELETE, SETS};
@@ -36,7 +36,7 @@ pub(super) struct Backup {
 /// Picks and logs the end time of an outage, and returns it.
 fn begin_outage(run: &mut ClusterRun, what: &str, max_ms: i64) -> i64 {
     let until_ms = now_ms() + run.world.rng.i64(0..max_ms);
-    note(format_args!("{what} until {until_ms} ms"));
+    log_event(format_args!("{what} until {until_ms} ms"));
     until_ms
 }
 
@@ -118,7 +118,7 @@ fn back_up_or_restore(run: &mut ClusterRun) {
 fn replace_catalogs(run: &mut ClusterRun, catalogs: LocalCatalogs, backup_ms: Option<i64>) {
     let mut model = run.model.get();
     if !model.is_catalog_lost() {
-        note(format_args!(
+        log_event(format_args!(
             "the name servers lose the catalog, and have a backup from {backup_ms:?}"
         ));
         model.losses.push(CatalogLoss {

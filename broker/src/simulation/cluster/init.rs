@@ -94,7 +94,7 @@ impl Operator {
             .await
             .ok()?;
         self.client
-            .note(format!("the set has joined {:?}", join.version));
+            .log_event(format!("the set has joined {:?}", join.version));
         Some(())
     }
 }

@@ -23,13 +23,13 @@ use minimq_remoting::internal::CatalogClient;
 use tokio::task::JoinHandle;
 
 use super::actors::group_request;
-use super::catalog_server::client_of_tools;
+use super::catalog_server::admin_catalog_client;
 use super::client::Client;
-use super::faults::{OF_BROKERS, disturb_by_chance, elect_if_none_is_in_sync, mend_all};
-use super::model::FILTERED;
+use super::faults::{BROKER_FAULTS, elect_if_none_is_in_sync, heal_all, inject_random_fault};
+use super::model::FILTERED_GROUP;
 use super::scenario::Scenario;
 use super::world::{MAX_QUIET_MS, QUIET_TICK, World};
-use super::{Shared, note, now_ms};
+use super::{Shared, log_event, now_ms};
 
 use model::{ClusterModel, NEVER_MS, RoleTerm, TOMBSTONE_GRACE_MS};
 use settings::Setting;
@@ -107,7 +107,7 @@ impl ClusterRun {
     /// empty, and starts before or after `cluster init`.
     fn set_up(&mut self) {
         let scenarios = Scenario::choose_cluster(&mut self.world.rng);
-        note(format_args!("{scenarios:?}"));
+        log_event(format_args!("{scenarios:?}"));
         let (early, late) = scenarios.split_at(self.world.rng.usize(1..=SETS));
         early
             .iter()
@@ -117,7 +117,7 @@ impl ClusterRun {
                 operator.create_all_topics().await?;
                 operator
                     .client
-                    .call(group_request(FILTERED, 0))
+                    .call(group_request(FILTERED_GROUP, 0))
                     .await
                     .ok()?;
                 operator
@@ -147,7 +147,7 @@ impl ClusterRun {
     fn run_workload_with_faults(&mut self) {
         self.world.tick = BUSY_TICK;
         let rng = &mut self.world.rng;
-        let broker_faults = Vec::from_iter(OF_BROKERS.into_iter().filter(|_| rng.bool()));
+        let broker_faults = Vec::from_iter(BROKER_FAULTS.into_iter().filter(|_| rng.bool()));
         let cluster_faults = Vec::from_iter(faults::ALL.into_iter().filter(|_| rng.bool()));
         for _ in 0..BUSY_TICKS {
             for (work, mean_ticks) in WORK {
@@ -170,7 +170,7 @@ impl ClusterRun {
             };
             for (set, down_until_ms) in self.world.sets.iter_mut().zip(self.down_until_ms) {
                 if now_ms() >= down_until_ms {
-                    disturb_by_chance(set, broker_faults);
+                    inject_random_fault(set, broker_faults);
                 }
             }
             if self.one_in(MEAN_TICKS_TO_REBUILD) && self.model.get().is_catalog_lost() {
@@ -182,7 +182,7 @@ impl ClusterRun {
 
     fn heal(&mut self) {
         self.world.tick = QUIET_TICK;
-        self.world.sets.iter_mut().for_each(mend_all);
+        self.world.sets.iter_mut().for_each(heal_all);
         self.world.network.get().leader.cut_off_until_ms.clear();
         self.world.network.get().leader.unreliable_until_ms = 0;
         self.retry_until("the end of all requests", |run| {
@@ -289,7 +289,10 @@ impl ClusterRun {
 
     fn operator(&mut self, set: usize, host: usize) -> BoxFuture<'static, Option<Operator>> {
         let client = self.world.connect(set, host);
-        let (catalog, model) = (client_of_tools(&self.world.network), self.model.clone());
+        let (catalog, model) = (
+            admin_catalog_client(&self.world.network),
+            self.model.clone(),
+        );
         async move {
             Some(Operator {
                 client: client.await?,
@@ -412,7 +415,7 @@ impl ClusterRun {
         let mut term = continued_term.unwrap_or_else(|| {
             let begun_ms = now_ms() - QUIET_TICK.as_millis() as i64;
             let is_handover = earlier.is_some()
-                && network.wants_handover == Some(network.elected_set().epoch - 1);
+                && network.handover_epoch == Some(network.elected_set().epoch - 1);
             let awaited_ms = if is_master && has_catalog && !is_handover {
                 begun_ms
             } else if earlier.is_none() && reaches_catalog {
@@ -436,7 +439,7 @@ impl ClusterRun {
             }
         });
         let is_reliable = reaches_catalog && now_ms() >= network.leader.unreliable_until_ms;
-        term.pass_tick(is_reliable && host.takes_messages() && !host.has_small_disk);
+        term.pass_tick(is_reliable && host.accepts_writes() && !host.has_small_disk);
         model.terms.insert(host.node(), term);
         continued_term.is_none()
     }

@@ -21,9 +21,9 @@ use minimq_testkit::Ledger;
 
 use super::settings::Setting;
 use crate::simulation::actors::{ConsumeStyle, QueueReader, group_request};
-use crate::simulation::faults::{RESTARTS, disturb_by_chance, mend_all};
+use crate::simulation::faults::{RESTARTS, heal_all, inject_random_fault};
 use crate::simulation::host::START_MS;
-use crate::simulation::{note, now_ms};
+use crate::simulation::{log_event, now_ms};
 
 use super::topics::{number_of, topic_request};
 use super::{ClusterRun, Operator, SETTLING_TICKS};
@@ -67,13 +67,13 @@ impl ClusterRun {
         } else {
             RemovalMethod::DrainAndRetire
         };
-        note(format_args!("{TOPIC} leaves set {set} by {method:?}"));
+        log_event(format_args!("{TOPIC} leaves set {set} by {method:?}"));
         self.retry_at_master(set, |operator| operator.send_pending_messages().boxed());
         (0..SETTLING_TICKS).for_each(|_| self.tick());
         self.retry_at_master(set, move |operator| operator.close_queue(method).boxed());
         self.retry_until("a queue in which nothing remains", |run| {
-            disturb_by_chance(&mut run.world.sets[set], &RESTARTS);
-            mend_all(&mut run.world.sets[set]);
+            inject_random_fault(&mut run.world.sets[set], &RESTARTS);
+            heal_all(&mut run.world.sets[set]);
             let operator = run.operator(set, run.world.sets[set].master()?);
             run.wait_for(async move {
                 let mut operator = operator.await?;
@@ -200,7 +200,7 @@ impl Operator {
         let answer = self.client.call(request).await.ok()?;
         let mut items = Remains::from_json(&answer.body).unwrap().items;
         items.retain(|item| item.topic.as_deref() == Some(TOPIC));
-        self.client.note(format!("{items:?} remain"));
+        self.client.log_event(format!("{items:?} remain"));
         items.is_empty().then_some(())
     }
 

@@ -17,7 +17,7 @@ use minimq_protocol::internal::catalog::sets::{CatalogMembership, SETS_FIELD};
 
 use crate::config::BrokerConfig;
 use crate::simulation::actors::group_request;
-use crate::simulation::model::{FILTERED, Outcome};
+use crate::simulation::model::{FILTERED_GROUP, Outcome};
 use crate::simulation::scenario::{ACCOUNT, Access, PASSWORD};
 
 use super::Operator;
@@ -111,10 +111,11 @@ impl Operator {
             value,
             attempt: Attempt::begin(),
         });
-        self.client.note(format!("{setting:?} is to be {value}"));
+        self.client
+            .log_event(format!("{setting:?} is to be {value}"));
         let outcome = self.write(setting, value).await.unwrap_or(Outcome::Refused);
         self.client
-            .note(format!("{setting:?} = {value} is {outcome:?}"));
+            .log_event(format!("{setting:?} = {value} is {outcome:?}"));
         self.model.get().writes[index].attempt.end(outcome);
         (outcome == Outcome::Acknowledged).then_some(())
     }
@@ -132,7 +133,7 @@ impl Operator {
             (Setting::Attachment, Setting::ABSENT) => Command::request_with(
                 request::DETACH_FILTER,
                 &DetachFilterRequest {
-                    group: FILTERED,
+                    group: FILTERED_GROUP,
                     topic: PERMANENT_TOPIC,
                 },
             ),
@@ -179,7 +180,7 @@ impl Operator {
             .await
             .ok()?;
         let mut attachment = FilterAttachment::default();
-        attachment.group = FILTERED.to_owned();
+        attachment.group = FILTERED_GROUP.to_owned();
         attachment.topic = PERMANENT_TOPIC.to_owned();
         attachment.name = FILTER.to_owned();
         attachment.version = version;
@@ -197,11 +198,11 @@ impl Operator {
         };
         let outcome = self
             .client
-            .ask(request::DELETE_FILTER, &header)
+            .call_with_header(request::DELETE_FILTER, &header)
             .await
             .outcome();
         self.client
-            .note(format!("the deletion of {header:?} is {outcome:?}"));
+            .log_event(format!("the deletion of {header:?} is {outcome:?}"));
         Some(())
     }
 
@@ -338,11 +339,12 @@ impl Operator {
             || !report.is_caught_up
             || report.applied != Some(version)
         {
-            self.client.note(format!("{report:?}"));
+            self.client.log_event(format!("{report:?}"));
             return None;
         }
         let values = self.read_all().await;
-        self.client.note(format!("the settings are {values:?}"));
+        self.client
+            .log_event(format!("the settings are {values:?}"));
         self.confirm_modules_stored().await?;
         values
     }

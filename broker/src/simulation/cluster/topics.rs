@@ -76,7 +76,7 @@ impl Operator {
         let request = topic_request(topic).with_ext(SETS_FIELD, sets);
         let outcome = self.client.call(request).await.outcome();
         self.client
-            .note(format!("the creation of {topic} at {sets} is {outcome:?}"));
+            .log_event(format!("the creation of {topic} at {sets} is {outcome:?}"));
         Some(())
     }
 
@@ -97,7 +97,7 @@ impl Operator {
         let outcome = self.client.call(request).await.outcome();
         let deletion = &mut self.model.get().deletions[index];
         deletion.attempt.end(outcome);
-        self.client.note(format!("{deletion:?}"));
+        self.client.log_event(format!("{deletion:?}"));
         Some(())
     }
 
@@ -119,7 +119,7 @@ impl Operator {
         let answer = self.client.call(send_request(topic, number)).await;
         let outcome = answer.outcome();
         self.client
-            .note(format!("message {number} to {topic} is {outcome:?}"));
+            .log_event(format!("message {number} to {topic} is {outcome:?}"));
         self.model.get().messages[number].attempt.end(outcome);
         let answer = answer.0?;
         // The horizon is the time up to which this broker must have applied metadata changes. It says nothing about a
@@ -161,7 +161,7 @@ impl Operator {
         };
         let answer = self
             .client
-            .ask(request::QUERY_CONSUMER_OFFSET, &query)
+            .call_with_header(request::QUERY_CONSUMER_OFFSET, &query)
             .await
             .0?;
         [response::SUCCESS, response::QUERY_NOT_FOUND]

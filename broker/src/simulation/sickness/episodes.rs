@@ -1,26 +1,27 @@
-//! One sickness at a time, in a set with the settings of three nodes. The times are simulated, so the goals are exact.
+//! Scripted simulation tests of gray failures, such as a slow disk or an unreachable master, on three brokers with an
+//! elected master and synchronous flush. Time is simulated, so the tests can assert exact limits on the downtime.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::ha::MachineFault;
 
-use super::super::scenario::{Access, Roles, Scenario};
-use super::super::set::Set;
+use super::super::scenario::{Access, Scenario, Topology};
+use super::super::set::SimulatedSet;
 use super::super::world::{BUSY_TICK, QUIET_TICK, World};
-use super::super::{actors, faults, note, now_ms, run};
+use super::super::{actors, faults, log_event, now_ms, run};
 use super::block_ports_of;
 
-const SLOW: Duration = Duration::from_millis(100);
-const FOR_GOOD_MS: i64 = 1_000_000;
+const SLOW_SYNC: Duration = Duration::from_millis(100);
+const FOREVER_MS: i64 = 1_000_000;
 
-/// Broker 0 is master, and all three are in sync.
+/// The test fixture. Initially broker 0 is master, and all three brokers are in sync.
 struct Episode(World);
 
 impl Episode {
     fn new(mut world: World) -> Self {
         let scenario = Scenario {
-            roles: Roles::Elected,
+            roles: Topology::Elected,
             flushes_each_change: true,
             quick_starts: u16::MAX,
             access: Access::Open,
@@ -28,7 +29,7 @@ impl Episode {
             has_catalog: false,
             ..Scenario::choose_all(&mut world.rng)[0]
         };
-        note(format_args!("{scenario:?}"));
+        log_event(format_args!("{scenario:?}"));
         world.add_set(scenario);
         world.finish_set_up(0);
         world.tick = BUSY_TICK;
@@ -38,7 +39,7 @@ impl Episode {
         episode
     }
 
-    fn set(&mut self) -> &mut Set {
+    fn set(&mut self) -> &mut SimulatedSet {
         &mut self.0.sets[0]
     }
 
@@ -46,7 +47,7 @@ impl Episode {
         self.set().hosts[host].syncs.slow_down(delay, for_ms);
     }
 
-    /// Returns the longest time in which no message became durable, ms.
+    /// Sends messages for `ms`. Returns the longest interval in which no message became durable, in ms.
     fn send_for(&mut self, ms: i64) -> i64 {
         let (end_ms, mut last_ms, mut longest_ms) = (now_ms() + ms, now_ms(), 0);
         let mut durable = 0;
@@ -57,8 +58,8 @@ impl Episode {
             let set = self.set();
             if let Some(master) = set.master().map(|master| &set.hosts[master]) {
                 let flushed = master.broker().store.log().flushed_offset().get();
-                if flushed.min(master.confirmed()) > durable {
-                    (durable, last_ms) = (flushed.min(master.confirmed()), now_ms());
+                if flushed.min(master.confirmed_offset()) > durable {
+                    (durable, last_ms) = (flushed.min(master.confirmed_offset()), now_ms());
                 }
             }
         }
@@ -67,17 +68,17 @@ impl Episode {
 
     #[track_caller]
     fn assert_roles<const N: usize>(&mut self, master: i64, in_sync: [i64; N]) {
-        let agreed = self.set().network.get().elected_set();
+        let committed = self.set().network.get().elected_set();
         assert_eq!(
-            (agreed.master, agreed.in_sync),
+            (committed.master, committed.in_sync),
             (Some(master), BTreeSet::from(in_sync))
         );
     }
 
-    /// Rises with each change of the master or the in-sync set.
+    /// The (epoch, version) pair, which increases with each change of the master or of the in-sync set.
     fn version(&mut self) -> (i64, i64) {
-        let agreed = self.set().network.get().elected_set();
-        (agreed.epoch, agreed.version)
+        let committed = self.set().network.get().elected_set();
+        (committed.epoch, committed.version)
     }
 
     fn sickness(&mut self, host: usize) -> Option<MachineFault> {
@@ -86,7 +87,7 @@ impl Episode {
 
     /// Checks that nothing was lost.
     fn finish(mut self) {
-        faults::mend_all(self.set());
+        faults::heal_all(self.set());
         self.0.tick = QUIET_TICK;
         self.0.finish(0);
     }
@@ -122,7 +123,7 @@ fn a_master_that_no_slave_reaches_is_replaced_within_6_s() {
 fn a_slow_master_hands_over_and_is_taken_back_when_it_has_recovered() {
     run(0, |world| {
         let mut episode = Episode::new(world);
-        episode.slow_down(0, SLOW, 8_000);
+        episode.slow_down(0, SLOW_SYNC, 8_000);
         assert!(episode.send_for(30_000) < 2_000);
         episode.assert_roles(1, [1, 2]);
         assert_eq!(episode.sickness(0), Some(MachineFault::SlowDisk));
@@ -132,10 +133,11 @@ fn a_slow_master_hands_over_and_is_taken_back_when_it_has_recovered() {
     });
 }
 
-/// Slave 1 is slow. The survivor becomes or stays master.
+/// Slows the disk of slave 1 until it leaves the in-sync set, then kills `victim`. Slave 1 must rejoin, with `survivor`
+/// as master.
 fn slow_slave_and_death(world: World, victim: usize, survivor: i64) {
     let mut episode = Episode::new(world);
-    episode.slow_down(1, SLOW, FOR_GOOD_MS);
+    episode.slow_down(1, SLOW_SYNC, FOREVER_MS);
     assert!(episode.send_for(6_000) < 1_000);
     episode.assert_roles(0, [0, 2]);
     episode.set().hosts[victim].kill();
@@ -159,7 +161,7 @@ fn nothing_changes_for_one_sync_of_2_s_or_when_all_disks_are_slow_or_hang() {
             episode.slow_down(host, Duration::MAX, 2_000);
             episode.send_for(4_000);
         }
-        (0..3).for_each(|host| episode.slow_down(host, SLOW, 8_000 + 500 * host as i64));
+        (0..3).for_each(|host| episode.slow_down(host, SLOW_SYNC, 8_000 + 500 * host as i64));
         episode.send_for(10_000);
         (0..3).for_each(|host| episode.slow_down(host, Duration::MAX, 6_000));
         episode.send_for(10_000);

@@ -1,4 +1,5 @@
-//! A disk damages a file of one member. That member must get its content back, and must never let a reader skip a record.
+//! File corruption for the broker simulation, and the check that a replica recovers from it. The replica must restore
+//! the affected records, and must never let a consumer skip one.
 
 use std::ops::Range;
 use std::path::Path;
@@ -16,29 +17,30 @@ use minimq_store::{
 use crate::log::journal::is_journal_record;
 use crate::services::Broker;
 
-/// The files are small, and so are their blocks.
-const BLOCK: usize = 512;
+/// The size of a zeroed block. It is small because the simulation's files are.
+const BLOCK_SIZE: usize = 512;
 
-/// What a disk does to a file.
+/// A way to corrupt a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Harm {
+pub(super) enum CorruptionKind {
     FlipBit,
     ZeroBlock,
     Truncate,
     Delete,
 }
 
-impl Harm {
+impl CorruptionKind {
     pub(super) const ALL: [Self; 4] =
         [Self::FlipBit, Self::ZeroBlock, Self::Truncate, Self::Delete];
 
-    /// Strikes the used part of a file, and returns where.
-    pub(super) fn strike(self, disk: &SimulatedDisk, path: &Path, rng: &mut Rng) -> Option<usize> {
+    /// Corrupts a file at a random position before its trailing zeros, and returns that position. Returns `None` if the
+    /// file is missing or all zeros.
+    pub(super) fn apply(self, disk: &SimulatedDisk, path: &Path, rng: &mut Rng) -> Option<usize> {
         let mut bytes = disk.content(path)?;
         let at = rng.usize(..=bytes.iter().rposition(|byte| *byte != 0)?);
         match self {
             Self::FlipBit => bytes[at] ^= 1 << rng.u8(..8),
-            Self::ZeroBlock => bytes.chunks_mut(BLOCK).nth(at / BLOCK)?.fill(0),
+            Self::ZeroBlock => bytes.chunks_mut(BLOCK_SIZE).nth(at / BLOCK_SIZE)?.fill(0),
             Self::Truncate => bytes.truncate(at),
             Self::Delete => return disk.remove_file(path).ok().map(|()| 0),
         }
@@ -46,26 +48,27 @@ impl Harm {
         Some(at)
     }
 
-    /// The bytes of a file that a strike at `at` changes.
+    /// The byte range that this corruption affects when applied at `at`.
     pub(super) fn extent(self, at: usize, file_len: usize) -> Range<usize> {
         match self {
             Self::FlipBit => at..at + 1,
-            Self::ZeroBlock => at / BLOCK * BLOCK..(at / BLOCK + 1) * BLOCK,
+            Self::ZeroBlock => at / BLOCK_SIZE * BLOCK_SIZE..(at / BLOCK_SIZE + 1) * BLOCK_SIZE,
             Self::Truncate | Self::Delete => at..file_len,
         }
     }
 }
 
-/// The files that list the damage of a log.
-pub(super) const LISTS_OF_DAMAGE: [&str; 2] = ["damaged", "unrepaired"];
+/// The files in which a store lists the corrupt ranges of its commit log.
+pub(super) const CORRUPTION_LIST_FILES: [&str; 2] = ["damaged", "unrepaired"];
 
-/// Opens a store. If it refuses a list of damage, does what the refusal tells the operator.
+/// Opens a store. If that fails on one of the `CORRUPTION_LIST_FILES`, removes them and retries, as the error message
+/// advises.
 pub(super) fn open_as_advised(
     disk: &SimulatedDisk,
     config: &StoreConfig,
 ) -> Result<Store, StoreError> {
     let open = || Store::open_on(config, Arc::new(disk.clone()), StoreClock::System, |_| {});
-    let lists = LISTS_OF_DAMAGE.map(|name| config.store_path_root_dir.join(name));
+    let lists = CORRUPTION_LIST_FILES.map(|name| config.store_path_root_dir.join(name));
     match open() {
         Err(StoreError::Io { path, .. }) if lists.contains(&path) => {
             for list in lists.iter().filter(|list| disk.exists(list)) {
@@ -77,9 +80,9 @@ pub(super) fn open_as_advised(
     }
 }
 
-/// A record that may be damaged.
+/// A commit log record that corruption may have hit, with what is needed to verify it later. `at` is its log offset.
 #[derive(Clone, Debug)]
-pub(super) struct Victim {
+pub(super) struct RecordAtRisk {
     pub(super) at: i64,
     len: usize,
     checksum: u32,
@@ -91,14 +94,14 @@ pub(super) struct Victim {
     pub(super) is_of_journal: bool,
 }
 
-impl Victim {
+impl RecordAtRisk {
     /// The records with a body in the log file that begins at `base`.
     pub(super) fn all_in(file: &[u8], base: u64) -> Vec<Self> {
-        let mut victims = Vec::new();
+        let mut records = Vec::new();
         let mut at = 0;
         while let Verdict::Whole(record) = check(&file[at..], VerifyBody::Crc) {
             if let Some(byte) = record.body().get(1) {
-                victims.push(Self {
+                records.push(Self {
                     at: record.physical_offset(),
                     len: record.size(),
                     checksum: crc32fast::hash(record.raw()),
@@ -111,10 +114,11 @@ impl Victim {
             }
             at += record.size();
         }
-        victims
+        records
     }
 
-    /// Reads the record as a consumer would. Returns whether the consumer need not wait for it any longer.
+    /// Reads the record from the log and through its consume queue. Returns true if it is intact, expired or deleted,
+    /// and false if a consumer would still have to wait. Panics if the broker skips it or returns other bytes.
     pub(super) fn is_settled_at(&self, broker: &Broker, expired_below: i64) -> bool {
         let store = &broker.store;
         if broker.log.refuse_while_corrupt().is_err()
@@ -126,7 +130,7 @@ impl Victim {
         if self.at < expired_below {
             return true;
         }
-        let Ok(by_place) = store
+        let Ok(from_log) = store
             .reader()
             .records(&[(PhysicalOffset(self.at), self.len)])
         else {
@@ -134,7 +138,7 @@ impl Victim {
         };
         let checksum = |record: &bytes::Bytes| crc32fast::hash(record);
         assert_eq!(
-            by_place[0].as_ref().map(checksum),
+            from_log[0].as_ref().map(checksum),
             Some(self.checksum),
             "the log lacks {self:?}"
         );
@@ -151,20 +155,21 @@ impl Victim {
             max_count: 1,
             max_bytes: usize::MAX,
         };
-        let mut by_queue = Vec::new();
+        let mut from_queue = Vec::new();
         if store
             .reader()
-            .get(&request, &mut NoFilter, Blocking::Allowed, &mut by_queue)
+            .get(&request, &mut NoFilter, Blocking::Allowed, &mut from_queue)
             .is_err()
         {
             return false;
         }
         // A slave may dispatch the messages of a new topic before it applies the deletion of the old one.
-        if by_queue.first().map(checksum) != Some(self.checksum) && has_unapplied_changes(broker) {
+        if from_queue.first().map(checksum) != Some(self.checksum) && has_unapplied_changes(broker)
+        {
             return false;
         }
         assert_eq!(
-            by_queue.first().map(checksum),
+            from_queue.first().map(checksum),
             Some(self.checksum),
             "its queue lacks {self:?}"
         );

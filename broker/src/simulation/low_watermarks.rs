@@ -1,0 +1,84 @@
+//! The broker simulation's invariant checks for low watermarks. A topic's low watermark is the commit log offset below
+//! which its messages are purged or expired, together with the first remaining offset of each queue. The checks rely on
+//! purges: expiry takes hours, but computes its watermarks like a purge by time.
+
+use minimq_protocol::message::RecordRef;
+
+use crate::services::Broker;
+use crate::state::Change;
+
+use super::model::TOPICS;
+
+#[derive(Default)]
+pub(super) struct LowWatermarkAudit {
+    /// The messages of `TOPICS` that are neither deleted nor below a low watermark.
+    kept: Vec<RetainedMessage>,
+}
+
+struct RetainedMessage {
+    topic: String,
+    queue_id: i32,
+    queue_offset: i64,
+    log_offset: i64,
+}
+
+impl LowWatermarkAudit {
+    /// Processes the next confirmed record and the metadata changes in it. Checks that the queue offsets of a new low
+    /// watermark hide the same messages as its log offset.
+    pub(super) fn read(&mut self, record: &RecordRef<'_>, changes: &[Change]) {
+        if TOPICS.contains(&record.topic()) {
+            self.kept.push(RetainedMessage {
+                topic: record.topic().to_owned(),
+                queue_id: record.queue_id(),
+                queue_offset: record.queue_offset(),
+                log_offset: record.physical_offset(),
+            });
+        }
+        for change in changes {
+            match change {
+                Change::TopicDeleted(_, topic) => self.kept.retain(|kept| kept.topic != *topic),
+                Change::LowWatermarkRaised(topic, low_watermark) => {
+                    for kept in self.kept.iter().filter(|kept| kept.topic == *topic) {
+                        let first = low_watermark.first_offsets.get(&kept.queue_id);
+                        let agrees = first.is_none_or(|first| {
+                            (kept.queue_offset < *first) == (kept.log_offset < low_watermark.below)
+                        });
+                        assert!(
+                            agrees,
+                            "{low_watermark:?} of {topic} hides half of the message at {}",
+                            kept.log_offset
+                        );
+                    }
+                    self.kept.retain(|kept| {
+                        kept.topic != *topic || kept.log_offset >= low_watermark.below
+                    });
+                }
+                _ => {}
+            }
+        }
+    }
+}
+
+/// Checks that each consume queue of a broker starts exactly at the low watermark in the broker's metadata.
+pub(super) fn check_queues(broker: &Broker) {
+    let log_start = broker.store.log().min_offset().get();
+    for topic in TOPICS {
+        let low_watermark = broker.log.tables().low_watermarks.log_offset(topic);
+        for queue in broker.store.queues().of_topic(topic) {
+            let log_offset_of = |offset| {
+                let entry = queue.entry(offset).ok()??;
+                (!entry.is_filler()).then_some(entry.physical_offset)
+            };
+            let first = log_offset_of(queue.min_offset());
+            assert!(
+                first.is_none_or(|at| at >= low_watermark),
+                "{topic} shows {first:?} below its floor {low_watermark}"
+            );
+            let hidden = log_offset_of(queue.min_offset() - 1);
+            assert!(
+                hidden < Some(low_watermark.max(log_start)),
+                "{topic} hides {hidden:?} above its floor {low_watermark}"
+            );
+        }
+    }
+}
