@@ -32,7 +32,7 @@ fn only_an_unoptimised_build_recommends_the_release_build() {
     let mut command = Command::new(env!("CARGO_BIN_EXE_minimq"));
     command.args(["--memory", "--port", "0"]);
     let mut cluster = Program::spawn(command);
-    cluster.line("Stop it with");
+    cluster.wait_for_line("Stop it with");
     cluster.stop();
     assert_eq!(
         cluster.output().contains("cargo run --release"),

@@ -156,7 +156,7 @@ fn minimq(arguments: &[&str]) -> (Program, String) {
     let mut command = Process::new(env!("CARGO_BIN_EXE_minimq"));
     command.args(arguments);
     let mut program = Program::spawn(command);
-    program.line("Stop it");
+    program.wait_for_line("Stop it");
     let said = program.output();
     (program, said)
 }

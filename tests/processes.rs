@@ -268,7 +268,7 @@ impl TestCluster {
 
     /// Returns when the server listens, and the running name servers know it.
     pub(crate) fn start(&mut self, name: &str) {
-        self.spawn(name).ready();
+        self.spawn(name).wait_until_ready();
         if self.server(name).role == Role::Broker {
             self.wait_for_registration(name);
         }

@@ -488,7 +488,7 @@ fn an_expired_certificate_is_named_and_is_trouble_where_certificates_are_checked
             "{lines} metricsExporterType=PROM metricsPromExporterPort={port} mappedFileSizeCommitLog=65536"
         );
         let running = Program::spawn(server(program, home.path(), &lines));
-        running.says("has expired at 2001-01-01");
+        running.wait_for_output("has expired at 2001-01-01");
         let ready = || monitoring_page(port, "readyz");
         until("the trouble", || {
             ready().is_some_and(|text| text.contains("has expired"))
@@ -544,7 +544,7 @@ fn published_secrets_and_an_unchecked_ca_are_warnings_in_log_and_health() {
         for (kind, words) in warnings {
             // A name server without elections opens no connections.
             if (program, kind) != (NAME_SERVER, "tls") {
-                running.says(words);
+                running.wait_for_output(words);
             }
             shows("readyz", format!("warning: {words}"));
             shows(
@@ -600,7 +600,8 @@ fn each_property_for_java_is_named() {
 #[test]
 fn a_proxy_prints_the_line_that_scripts_wait_for() {
     let home = tempfile::tempdir().unwrap();
-    Program::spawn(server(PROXY, home.path(), "")).says("rocketmq-proxy startup successfully");
+    Program::spawn(server(PROXY, home.path(), ""))
+        .wait_for_output("rocketmq-proxy startup successfully");
 }
 
 #[test]

@@ -114,7 +114,9 @@ async fn the_service_becomes_ready_and_commits_on_sigterm() {
     let mut command = command(SERVICE, &cluster);
     command.env("HTTP_ADDR", "127.0.0.1:0");
     let mut service = Program::spawn(command);
-    let address = service.line("listening on ").replace("listening on ", "");
+    let address = service
+        .wait_for_line("listening on ")
+        .replace("listening on ", "");
     WAIT.until_async("the service is ready", async || {
         let answer = http_get(&address, "/readyz").await;
         answer.starts_with("HTTP/1.1 200")
@@ -125,7 +127,7 @@ async fn the_service_becomes_ready_and_commits_on_sigterm() {
     let producer = client.producer("payers").build().await.unwrap();
     let payment = Message::new("Payments", "12.50");
     let queue = producer.send(payment).await.unwrap().queue;
-    service.line("booked 12.50");
+    service.wait_for_line("booked 12.50");
     service.stop();
 
     let admin = client.admin();

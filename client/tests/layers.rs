@@ -76,5 +76,5 @@ fn pulling_and_receiving_never_import_each_other() {
 
 #[test]
 fn the_files_of_the_producer_form_no_circle() {
-    SourceTree::of_folder(env!("CARGO_MANIFEST_DIR"), "producer").assert_no_circle();
+    SourceTree::of_folder(env!("CARGO_MANIFEST_DIR"), "producer").assert_no_cycle();
 }

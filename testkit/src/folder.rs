@@ -1,8 +1,9 @@
-//! A temporary folder whose syncs cost nothing.
+//! Temporary folders on tmpfs, for tests that should not wait for fsync.
 
 use tempfile::TempDir;
 
-/// A folder in memory, if the system has such a disk. Keep little in it: a container may have only 64 MiB there.
+/// Creates a temporary folder in `/dev/shm`, or else in the default location. Store little in it: a container may have
+/// only 64 MiB there.
 pub fn folder_in_memory() -> TempDir {
     tempfile::tempdir_in("/dev/shm")
         .or_else(|_| tempfile::tempdir())

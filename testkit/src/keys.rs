@@ -1,4 +1,4 @@
-//! The settings of a role in a test.
+//! Builds the configuration of a server (broker, name server, filter server or proxy) for a test.
 
 use std::fmt::Display;
 use std::path::Path;
@@ -6,13 +6,14 @@ use std::process::Command;
 
 use minimq_common::config::{Config, Section, Sources};
 
-/// Variables with which a broker works on a disk that is nearly full, for a test that cannot give it [`Keys::broker`].
+/// Environment variables that let a broker run on a nearly full disk, for tests that cannot use [`Keys::broker`].
 pub const ON_A_FULL_DISK: [(&str, &str); 2] = [
     ("MINIMQ_DISKSPACEWARNINGLEVELRATIO", "100"),
     ("MINIMQ_DISKSPACECLEANFORCIBLYRATIO", "100"),
 ];
 
-/// Configuration keys, for a role in this process or for its program. A later value of a key replaces an earlier one.
+/// A list of `key=value` settings, for a server in this process or in a child process. A later value of a key replaces
+/// an earlier one.
 #[derive(Debug, Clone)]
 #[must_use]
 pub struct Keys(Vec<String>);
@@ -22,7 +23,8 @@ impl Keys {
         Self(Vec::new()).with(["bindAddress=127.0.0.1", "listenPort=0"])
     }
 
-    /// A broker on a free port of loopback, with its store in this folder. It works on a disk that is nearly full.
+    /// Settings for a broker on a free loopback port, with its store in `store`. They let the broker run on a nearly
+    /// full disk.
     pub fn broker(store: &Path) -> Self {
         let keys = Self::on_loopback().with([
             "brokerIP1=127.0.0.1",
@@ -49,7 +51,7 @@ impl Keys {
             )
     }
 
-    /// Name server `id` of those at `addresses`, which elect masters together.
+    /// Settings for member `id` of the name server group at `addresses`, which elects the brokers' masters.
     pub fn electing_name_server(folder: &Path, id: usize, addresses: &[String]) -> Self {
         let peers = addresses.iter().enumerate();
         let peers: Vec<_> = peers.map(|(id, at)| format!("n{id}-{at}")).collect();
@@ -85,7 +87,7 @@ impl Keys {
         self
     }
 
-    /// The keys as a role reads them.
+    /// Converts the settings into input for the configuration loader.
     pub fn sources(&self) -> Sources {
         let mut sources = Sources::default();
         for pair in &self.0 {
@@ -94,7 +96,7 @@ impl Keys {
         sources
     }
 
-    /// The configuration of a role in this process.
+    /// Loads the configuration for a server in this process.
     pub fn config<T: Section>(&self) -> Config<T> {
         Config::load(&self.sources()).unwrap()
     }
@@ -104,7 +106,8 @@ impl Keys {
         self.pass_to(Command::new(program))
     }
 
-    /// Adds the keys to the command of a role. The role does not get the name servers of the user who runs the tests.
+    /// Adds the settings to a server's command line, and removes any name server address inherited from the
+    /// environment.
     pub fn pass_to(&self, mut command: Command) -> Command {
         command
             .env_remove("MINIMQ_NAMESRV_ADDR")

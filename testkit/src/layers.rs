@@ -1,7 +1,7 @@
 //! Reads the source of a crate, and checks that its modules import each other in one direction only.
 //!
-//! Modules and items are written as paths of files are: `log/journal`, `log/Log`. The checks see each path that begins with `crate::`
-//! or `super::`, in source that rustfmt has formatted. They do not follow re-exports.
+//! Modules and items are written like file paths: `log/journal`, `log/Log`. The checks see each path that begins with
+//! `crate::` or `super::`, in source that rustfmt has formatted. They do not follow re-exports.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -12,7 +12,7 @@ use std::path::Path;
 pub struct Order<'a>(pub &'a [&'a str]);
 
 impl Order<'_> {
-    /// The index of the innermost entry that has this module or item.
+    /// The index of the most specific entry that contains this module or item. Panics if there is none.
     #[track_caller]
     pub fn level(self, path: &str) -> usize {
         let level = self.find(path);
@@ -20,18 +20,18 @@ impl Order<'_> {
     }
 
     fn find(self, path: &str) -> Option<usize> {
-        let around = (0..self.0.len()).filter(|level| is_in(path, self.0[*level]));
-        around.max_by_key(|level| self.0[*level].len())
+        let enclosing = (0..self.0.len()).filter(|level| is_in(path, self.0[*level]));
+        enclosing.max_by_key(|level| self.0[*level].len())
     }
 }
 
-/// One file of source.
+/// A parsed source file.
 pub struct Source {
-    /// Relative to the root of its tree, without `.rs` and `/mod`.
+    /// The file's path relative to the root of the tree, without `.rs` and `/mod`.
     pub module: String,
-    /// Without the lines that are comments.
+    /// The file's text without comment lines.
     pub code: String,
-    /// What it names within its tree, in the form of `module`.
+    /// The paths within the tree to which the file refers, in the same form as `module`.
     pub imports: Vec<String>,
 }
 
@@ -77,15 +77,15 @@ impl SourceTree {
         self.sources.iter()
     }
 
-    /// Fails if a module has no place in `order`, or imports one above it.
+    /// Fails if a module is not covered by `order`, or imports a module above it.
     #[track_caller]
     pub fn assert_follows(&self, order: Order) {
         for source in self.sources() {
             order.level(&source.module);
         }
         self.assert_no_import(|module, import| {
-            let own = order.level(module);
-            order.find(import).is_none_or(|level| level > own)
+            let module_level = order.level(module);
+            order.find(import).is_none_or(|level| level > module_level)
         });
     }
 
@@ -111,18 +111,18 @@ impl SourceTree {
         );
     }
 
-    /// Fails if files import each other in a circle, or import from the root. A folder counts as one file.
+    /// Fails if the imports form a cycle, or if a file imports from the root. A folder counts as one file.
     #[track_caller]
-    pub fn assert_no_circle(&self) {
+    pub fn assert_no_cycle(&self) {
         let top = |path: &str| path.split('/').next().unwrap_or_default().to_owned();
         let mut imports = BTreeMap::<String, BTreeSet<String>>::new();
         for source in self.sources() {
-            let own = top(&source.module);
+            let importer = top(&source.module);
             let others = source.imports.iter().map(|path| top(path));
             imports
-                .entry(own.clone())
+                .entry(importer.clone())
                 .or_default()
-                .extend(others.filter(|other| *other != own));
+                .extend(others.filter(|other| *other != importer));
         }
         while let Some((lowest, _)) = imports.iter().find(|(_, others)| others.is_empty()) {
             let lowest = lowest.clone();
@@ -209,15 +209,15 @@ fn relative_to(path: &str, folder: &str) -> Option<String> {
     rest.to_str().map(str::to_owned)
 }
 
-fn is_of_path(letter: char) -> bool {
+fn is_path_char(letter: char) -> bool {
     letter.is_alphanumeric() || "_:".contains(letter)
 }
 
-/// What `code` names by a path that begins with `crate::` or `super::`, relative to `src`.
+/// Returns the paths in `code` that begin with `crate::` or `super::`, resolved relative to `src`.
 fn paths_in(code: &str, module: &str) -> Vec<String> {
     let mut paths = Vec::new();
     let mut position = 0;
-    for word in code.split_inclusive(|letter| !is_of_path(letter)) {
+    for word in code.split_inclusive(|letter| !is_path_char(letter)) {
         let (before, mut rest) = code.split_at(position);
         position += word.len();
         let is_visibility = before.ends_with("pub(in ");
@@ -228,9 +228,9 @@ fn paths_in(code: &str, module: &str) -> Vec<String> {
     paths
 }
 
-/// Takes a path from the start of `rest`, and writes out its braces: `a::{b, c}` gives `a::b` and `a::c`.
+/// Consumes a path from the start of `rest`, and expands its braces: `a::{b, c}` gives `a::b` and `a::c`.
 fn expand(rest: &mut &str) -> Vec<String> {
-    let after = rest.trim_start_matches(is_of_path);
+    let after = rest.trim_start_matches(is_path_char);
     let prefix = &rest[..rest.len() - after.len()];
     *rest = after;
     if !rest.starts_with('{') {
@@ -241,7 +241,7 @@ fn expand(rest: &mut &str) -> Vec<String> {
         *rest = entry.trim_start();
         if !rest.starts_with('}') {
             paths.extend(expand(rest).iter().map(|path| format!("{prefix}{path}")));
-            // Passes `*` and `as Name`.
+            // Skip `*` and `as Name`.
             *rest = rest.trim_start_matches(|letter| !",}".contains(letter));
         }
     }

@@ -1,17 +1,17 @@
-//! The checker for lost and reordered messages.
+//! Detects lost and reordered messages in tests, by comparing acknowledged sends with deliveries.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 
-/// What one group has to get, and what it has got. `M` identifies a message.
+/// The messages that one consumer group must receive, and those that it has received. `M` identifies a message.
 #[derive(Clone, Debug)]
 pub struct Ledger<M> {
     acknowledged: BTreeSet<M>,
     delivered: BTreeSet<M>,
     repeats: usize,
-    /// The next position of each sequence.
+    /// The next expected position of each ordered sequence.
     next: BTreeMap<String, i64>,
-    faults: Vec<String>,
+    violations: Vec<String>,
 }
 
 impl<M> Default for Ledger<M> {
@@ -21,27 +21,28 @@ impl<M> Default for Ledger<M> {
             delivered: BTreeSet::new(),
             repeats: 0,
             next: BTreeMap::new(),
-            faults: Vec::new(),
+            violations: Vec::new(),
         }
     }
 }
 
 impl<M: Ord + Debug> Ledger<M> {
-    /// A producer was told that this message is stored.
+    /// Records that the send of this message was acknowledged.
     pub fn acknowledge(&mut self, message: M) {
         self.acknowledged.insert(message);
     }
 
-    /// A consumer has got this message.
+    /// Records that a consumer received this message.
     pub fn deliver(&mut self, message: M) {
         self.repeats += usize::from(!self.delivered.insert(message));
     }
 
-    /// For a message that must not pass earlier ones of its sequence, such as a queue or a key. Positions begin at 0.
+    /// Records a delivery, and a violation if the message has overtaken an earlier one of its sequence (such as a queue
+    /// or a key). Positions begin at 0.
     pub fn deliver_in_order(&mut self, message: M, sequence: impl Debug, position: i64) {
         let next = self.next.entry(format!("{sequence:?}")).or_default();
         if position > *next {
-            self.faults.push(format!(
+            self.violations.push(format!(
                 "{message:?} came before position {next} of {sequence:?}"
             ));
         }
@@ -49,9 +50,9 @@ impl<M: Ord + Debug> Ledger<M> {
         self.deliver(message);
     }
 
-    /// Notes that a test's own rule is broken.
-    pub fn fault(&mut self, text: String) {
-        self.faults.push(text);
+    /// Records the violation of a rule that the test checks itself.
+    pub fn record_violation(&mut self, text: String) {
+        self.violations.push(text);
     }
 
     /// The messages that must arrive.
@@ -64,7 +65,7 @@ impl<M: Ord + Debug> Ledger<M> {
         &self.delivered
     }
 
-    /// How many deliveries were not the first of their message.
+    /// The number of duplicate deliveries.
     pub fn repeats(&self) -> usize {
         self.repeats
     }
@@ -74,17 +75,17 @@ impl<M: Ord + Debug> Ledger<M> {
         self.acknowledged.is_subset(&self.delivered)
     }
 
-    /// A line for each broken rule, and for each message that has not arrived.
-    pub fn faults(&self) -> Vec<String> {
+    /// Describes each recorded violation, and each acknowledged message that has not arrived.
+    pub fn violations(&self) -> Vec<String> {
         let missing = self.acknowledged.difference(&self.delivered);
         let lost = missing.map(|message| format!("{message:?} was acknowledged, and never came"));
-        self.faults.iter().cloned().chain(lost).collect()
+        self.violations.iter().cloned().chain(lost).collect()
     }
 
-    /// Fails if there is a fault.
+    /// Panics if there is a violation or a lost message.
     #[track_caller]
     pub fn check(&self) {
-        let faults = self.faults();
+        let faults = self.violations();
         let first = &faults[..faults.len().min(20)];
         assert!(faults.is_empty(), "{} faults: {first:#?}", faults.len());
     }

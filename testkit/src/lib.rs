@@ -1,22 +1,22 @@
-//! What the tests of mini-MQ share. Everything here panics instead of returning an error.
+//! Shared helpers for the tests of mini-MQ. They panic instead of returning errors.
 //!
 //! | for | use |
 //! |---|---|
-//! | the settings of a role: loopback, a free port, a folder | [`Keys`] |
-//! | a role in the test's process, whose state the test reads | [`LocalBroker`], [`name_server`] |
-//! | several such roles | [`LocalCluster`] |
+//! | a server's settings: loopback, a free port, a folder | [`Keys`] |
+//! | a server in the test's process, whose state the test reads | [`LocalBroker`], [`name_server`] |
+//! | several such servers | [`LocalCluster`] |
 //! | finding lost and reordered messages | [`Ledger`] |
-//! | a role as a process, which can be killed | [`Program`] |
+//! | a server as a child process, which can be killed | [`Program`] |
 //! | files whose syncs must not wait for the disk | [`folder_in_memory`] |
 //! | a disk that can be filled | [`Mount`] |
 //! | waiting for a condition | [`wait`] |
-//! | a port that stays free while its role is down | [`ports`] |
+//! | a port that stays free while its server is down | [`ports`] |
 //! | a test that measures or changes the whole process | [`alone`] |
-//! | a test whose tool or right is missing | [`skip`] |
+//! | a test that lacks a required tool or privilege | [`skip`] |
 //! | the order in which a crate's modules may import each other | [`layers`] |
 //!
-//! A test of a whole cluster in one process uses `minimq::Cluster`, as users do. The cluster of processes is
-//! `tests/processes.rs`, because only the root package knows where the programs are.
+//! To test a whole cluster in one process, use `minimq::Cluster`, as users do. The multi-process cluster is in
+//! `tests/processes.rs`, because only the root package knows the paths of the binaries.
 #![forbid(unsafe_code)]
 
 pub mod alone;
@@ -36,7 +36,7 @@ pub mod wait;
 pub use folder::folder_in_memory;
 pub use keys::{Keys, ON_A_FULL_DISK};
 pub use ledger::Ledger;
-pub use local::{LocalBroker, name_server, name_server_with_silence};
+pub use local::{LocalBroker, name_server, name_server_with_heartbeat_timeout};
 pub use local_cluster::LocalCluster;
 pub use mount::Mount;
 pub use program::Program;

@@ -1,4 +1,4 @@
-//! Roles in the test's process.
+//! Runs a name server or a broker inside the test's process, where the test can inspect its state.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -18,10 +18,13 @@ pub fn name_server(keys: &Keys) -> minimq_namesrv::Running {
     NameServer::start(name_server_config(keys)).unwrap()
 }
 
-/// As [`name_server`], but it replaces a master that has been silent for this long.
-pub fn name_server_with_silence(keys: &Keys, silence: Duration) -> minimq_namesrv::Running {
+/// Like [`name_server`], with the time without heartbeats after which a master is replaced.
+pub fn name_server_with_heartbeat_timeout(
+    keys: &Keys,
+    heartbeat_timeout: Duration,
+) -> minimq_namesrv::Running {
     let embedding = minimq_namesrv::internal::Embedding {
-        heartbeat_timeout_ms: silence.as_millis().try_into().unwrap(),
+        heartbeat_timeout_ms: heartbeat_timeout.as_millis().try_into().unwrap(),
         ..Default::default()
     };
     minimq_namesrv::internal::start(name_server_config(keys), embedding).unwrap()
@@ -34,11 +37,11 @@ fn name_server_config(keys: &Keys) -> Arc<Config<NamesrvConfig>> {
 
 /// A broker that can stop and start again. Its tasks end when it is dropped.
 pub struct LocalBroker {
-    /// The settings of its next start.
+    /// The settings for the next start.
     pub keys: Keys,
-    /// The clock, disk and timings of its next start.
+    /// The clock, disk and timings for the next start.
     pub environment: Environment,
-    /// The file to which `updateBrokerConfig` writes after its next start.
+    /// The file to which `updateBrokerConfig` writes after the next start.
     pub config_file: Option<PathBuf>,
     running: Option<Running>,
 }
@@ -83,34 +86,34 @@ impl LocalBroker {
         self.open().await;
     }
 
-    /// Hands the running broker to a test that expects its stop to fail.
+    /// Takes the running broker's handle, for a test that expects stopping to fail.
     pub fn take(&mut self) -> Running {
         self.running.take().expect("the broker runs")
     }
 
-    /// Whether it has started and not stopped.
+    /// Whether the broker is running.
     pub fn is_running(&self) -> bool {
         self.running.is_some()
     }
 
-    /// Its sockets and state.
+    /// The running broker's handle. Panics if the broker is stopped.
     pub fn running(&self) -> &Running {
         self.running.as_ref().expect("the broker runs")
     }
 
-    /// Its tables and store.
+    /// The broker's internal state, such as its metadata tables and store.
     pub fn state(&self) -> &Arc<Broker> {
         &self.running().broker
     }
 
-    /// The address on which it listens.
+    /// The broker's listen address.
     pub fn addr(&self) -> SocketAddr {
         self.running().local_addr()
     }
 
-    /// [`Broker::settle`], with the usual time limit.
+    /// Waits until the broker has finished its background work ([`Broker::settle`]). Panics after the default timeout.
     pub async fn settle(&self) {
-        let settled = tokio::time::timeout(wait::USUAL.0, self.state().settle()).await;
+        let settled = tokio::time::timeout(wait::DEFAULT_TIMEOUT.0, self.state().settle()).await;
         settled.expect("the broker finishes its background work");
     }
 }

@@ -11,7 +11,7 @@ use crate::keys::Keys;
 use crate::local::{LocalBroker, name_server};
 use crate::ports;
 
-/// All files are in one temporary folder.
+/// An in-process test cluster. All its files are in one temporary folder.
 pub struct LocalCluster {
     brokers: BTreeMap<String, LocalBroker>,
     name_servers: Vec<Running>,
@@ -19,7 +19,7 @@ pub struct LocalCluster {
 }
 
 impl LocalCluster {
-    /// Starts so many name servers, and no broker.
+    /// Starts the given number of name servers, and no broker.
     pub fn start(name_servers: usize) -> Self {
         let folder = TemporaryFolder::new().unwrap();
         let start = |_| start_name_server(folder.path(), ports::free(1));
@@ -30,12 +30,12 @@ impl LocalCluster {
         }
     }
 
-    /// It has a folder for each server.
+    /// The cluster's temporary folder, which has a subfolder for each server.
     pub fn folder(&self) -> &Path {
         self.folder.path()
     }
 
-    /// Their addresses.
+    /// The addresses of the name servers.
     pub fn name_servers(&self) -> Vec<String> {
         self.name_servers
             .iter()
@@ -48,13 +48,14 @@ impl LocalCluster {
         self.name_servers[index].stop(Duration::ZERO).await;
     }
 
-    /// Starts it again. It has no registrations then.
+    /// Restarts a stopped name server on its old port. It starts without broker registrations.
     pub fn start_name_server(&mut self, index: usize) {
         let port = self.name_servers[index].local_addr().port();
         self.name_servers[index] = start_name_server(self.folder(), port);
     }
 
-    /// For a broker whose set and folder have this name, and whose routes name this host.
+    /// Settings for a broker of this cluster. `name` is its `brokerName` and its folder's name, and `host` its
+    /// advertised address.
     pub fn broker_keys(&self, name: &str, host: &str) -> Keys {
         Keys::broker(&self.folder().join(name))
             .set("brokerName", name)
@@ -64,7 +65,7 @@ impl LocalCluster {
             .set("namesrvAddr", self.name_servers().join(";"))
     }
 
-    /// Starts a broker, in the place of a stopped one with this name.
+    /// Starts a broker under `name`, replacing any earlier broker of that name.
     pub async fn start_broker(&mut self, name: &str, keys: Keys) -> &LocalBroker {
         self.brokers
             .insert(name.to_owned(), LocalBroker::start(keys).await);
@@ -78,7 +79,7 @@ impl LocalCluster {
         }
     }
 
-    /// The brokers that run.
+    /// The running brokers.
     pub fn brokers(&self) -> impl Iterator<Item = &LocalBroker> {
         self.brokers.values()
     }

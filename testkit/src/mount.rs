@@ -1,11 +1,11 @@
-//! A small file system of its own, which a test can fill or damage.
+//! Mounts a small private file system that a test can fill or corrupt.
 
 use std::path::Path;
 use std::process::Command;
 
 use tempfile::TempDir;
 
-/// A file system in a temporary folder. It is unmounted when this is dropped.
+/// A file system mounted on a temporary folder, and unmounted on drop.
 #[derive(Debug)]
 pub struct Mount(TempDir);
 
@@ -21,16 +21,16 @@ impl Mount {
         mount.status.success().then(|| Self(folder))
     }
 
-    /// 64 MiB in memory.
+    /// Mounts a tmpfs of 64 MiB.
     pub fn tmpfs() -> Option<Self> {
         Self::new(&["-t", "tmpfs", "-o", "size=64m", "tmpfs"])
     }
 
-    /// Creates a file system with the command `make` in the file `image`, which must outlive the mount.
-    pub fn image(image: &Path, size: u64, make: &[&str], options: &str) -> Option<Self> {
+    /// Formats the file `image` with the command `mkfs`, and mounts it. The file must outlive the mount.
+    pub fn image(image: &Path, size: u64, mkfs: &[&str], options: &str) -> Option<Self> {
         std::fs::File::create(image).unwrap().set_len(size).unwrap();
-        let mut command = Command::new(make[0]);
-        let made = command.args(&make[1..]).arg(image).output().ok()?;
+        let mut command = Command::new(mkfs[0]);
+        let made = command.args(&mkfs[1..]).arg(image).output().ok()?;
         if !made.status.success() {
             return None;
         }

@@ -1,4 +1,4 @@
-//! Ports for programs that are told theirs.
+//! Allocates TCP ports for test servers that need a fixed port, without conflicts between concurrent tests.
 
 use std::net::{SocketAddr, UdpSocket};
 use std::ops::Range;
@@ -6,25 +6,27 @@ use std::sync::Mutex;
 
 use tokio::net::TcpSocket;
 
-/// The ports lie below those that Linux gives to outgoing connections and to listeners on port 0. These could take a port before its
-/// program starts, or while it starts again.
-const LOWEST: u16 = 12_000;
+/// The ports lie below Linux's ephemeral range. Otherwise an outgoing connection or a listener on port 0 could take a
+/// port before its server starts, or during a restart.
+const MIN_PORT: u16 = 12_000;
 const BLOCKS: u16 = 80;
 const BLOCK_LEN: u16 = 250;
 
-/// Ports that only this process gives out.
+/// A range of ports reserved for this process.
 struct Block {
     unused: Range<u16>,
-    /// Bound to the first port, so that test programs which run side by side take other blocks. It is in no TCP listener's way.
+    /// A lock on the block, bound to its first port, so that concurrent test processes take other blocks. A UDP socket
+    /// does not conflict with TCP listeners.
     _claim: UdpSocket,
 }
 
 impl Block {
     fn claim() -> Self {
-        // Processes begin at different places, since the connections of an earlier one may still be closing.
+        // Each process starts its search at a different block, since an earlier process's connections may still be
+        // closing.
         let begin = (std::process::id() % u32::from(BLOCKS)) as u16;
         let block = (begin..BLOCKS).chain(0..begin).find_map(|number| {
-            let first = LOWEST + number * BLOCK_LEN;
+            let first = MIN_PORT + number * BLOCK_LEN;
             Some(Self {
                 _claim: UdpSocket::bind(("127.0.0.1", first)).ok()?,
                 unused: first..first + BLOCK_LEN,
@@ -34,7 +36,7 @@ impl Block {
     }
 }
 
-/// A run of `count` ports that are free now, and that no other test has got.
+/// Reserves `count` consecutive ports that are free now and were given to no other test. Returns the first.
 pub fn free(count: u16) -> u16 {
     static CLAIMED: Mutex<Vec<Block>> = Mutex::new(Vec::new());
     assert!(count <= BLOCK_LEN);
@@ -63,7 +65,8 @@ pub fn unused_address() -> SocketAddr {
     ([127, 0, 0, 1], free(1)).into()
 }
 
-/// Does not listen: a process that another test is starting has a copy of the socket for a moment, which would block the port.
+/// Probes a port by binding without listening. A child process that another test is spawning briefly inherits the
+/// socket, and a listening socket would then block the port.
 fn is_free(port: u16) -> bool {
     let socket = TcpSocket::new_v4().unwrap();
     socket.set_reuseaddr(true).unwrap();

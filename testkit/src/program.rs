@@ -1,4 +1,4 @@
-//! A program as a child process, which a test stops, kills and starts again.
+//! Runs a program as a child process that a test can stop, kill and restart.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -9,30 +9,30 @@ use tempfile::TempDir;
 
 use crate::wait::Within;
 
-/// Recovery and elections take their time on a busy machine.
-const WAIT: Within = Within::seconds(40);
-const END: Within = Within::seconds(30);
-/// How many lines of its log a program shows when its test fails.
+/// Generous, because recovery and elections are slow on a busy machine.
+const OUTPUT_TIMEOUT: Within = Within::seconds(40);
+const EXIT_TIMEOUT: Within = Within::seconds(30);
+/// How many of the last log lines are printed when the test fails.
 const SHOWN_LINES: usize = 60;
 
-/// A running program. Its output goes to files, so it never blocks on a pipe. It is killed when this is dropped.
+/// A child process, killed on drop. Its output goes to files, so it never blocks on a pipe.
 pub struct Program {
-    /// The address in the start message of a role; empty until [`ready`](Self::ready) has seen one.
+    /// The address in the server's startup message. Empty until `wait_until_ready` has returned.
     pub address: String,
     command: Command,
     child: Child,
     stdout: PathBuf,
     stderr: PathBuf,
-    /// The length of the output before the last start.
-    earlier: usize,
+    /// The offset in the standard output at which the latest start's output begins.
+    output_start: usize,
     _folder: Option<TempDir>,
 }
 
 impl Program {
-    /// Starts a role, and returns when it serves.
+    /// Starts a mini-MQ server, and waits until it is ready.
     pub fn start(command: Command) -> Self {
         let mut program = Self::spawn(command);
-        program.ready();
+        program.wait_until_ready();
         program
     }
 
@@ -57,14 +57,14 @@ impl Program {
             command,
             stdout,
             stderr,
-            earlier: 0,
+            output_start: 0,
             _folder: None,
         }
     }
 
-    /// Waits for the start message of a role, and returns the address in it.
-    pub fn ready(&mut self) -> &str {
-        let line = self.line("boot success");
+    /// Waits for the server's startup message, and returns the address in it.
+    pub fn wait_until_ready(&mut self) -> &str {
+        let line = self.wait_for_line("boot success");
         let mut words = line.split([' ', ']']);
         let address = words.find(|word| {
             let port = word.rsplit_once(':').map(|(_, port)| port.parse::<u16>());
@@ -74,56 +74,57 @@ impl Program {
         &self.address
     }
 
-    /// Waits for a line with these words in the output of the last start, and returns it. Fails at once if the program has ended.
-    pub fn line(&mut self, words: &str) -> String {
-        WAIT.until(words, || {
+    /// Waits for a line that contains `words` in the standard output since the latest start, and returns it. Panics at
+    /// once if the process exits without printing one.
+    pub fn wait_for_line(&mut self, words: &str) -> String {
+        OUTPUT_TIMEOUT.until(words, || {
             let was_running = self.is_running();
             let output = self.output();
-            let mut lines = output[self.earlier..].split_inclusive('\n');
+            let mut lines = output[self.output_start..].split_inclusive('\n');
             let line = lines.find(|line| line.ends_with('\n') && line.contains(words));
             assert!(line.is_some() || was_running, "it ended before \"{words}\"");
             line.map(|line| line.trim_end().to_owned())
         })
     }
 
-    /// Waits until the output or the log has these words.
+    /// Waits until the standard output or standard error contains `words`.
     #[track_caller]
-    pub fn says(&self, words: &str) {
-        WAIT.until(words, || {
+    pub fn wait_for_output(&self, words: &str) {
+        OUTPUT_TIMEOUT.until(words, || {
             self.log().contains(words) || self.output().contains(words)
         });
     }
 
-    /// Its standard output so far, over all starts.
+    /// The standard output so far, across restarts.
     pub fn output(&self) -> String {
-        text(&self.stdout)
+        read_text(&self.stdout)
     }
 
-    /// Its standard error so far, over all starts.
+    /// The standard error so far, across restarts.
     pub fn log(&self) -> String {
-        text(&self.stderr)
+        read_text(&self.stderr)
     }
 
-    /// Its process id.
+    /// The process id.
     pub fn pid(&self) -> u32 {
         self.child.id()
     }
 
-    /// Whether its process has not ended.
+    /// Whether the process is still running.
     pub fn is_running(&mut self) -> bool {
         self.child.try_wait().unwrap().is_none()
     }
 
     /// Sends a signal and returns at once.
     pub fn signal(&mut self, signal: Signal) {
-        // The id of a process that has ended may be another one's.
+        // The id of an exited process may have been reused.
         assert!(self.is_running(), "it ended before the signal");
         kill_process(Pid::from_child(&self.child), signal).unwrap();
     }
 
-    /// Waits until its process has ended.
+    /// Waits until the process exits.
     pub fn wait(&mut self) -> ExitStatus {
-        END.until("the program ends", || self.child.try_wait().unwrap())
+        EXIT_TIMEOUT.until("the program ends", || self.child.try_wait().unwrap())
     }
 
     /// Sends a signal, and waits until the process has ended.
@@ -132,28 +133,28 @@ impl Program {
         self.wait()
     }
 
-    /// Ends it with SIGTERM, after which it must exit with status 0.
+    /// Stops the process with SIGTERM, and asserts that it exits with status 0.
     pub fn stop(&mut self) {
         let status = self.end(Signal::TERM);
         assert!(status.success(), "it did not stop cleanly: {status}");
     }
 
-    /// Ends it with SIGKILL.
+    /// Kills the process with SIGKILL, and waits until it has exited.
     pub fn kill(&mut self) {
         self.end(Signal::KILL);
     }
 
-    /// Runs the same command again when the last process has ended. Returns without waiting for the start message.
+    /// Waits until the process has exited, and runs the same command again. Does not wait for the startup message.
     pub fn spawn_again(&mut self) {
         self.wait();
-        self.earlier = self.output().len();
+        self.output_start = self.output().len();
         self.child = spawn(&mut self.command);
     }
 
-    /// As [`spawn_again`](Self::spawn_again), and returns when the role serves.
+    /// Like [`spawn_again`](Self::spawn_again), but waits until the server is ready.
     pub fn start_again(&mut self) {
         self.spawn_again();
-        self.ready();
+        self.wait_until_ready();
     }
 }
 
@@ -175,6 +176,6 @@ fn spawn(command: &mut Command) -> Child {
     child.unwrap_or_else(|error| panic!("{command:?}: {error}"))
 }
 
-fn text(file: &Path) -> String {
+fn read_text(file: &Path) -> String {
     String::from_utf8_lossy(&std::fs::read(file).unwrap_or_default()).into_owned()
 }

@@ -1,10 +1,10 @@
-//! Numbers that look random; the same each time for a seed.
+//! A seeded pseudo-random number generator, for reproducible tests.
 
-/// xorshift64.
+/// A xorshift64 generator.
 pub struct Random(u64);
 
 impl Random {
-    /// The sequence of this seed.
+    /// Creates a generator. The same seed always gives the same sequence.
     pub fn new(seed: u64) -> Self {
         Self(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1)
     }
@@ -22,7 +22,7 @@ impl Random {
         usize::try_from(self.number() % limit as u64).unwrap()
     }
 
-    /// One element.
+    /// Picks a random element. Panics if the slice is empty.
     pub fn one_of<'a, T>(&mut self, all: &'a [T]) -> &'a T {
         &all[self.below(all.len())]
     }

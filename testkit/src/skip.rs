@@ -1,11 +1,11 @@
-//! What a test does on a machine that lacks a tool or a right.
+//! Reports tests that are skipped because the machine lacks a tool or a privilege.
 
 use std::io::Write;
 
 /// If this variable is set, a test that cannot run fails. `.ci/run` sets it.
 const NO_SKIPS: &str = "MINIMQ_NO_SKIPS";
 
-/// Reports that the calling test leaves something out, and why. Panics if `MINIMQ_NO_SKIPS` is set.
+/// Reports that the calling test is skipped, wholly or in part, and why. Panics if `MINIMQ_NO_SKIPS` is set.
 #[track_caller]
 pub fn skip(reason: &str) {
     assert!(

@@ -1,41 +1,43 @@
-//! Waits for a condition. A condition returns `bool`, or an `Option` whose value the wait returns.
+//! Polls a condition in a test until it holds or a timeout expires. A condition returns `bool`, or an `Option` whose
+//! value the wait returns.
 
 use std::time::{Duration, Instant};
 
-const FIRST_PAUSE: Duration = Duration::from_millis(1);
-const LONGEST_PAUSE: Duration = Duration::from_millis(200);
+const MIN_BACKOFF: Duration = Duration::from_millis(1);
+const MAX_BACKOFF: Duration = Duration::from_millis(200);
 
 /// What a condition returns.
-pub trait Found {
+pub trait ConditionResult {
     /// What the wait returns.
     type Value;
 
     /// `None` if the condition does not hold yet.
-    fn found(self) -> Option<Self::Value>;
+    fn into_value(self) -> Option<Self::Value>;
 }
 
-impl Found for bool {
+impl ConditionResult for bool {
     type Value = ();
 
-    fn found(self) -> Option<()> {
+    fn into_value(self) -> Option<()> {
         self.then_some(())
     }
 }
 
-impl<T> Found for Option<T> {
+impl<T> ConditionResult for Option<T> {
     type Value = T;
 
-    fn found(self) -> Self {
+    fn into_value(self) -> Self {
         self
     }
 }
 
-/// A time limit for conditions.
+/// A timeout for polling, used as in `Within::seconds(5).until(..)`.
 #[derive(Debug, Clone, Copy)]
 pub struct Within(pub Duration);
 
-/// Shorter than the periods of 30 s in brokers and clients, so that a periodic task cannot hide a missing notification.
-pub const USUAL: Within = Within::seconds(20);
+/// The default timeout. It is shorter than the 30 s periods in brokers and clients, so that a periodic task cannot hide
+/// a missing notification.
+pub const DEFAULT_TIMEOUT: Within = Within::seconds(20);
 
 impl Within {
     /// A limit of this many seconds.
@@ -45,26 +47,30 @@ impl Within {
 
     /// Blocks until the condition holds. Panics at the limit, with `what` in the message.
     #[track_caller]
-    pub fn until<F: Found>(self, what: &str, look: impl FnMut() -> F) -> F::Value {
-        match self.attempt(look) {
+    pub fn until<F: ConditionResult>(self, what: &str, condition: impl FnMut() -> F) -> F::Value {
+        match self.attempt(condition) {
             Some(found) => found,
             None => self.give_up(what),
         }
     }
 
     /// As [`until`](Self::until), without blocking the runtime.
-    pub async fn until_async<F: Found>(self, what: &str, look: impl AsyncFnMut() -> F) -> F::Value {
-        match self.attempt_async(look).await {
+    pub async fn until_async<F: ConditionResult>(
+        self,
+        what: &str,
+        condition: impl AsyncFnMut() -> F,
+    ) -> F::Value {
+        match self.attempt_async(condition).await {
             Some(found) => found,
             None => self.give_up(what),
         }
     }
 
     /// As [`until`](Self::until), but returns `None` at the limit, so that the caller can show what it saw last.
-    pub fn attempt<F: Found>(self, mut look: impl FnMut() -> F) -> Option<F::Value> {
-        let mut pauses = self.pauses();
+    pub fn attempt<F: ConditionResult>(self, mut condition: impl FnMut() -> F) -> Option<F::Value> {
+        let mut pauses = self.backoffs();
         loop {
-            match look().found() {
+            match condition().into_value() {
                 Some(found) => return Some(found),
                 None => std::thread::sleep(pauses.next()?),
             }
@@ -72,25 +78,26 @@ impl Within {
     }
 
     /// As [`attempt`](Self::attempt), without blocking the runtime.
-    pub async fn attempt_async<F: Found>(
+    pub async fn attempt_async<F: ConditionResult>(
         self,
-        mut look: impl AsyncFnMut() -> F,
+        mut condition: impl AsyncFnMut() -> F,
     ) -> Option<F::Value> {
-        let mut pauses = self.pauses();
+        let mut pauses = self.backoffs();
         loop {
-            if let Some(found) = look().await.found() {
+            if let Some(found) = condition().await.into_value() {
                 return Some(found);
             }
             tokio::time::sleep(pauses.next()?).await;
         }
     }
 
-    /// Growing pauses: most conditions hold at once, and the others should not take the processor from what they wait for.
-    fn pauses(self) -> impl Iterator<Item = Duration> {
-        let begun = Instant::now();
+    /// Yields growing sleep times until the timeout. Most conditions hold at once, and polling the others should not
+    /// take CPU time from the work that they wait for.
+    fn backoffs(self) -> impl Iterator<Item = Duration> {
+        let started = Instant::now();
         std::iter::from_fn(move || {
-            let waited = begun.elapsed();
-            (waited < self.0).then(|| (waited / 4).clamp(FIRST_PAUSE, LONGEST_PAUSE))
+            let waited = started.elapsed();
+            (waited < self.0).then(|| (waited / 4).clamp(MIN_BACKOFF, MAX_BACKOFF))
         })
     }
 
@@ -100,13 +107,16 @@ impl Within {
     }
 }
 
-/// [`Within::until`] with the [usual](USUAL) limit.
+/// [`Within::until`] with `DEFAULT_TIMEOUT`.
 #[track_caller]
-pub fn until<F: Found>(what: &str, look: impl FnMut() -> F) -> F::Value {
-    USUAL.until(what, look)
+pub fn until<F: ConditionResult>(what: &str, condition: impl FnMut() -> F) -> F::Value {
+    DEFAULT_TIMEOUT.until(what, condition)
 }
 
-/// [`Within::until_async`] with the [usual](USUAL) limit.
-pub async fn until_async<F: Found>(what: &str, look: impl AsyncFnMut() -> F) -> F::Value {
-    USUAL.until_async(what, look).await
+/// [`Within::until_async`] with `DEFAULT_TIMEOUT`.
+pub async fn until_async<F: ConditionResult>(
+    what: &str,
+    condition: impl AsyncFnMut() -> F,
+) -> F::Value {
+    DEFAULT_TIMEOUT.until_async(what, condition).await
 }

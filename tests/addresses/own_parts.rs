@@ -25,7 +25,7 @@ fn catalog_cluster_file_slaves_and_console_need_no_advertised_address() {
     command.args(line.split(' ')).current_dir(folder.path());
     command.envs(ON_A_FULL_DISK);
     let mut server = Program::spawn(command);
-    server.line("is ready");
+    server.wait_for_line("is ready");
 
     // The send is confirmed only when the slave has the message.
     assert!(

@@ -37,7 +37,7 @@ fn the_later_of_cluster_alter_and_broker_alter_counts_and_health_names_the_diffe
     restart(&mut cluster, "a1");
     cluster
         .program("a1")
-        .says("maxGroups: this change has no effect");
+        .wait_for_output("maxGroups: this change has no effect");
     assert_eq!(both(&cluster), ["1000", "2000"]);
     let health = |cluster: &TestCluster| cluster.run("cluster health --stuck 1").out;
     assert_says(

@@ -80,7 +80,14 @@ fn the_program_is_ready_with_a_catalog_that_has_the_applied_file() {
         .args(["--memory", "--port", "0", "--catalog", "--apply"])
         .arg(file.path());
     let mut program = Program::spawn(command);
-    let mut address = |label| program.line(label).rsplit(' ').next().unwrap().to_owned();
+    let mut address = |label| {
+        program
+            .wait_for_line(label)
+            .rsplit(' ')
+            .next()
+            .unwrap()
+            .to_owned()
+    };
     followed(&address("  brokers "));
     let read = Command::request(request::READ_CATALOG)
         .with_ext("clusterName", "DefaultCluster")
@@ -109,7 +116,14 @@ impl Laptop {
 
     fn start(folder: &Path, options: &[&str]) -> Self {
         let mut program = Program::spawn(Self::command(folder, options));
-        let mut address = |label| program.line(label).rsplit(' ').next().unwrap().to_owned();
+        let mut address = |label| {
+            program
+                .wait_for_line(label)
+                .rsplit(' ')
+                .next()
+                .unwrap()
+                .to_owned()
+        };
         Self {
             name_server: address("  name server "),
             broker: address("  brokers "),

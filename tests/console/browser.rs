@@ -63,7 +63,7 @@ impl Browser {
         let port = minimq_testkit::ports::free(1);
         command.arg(format!("--port={port}"));
         let mut driver = Program::spawn(command);
-        driver.line("successfully on port ");
+        driver.wait_for_line("successfully on port ");
         let profile = tempfile::tempdir().unwrap();
         let mut arguments = vec![
             "--headless=new".to_owned(),

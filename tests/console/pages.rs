@@ -274,7 +274,7 @@ fn minimq(folder: &Path, options: &[&str]) -> (Program, String) {
         .args(["--memory", "--port", "0"])
         .args(options);
     let mut program = Program::spawn(command);
-    program.line("Stop it with");
+    program.wait_for_line("Stop it with");
     let said = program.output();
     (program, said)
 }

@@ -93,7 +93,7 @@ impl Console {
         ]);
         command.args(options);
         let mut process = Program::spawn(command);
-        let line = process.line("address");
+        let line = process.wait_for_line("address");
         let told: serde_json::Value = serde_json::from_str(&line).unwrap();
         let address = told["address"].as_str().unwrap();
         let address = address.strip_prefix("http://").unwrap();

@@ -286,7 +286,7 @@ fn minimq_is_ready_only_with_its_file_applied() {
         .args(KEYS.iter().flat_map(|pair| ["--set", pair]))
         .env("SHOP_PASSWORD", "shop-hidden");
     let mut program = Program::spawn(command);
-    let line = program.line("  name server  ");
+    let line = program.wait_for_line("  name server  ");
     let addr = line.split_whitespace().last().unwrap();
     let run = bare(&format!(
         "sendMessage -n {addr} -t Orders -p x --access-key shop --secret-key shop-hidden"

@@ -164,7 +164,9 @@ async fn an_old_name_server_is_not_admitted_and_a_slow_one_holds_up_no_election(
     let old = Idle::start(&list, &addrs[1], json!({}));
     let servers = [start(alone.stop(), &list, 0, &addrs[0])];
     let is_admitted = || log_has(servers[0].folder.path(), 0, "idle");
-    servers[0].program.says("n1 cannot keep a catalog");
+    servers[0]
+        .program
+        .wait_for_output("n1 cannot keep a catalog");
     assert!(!is_admitted());
 
     old.shutdown(PATIENCE).await;

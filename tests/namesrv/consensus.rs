@@ -327,7 +327,9 @@ fn formed_group() -> (String, Vec<String>, Vec<NameServer>) {
 
 /// Waits until the name server at this index has begun a new log and has its vote. Returns its id in Raft.
 fn rejoined(servers: &[NameServer], index: usize, cause: &str) -> String {
-    servers[index].program.says(&format!("n{index} {cause}"));
+    servers[index]
+        .program
+        .wait_for_output(&format!("n{index} {cause}"));
     WAIT.until("its second start", || {
         servers[index]
             .program
@@ -408,7 +410,9 @@ fn a_name_server_with_a_corrupt_log_keeps_the_file_and_rejoins() {
     let folder = servers.remove(0).stop();
     let (log, bytes) = corrupt_log(&folder);
     servers.insert(0, start(folder, &list, 0, &addrs[0]));
-    servers[0].program.says("the Raft log is corrupt at byte 0");
+    servers[0]
+        .program
+        .wait_for_output("the Raft log is corrupt at byte 0");
     assert_ne!(admitted(&servers, 0), "0");
     assert_eq!(std::fs::read(log.with_extension("corrupt")).unwrap(), bytes);
 }
@@ -423,13 +427,15 @@ fn a_corrupt_log_without_a_copy_is_not_replaced_by_an_empty_one() {
     let (log, bytes) = corrupt_log(&folder);
     let mut refused = spawn_first(&folder, &alone, &addrs[0]);
     assert_eq!(refused.wait().code(), Some(1));
-    refused.says("no peer to copy it from");
+    refused.wait_for_output("no peer to copy it from");
     assert_eq!(std::fs::read(log).unwrap(), bytes);
 
     // A new peer has no copy either.
     let growing = start(folder, &list, 0, &addrs[0]);
     let _new = start(tempfile::tempdir().unwrap(), &list, 1, &addrs[1]);
-    growing.program.says("no other name server has a copy");
+    growing
+        .program
+        .wait_for_output("no other name server has a copy");
 }
 
 /// Starts n0, which may end before it is ready.
@@ -482,7 +488,9 @@ fn a_name_server_that_was_once_started_alone_elects_nobody_and_stops() {
 
     let mut real = start(folders.remove(1), &list, 1, &addrs[1]);
     assert_eq!(foreign[0].program.wait().code(), Some(1));
-    foreign[0].program.says("of another group than that of n1");
+    foreign[0]
+        .program
+        .wait_for_output("of another group than that of n1");
     assert!(real.program.is_running());
 }
 
@@ -529,7 +537,9 @@ fn two_name_servers_that_lost_their_stores_are_named_and_found_no_second_group()
     drop(servers);
     let mut servers = start_all(&list, &addrs[..2]);
     servers.push(start(survivor, &list, 2, &addrs[2]));
-    servers[0].program.says("remove the Raft log of each");
+    servers[0]
+        .program
+        .wait_for_output("remove the Raft log of each");
     assert!(is_diagnosed(&servers[0]));
 }
 

@@ -51,7 +51,7 @@ pub(super) fn start_faulty(folder: TempDir, list: &str, id: u64, addr: &str) -> 
         .env("LD_PRELOAD", crate::preload::compile(home, LIBRARY))
         .current_dir(home);
     let mut program = Program::spawn_in(process, home);
-    let addr = program.ready().parse().unwrap();
+    let addr = program.wait_until_ready().parse().unwrap();
     NameServer {
         program,
         addr,

@@ -57,7 +57,7 @@ impl NameServer {
         sets.iter().for_each(|set| arguments.extend(["--set", set]));
         arguments.extend(more);
         let mut program = Program::spawn_in(program(folder.path(), &arguments), folder.path());
-        let addr = program.ready().parse().unwrap();
+        let addr = program.wait_until_ready().parse().unwrap();
         Self {
             program,
             addr,

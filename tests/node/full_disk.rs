@@ -25,7 +25,7 @@ async fn a_node_on_a_full_disk_runs_deletes_what_has_expired_starts_and_recovers
     let with_limit = format!("{OPTIONS} --set diskSpaceWarningLevelRatio=90");
     machines.spawn(1, &[0, 1, 2], &with_limit);
     for machine in 0..3 {
-        machines.node(machine).line(READY);
+        machines.node(machine).wait_for_line(READY);
     }
     machines.ok("topic create T --queues 1");
     machines.ok("user create shop -p secret-of-shop -t Super");
@@ -58,7 +58,7 @@ async fn a_node_on_a_full_disk_runs_deletes_what_has_expired_starts_and_recovers
     machines.node(1).kill();
     fill();
     machines.node(1).spawn_again();
-    machines.node(1).says("the disk is full");
+    machines.node(1).wait_for_output("the disk is full");
     let probe = format!("probe {}", machines.ports[1] + 15);
     WAIT.until("probe and health name the disk", || {
         fill();
@@ -80,7 +80,7 @@ async fn a_node_on_a_full_disk_runs_deletes_what_has_expired_starts_and_recovers
 
     drop(fill);
     std::fs::remove_file(other_file).unwrap();
-    machines.node(1).line(READY);
+    machines.node(1).wait_for_line(READY);
     // The election needs its vote, and the send its copy.
     machines.node(0).kill();
     machines.eventually("topic produce New afterwards");

@@ -9,7 +9,7 @@ fn start_laptop(machines: &Machines) -> Program {
         "--data data-0 --port {} {SMALL}",
         machines.ports[0]
     )));
-    laptop.line(READY);
+    laptop.wait_for_line(READY);
     laptop
 }
 
@@ -77,7 +77,7 @@ fn one_node_serves_while_it_grows_and_then_keeps_two_copies_for_good() {
 
     machines
         .spawn(0, &[0, 1, 2], "--key cluster.key")
-        .line(READY);
+        .wait_for_line(READY);
     assert_says(&machines.ok("sendMessage -t T -p growing"), &["SEND_OK"]);
     assert_says(
         &machines.run("cluster health").out,
@@ -86,7 +86,7 @@ fn one_node_serves_while_it_grows_and_then_keeps_two_copies_for_good() {
     machines.spawn(1, &[0, 1, 2], "--key cluster.key");
     machines.spawn(2, &[0, 1, 2], "--key cluster.key");
     for machine in 1..3 {
-        machines.node(machine).line(READY);
+        machines.node(machine).wait_for_line(READY);
     }
     WAIT.until("two copies are required", || {
         machines.broker_key(0, "minInSyncReplicas") == "2"
@@ -199,7 +199,7 @@ fn a_lone_node_waits_for_no_lease_when_it_restarts() {
     let mut command = machines.command(0, &[0], "--key cluster.key");
     command.env("MINIMQ_TEST_LEASE_MS", "3600000");
     machines.running.insert(0, Program::spawn(command));
-    machines.node(0).line(READY);
+    machines.node(0).wait_for_line(READY);
     for end in [Program::stop, Program::kill] {
         end(machines.node(0));
         machines.start_again(0);

@@ -80,7 +80,7 @@ fn another_key_list_or_clock_is_named() {
     ] {
         machines
             .spawn(1, peers, options)
-            .line(&format!("{first} {words}"));
+            .wait_for_line(&format!("{first} {words}"));
         machines.lose(1);
     }
     let Some(faketime) = faketime() else { return };
@@ -93,7 +93,7 @@ fn another_key_list_or_clock_is_named() {
             .env("LD_PRELOAD", &faketime)
             .env("FAKETIME", shift)
             .env("FAKETIME_DONT_FAKE_MONOTONIC", "1");
-        Program::spawn(command).line(&format!("the clock of {first} {words}"));
+        Program::spawn(command).wait_for_line(&format!("the clock of {first} {words}"));
     }
 }
 
@@ -111,7 +111,7 @@ fn a_node_renews_its_certificate() {
         .env("FAKETIME_CACHE_DURATION", "1")
         .env("FAKETIME_DONT_FAKE_MONOTONIC", "1");
     let mut node = Program::spawn(command);
-    node.line(READY);
+    node.wait_for_line(READY);
     assert_says(&machines.run("topic list").err, &["expired"]);
     std::fs::write(&clock, "+0d").unwrap();
     machines.eventually("topic create T");
@@ -130,7 +130,7 @@ fn a_node_that_is_killed_before_it_has_its_first_user_gets_ready_at_the_next_sta
     }
     machines
         .node(0)
-        .line("3 of the 4 nodes that broker-a needs are in sync");
+        .wait_for_line("3 of the 4 nodes that broker-a needs are in sync");
     for machine in 0..3 {
         machines.node(machine).kill();
     }

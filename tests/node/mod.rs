@@ -132,7 +132,7 @@ impl Machines {
             self.spawn(*machine, peers, options);
         }
         for machine in peers {
-            self.node(*machine).line(READY);
+            self.node(*machine).wait_for_line(READY);
         }
     }
 
@@ -146,7 +146,7 @@ impl Machines {
 
     fn start_again(&mut self, machine: usize) {
         self.node(machine).spawn_again();
-        self.node(machine).line(READY);
+        self.node(machine).wait_for_line(READY);
     }
 
     /// Kills a node, and takes its disk.

@@ -38,7 +38,7 @@ impl Host {
             return None;
         }
         let mut namespaces = Program::spawn(unshared(SETUP));
-        namespaces.line("booted");
+        namespaces.wait_for_line("booted");
         Some(Self {
             namespaces,
             machines,
@@ -87,11 +87,14 @@ fn a_node_waits_while_dns_has_stale_addresses() {
         return;
     };
     let mut node = host.node("--peers mq1,mq2");
-    assert_says(&node.line("waiting for an address"), &["mq1 is 10.0.0.9"]);
+    assert_says(
+        &node.wait_for_line("waiting for an address"),
+        &["mq1 is 10.0.0.9"],
+    );
     host.set_hosts("10.0.0.1 mq1 mq2\n");
-    node.line("waiting until only one name");
+    node.wait_for_line("waiting until only one name");
     host.set_hosts("10.0.0.1 mq1\n10.0.0.2 mq2\n");
-    node.line("mq1 is node 1 of 2");
+    node.wait_for_line("mq1 is node 1 of 2");
 }
 
 #[test]
@@ -101,7 +104,7 @@ fn debian_s_loopback_address_is_in_no_message_id_and_no_list_of_proxies() {
     };
     host.ok("ip", "route add default dev eth0");
     let mut node = host.node("--peers mq1");
-    node.line(READY);
+    node.wait_for_line(READY);
     host.mqadmin("topic create T --queues 1");
     host.mqadmin("topic produce T hello");
     let message = host.mqadmin("queryMsgByOffset -t T -b broker-a -i 0 -o 0");
@@ -131,6 +134,6 @@ fn a_node_with_debian_s_line_listens_on_ipv6_if_its_peers_do() {
         return skip("no IPv6");
     }
     let mut node = host.node("--peers mq1,mq2");
-    node.line("mq1 is node 1 of 2");
+    node.wait_for_line("mq1 is node 1 of 2");
     host.mqadmin("getBrokerConfig -b [fd00::1]:10911");
 }

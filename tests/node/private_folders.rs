@@ -49,7 +49,8 @@ fn the_folders_of_other_servers_are_private_and_one_that_exists_keeps_its_mode()
     create_public(&machines, "mounted");
     create_public(&machines, "mounted-store");
     for data in ["laptop", "mounted"] {
-        Program::spawn(machines.minimq(&format!("--data {data} --port 0 {SMALL}"))).line(READY);
+        Program::spawn(machines.minimq(&format!("--data {data} --port 0 {SMALL}")))
+            .wait_for_line(READY);
     }
     for store in ["store", "mounted-store"] {
         let keys = Keys::broker(&machines.path(store));

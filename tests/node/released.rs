@@ -25,11 +25,11 @@ fn three_nodes_of_a_release_open_with_their_votes_users_messages_and_expression(
             machines.spawn(machine, &[0, 1, 2], "--key cluster.key");
         }
         for machine in [0, 2] {
-            machines.node(machine).line(READY);
+            machines.node(machine).wait_for_line(READY);
         }
         machines
             .spawn(1, &[0, 1, 2], "--key cluster.key")
-            .line(READY);
+            .wait_for_line(READY);
 
         let bodies = |line: &str| Vec::from_iter(machines.ok(line).lines().map(str::to_owned));
         assert_eq!(bodies("topic consume Kept --each body"), messages(1..=60));

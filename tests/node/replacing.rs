@@ -15,7 +15,7 @@ fn a_lone_node_that_has_lost_its_file_of_users_says_how_to_get_them_back() {
     std::fs::remove_file(config.join("users.json")).unwrap();
     machines.node(0).spawn_again();
     let remedy = "users.revision and restart: the broker then takes the users of its catalog";
-    machines.node(0).says(remedy);
+    machines.node(0).wait_for_output(remedy);
     machines.node(0).stop();
     std::fs::remove_file(config.join("users.revision")).unwrap();
     machines.start_again(0);
@@ -78,9 +78,13 @@ fn two_empty_disks_found_no_second_cluster() {
     for machine in [0, 1] {
         machines.node(machine).spawn_again();
     }
-    machines.node(0).line("not ready: this node has no vote");
+    machines
+        .node(0)
+        .wait_for_line("not ready: this node has no vote");
     machines.node(2).spawn_again();
-    machines.node(0).line("remove the Raft log of each");
+    machines
+        .node(0)
+        .wait_for_line("remove the Raft log of each");
     assert!(!machines.is_ready(0) && !machines.is_ready(1));
 
     // The remedy of docs/reference/nodes.md.
@@ -106,7 +110,9 @@ fn a_master_that_returns_from_a_snapshot_of_its_disk_costs_no_message() {
     assert!(copy.status().unwrap().success());
     machines.start_again(1);
     machines.eventually(&format!("broker elect {}", machines.broker(1)));
-    machines.node(1).says("this broker is master now");
+    machines
+        .node(1)
+        .wait_for_output("this broker is master now");
     machines.eventually("topic produce T after");
     for machine in 0..3 {
         machines.node(machine).signal(rustix::process::Signal::STOP);

@@ -12,14 +12,14 @@ fn three_nodes_have_users_tls_and_a_catalog_and_say_how_to_use_them() {
     let others = format!("waits for {}, {}", machines.address(1), machines.address(2));
     machines
         .spawn(0, &[0, 1, 2], "--key cluster.key")
-        .line(&others);
+        .wait_for_line(&others);
     let silent = format!("waiting for {}, which does not answer", machines.address(2));
-    machines.node(0).line(&silent);
+    machines.node(0).wait_for_line(&silent);
     assert!(!machines.is_ready(0));
     machines.spawn(1, &[0, 1, 2], "--key cluster.key");
     machines.spawn(2, &[0, 1, 2], "--key cluster.key");
     for machine in 0..3 {
-        machines.node(machine).line("user grant");
+        machines.node(machine).wait_for_line("user grant");
         assert!(machines.is_ready(machine));
     }
 
@@ -115,7 +115,7 @@ fn a_send_needs_two_nodes_and_all_three_may_be_killed_at_once() {
         machines.node(machine).spawn_again();
     }
     for machine in 0..3 {
-        machines.node(machine).line(READY);
+        machines.node(machine).wait_for_line(READY);
     }
     machines.assert_has("T", &["first"]);
 
@@ -246,8 +246,8 @@ fn three_nodes_apply_one_file_and_keep_running_while_it_is_wrong() {
     for machine in 0..3 {
         machines.spawn(machine, &[0, 1, 2], "--key cluster.key --apply cluster.yml");
     }
-    machines.node(0).line("not ready: --apply fails");
-    machines.node(0).says("kweues");
+    machines.node(0).wait_for_line("not ready: --apply fails");
+    machines.node(0).wait_for_output("kweues");
     assert!(!machines.is_ready(0));
     machines.ok("topic create Served");
     std::fs::write(
@@ -257,7 +257,7 @@ fn three_nodes_apply_one_file_and_keep_running_while_it_is_wrong() {
     .unwrap();
     std::fs::rename(machines.path("cluster.new"), machines.path("cluster.yml")).unwrap();
     for machine in 0..3 {
-        machines.node(machine).line(READY);
+        machines.node(machine).wait_for_line(READY);
     }
     assert_says(&machines.ok("topic list"), &["Applied", "Served"]);
 }
@@ -300,7 +300,7 @@ async fn a_node_is_ready_only_when_its_name_server_has_the_route_for_new_topics(
         "--insecure --apply cluster.yml --filter-servers 0 --set registerNameServerPeriod=10000";
     machines
         .spawn(0, &[0], options)
-        .line("not ready: --apply fails");
+        .wait_for_line("not ready: --apply fails");
     let address = machines.address(0);
     let client = Client::builder().name_servers(address.clone()).build();
     let admin = client.await.unwrap().admin();
@@ -310,7 +310,7 @@ async fn a_node_is_ready_only_when_its_name_server_has_the_route_for_new_topics(
         .await
         .unwrap();
     std::fs::write(machines.path("cluster.yml"), "groups:\n  billing: {}\n").unwrap();
-    machines.node(0).line(READY);
+    machines.node(0).wait_for_line(READY);
     let run = machines.run_bare("topic produce New hello");
     assert_eq!(run.status, 0, "{run:?}");
 }
@@ -320,7 +320,9 @@ fn nodes_get_ready_while_their_master_creates_no_topics() {
     let mut machines = Machines::new(3);
     machines.start_all(&[0, 1, 2], "--insecure --set autoCreateTopicEnable=false");
     machines.node(2).stop();
-    machines.spawn(2, &[0, 1, 2], "--insecure").line(READY);
+    machines
+        .spawn(2, &[0, 1, 2], "--insecure")
+        .wait_for_line(READY);
 }
 
 #[test]
@@ -328,7 +330,7 @@ fn a_probe_that_finds_only_the_name_server_does_not_take_the_node_for_ready() {
     let mut machines = Machines::new(3);
     machines
         .spawn(0, &[0, 1, 2], "--insecure")
-        .line("which does not answer");
+        .wait_for_line("which does not answer");
     let probe = finish(&mut machines.minimq(&format!("probe {}", machines.ports[0] + 5)));
     assert_eq!(probe.status, 1, "{probe:?}");
     assert_says(&probe.out, &["this node has no vote"]);

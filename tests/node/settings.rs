@@ -51,7 +51,7 @@ impl Machines {
             .collect();
         self.running
             .values_mut()
-            .for_each(|program| drop(program.line(READY)));
+            .for_each(|program| drop(program.wait_for_line(READY)));
     }
 
     fn deploy(&mut self, deployment: Deployment) {
@@ -155,7 +155,7 @@ fn each_way_to_set_a_key_holds_through_a_restart_a_replacement_and_a_restore() {
         assert_says(&answer, &["local", "cluster alter"]);
         machines
             .node(0)
-            .says("command line: fileReservedTime has no effect");
+            .wait_for_output("command line: fileReservedTime has no effect");
     }
 }
 
@@ -185,7 +185,7 @@ fn a_laptop_obeys_or_names_each_key_of_its_file_and_its_variables() {
         "no key noSuchKey",
         "INFO",
     ] {
-        machines.node(0).says(words);
+        machines.node(0).wait_for_output(words);
     }
     assert!(!machines.path("elsewhere").exists());
 }
@@ -235,7 +235,9 @@ fn an_upgrade_names_the_ignored_keys_that_could_cost_messages_and_obeys_the_othe
         ("mappedFileSizeConsumeQueue", "2000"),
     ] {
         assert_ne!(keys[key], ignored);
-        machines.node(0).says(&format!("{key}: it has no effect"));
+        machines
+            .node(0)
+            .wait_for_output(&format!("{key}: it has no effect"));
     }
 
     machines.unsigned("cluster alter --set fileReservedTime=1");
@@ -255,7 +257,7 @@ fn a_start_names_a_misspelt_variable() {
     ];
     command.envs(misspelt.iter().chain(&of_others).map(|name| (name, "500")));
     let mut program = Program::spawn(command);
-    program.line(READY);
+    program.wait_for_line(READY);
     program.stop();
     let log = program.log();
     assert!(misspelt.iter().all(|name| log.contains(name)), "{log}");

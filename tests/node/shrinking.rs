@@ -15,7 +15,7 @@ fn wait_for_copies(machines: &Machines, copies: &str) {
 fn restart_three(machines: &mut Machines, peers: &[usize]) {
     for machine in 0..3 {
         machines.node(machine).stop();
-        machines.spawn(machine, peers, KEY).line(READY);
+        machines.spawn(machine, peers, KEY).wait_for_line(READY);
     }
 }
 
@@ -30,7 +30,7 @@ fn three_nodes_become_five_and_three_again_and_then_survive_a_loss() {
     }
     restart_three(&mut machines, FIVE);
     for machine in [3, 4] {
-        machines.node(machine).line(READY);
+        machines.node(machine).wait_for_line(READY);
     }
     wait_for_copies(&machines, "3");
     machines.eventually("topic produce T five");

@@ -49,7 +49,7 @@ impl Ward {
             machines.running.insert(machine, Program::spawn(command));
         }
         for machine in ALL {
-            machines.node(machine).line(READY);
+            machines.node(machine).wait_for_line(READY);
         }
         machines.eventually("topic create T --queues 1");
         machines.eventually("user create shop -p secret-of-shop -t Super");
@@ -85,7 +85,7 @@ impl Ward {
     /// Log, probe and health name the machine and its sickness.
     fn assert_names(&mut self, machine: usize, sickness: &str) {
         let text = format!("on {} {sickness}", self.machines.broker(machine));
-        self.machines.node(machine).says(&text);
+        self.machines.node(machine).wait_for_output(&text);
         assert_says(&self.probe(machine).out, &[&text]);
         WAIT.until("health names the machine", || {
             let health = self.machines.run("cluster health --stuck 1");
@@ -119,7 +119,7 @@ async fn a_master_whose_disk_hangs_is_named_and_replaced_and_comes_back() {
     ward.machines.node(master).spawn_again();
     ward.machines
         .node(master)
-        .line("check whether that disk hangs");
+        .wait_for_line("check whether that disk hangs");
     std::fs::remove_file(fault).unwrap();
     let is_back = || ward.machines.is_ready(master);
     ward.send_until("the node is back", is_back).await;
@@ -207,7 +207,9 @@ async fn a_lone_node_says_that_its_file_system_is_frozen() {
     let frozen = Frozen::new(disk.path());
     assert_ne!(produce(&machines), 0);
     let monitoring = format!("127.0.0.1:{}", machines.ports[0] + 15);
-    machines.node(0).says("hangs: a write has not finished");
+    machines
+        .node(0)
+        .wait_for_output("hangs: a write has not finished");
     readiness(&monitoring, 503, "whether its file system is frozen").await;
     figures_show(&monitoring, |text| {
         values(text, "minimq_disk_hung", &[]) == [1.0]

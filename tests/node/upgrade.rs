@@ -93,7 +93,7 @@ async fn upgrade(mixed_master: MixedMaster) {
         sends_go_on();
         machines.node(machine).stop();
         sends_go_on();
-        machines.spawn(machine, &ALL, WITH_KEY).line(READY);
+        machines.spawn(machine, &ALL, WITH_KEY).wait_for_line(READY);
         if mixed_master == MixedMaster::Upgraded {
             let election = format!("electMaster -b {} --yes", machines.broker(machine));
             WAIT.until("the upgraded node is master", || {

@@ -209,7 +209,7 @@ async fn a_proxy_that_reaches_no_broker_says_so_until_it_reaches_one() {
     let (keys, metrics) = monitored(named(Keys::proxy()));
     let proxy = Program::start(keys.command(MQPROXY));
     assert_eq!(readiness(&metrics, 503, OUTSIDE).await, 0.0);
-    proxy.says("the proxy reaches no broker");
+    proxy.wait_for_output("the proxy reaches no broker");
     WAIT.until("the finding", || {
         lab.line("clusterDiagnose")
             .out

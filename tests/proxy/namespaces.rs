@@ -166,7 +166,7 @@ async fn without_the_key_a_namespace_is_ignored_and_reported() {
     let plain = Sdk::connect(&proxy.address, "plain").await;
     member_of(&plain, "trial").send(message("T", "x")).await;
     plain.receive(&receive_request("G", "T"), 1).await;
-    proxy.says("grpcEnableNamespaces");
+    proxy.wait_for_output("grpcEnableNamespaces");
     let lab = Lab { cluster };
     WAIT.until_async("the finding", async || {
         lab.line("clusterDiagnose")

@@ -153,7 +153,7 @@ async fn a_listed_balancer_names_the_client_and_nobody_else_may() {
         });
     }
     knock(&proxy.address, PREFACE).await;
-    proxy.says("it has no header");
+    proxy.wait_for_output("it has no header");
 
     for (header, keys) in [
         (text, &["grpcProxyProtocolFrom=192.0.2.1"][..]),
@@ -161,7 +161,7 @@ async fn a_listed_balancer_names_the_client_and_nobody_else_may() {
     ] {
         let proxy = mqproxy(&lab.cluster, keys);
         knock(&proxy.address, header).await;
-        proxy.says("not in grpcProxyProtocolFrom");
+        proxy.wait_for_output("not in grpcProxyProtocolFrom");
         Sdk::connect(&proxy.address, "direct")
             .await
             .send(message("G1", "x"))

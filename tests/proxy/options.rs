@@ -52,7 +52,7 @@ async fn a_proxy_takes_its_port_name_servers_and_certificate_from_the_json_file(
         MQPROXY,
         "-pc p.json -pm CLUSTER --listen 127.0.0.1",
     ));
-    proxy.says("p.json:1: there is no key remotingListenPort");
+    proxy.wait_for_output("p.json:1: there is no key remotingListenPort");
     let socket = secure(&format!("127.0.0.1:{port}"), certificate.der()).await;
     Sdk::over(socket.unwrap(), "one")
         .await

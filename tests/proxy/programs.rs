@@ -74,7 +74,7 @@ async fn mqproxy_serves_tells_its_health_and_stops_with_open_calls() {
         &minimq_protocol::Command::request(105).to_frame(),
     )
     .await;
-    proxy.says("other clients need that of a name server");
+    proxy.wait_for_output("other clients need that of a name server");
 
     cluster.stop_role(Role::Broker(0)).await.unwrap();
     assert_eq!(readiness(&metrics, 503, "no master").await, 0.0);
@@ -159,7 +159,7 @@ async fn a_broker_runs_a_proxy_and_a_grpc_client_at_another_port_is_told_where_t
     let mut command = broker_command(&folder.path().join("store"), &keys);
     command.args(["--enable-proxy", "-n", &name_server.address]);
     let mut broker = Program::start(command);
-    broker.says("rocketmq-proxy startup successfully");
+    broker.wait_for_output("rocketmq-proxy startup successfully");
     let sdk = Sdk::connect(&format!("127.0.0.1:{port}"), "one").await;
     sdk.send(message("T", "x")).await;
     sdk.receive(&receive_request("G", "T"), 1).await;
@@ -177,8 +177,8 @@ async fn a_broker_runs_a_proxy_and_a_grpc_client_at_another_port_is_told_where_t
             .await
             .unwrap_err();
     }
-    broker.says(&format!("it needs that of the proxy, {port}"));
-    name_server.says("it needs that of `mqproxy`");
+    broker.wait_for_output(&format!("it needs that of the proxy, {port}"));
+    name_server.wait_for_output("it needs that of `mqproxy`");
     broker.stop();
     assert_eq!(
         (broker.log() + &broker.output())

@@ -37,7 +37,7 @@ async fn a_request_that_does_not_end_is_refused() {
 async fn a_connection_that_sends_nothing_is_closed() {
     let (proxy, _name_server) = proxy_with_silent_name_server(Timings::scaled(0.01));
     let mut connection = TcpStream::connect(proxy).await.unwrap();
-    let read = tokio::time::timeout(wait::USUAL.0, connection.read(&mut [0])).await;
+    let read = tokio::time::timeout(wait::DEFAULT_TIMEOUT.0, connection.read(&mut [0])).await;
     assert_eq!(read.expect("the proxy closes it").unwrap(), 0);
 }
 

@@ -9,7 +9,7 @@ use minimq_namesrv::Running;
 use minimq_protocol::refusal::FORWARDED;
 use minimq_testkit::Program;
 use minimq_testkit::ports;
-use minimq_testkit::{Keys, name_server, name_server_with_silence};
+use minimq_testkit::{Keys, name_server, name_server_with_heartbeat_timeout};
 use rustix::process::Signal;
 
 use super::load::{Heard, Load, QUEUES, check, now, until_more_copied};
@@ -28,7 +28,7 @@ fn start_member(folder: &Path, id: usize, name_servers: &str, settings: &[&str])
     command.env("MINIMQ_TEST_LEASE_MS", LEASE.as_millis().to_string());
     let member = Program::start(command);
     if cfg!(debug_assertions) {
-        member.says(&format!("sets the lease to {} ms", LEASE.as_millis()));
+        member.wait_for_output(&format!("sets the lease to {} ms", LEASE.as_millis()));
     }
     member
 }
@@ -55,7 +55,9 @@ pub(crate) fn name_servers(folder: &Path) -> (Vec<Running>, String) {
 
 /// As [`name_servers`], with the short [`SILENCE`]. The brokers of [`elected_set`] report often enough for it.
 pub(crate) fn quick_name_servers(folder: &Path) -> (Vec<Running>, String) {
-    three_name_servers(folder, |keys| name_server_with_silence(keys, SILENCE))
+    three_name_servers(folder, |keys| {
+        name_server_with_heartbeat_timeout(keys, SILENCE)
+    })
 }
 
 fn three_name_servers(folder: &Path, start_one: fn(&Keys) -> Running) -> (Vec<Running>, String) {
@@ -280,9 +282,9 @@ async fn the_lease_of_a_frozen_master_runs_out_during_the_election() {
     let client = Client::connect(&addresses).await.unwrap();
     in_sync(&client, &addresses, 2).await;
     master.signal(Signal::STOP);
-    slave.says("was elected master");
+    slave.wait_for_output("was elected master");
     let elected = Instant::now();
-    slave.says("is master now");
+    slave.wait_for_output("is master now");
     // About 1 s is left. A lease that was renewed until the election would take 6 s.
     assert!(elected.elapsed() < Duration::from_millis(5_500));
 }
@@ -324,7 +326,7 @@ async fn a_damaged_set_waits_for_all_members_and_loses_only_what_none_of_them_ha
         start_member(folder.path(), id, &addresses, &settings)
     };
     let early = [1, 2].map(|id| restart_without(id, &["lost by two", "lost by all"]));
-    early[1].says("does not answer");
+    early[1].wait_for_output("does not answer");
     let _late = restart_without(0, &["lost by all"]);
     let producer = client.producer("P").build().await.unwrap();
     let sent = async || producer.send(Message::new("T", "later")).await.is_ok();

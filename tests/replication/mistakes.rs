@@ -67,7 +67,7 @@ async fn a_broker_does_not_start_with_the_store_of_another_set() {
     let (_servers, at) = name_servers(folder.path());
     let stores = ["master", "slave"].map(|name| folder.path().join(name));
     let master = spawn(&stores[0], &at, MASTER, 0);
-    master.says("boot success");
+    master.wait_for_output("boot success");
     let slave = spawn(&stores[1], &at, "brokerRole=SLAVE brokerId=1", 0);
     send(&at, "order-1");
     drop((master, slave));
@@ -76,8 +76,8 @@ async fn a_broker_does_not_start_with_the_store_of_another_set() {
         let before = log(store);
         for role in [MASTER, "brokerRole=SLAVE brokerId=1", ELECTED] {
             let mut wrong = spawn(store, &at, &format!("{role} brokerName=other"), 0);
-            wrong.says("belongs to the broker set b0");
-            wrong.says("correct storePathRootDir or brokerName");
+            wrong.wait_for_output("belongs to the broker set b0");
+            wrong.wait_for_output("correct storePathRootDir or brokerName");
             assert!(!wrong.wait().success());
         }
         assert!(log(store) == before, "the log has changed");
@@ -101,20 +101,20 @@ async fn brokers_whose_clocks_are_apart_say_so_and_replace_each_other() {
         spawn(&store, &at, &format!("{ELECTED} brokerId={id}"), hours)
     };
     let (ahead, behind) = (start(0, 1), start(1, -1));
-    ahead.says("s ahead of that of the name server");
-    behind.says("s behind that of the name server");
-    behind.says("synchronise the clocks");
+    ahead.wait_for_output("s ahead of that of the name server");
+    behind.wait_for_output("s behind that of the name server");
+    behind.wait_for_output("synchronise the clocks");
     admin(&at, "getSyncStateSet -b b0", &["#SyncStateSetNums\t2"]);
     send(&at, "order-1");
 
     drop(ahead);
-    behind.says("this broker is master now");
+    behind.wait_for_output("this broker is master now");
     let ahead = start(0, 1);
     admin(&at, "getSyncStateSet -b b0", &["#SyncStateSetNums\t2"]);
     send(&at, "order-2");
 
     drop(behind);
-    ahead.says("this broker is master now");
+    ahead.wait_for_output("this broker is master now");
     let _behind = start(1, -1);
     admin(&at, "consumeMessage -t T -c 9999", &["order-1", "order-2"]);
 }
@@ -141,10 +141,10 @@ async fn a_new_master_whose_clock_is_ahead_lets_nothing_expire() {
     );
     admin(
         &at,
-        &format!("electMaster -b {}", ahead.ready()),
+        &format!("electMaster -b {}", ahead.wait_until_ready()),
         &["is master"],
     );
-    ahead.says("expiry is suspended");
+    ahead.wait_for_output("expiry is suspended");
     admin(
         &at,
         "clusterDiagnose --stuck 1",
@@ -176,7 +176,7 @@ async fn a_stop_that_the_name_servers_confirm_counts_and_the_expiry_is_logged() 
         &["success"],
     );
     earlier.stop();
-    start(0).says("messages expired: older than reserve.time");
+    start(0).wait_for_output("messages expired: older than reserve.time");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -188,11 +188,11 @@ async fn a_promoted_master_whose_clock_is_ahead_follows_the_next_one() {
     let (_servers, at) = name_servers(folder.path());
     let stores = ["right", "ahead"].map(|name| folder.path().join(name));
     let elect = |broker: &mut Program| {
-        let command = format!("electMaster -b {}", broker.ready());
+        let command = format!("electMaster -b {}", broker.wait_until_ready());
         admin(&at, &command, &["is master"]);
     };
     let mut right = spawn(&stores[0], &at, MASTER, 0);
-    right.says("boot success");
+    right.wait_for_output("boot success");
     // It comes back at the same address.
     let port = ports::for_broker();
     let settings = format!("brokerRole=SLAVE brokerId=1 listenPort={port}");
@@ -205,7 +205,7 @@ async fn a_promoted_master_whose_clock_is_ahead_follows_the_next_one() {
     drop(ahead);
     elect(&mut right);
     let ahead = spawn(&stores[1], &at, &settings, 1);
-    ahead.says("it becomes a slave");
+    ahead.wait_for_output("it becomes a slave");
     send(&at, "order-3");
     let all = ["order-1", "order-2", "order-3"];
     admin(&at, "consumeMessage -t T -c 9999", &all);
@@ -227,7 +227,7 @@ async fn a_master_whose_disk_is_over_its_limit_hands_over_and_can_be_removed() {
         spawn(&folder.path().join(format!("b{id}")), &at, &settings, 0)
     };
     let (full, other) = (start(0, 10), start(1, 100));
-    other.says("this broker is master now");
+    other.wait_for_output("this broker is master now");
 
     let remove = "cleanBrokerMetadata --yes --brokerName b0 -b";
     for (id, reason) in [
@@ -259,7 +259,7 @@ async fn an_elected_async_master_and_another_file_size_are_named_at_once() {
     let (_servers, at) = name_servers(folder.path());
     let settings = "brokerRole=ASYNC_MASTER enableControllerMode=true";
     let master = spawn(&folder.path().join("master"), &at, settings, 0);
-    master.says("a failover loses");
+    master.wait_for_output("a failover loses");
     let settings = format!("{ELECTED} brokerId=1 mappedFileSizeCommitLog=2097152");
     let _slave = spawn(&folder.path().join("slave"), &at, &settings, 0);
     let words = [

@@ -183,7 +183,9 @@ fn a_send_that_a_slave_passes_on_under_the_signature_of_its_client_is_not_audite
     assert_code(&wire.call(&passed_on), response::SUCCESS);
 
     assert_code(&wire.call(&send("T", "unsigned")), response::NO_PERMISSION);
-    cluster.program(&master).says("audit: refused user=\"\"");
+    cluster
+        .program(&master)
+        .wait_for_output("audit: refused user=\"\"");
     let log = cluster.program(&master).log();
     assert!(!log.contains("refused user=\"operator\""), "{log}");
 }
@@ -305,7 +307,7 @@ fn consume_and_tail_go_on_through_a_failover() {
             cluster.call(&cluster.master("a"), send("T", body)).code == response::SUCCESS
         });
         for reader in &mut readers {
-            reader.line(body);
+            reader.wait_for_line(body);
         }
     };
     send_and_read(&cluster, "before-the-crash");
@@ -323,16 +325,16 @@ fn tail_outlasts_a_set_that_is_down() {
         });
     };
     send_one(&cluster, "before-the-outage");
-    tail.line("before-the-outage");
+    tail.wait_for_line("before-the-outage");
     for member in ["a", "a1", "a2"] {
         cluster.kill(member);
     }
-    tail.says("mqadmin tail:");
+    tail.wait_for_output("mqadmin tail:");
     for member in ["a", "a1", "a2"] {
         cluster.start(member);
     }
     send_one(&cluster, "after-the-outage");
-    tail.line("after-the-outage");
+    tail.wait_for_line("after-the-outage");
 }
 
 #[test]
@@ -358,7 +360,7 @@ fn settings_that_would_have_no_effect_in_a_failover_are_named() {
     cluster.start(slave);
     cluster
         .program(slave)
-        .says("quickFailover=true has no effect");
+        .wait_for_output("quickFailover=true has no effect");
     let findings = cluster.run("cluster health").out;
     for key in ["masterAddress", "minInSyncReplicas"] {
         assert!(
@@ -457,7 +459,7 @@ mod soak {
             ]);
             command.args(["-p", &cluster.program(name).pid().to_string()]);
             let tracer = Program::spawn(command);
-            tracer.says("attached");
+            tracer.wait_for_output("attached");
             tracer
         });
         send_without_an_election(&cluster);

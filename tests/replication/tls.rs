@@ -226,7 +226,7 @@ async fn an_elected_cluster_works_with_tls_alone_and_survives_a_failover() {
     let mut console = Program::spawn(mqadmin(&format!(
         "console --port {console_port} --tls-config tls.conf"
     )));
-    console.line("https://");
+    console.wait_for_line("https://");
     WAIT.until("the console shows the master", || {
         page(console_port, "/").contains(&brokers[0].address)
     });

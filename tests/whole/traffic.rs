@@ -83,16 +83,16 @@ fn note(ledger: &SharedLedger, kind: Kind, delivery: &Delivery) {
             let early = delivery.born_ms() + 1000 - now_ms();
             if early > 20 {
                 let text = format!("message {number} was delivered {early} ms too early");
-                ledger.fault(text);
+                ledger.record_violation(text);
             }
         }
         Kind::Transaction if rolls_back(number) => {
             let text = format!("message {number} was delivered although it was rolled back");
-            ledger.fault(text);
+            ledger.record_violation(text);
         }
         Kind::Filtered if !passes(number) => {
             let text = format!("message {number} was delivered although the filter drops it");
-            ledger.fault(text);
+            ledger.record_violation(text);
         }
         _ => {}
     }

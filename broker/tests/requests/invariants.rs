@@ -72,7 +72,7 @@ impl GroupLedgers {
             }
             faults.extend(
                 ledger
-                    .faults()
+                    .violations()
                     .iter()
                     .map(|fault| format!("{group}: {fault}")),
             );

@@ -48,7 +48,7 @@ impl Invariants {
         let mut state = self.0.lock();
         if !state.running.insert(delivery.queue().clone()) {
             let violation = format!("two handlers at a time: {delivery:?}");
-            state.ledger.fault(violation);
+            state.ledger.record_violation(violation);
         }
     }
 
@@ -62,7 +62,7 @@ impl Invariants {
         // An earlier offset is a redelivery. A later one than the next means that a message was skipped.
         if last.is_some_and(|last| offset > last + 1) {
             let violation = format!("after {last:?} came {delivery:?}");
-            state.ledger.fault(violation);
+            state.ledger.record_violation(violation);
         }
     }
 

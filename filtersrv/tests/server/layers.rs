@@ -34,5 +34,5 @@ fn no_file_imports_one_above_it() {
 
 #[test]
 fn the_files_of_the_engine_form_no_circle() {
-    SourceTree::of_crate(concat!(env!("CARGO_MANIFEST_DIR"), "/engine")).assert_no_circle();
+    SourceTree::of_crate(concat!(env!("CARGO_MANIFEST_DIR"), "/engine")).assert_no_cycle();
 }

@@ -42,12 +42,12 @@ async fn a_running_member_finds_the_new_queues_first_and_finishes_the_old_ones()
     let resize = |wait: &str| {
         Program::spawn(cluster.command(&format!("topic resize News --sets broker-b {wait}")))
     };
-    resize("--route-wait 1h").says("for broadcasting groups");
+    resize("--route-wait 1h").wait_for_output("for broadcasting groups");
     cluster.has_queues("News", "a:1/1 b:1/0");
     let mut tool = resize(AT_ONCE);
-    tool.says("lag: 1 of screens");
+    tool.wait_for_output("lag: 1 of screens");
     release.send_replace(true);
-    tool.says("its stopped members miss");
+    tool.wait_for_output("its stopped members miss");
     assert!(tool.wait().success());
     cluster.has_queues("News", "b:1/1");
 }

@@ -176,7 +176,7 @@ async fn no_key_loses_its_order_wherever_a_resize_is_interrupted() {
         .switching("topic resize Orders --sets broker-a,broker-b --queues 3")
         .kill();
     let mut tool = repeat(&cluster, "topic resize Orders");
-    tool.says("not consumed");
+    tool.wait_for_output("not consumed");
     fail_over(&mut cluster, "b", TestCluster::kill);
     cluster.refuses_sends("b", TOPIC, "paused");
     load.check();
@@ -206,7 +206,7 @@ async fn no_key_loses_its_order_wherever_a_resize_is_interrupted() {
     cluster.switching("broker drain broker-a").kill();
     fail_over(&mut cluster, "a", TestCluster::stop);
     let mut tool = repeat(&cluster, "broker drain broker-a");
-    tool.says("not consumed");
+    tool.wait_for_output("not consumed");
     load.check();
     assert!(tool.wait().success());
     cluster.ok("broker retire broker-a");

@@ -126,13 +126,13 @@ impl TestCluster {
     /// Starts a command, and returns when it has switched the queues. It goes no further.
     fn switching(&self, line: &str) -> Program {
         let tool = Program::spawn(self.command(&format!("{line} --route-wait 1h")));
-        tool.says("for producers to fetch");
+        tool.wait_for_output("for producers to fetch");
         tool
     }
 
     /// Starts a command, and ends it when it names this obstacle.
     fn waits_for(&self, line: &str, obstacle: &str) {
-        Program::spawn(self.command(line)).says(obstacle);
+        Program::spawn(self.command(line)).wait_for_output(obstacle);
     }
 
     #[track_caller]

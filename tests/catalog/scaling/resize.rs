@@ -109,9 +109,9 @@ fn an_ordered_topic_stays_paused_until_one_command_finishes_or_undoes_its_resize
     assert!(cluster.run("clusterDiagnose").out.contains("paused"));
 
     let mut second = Program::spawn(cluster.command(&format!("topic resize Orders {AT_ONCE}")));
-    second.says("lag: 2 of billing in Orders");
+    second.wait_for_output("lag: 2 of billing in Orders");
     assert_eq!(first.wait().code(), Some(REFUSED));
-    first.says("this one stops");
+    first.wait_for_output("this one stops");
     second.kill();
     cluster.kill("a");
     cluster.start("a");
@@ -161,7 +161,7 @@ fn a_name_server_that_fails_in_the_pause_holds_up_neither_the_resize_nor_its_abo
     let line = "topic resize Orders --queues 3 --route-wait 4s --wait 20s";
     cluster.ok("topic create Orders --queues 2 --set order=true");
     let mut running = Program::spawn(cluster.command(line));
-    running.says("for producers to fetch");
+    running.wait_for_output("for producers to fetch");
     // The first one usually leads.
     cluster.kill("n0");
     assert!(running.wait().success());

@@ -173,7 +173,7 @@ fn each_risk_is_found_through_each_command() {
                 Warns => cluster.fails_with(line, 0, case.words),
                 Fails(status) => cluster.fails_with(line, status, case.words),
                 Resizes => {
-                    Program::spawn(cluster.command(line)).says("for producers to fetch");
+                    Program::spawn(cluster.command(line)).wait_for_output("for producers to fetch");
                     cluster.refuses_sends("a", &name, "paused");
                     cluster.fails_with(line, 0, "stay paused");
                     cluster.ok(&format!("topic resize {name} {AT_ONCE}"));

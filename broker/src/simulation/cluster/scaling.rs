@@ -83,7 +83,7 @@ impl ClusterRun {
             })
         });
         self.retry_at_master(set, move |operator| operator.remove_queue(method).boxed());
-        let lost = self.model.get().scaling.ledger.faults();
+        let lost = self.model.get().scaling.ledger.violations();
         assert!(lost.is_empty(), "the queue has gone too early: {lost:?}");
     }
 }

@@ -24,7 +24,7 @@ async fn only_what_a_lost_proxy_has_not_passed_on_comes_again_and_it_keeps_its_a
         let answer = proxy.call(
             &scene.broker.addr,
             of_client(request),
-            minimq_testkit::wait::USUAL.0,
+            minimq_testkit::wait::DEFAULT_TIMEOUT.0,
         );
         answer.await.unwrap()
     };
