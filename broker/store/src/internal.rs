@@ -163,17 +163,20 @@ pub fn set_floor(store: &Store, topic: &str, floor: i64) -> Result<(), StoreErro
 /// Why the log cannot grow by a producer's message, if it cannot. That can happen below the disk's watermark, since a log file is large.
 #[must_use]
 pub fn lack_of_room(store: &Store) -> Option<String> {
-    Some(store.log_store().appender().lack_of_room()?.to_string())
+    Some(store.log_store().appender().no_space_refusal()?.to_string())
 }
 
 /// Keeps this many more bytes of the disk for the journal and for moves of waiting messages, which free the oldest file.
 pub fn reserve(store: &Store, bytes: usize) {
-    store.log_store().appender().reserve(bytes);
+    store.log_store().appender().set_reserved_bytes(bytes);
 }
 
 /// Says whether the next appends of [`crate::Author::Timer`] are such moves, and may use the reserve.
 pub fn lend_reserve(store: &Store, lends: bool) {
-    store.log_store().appender().lend_reserve(lends);
+    store
+        .log_store()
+        .appender()
+        .set_timer_may_use_reserve(lends);
 }
 
 /// The log offsets of the newest `max` records of a topic that may have a key, the newest first. Reads the index only.

@@ -94,7 +94,7 @@ impl LogStore {
 
     /// Keeps this many bytes of the last file for [`Author::Journal`] while the disk has no room for the next file.
     pub fn keep_room(&self, bytes: usize) {
-        self.appender.keep_room(bytes);
+        self.appender.set_journal_headroom(bytes);
     }
 
     /// Does on this thread what the preallocator and the flusher would do now.
@@ -240,7 +240,7 @@ impl LogStore {
     /// The final end of the log. Call it after the gate was shut: no message of a producer can follow any more.
     #[must_use]
     pub fn settled_end(&self) -> PhysicalOffset {
-        self.appender.settled_end()
+        self.appender.quiesced_end()
     }
 
     /// What the next start will know about the data on disk.

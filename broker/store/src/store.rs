@@ -392,7 +392,7 @@ impl Store {
             if record.topic() == topic {
                 has_messages = true;
                 if record.physical_offset() >= below.get() {
-                    later.count(record);
+                    later.advance_past(record);
                 }
             }
             Ok(())

@@ -1,4 +1,6 @@
-//! The commit-log file to which messages are appended.
+//! The active commit-log file, to which messages are appended. Written bytes become visible to readers when they
+//! are *published*. A full file ends with an *end mark*, RocketMQ's blank record, which covers the unused rest of the
+//! file.
 
 use std::sync::Arc;
 
@@ -9,23 +11,23 @@ use crate::commit_log::preallocator::{Spare, refusal_of};
 use crate::error::{Refusal, StoreError};
 use crate::region::RegionWriter;
 
-/// The present file, and how far it is written.
+/// The last file of the log, with its write position.
 #[derive(Debug)]
-pub(super) struct Current {
+pub(super) struct ActiveFile {
     pub(super) file: Arc<LogFile>,
     pub(super) writer: RegionWriter,
 }
 
-impl Current {
-    pub(super) fn of(spare: Spare) -> Self {
+impl ActiveFile {
+    pub(super) fn of(preallocated: Spare) -> Self {
         Self {
-            file: spare.file,
-            writer: spare.writer,
+            file: preallocated.file,
+            writer: preallocated.writer,
         }
     }
 
     /// Offset of the next byte in the log.
-    pub(super) fn at(&self) -> i64 {
+    pub(super) fn next_offset(&self) -> i64 {
         self.file.base + self.writer.position() as i64
     }
 
@@ -43,8 +45,8 @@ impl Current {
     /// Writes an end mark if there is room for one. Leaves the rest of the file as it is.
     pub(super) fn end_file(&mut self) -> Result<(), Arc<Refusal>> {
         let left = self.writer.room();
-        if let Some(mark) = self.writer.next(BLANK_LEN) {
-            let (size, magic) = mark.split_at_mut(BLANK_LEN / 2);
+        if let Some(end_mark) = self.writer.next(BLANK_LEN) {
+            let (size, magic) = end_mark.split_at_mut(BLANK_LEN / 2);
             size.copy_from_slice(&(left as i32).to_be_bytes());
             magic.copy_from_slice(&MAGIC_BLANK.to_be_bytes());
             self.writer.advance(BLANK_LEN);

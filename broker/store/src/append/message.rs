@@ -1,4 +1,8 @@
-//! A message to append, and what is computed before the lock is taken.
+//! A message to append to the commit log, and the work that is done before the append lock is taken: validation, record
+//! length and body checksum.
+//!
+//! The store adds the property `__CRC32#` to a record, with a checksum of the record. The protocol crate calls that
+//! property the *seal*.
 
 use std::net::SocketAddr;
 use std::sync::LazyLock;
@@ -15,7 +19,7 @@ use crate::error::AppendError;
 use crate::offset::{PhysicalOffset, QueueOffset};
 use crate::recent_records::Digest;
 
-static SEAL_FINDER: LazyLock<Finder<'_>> = LazyLock::new(|| Finder::new(name::SEAL));
+static CHECKSUM_PROPERTY_FINDER: LazyLock<Finder<'_>> = LazyLock::new(|| Finder::new(name::SEAL));
 
 /// A message to append. Topic, queue, flags and properties must be final; the broker has already handled delays and
 /// transactions.
@@ -46,17 +50,18 @@ pub struct AppendMessage<'a> {
     pub properties: &'a [u8],
     /// More properties, appended with one separator: in a batch, those of the request.
     pub appended_properties: &'a [u8],
-    /// Whether it belongs to the same client batch as the previous message. The messages of a batch are stored in one
-    /// file, one after the other, with the same store time and consecutive queue offsets. If one is refused, all are.
+    /// Whether this message belongs to the same client batch as the previous one. The messages of a batch are stored in
+    /// one file, one after the other, with the same store time and consecutive queue offsets. If one is refused, all
+    /// are.
     pub joins_previous: bool,
 }
 
 /// Where a message was stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AppendResult {
-    /// First byte of its record.
+    /// Log offset of the record's first byte.
     pub physical_offset: PhysicalOffset,
-    /// Its number in the queue.
+    /// The message's offset in its consume queue.
     pub queue_offset: QueueOffset,
     /// Length of its record.
     pub size: i32,
@@ -75,17 +80,18 @@ impl AppendResult {
 /// Result of one message.
 pub type AppendOutcome = Result<AppendResult, AppendError>;
 
-/// What was computed before the lock is taken.
+/// What is computed for a message before the append lock is taken.
 #[derive(Debug, Default)]
-pub(crate) struct Prepared {
+pub(crate) struct PreparedMessage {
     /// Length of the record; 0 if the message was refused.
     pub(crate) len: usize,
-    /// The part of `len` that the seal takes.
-    pub(crate) seal_len: usize,
+    /// The part of `len` that the checksum property takes.
+    pub(crate) checksum_len: usize,
     pub(crate) body_hash: BodyHash,
-    /// The properties to store, if those of the message have the seal of another record.
-    pub(crate) cleaned: Option<PropertiesBuf>,
-    /// `None` if the message was refused, or if dispatch has to read the record itself (delayed messages).
+    /// The properties to store instead of the message's, if those contain the checksum property of another record.
+    pub(crate) cleaned_properties: Option<PropertiesBuf>,
+    /// What the dispatcher needs from the properties, so that it need not parse the record. `None` if the message was
+    /// refused, or if the dispatcher has to parse the record anyway (delayed messages).
     pub(crate) digest: Option<Digest>,
     pub(crate) refused: Option<AppendError>,
 }
@@ -99,60 +105,64 @@ pub(crate) struct Limits {
 
 impl AppendMessage<'_> {
     /// Checks the message and computes what needs no lock.
-    pub(crate) fn prepare(&self, limits: Limits) -> Prepared {
-        let cleaned = self.without_stale_seals();
-        let message = self.with_properties(cleaned.as_ref());
+    pub(crate) fn prepare(&self, limits: Limits) -> PreparedMessage {
+        let cleaned_properties = self.properties_without_checksum();
+        let message = self.with_properties(cleaned_properties.as_ref());
         match message.check(limits) {
-            Err(refused) => Prepared {
+            Err(refused) => PreparedMessage {
                 refused: Some(refused),
-                ..Prepared::default()
+                ..PreparedMessage::default()
             },
             Ok(len) => {
-                let seal_len = message.fields(0).seal_len(limits.file_size - BLANK_LEN);
-                Prepared {
-                    len: len + seal_len,
-                    seal_len,
+                let checksum_len = message.fields(0).seal_len(limits.file_size - BLANK_LEN);
+                PreparedMessage {
+                    len: len + checksum_len,
+                    checksum_len,
                     body_hash: BodyHash::of(self.body),
                     digest: Digest::of(
                         message.topic,
                         message.properties,
                         message.appended_properties,
                     ),
-                    cleaned,
+                    cleaned_properties,
                     refused: None,
                 }
             }
         }
     }
 
-    /// An application that forwards a message sends its seal too. `None` if there is none, or if the message is to be refused.
-    fn without_stale_seals(&self) -> Option<PropertiesBuf> {
+    /// Returns the properties without the checksum property, which an application sends along when it forwards a
+    /// consumed message. `None` if there is no such property, or if the properties are invalid, so that the message
+    /// will be refused.
+    fn properties_without_checksum(&self) -> Option<PropertiesBuf> {
         let texts = [self.properties, self.appended_properties];
-        let has_seal = texts.iter().any(|text| SEAL_FINDER.find(text).is_some());
-        if !has_seal || texts.into_iter().any(is_torn) {
+        let has_checksum = texts
+            .iter()
+            .any(|text| CHECKSUM_PROPERTY_FINDER.find(text).is_some());
+        if !has_checksum || texts.into_iter().any(is_torn) {
             return None;
         }
-        let mut cleaned = PropertiesBuf::new();
+        let mut cleaned_properties = PropertiesBuf::new();
         for text in texts {
-            // Reading properties skips seals.
-            cleaned.extend(Properties::from_bytes(text), |_| true);
+            // Iterating over properties skips the checksum property.
+            cleaned_properties.extend(Properties::from_bytes(text), |_| true);
         }
-        Some(cleaned)
+        Some(cleaned_properties)
     }
 
-    /// The message with other properties, if there are any.
+    /// Returns the message with `replacement` as its properties, or unchanged for `None`.
     pub(crate) fn with_properties<'m>(
         &'m self,
-        other: Option<&'m PropertiesBuf>,
+        replacement: Option<&'m PropertiesBuf>,
     ) -> AppendMessage<'m> {
-        other.map_or(*self, |other| AppendMessage {
-            properties: other.as_str().as_bytes(),
+        replacement.map_or(*self, |replacement| AppendMessage {
+            properties: replacement.as_str().as_bytes(),
             appended_properties: &[],
             ..*self
         })
     }
 
-    /// Returns the length of the record without its seal, if the message can be stored.
+    /// Validates the message, and returns the length of its record without the checksum property.
     fn check(&self, limits: Limits) -> Result<usize, AppendError> {
         let (body, topic) = (self.body.len(), self.topic.len());
         if body > limits.max_message_size {

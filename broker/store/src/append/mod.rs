@@ -1,10 +1,13 @@
 //! Appends messages to the log (`CommitLog` of RocketMQ 4.9.8).
 //!
-//! Limits, lengths and body checksums are computed before the lock is taken ([`message`]). Under the lock, for at most
-//! 64 messages or 256 KiB, each message gets its queue offset, its record is written to its final place and sealed, and then the
-//! published end is moved once. Nothing there waits for a disk: another thread prepares files and pages
-//! (`commit_log::preallocator`). If they are not ready, the caller gets a [`RoomTicket`] to wait with. There is no
-//! allocation per message or batch once the scratch memory has grown.
+//! Limits, lengths and body checksums are computed before the append lock is taken ([`message`]). Under the lock, for
+//! at most 64 messages or 256 KiB, each message gets its queue offset, and its record is written to its final position
+//! and checksummed. Then the *published* end, up to which readers see the log, is moved once. Nothing there waits for a
+//! disk: another thread prepares files and pages (`commit_log::preallocator`). If they are not ready, the caller gets a
+//! [`RoomTicket`] to wait with. There is no allocation per message or batch once the scratch memory has grown.
+//!
+//! The `Gate` decides whether the store accepts appends at all. The *journal* is the broker's own state, kept as
+//! records in the log.
 //!
 //! Lock order: the append lock, then the preallocator's state, then the log's file list. None of them is held during
 //! I/O, with one exception: on file systems where messages are written by system calls (`io::real`), the append lock
@@ -25,9 +28,9 @@ use std::time::{Duration, Instant};
 use minimq_protocol::message::BLANK_LEN;
 use parking_lot::Mutex;
 
-use self::current::Current;
-use self::message::{AppendMessage, AppendOutcome, AppendResult, Limits, Prepared};
-use self::queue_offsets::{QueueOffsets, has_number};
+use self::current::ActiveFile;
+use self::message::{AppendMessage, AppendOutcome, AppendResult, Limits, PreparedMessage};
+use self::queue_offsets::{QueueOffsets, has_queue_offset};
 pub use self::replica::{ReplicaAppended, whole_len};
 use crate::clock::StoreClock;
 use crate::commit_log::CommitLog;
@@ -41,11 +44,11 @@ use crate::recent_records::RecentRecord;
 use crate::region::RegionWriter;
 
 /// Maximum number of messages for which the lock is held.
-const HOLD_MESSAGES: usize = 64;
+const MAX_MESSAGES_PER_LOCK: usize = 64;
 /// Maximum number of bytes for which the lock is held. A single message or batch may be longer.
-const HOLD_BYTES: usize = 256 * 1024;
-/// One in this many holds of the lock is timed.
-const TIME_ONE_IN: u64 = 64;
+const MAX_BYTES_PER_LOCK: usize = 256 * 1024;
+/// The lock's hold time is measured for one in this many acquisitions.
+const LOCK_TIMING_INTERVAL: u64 = 64;
 
 /// Result of an append.
 #[derive(Debug)]
@@ -67,16 +70,17 @@ pub(crate) enum Notify {
     ByCaller,
 }
 
-/// Whose messages are appended.
+/// The source of an append, which decides the limits that apply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Author<'a> {
     /// Messages for consumers.
     Producer,
-    /// Copies of messages that have waited. These keep old files until they are copied, so a disk above its limit takes them, and
-    /// so does a store whose `maxMessageSize` was lowered.
+    /// The broker's copies of pending messages, such as delayed or timed ones. The originals pin old log files until
+    /// they are copied. So these appends are accepted even if the disk is above its usage limit, or if `maxMessageSize`
+    /// was lowered.
     Timer,
-    /// A record of the broker's journal. It passes [`Gate::check_journal`], may be longer than `maxMessageSize`, and may use the
-    /// room that is kept for it.
+    /// A record of the broker's journal. It is admitted by [`Gate::check_journal`], may be longer than
+    /// `maxMessageSize`, and may use the space that is withheld from producers.
     Journal {
         /// The topic that the record deletes. Its queue offsets start at 0 right after the record.
         deletes: Option<&'a str>,
@@ -93,22 +97,23 @@ pub(crate) struct Appender {
     clock: StoreClock,
     max_message_size: AtomicUsize,
     /// Bytes at the end of the last file that producers cannot use while there is no next file.
-    kept_room: AtomicUsize,
-    /// See [`crate::internal::reserve`].
-    reserve: AtomicUsize,
-    /// See [`crate::internal::lend_reserve`].
-    lends_reserve: AtomicBool,
+    journal_headroom: AtomicUsize,
+    /// Further bytes of the disk that are withheld from producers: for the journal, and for copying pending messages
+    /// out of the oldest file, so that the file can be deleted.
+    reserved_bytes: AtomicUsize,
+    /// Whether appends of `Author::Timer` may currently use the reserved bytes.
+    timer_may_use_reserve: AtomicBool,
     state: Mutex<State>,
     started: Instant,
     /// The [`Appender::uptime_ms`] at which the lock was taken; 0 while it is free.
-    held_since: AtomicI64,
+    locked_since_ms: AtomicI64,
 }
 
 #[derive(Debug)]
 struct State {
-    current: Option<Current>,
+    current: Option<ActiveFile>,
     queues: QueueOffsets,
-    holds: u64,
+    lock_acquisitions: u64,
     /// The records written under the present lock, for dispatch and index.
     written: Vec<RecentRecord>,
     /// The length of the last append for which the disk had no room.
@@ -121,8 +126,9 @@ impl State {
         (self.current.as_ref()).is_some_and(|current| current.writer.room() >= len + BLANK_LEN)
     }
 
-    /// Refuses all messages that were written under this lock. The next messages get their queue offsets.
-    fn take_back(
+    /// Turns the outcomes of all messages written since the lock was taken into errors, and frees their queue offsets
+    /// for reuse.
+    fn roll_back(
         &mut self,
         messages: &[AppendMessage<'_>],
         outcomes: &mut [AppendOutcome],
@@ -131,8 +137,8 @@ impl State {
         self.written.clear();
         for (message, outcome) in messages.iter().zip(outcomes).rev() {
             let Ok(result) = outcome else { continue };
-            if has_number(message.sys_flag) {
-                *self.queues.next(message.topic, message.queue_id) = result.queue_offset.get();
+            if has_queue_offset(message.sys_flag) {
+                *self.queues.next_mut(message.topic, message.queue_id) = result.queue_offset.get();
             }
             *outcome = Err(AppendError::NoNextFile(Arc::clone(refusal)));
         }
@@ -140,7 +146,7 @@ impl State {
 }
 
 /// Why the lock was released.
-enum Hold {
+enum LockedAppend {
     /// This many messages have their outcomes.
     Done(usize),
     /// As `Done`, but there is no room for the next message.
@@ -149,7 +155,7 @@ enum Hold {
 
 thread_local! {
     /// Prepared messages of the last append. Kept to reuse the memory.
-    static SCRATCH: RefCell<Vec<Prepared>> = const { RefCell::new(Vec::new()) };
+    static SCRATCH: RefCell<Vec<PreparedMessage>> = const { RefCell::new(Vec::new()) };
 }
 
 impl Appender {
@@ -170,18 +176,18 @@ impl Appender {
             gate,
             clock,
             max_message_size: AtomicUsize::new(max_message_size),
-            kept_room: AtomicUsize::new(0),
-            reserve: AtomicUsize::new(0),
-            lends_reserve: AtomicBool::new(false),
+            journal_headroom: AtomicUsize::new(0),
+            reserved_bytes: AtomicUsize::new(0),
+            timer_may_use_reserve: AtomicBool::new(false),
             state: Mutex::new(State {
-                current: current.map(|(file, writer)| Current { file, writer }),
+                current: current.map(|(file, writer)| ActiveFile { file, writer }),
                 queues,
-                holds: 0,
+                lock_acquisitions: 0,
                 written: Vec::new(),
                 refused_len: 0,
             }),
             started: Instant::now(),
-            held_since: AtomicI64::new(0),
+            locked_since_ms: AtomicI64::new(0),
         }
     }
 
@@ -205,11 +211,11 @@ impl Appender {
         scratch.extend(messages.iter().map(|message| message.prepare(limits)));
         let appended = self.append_prepared(author, messages, &mut scratch, outcomes, notify);
         scratch.clear();
-        SCRATCH.with(|place| place.replace(scratch));
+        SCRATCH.with(|cell| cell.replace(scratch));
         appended
     }
 
-    fn admits(&self, author: Author<'_>) -> Result<(), AppendError> {
+    fn check_admission(&self, author: Author<'_>) -> Result<(), AppendError> {
         match author {
             Author::Producer => self.gate.check(),
             Author::Timer | Author::Journal { .. } => self.gate.check_journal(),
@@ -220,29 +226,30 @@ impl Appender {
         &self,
         author: Author<'_>,
         messages: &[AppendMessage<'_>],
-        prepared: &mut [Prepared],
+        prepared: &mut [PreparedMessage],
         outcomes: &mut Vec<AppendOutcome>,
         notify: Notify,
     ) -> Appended {
         let (mut messages, mut prepared) = (messages, prepared);
         while !messages.is_empty() {
-            if let Err(shut) = self.admits(author) {
+            if let Err(error) = self.check_admission(author) {
                 add(&self.counters.refused_messages, messages.len() as u64);
-                outcomes.extend(messages.iter().map(|_| Err(shut.clone())));
+                outcomes.extend(messages.iter().map(|_| Err(error.clone())));
                 return Appended::All;
             }
             let ticket = self.preallocator.ticket();
-            let (done, room) = match self.hold(author, messages, prepared, outcomes) {
-                Hold::Done(done) => (done, true),
-                Hold::NoRoom(done) => (done, false),
-            };
+            let (done, has_room) =
+                match self.append_under_lock(author, messages, prepared, outcomes) {
+                    LockedAppend::Done(done) => (done, true),
+                    LockedAppend::NoRoom(done) => (done, false),
+                };
             // While the caller waits for room, readers can already get what was stored.
-            if done > 0 && (notify == Notify::Now || !room) {
+            if done > 0 && (notify == Notify::Now || !has_room) {
                 self.log.appended();
             }
             messages = messages.get(done..).unwrap_or_default();
             prepared = prepared.get_mut(done..).unwrap_or_default();
-            if !room {
+            if !has_room {
                 add(&self.counters.room_waits, 1);
                 return Appended::Waiting(ticket);
             }
@@ -251,29 +258,33 @@ impl Appender {
     }
 
     /// Appends as many messages as may be appended while the lock is held once.
-    fn hold(
+    fn append_under_lock(
         &self,
         author: Author<'_>,
         messages: &[AppendMessage<'_>],
-        prepared: &mut [Prepared],
+        prepared: &mut [PreparedMessage],
         outcomes: &mut Vec<AppendOutcome>,
-    ) -> Hold {
+    ) -> LockedAppend {
         let mut guard = self.state.lock();
-        if self.admits(author).is_err() {
-            // The gate was shut while this thread waited for the lock. See `Appender::settled_end`.
-            return Hold::Done(0);
+        if self.check_admission(author).is_err() {
+            // The gate was closed while this thread waited for the lock. `Appender::quiesced_end` relies on this second
+            // check.
+            return LockedAppend::Done(0);
         }
         let state = &mut *guard;
         let now = self.clock.now_ms();
-        let taken = Instant::now();
-        self.held_since
-            .store(self.uptime_ms(taken), Ordering::Relaxed);
-        state.holds += 1;
-        let timer = state.holds.is_multiple_of(TIME_ONE_IN).then_some(taken);
+        let locked_at = Instant::now();
+        self.locked_since_ms
+            .store(self.uptime_ms(locked_at), Ordering::Relaxed);
+        state.lock_acquisitions += 1;
+        let timer = state
+            .lock_acquisitions
+            .is_multiple_of(LOCK_TIMING_INTERVAL)
+            .then_some(locked_at);
 
         let first = outcomes.len();
         let (mut done, mut stored, mut bytes, mut refused) = (0, 0, 0, 0);
-        let mut room = true;
+        let mut has_room = true;
         while let Some(unit) = unit_len(messages.get(done..).unwrap_or_default()) {
             let range = done..done + unit;
             let (Some(unit_messages), Some(unit_prepared)) =
@@ -282,12 +293,12 @@ impl Appender {
                 break;
             };
             let len = fit_into_file(unit_prepared, self.log.file_size() as usize);
-            let full = stored + unit > HOLD_MESSAGES || bytes + len > HOLD_BYTES;
+            let full = stored + unit > MAX_MESSAGES_PER_LOCK || bytes + len > MAX_BYTES_PER_LOCK;
             // All messages stored under one lock must be in the same file.
             if stored > 0 && (full || !state.fits(len)) {
                 break;
             }
-            match self.place(
+            match self.append_unit(
                 state,
                 (author, now),
                 unit_messages,
@@ -295,13 +306,13 @@ impl Appender {
                 len,
                 outcomes,
             ) {
-                Placed::Stored => {
+                UnitOutcome::Stored => {
                     stored += unit;
                     bytes += len;
                 }
-                Placed::Refused => refused += unit,
-                Placed::NoRoom => {
-                    room = false;
+                UnitOutcome::Refused => refused += unit,
+                UnitOutcome::NoRoom => {
+                    has_room = false;
                     break;
                 }
             }
@@ -313,7 +324,7 @@ impl Appender {
             match current.publish() {
                 Ok(()) => {
                     self.log.recent_records.add(&mut state.written);
-                    self.log.publish(current.at(), now);
+                    self.log.publish(current.next_offset(), now);
                     if let Author::Journal {
                         deletes: Some(topic),
                     } = author
@@ -327,7 +338,7 @@ impl Appender {
                 }
                 Err(refusal) => {
                     let outcomes = outcomes.get_mut(first..).unwrap_or_default();
-                    state.take_back(messages, outcomes, &refusal);
+                    state.roll_back(messages, outcomes, &refusal);
                     refused += stored;
                     stored = 0;
                 }
@@ -339,7 +350,7 @@ impl Appender {
             add_locked(&self.counters.append_hold_nanos, nanos);
             add_locked(&self.counters.append_holds_timed, 1);
         }
-        self.held_since.store(0, Ordering::Relaxed);
+        self.locked_since_ms.store(0, Ordering::Relaxed);
         drop(guard);
 
         if refused > 0 {
@@ -348,23 +359,23 @@ impl Appender {
         if stored > 0 {
             self.preallocator.consumed(self.log.max_offset().get());
         }
-        if room {
-            Hold::Done(done)
+        if has_room {
+            LockedAppend::Done(done)
         } else {
-            Hold::NoRoom(done)
+            LockedAppend::NoRoom(done)
         }
     }
 
     /// Stores or refuses one message, or one whole batch.
-    fn place(
+    fn append_unit(
         &self,
         state: &mut State,
         (author, now): (Author<'_>, i64),
         messages: &[AppendMessage<'_>],
-        prepared: &mut [Prepared],
+        prepared: &mut [PreparedMessage],
         len: usize,
         outcomes: &mut Vec<AppendOutcome>,
-    ) -> Placed {
+    ) -> UnitOutcome {
         let file_size = self.log.file_size() as u64;
         let refused = if prepared.iter().any(|prepared| prepared.refused.is_some()) {
             Some(AppendError::BatchRefused)
@@ -374,9 +385,9 @@ impl Appender {
                 file_size,
             })
         } else {
-            match self.room(state, author, len) {
+            match self.ensure_room(state, author, len) {
                 Ok(()) => None,
-                Err(None) => return Placed::NoRoom,
+                Err(None) => return UnitOutcome::NoRoom,
                 Err(Some(refusal)) => {
                     state.refused_len = len;
                     Some(AppendError::NoNextFile(refusal))
@@ -384,10 +395,11 @@ impl Appender {
             }
         };
         if let Some(error) = refused {
-            let own =
-                |prepared: &mut Prepared| prepared.refused.take().unwrap_or_else(|| error.clone());
-            outcomes.extend(prepared.iter_mut().map(|prepared| Err(own(prepared))));
-            return Placed::Refused;
+            let error_of = |prepared: &mut PreparedMessage| {
+                prepared.refused.take().unwrap_or_else(|| error.clone())
+            };
+            outcomes.extend(prepared.iter_mut().map(|prepared| Err(error_of(prepared))));
+            return UnitOutcome::Refused;
         }
         let State {
             current: Some(current),
@@ -396,20 +408,20 @@ impl Appender {
             ..
         } = state
         else {
-            return Placed::NoRoom;
+            return UnitOutcome::NoRoom;
         };
         for (message, prepared) in messages.iter().zip(prepared.iter()) {
-            let message = &message.with_properties(prepared.cleaned.as_ref());
-            let physical_offset = current.at();
-            let next = queues.next(message.topic, message.queue_id);
-            let in_queue = has_number(message.sys_flag);
+            let message = &message.with_properties(prepared.cleaned_properties.as_ref());
+            let physical_offset = current.next_offset();
+            let next = queues.next_mut(message.topic, message.queue_id);
+            let in_queue = has_queue_offset(message.sys_flag);
             let queue_offset = if in_queue { *next } else { 0 };
             let mut fields = message.fields(prepared.body_hash.crc());
             fields.queue_offset = queue_offset;
             fields.physical_offset = physical_offset;
             fields.store_timestamp = now;
             let written = current.writer.next(prepared.len).map(|memory| {
-                fields.encode_sealed_into(memory, prepared.seal_len, prepared.body_hash)
+                fields.encode_sealed_into(memory, prepared.checksum_len, prepared.body_hash)
             });
             // Lengths were checked before the lock was taken, and room was checked just now.
             debug_assert!(
@@ -430,12 +442,12 @@ impl Appender {
                 store_timestamp: now,
             }));
         }
-        Placed::Stored
+        UnitOutcome::Stored
     }
 
     /// Makes sure that `len` bytes and an end mark fit into ready pages of the current file. Starts the next file if
     /// this one is too full. Otherwise returns the reason, or `None` if there will be room soon.
-    fn room(
+    fn ensure_room(
         &self,
         state: &mut State,
         author: Author<'_>,
@@ -447,9 +459,10 @@ impl Appender {
         self.check_room(state.current.as_ref().ok_or(None)?, author, len)
     }
 
-    /// See [`crate::internal::lack_of_room`].
-    pub(crate) fn lack_of_room(&self) -> Option<Arc<Refusal>> {
-        // A health check must not hang with an append that a stalled disk holds up.
+    /// Why the log has no space for a producer's message, for health checks. `None` if it has space, or if the lock is
+    /// not free in time.
+    pub(crate) fn no_space_refusal(&self) -> Option<Arc<Refusal>> {
+        // A health check must not hang behind an append that is blocked on a stalled disk.
         let state = self.state.try_lock_for(Duration::from_millis(100))?;
         let checked = match &state.current {
             Some(current) => {
@@ -460,77 +473,84 @@ impl Appender {
         checked.err().flatten()
     }
 
-    /// Checks that `len` more bytes leave the room that is kept from this author. Errors are those of [`Appender::room`].
+    /// Checks that `len` more bytes can be written without using space that is withheld from this author. Errors are
+    /// those of `Appender::ensure_room`.
     fn check_room(
         &self,
-        current: &Current,
+        current: &ActiveFile,
         author: Author<'_>,
         len: usize,
     ) -> Result<(), Option<Arc<Refusal>>> {
-        let kept = self.kept_room.load(Ordering::Relaxed);
-        let (kept, reserve) = match author {
-            Author::Timer if self.lends_reserve.load(Ordering::Relaxed) => (kept / 2, 0),
-            Author::Producer | Author::Timer => (kept, self.reserve.load(Ordering::Relaxed)),
+        let headroom = self.journal_headroom.load(Ordering::Relaxed);
+        let (headroom, reserve) = match author {
+            Author::Timer if self.timer_may_use_reserve.load(Ordering::Relaxed) => {
+                (headroom / 2, 0)
+            }
+            Author::Producer | Author::Timer => {
+                (headroom, self.reserved_bytes.load(Ordering::Relaxed))
+            }
             Author::Journal { .. } => (0, 0),
         };
-        if current.writer.room() < len + kept
+        if current.writer.room() < len + headroom
             && let Err(refusal @ Some(_)) = self.preallocator.has_spare(current.file.end())
         {
             return Err(refusal);
         }
         // A log of one file has nothing to delete, so it needs no reserve.
-        if current.at() + (len + kept + reserve) as i64 > self.preallocator.limit()
+        if current.next_offset() + (len + headroom + reserve) as i64 > self.preallocator.limit()
             && reserve > 0
             && self.log.min_offset().get() < current.file.base
         {
             return Err(Some(self.preallocator.lack_of_room(&current.file)));
         }
-        self.ready(current, len + BLANK_LEN)
+        self.check_pages_ready(current, len + BLANK_LEN)
     }
 
-    /// See [`crate::LogStore::keep_room`].
-    pub(crate) fn keep_room(&self, bytes: usize) {
-        self.kept_room.store(bytes, Ordering::Relaxed);
+    /// Sets how many bytes at the end of the last file are withheld from producers while there is no next file.
+    pub(crate) fn set_journal_headroom(&self, bytes: usize) {
+        self.journal_headroom.store(bytes, Ordering::Relaxed);
     }
 
-    /// See [`crate::internal::reserve`].
-    pub(crate) fn reserve(&self, bytes: usize) {
-        self.reserve.store(bytes, Ordering::Relaxed);
+    pub(crate) fn set_reserved_bytes(&self, bytes: usize) {
+        self.reserved_bytes.store(bytes, Ordering::Relaxed);
     }
 
-    /// See [`crate::internal::lend_reserve`].
-    pub(crate) fn lend_reserve(&self, lends: bool) {
-        self.lends_reserve.store(lends, Ordering::Relaxed);
+    pub(crate) fn set_timer_may_use_reserve(&self, allowed: bool) {
+        self.timer_may_use_reserve.store(allowed, Ordering::Relaxed);
     }
 
     /// Checks that the pages for the next `len` bytes, or for the rest of the file, are ready. Errors are those of
-    /// [`Appender::room`].
-    fn ready(&self, current: &Current, len: usize) -> Result<(), Option<Arc<Refusal>>> {
-        let end = (current.at() + len as i64).min(current.file.end());
+    /// `Appender::ensure_room`.
+    fn check_pages_ready(
+        &self,
+        current: &ActiveFile,
+        len: usize,
+    ) -> Result<(), Option<Arc<Refusal>>> {
+        let end = (current.next_offset() + len as i64).min(current.file.end());
         self.preallocator.ready(end)
     }
 
-    /// Ends the current file and starts the next one. Errors are those of [`Appender::room`].
+    /// Ends the current file and starts the next one. Errors are those of `Appender::ensure_room`.
     fn roll(&self, state: &mut State) -> Result<(), Option<Arc<Refusal>>> {
         let base = match &mut state.current {
             Some(current) => {
-                // Right after a start, no pages are ready: zeros are still to be written there and would overwrite the
-                // mark.
-                self.ready(current, BLANK_LEN)?;
+                // Right after startup no pages are ready: the preallocator has yet to zero them, which would overwrite
+                // the end mark.
+                self.check_pages_ready(current, BLANK_LEN)?;
                 self.preallocator.has_spare(current.file.end())?;
                 current.end_file()?;
                 current.file.end()
             }
             None => {
                 let end = self.log.max_offset().get();
-                // The log of a slave without any byte could have started at any file. From now on it starts here.
+                // A slave's empty log may start at any file boundary. Fix its start here.
                 self.preallocator.begin_at(end);
                 end
             }
         };
-        let spare = self.preallocator.take_spare(base)?;
-        self.log.push_file(Arc::clone(&spare.file));
-        state.current = Some(Current::of(spare));
+        let next_file = self.preallocator.take_spare(base)?;
+        self.log.push_file(Arc::clone(&next_file.file));
+        state.current = Some(ActiveFile::of(next_file));
         self.log.publish(base, self.log.last_store_timestamp());
         add(&self.counters.rolls, 1);
         Ok(())
@@ -543,13 +563,14 @@ impl Appender {
 
     /// How long the lock has been held, ms; 0 while it is free.
     pub(crate) fn held_ms(&self) -> i64 {
-        match self.held_since.load(Ordering::Relaxed) {
+        match self.locked_since_ms.load(Ordering::Relaxed) {
             0 => 0,
             since => self.uptime_ms(Instant::now()) - since,
         }
     }
 
-    /// Counts from 1. The time of day would not do: after a step of the clock the broker would seem busy, and refuse sends.
+    /// Monotonic milliseconds, counted from 1 because 0 means "not locked". With wall-clock time, a step of the clock
+    /// would make the broker seem busy and refuse sends.
     fn uptime_ms(&self, now: Instant) -> i64 {
         1 + now.duration_since(self.started).as_millis() as i64
     }
@@ -559,8 +580,8 @@ impl Appender {
         work(&mut self.state.lock().queues)
     }
 
-    /// The end of the log. No message can follow it while the gate stays shut.
-    pub(crate) fn settled_end(&self) -> PhysicalOffset {
+    /// Waits for a running append, and returns the end of the log. No message can follow while the gate stays closed.
+    pub(crate) fn quiesced_end(&self) -> PhysicalOffset {
         let _no_append = self.state.lock();
         self.log.max_offset()
     }
@@ -571,18 +592,20 @@ impl Appender {
     }
 }
 
-enum Placed {
+/// The result of appending a *unit*: one message, or one whole client batch.
+enum UnitOutcome {
     Stored,
     Refused,
     NoRoom,
 }
 
-/// Returns the bytes of messages that are stored together. A batch that fits into a file only without seals does without them.
-fn fit_into_file(unit: &mut [Prepared], file_size: usize) -> usize {
-    let len = |unit: &[Prepared]| unit.iter().map(|prepared| prepared.len).sum::<usize>();
+/// Returns the total length of the unit's records. If they do not fit into one file, their checksum properties are
+/// dropped first.
+fn fit_into_file(unit: &mut [PreparedMessage], file_size: usize) -> usize {
+    let len = |unit: &[PreparedMessage]| unit.iter().map(|prepared| prepared.len).sum::<usize>();
     if len(unit) + BLANK_LEN > file_size {
         for prepared in unit.iter_mut() {
-            prepared.len -= std::mem::take(&mut prepared.seal_len);
+            prepared.len -= std::mem::take(&mut prepared.checksum_len);
         }
     }
     len(unit)

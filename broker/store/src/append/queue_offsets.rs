@@ -7,15 +7,15 @@ use minimq_protocol::message::RecordRef;
 use minimq_protocol::sys_flag::message::{TRANSACTION_COMMIT, TRANSACTION_NONE, transaction};
 
 /// Queue ids below this are stored in an array for each topic, because topics have few queues, numbered from 0.
-const DENSE: usize = 1024;
+const DENSE_QUEUE_IDS: usize = 1024;
 
 /// Next offsets by topic and queue id. A new queue starts at 0.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct QueueOffsets {
-    /// Place of each topic in `offsets`.
+    /// Index of each topic in `offsets`.
     topics: HashMap<Box<str>, usize>,
     offsets: Vec<TopicOffsets>,
-    /// The last topic that was looked up, and its place. Consecutive messages often have the same topic.
+    /// The last topic that was looked up, and its index. Consecutive messages often have the same topic.
     last: Option<(String, usize)>,
 }
 
@@ -26,20 +26,20 @@ struct TopicOffsets {
 }
 
 /// Whether a message with these flags gets a queue offset. Prepared and rolled-back ones do not.
-pub(crate) fn has_number(sys_flag: i32) -> bool {
+pub(crate) fn has_queue_offset(sys_flag: i32) -> bool {
     matches!(transaction(sys_flag), TRANSACTION_NONE | TRANSACTION_COMMIT)
 }
 
 impl QueueOffsets {
     /// The next offset of a queue, for reading and changing. Allocates only for a new queue.
-    pub(crate) fn next(&mut self, topic: &str, queue_id: i32) -> &mut i64 {
-        let place = match &self.last {
-            Some((last, place)) if last == topic => *place,
-            _ => self.place(topic),
+    pub(crate) fn next_mut(&mut self, topic: &str, queue_id: i32) -> &mut i64 {
+        let topic_index = match &self.last {
+            Some((last, topic_index)) if last == topic => *topic_index,
+            _ => self.topic_index(topic),
         };
-        let topic = &mut self.offsets[place];
+        let topic = &mut self.offsets[topic_index];
         match usize::try_from(queue_id) {
-            Ok(index) if index < DENSE => {
+            Ok(index) if index < DENSE_QUEUE_IDS => {
                 if topic.dense.len() <= index {
                     topic.dense.resize(index + 1, 0);
                 }
@@ -49,33 +49,33 @@ impl QueueOffsets {
         }
     }
 
-    /// The place of a topic's offsets.
-    fn place(&mut self, topic: &str) -> usize {
-        let place = match self.topics.get(topic) {
-            Some(place) => *place,
+    /// The topic's index in `offsets`. Adds the topic if it is new, and caches the result.
+    fn topic_index(&mut self, topic: &str) -> usize {
+        let topic_index = match self.topics.get(topic) {
+            Some(topic_index) => *topic_index,
             None => {
                 self.topics.insert(topic.into(), self.offsets.len());
                 self.offsets.push(TopicOffsets::default());
                 self.offsets.len() - 1
             }
         };
-        // Reuses the memory of the name before, as long as names are about as long.
+        // Reuse the allocation of the previously cached name.
         match &mut self.last {
-            Some((last, at)) => {
+            Some((last, last_index)) => {
                 last.clear();
                 last.push_str(topic);
-                *at = place;
+                *last_index = topic_index;
             }
-            None => self.last = Some((topic.into(), place)),
+            None => self.last = Some((topic.into(), topic_index)),
         }
-        place
+        topic_index
     }
 
     /// The next offset of a queue, if the queue is known.
     pub(crate) fn get(&self, topic: &str, queue_id: i32) -> Option<i64> {
         let topic = self.offsets.get(*self.topics.get(topic)?)?;
         match usize::try_from(queue_id) {
-            Ok(index) if index < DENSE => topic.dense.get(index).copied(),
+            Ok(index) if index < DENSE_QUEUE_IDS => topic.dense.get(index).copied(),
             _ => topic.sparse.get(&queue_id).copied(),
         }
     }
@@ -95,7 +95,10 @@ impl QueueOffsets {
 
     /// Id and next offset of each queue of a topic that has messages.
     pub(crate) fn of_topic(&self, topic: &str) -> impl Iterator<Item = (i32, i64)> + use<'_> {
-        let offsets = self.topics.get(topic).map(|place| &self.offsets[*place]);
+        let offsets = self
+            .topics
+            .get(topic)
+            .map(|topic_index| &self.offsets[*topic_index]);
         let queues = offsets.into_iter().flat_map(|offsets| {
             let dense = (0..).zip(offsets.dense.iter().copied());
             dense.chain(offsets.sparse.iter().map(|(id, next)| (*id, *next)))
@@ -105,29 +108,30 @@ impl QueueOffsets {
 
     /// Updates the next offset for a record that already has its queue offset. A lower offset than expected means
     /// that the topic was deleted and created again, so the queue continues from there.
-    pub(crate) fn count(&mut self, record: &RecordRef<'_>) {
-        if has_number(record.sys_flag()) {
-            *self.next(record.topic(), record.queue_id()) = record.queue_offset().saturating_add(1);
+    pub(crate) fn advance_past(&mut self, record: &RecordRef<'_>) {
+        if has_queue_offset(record.sys_flag()) {
+            *self.next_mut(record.topic(), record.queue_id()) =
+                record.queue_offset().saturating_add(1);
         }
     }
 
     /// Increases the next offset of a queue to `offset`. Never decreases it.
     pub(crate) fn raise(&mut self, topic: &str, queue_id: i32, offset: i64) {
-        let next = self.next(topic, queue_id);
+        let next = self.next_mut(topic, queue_id);
         *next = offset.max(*next);
     }
 
     /// Removes a topic. Its queues start at 0 again.
     pub(crate) fn forget_topic(&mut self, topic: &str) {
-        if let Some(place) = self.topics.get(topic) {
-            self.offsets[*place] = TopicOffsets::default();
+        if let Some(topic_index) = self.topics.get(topic) {
+            self.offsets[*topic_index] = TopicOffsets::default();
         }
     }
 
     /// Removes one queue.
     pub(crate) fn forget_queue(&mut self, topic: &str, queue_id: i32) {
         if self.get(topic, queue_id).is_some() {
-            *self.next(topic, queue_id) = 0;
+            *self.next_mut(topic, queue_id) = 0;
         }
     }
 }
@@ -139,15 +143,15 @@ mod tests {
     #[test]
     fn each_queue_counts_from_zero_and_starts_again_after_its_removal() {
         let mut offsets = QueueOffsets::default();
-        *offsets.next("A", 3) += 2;
-        *offsets.next("B", 3) += 1;
-        *offsets.next("A", -7) += 1;
-        *offsets.next("A", i32::MAX) += 5;
+        *offsets.next_mut("A", 3) += 2;
+        *offsets.next_mut("B", 3) += 1;
+        *offsets.next_mut("A", -7) += 1;
+        *offsets.next_mut("A", i32::MAX) += 5;
         assert_eq!(
             (
-                *offsets.next("A", 3),
-                *offsets.next("A", 0),
-                *offsets.next("A", -7)
+                *offsets.next_mut("A", 3),
+                *offsets.next_mut("A", 0),
+                *offsets.next_mut("A", -7)
             ),
             (2, 0, 1)
         );
@@ -160,6 +164,6 @@ mod tests {
         offsets.forget_topic("A");
         assert_eq!((offsets.get("A", 3), offsets.get("B", 3)), (None, Some(9)));
         offsets.forget_queue("B", 3);
-        assert_eq!(*offsets.next("B", 3), 0);
+        assert_eq!(*offsets.next_mut("B", 3), 0);
     }
 }

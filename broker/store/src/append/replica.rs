@@ -1,9 +1,9 @@
 //! Copies records of a master into the log of its slave, byte for byte and at the same offsets (`CommitLog` of
 //! RocketMQ 4.9.8).
 //!
-//! All records are checked before the lock is taken, including their bodies, so that nothing else is ever written.
-//! Under the lock they are copied, one file at a time, and the next offsets of their queues are updated. So a slave
-//! can become a master.
+//! All records are checked before the append lock is taken, including their bodies, so that only valid records are
+//! written. Under the lock they are copied, one file at a time, and the next offsets of their queues are updated, so
+//! that the slave can become a master. An *end mark* is the blank record that covers the unused rest of a full file.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -13,7 +13,7 @@ use minimq_protocol::message::{
     BLANK_LEN, MAGIC_AT, MAGIC_BLANK, MAGIC_V1, MAGIC_V2, RecordRef, TOTAL_SIZE_AT, VerifyBody,
 };
 
-use super::current::Current;
+use super::current::ActiveFile;
 use super::queue_offsets::QueueOffsets;
 use super::{Appended, Appender, State};
 use crate::commit_log::preallocator::RoomTicket;
@@ -38,7 +38,7 @@ pub enum ReplicaAppended {
     Waiting(RoomTicket),
     /// No bytes were appended, because the log ends at another offset.
     WrongPlace {
-        /// Where it ends.
+        /// The end of the local log.
         expected: PhysicalOffset,
     },
     /// No bytes were appended, because they cross the end of a file, which no master sends.
@@ -49,7 +49,7 @@ pub enum ReplicaAppended {
 }
 
 impl ReplicaAppended {
-    /// The result for bytes that had to go to `at`.
+    /// Converts the result of an append at offset `at`. An offset mismatch becomes an error.
     fn at(self, at: PhysicalOffset) -> Result<Appended, ReplicaError> {
         match self {
             Self::All { .. } => Ok(Appended::All),
@@ -83,29 +83,29 @@ pub fn whole_len(bytes: &[u8]) -> usize {
 }
 
 /// Complete records of one file, with its end mark if there is one.
-struct Piece<'a> {
+struct FileChunk<'a> {
     at: i64,
     bytes: &'a [u8],
     records: Vec<RecordRef<'a>>,
 }
 
-impl<'a> Piece<'a> {
+impl<'a> FileChunk<'a> {
     /// Checks the complete records at the start of `bytes`, up to the end of a file. They start at offset `at`.
-    fn first(at: i64, bytes: &'a [u8], file_size: i64) -> Result<Self, ReplicaError> {
+    fn parse_first(at: i64, bytes: &'a [u8], file_size: i64) -> Result<Self, ReplicaError> {
         let file_end = at - at.rem_euclid(file_size) + file_size;
         let mut records = Vec::new();
         let mut len = 0;
         while let Some(rest) = bytes.get(len..).filter(|rest| !rest.is_empty()) {
             let at = at + len as i64;
-            let place = PhysicalOffset(at);
-            let other_size = ReplicaError::FileSize {
+            let record_offset = PhysicalOffset(at);
+            let size_mismatch = ReplicaError::FileSize {
                 file_size: file_size.unsigned_abs(),
             };
             match judge(rest, at, file_end, VerifyBody::Crc) {
                 Step::Record(record) => {
                     len += record.size();
                     if at + (record.size() + BLANK_LEN) as i64 > file_end {
-                        return Err(other_size);
+                        return Err(size_mismatch);
                     }
                     records.push(record);
                 }
@@ -116,33 +116,41 @@ impl<'a> Piece<'a> {
                 }
                 Step::Damaged { size, reason, .. } => {
                     return Err(ReplicaError::Damaged {
-                        at: place,
+                        at: record_offset,
                         size,
                         reason,
                     });
                 }
                 Step::Nothing { .. } if read_i32(rest, MAGIC_AT) == Some(MAGIC_BLANK) => {
-                    return Err(other_size);
+                    return Err(size_mismatch);
                 }
                 Step::Nothing { reason, .. } => {
-                    return Err(ReplicaError::NoRecord { at: place, reason });
+                    return Err(ReplicaError::NoRecord {
+                        at: record_offset,
+                        reason,
+                    });
                 }
-                Step::CaughtUp => return Err(ReplicaError::CutShort { at: place }),
+                Step::CaughtUp => return Err(ReplicaError::CutShort { at: record_offset }),
             }
         }
         let bytes = bytes.get(..len).unwrap_or_default();
         Ok(Self { at, bytes, records })
     }
 
-    /// Updates the queue offsets. Returns the store time of the last record, or `last` if there is none.
-    fn count(&self, queues: &mut QueueOffsets, last: i64) -> i64 {
-        self.records.iter().for_each(|record| queues.count(record));
-        self.records.last().map_or(last, RecordRef::store_timestamp)
+    /// Updates the queue offsets. Returns the store time of the last record, or `last_timestamp` if there is none.
+    fn update_queue_offsets(&self, queues: &mut QueueOffsets, last_timestamp: i64) -> i64 {
+        self.records
+            .iter()
+            .for_each(|record| queues.advance_past(record));
+        self.records
+            .last()
+            .map_or(last_timestamp, RecordRef::store_timestamp)
     }
 }
 
 impl Appender {
-    /// See [`crate::LogStore::append_records`].
+    /// Validates complete records of the master's log, and appends them at offset `at`, which must be the end of the
+    /// local log.
     pub(crate) fn append_records(
         &self,
         at: PhysicalOffset,
@@ -153,25 +161,25 @@ impl Appender {
             let at = at.plus(whole as i64);
             return Err(ReplicaError::CutShort { at });
         }
-        let (mut pieces, mut done) = (Vec::new(), 0);
+        let (mut chunks, mut done) = (Vec::new(), 0);
         while let Some(rest) = bytes.get(done..).filter(|rest| !rest.is_empty()) {
-            let piece = Piece::first(at.get() + done as i64, rest, self.log.file_size())?;
-            done += piece.bytes.len();
-            pieces.push(piece);
+            let chunk = FileChunk::parse_first(at.get() + done as i64, rest, self.log.file_size())?;
+            done += chunk.bytes.len();
+            chunks.push(chunk);
         }
-        for piece in pieces {
-            let at = PhysicalOffset(piece.at);
-            let mut recent = piece
+        for chunk in chunks {
+            let at = PhysicalOffset(chunk.at);
+            let mut recent = chunk
                 .records
                 .iter()
                 .filter_map(RecentRecord::of_copy)
                 .collect();
-            let count = |queues: &mut QueueOffsets, last| {
+            let on_written = |queues: &mut QueueOffsets, last| {
                 self.log.recent_records.add(&mut recent);
-                piece.count(queues, last)
+                chunk.update_queue_offsets(queues, last)
             };
             if let waiting @ Appended::Waiting(_) =
-                self.append_bytes(at, piece.bytes, count)?.at(at)?
+                self.append_bytes(at, chunk.bytes, on_written)?.at(at)?
             {
                 return Ok(waiting);
             }
@@ -179,7 +187,8 @@ impl Appender {
         Ok(Appended::All)
     }
 
-    /// See [`crate::internal::append_hole`].
+    /// Appends a *hole*: bytes of one file that are corrupt in the master's log too. They are added to `damage` before
+    /// a reader can see them.
     pub(crate) fn append_hole(
         &self,
         at: PhysicalOffset,
@@ -187,24 +196,24 @@ impl Appender {
         damage: &DamageList,
         state: DamageState,
     ) -> Result<Appended, ReplicaError> {
-        let place = at.get()..at.get() + bytes.len() as i64;
-        let record = match judge(bytes, place.start, place.end, VerifyBody::Crc) {
+        let range = at.get()..at.get() + bytes.len() as i64;
+        let record = match judge(bytes, range.start, range.end, VerifyBody::Crc) {
             Step::Damaged { record, .. } => record,
             _ => None,
         };
         let hole = DamagedRange {
             record: record.as_ref().map(DamagedRecord::of),
-            ..DamagedRange::without_record(place, "damaged in the master's log")
+            ..DamagedRange::without_record(range, "damaged in the master's log")
         };
-        let count = |queues: &mut QueueOffsets, last| {
+        let on_written = |queues: &mut QueueOffsets, last| {
             damage.add(hole, state);
-            record.iter().for_each(|record| queues.count(record));
+            record.iter().for_each(|record| queues.advance_past(record));
             last
         };
-        self.append_bytes(at, bytes, count)?.at(at)
+        self.append_bytes(at, bytes, on_written)?.at(at)
     }
 
-    /// See [`crate::LogStore::append_replica`].
+    /// Appends raw bytes of one file of the master's log, without validating them or updating queue offsets.
     pub(crate) fn append_replica(
         &self,
         at: PhysicalOffset,
@@ -213,13 +222,13 @@ impl Appender {
         self.append_bytes(at, bytes, |_, _| self.clock.now_ms())
     }
 
-    /// Appends bytes of one file. `count` gets the store time of the newest message before them and returns the one
-    /// after them.
+    /// Appends bytes of one file. `on_written` runs under the lock before the log's end moves. It gets the store time
+    /// of the log's newest message, and returns the new value of that time.
     fn append_bytes(
         &self,
         at: PhysicalOffset,
         bytes: &[u8],
-        count: impl FnOnce(&mut QueueOffsets, i64) -> i64,
+        on_written: impl FnOnce(&mut QueueOffsets, i64) -> i64,
     ) -> Result<ReplicaAppended, AppendError> {
         let ticket = self.preallocator.ticket();
         let mut guard = self.state.lock();
@@ -248,16 +257,16 @@ impl Appender {
             let file_end = PhysicalOffset(current.file.end());
             return Ok(ReplicaAppended::CrossesFile { file_end });
         };
-        self.held_since
+        self.locked_since_ms
             .store(self.uptime_ms(Instant::now()), Ordering::Relaxed);
         memory.copy_from_slice(bytes);
         current.writer.advance(bytes.len());
         let published = current.publish();
-        self.held_since.store(0, Ordering::Relaxed);
+        self.locked_since_ms.store(0, Ordering::Relaxed);
         published.map_err(AppendError::NoNextFile)?;
-        let end = current.at();
-        let stored = count(&mut state.queues, self.log.last_store_timestamp());
-        self.log.publish(end, stored);
+        let end = current.next_offset();
+        let store_timestamp = on_written(&mut state.queues, self.log.last_store_timestamp());
+        self.log.publish(end, store_timestamp);
         add_locked(&self.counters.appended_bytes, bytes.len() as u64);
         drop(guard);
         self.preallocator.consumed(end);
@@ -267,14 +276,14 @@ impl Appender {
         })
     }
 
-    /// Starts the next file if the present one is full, and makes sure that the pages for the next `len` bytes are
-    /// ready. Errors are those of [`Appender::room`].
+    /// Starts the next file if the current one is full, and makes sure that the pages for the next `len` bytes are
+    /// ready. The error is the reason, or `None` if there will be room soon.
     fn room_for_bytes(&self, state: &mut State, len: usize) -> Result<(), Option<Arc<Refusal>>> {
-        let has_room = |current: &Current| current.writer.room() > 0;
+        let has_room = |current: &ActiveFile| current.writer.room() > 0;
         if !state.current.as_ref().is_some_and(has_room) {
             self.roll(state)?;
         }
         let current = state.current.as_ref().ok_or(None)?;
-        self.ready(current, len)
+        self.check_pages_ready(current, len)
     }
 }

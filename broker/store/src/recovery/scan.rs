@@ -10,7 +10,7 @@ use minimq_protocol::message::{RecordRef, VerifyBody};
 use self::suspects::{Suspect, confirm};
 use super::tail::Tail;
 use super::{Cut, Derived, RecoveryProgress, RecoveryReport};
-use crate::append::queue_offsets::{QueueOffsets, has_number};
+use crate::append::queue_offsets::{QueueOffsets, has_queue_offset};
 use crate::checkpoint::CheckpointContent;
 use crate::commit_log::file::LogFile;
 use crate::commit_log::scanner::{LogScanner, Step};
@@ -509,7 +509,7 @@ impl Pass<'_, '_> {
                         .accept(&DispatchRecord::of(&record, self.scan.delay_levels))?;
                 }
                 if !deleted {
-                    self.queues.count(&record);
+                    self.queues.advance_past(&record);
                 }
                 self.last_store_timestamp = record.store_timestamp();
                 self.end = at + record.size() as i64;
@@ -541,12 +541,12 @@ impl Pass<'_, '_> {
 fn is_stale(record: &RecordRef<'_>, queues: &QueueOffsets, last_store_timestamp: i64) -> bool {
     let given = queues.get(record.topic(), record.queue_id()).unwrap_or(0);
     record.store_timestamp() < last_store_timestamp
-        && has_number(record.sys_flag())
+        && has_queue_offset(record.sys_flag())
         && record.queue_offset() < given
 }
 
 /// Whether the queues lack a record that they should have had before this start.
 fn lacks(known: &QueueOffsets, record: &RecordRef<'_>) -> bool {
-    has_number(record.sys_flag())
+    has_queue_offset(record.sys_flag())
         && known.get(record.topic(), record.queue_id()).unwrap_or(0) <= record.queue_offset()
 }

@@ -244,7 +244,7 @@ pub(super) fn confirm(
             if dispatch {
                 derived.accept(&DispatchRecord::damaged(&record))?;
             }
-            queues.count(&record);
+            queues.advance_past(&record);
         }
         damaged.push(suspect.range);
     }
