@@ -199,7 +199,7 @@ impl Flusher {
         *self.settings.write() = settings;
         self.log.set_flush_on_append(self.sync || !settings.timed);
         self.changes.fetch_add(1, Ordering::AcqRel);
-        self.log.flush_wanted().notify();
+        self.log.flush_requested().notify();
         // Under the lock, so that the thread cannot start to sleep with the old settings.
         let _queue = self.queue.lock();
         self.deadlines.notify_all();
@@ -225,7 +225,7 @@ impl Flusher {
     pub(crate) fn stop(&self) {
         self.queue.lock().stop = true;
         self.stop.store(true, Ordering::Release);
-        self.log.flush_wanted().notify();
+        self.log.flush_requested().notify();
         self.gathered.notify();
         self.deadlines.notify_all();
     }
@@ -273,7 +273,7 @@ impl Flusher {
         let first = place == 0 && count > 1;
         let call = std::mem::take(&mut queue.deadlines_asleep) || first;
         drop(queue);
-        self.log.flush_wanted().notify();
+        self.log.flush_requested().notify();
         if count >= self.gather.load(Ordering::Acquire) {
             self.gathered.notify();
         }
@@ -393,7 +393,7 @@ impl Flusher {
             let changes = self.changes.load(Ordering::Acquire);
             let period = self.settings().period(sync_time);
             let left = period.saturating_sub(last_look.elapsed());
-            self.log.flush_wanted().wait(left, || {
+            self.log.flush_requested().wait(left, || {
                 self.is_wanted() || self.changes.load(Ordering::Acquire) != changes
             });
             last_look = Instant::now();

@@ -99,7 +99,7 @@ impl LogStore {
 
     /// Does on this thread what the preallocator and the flusher would do now.
     pub(crate) fn work_here(&self) {
-        self.preallocator.work_here();
+        self.preallocator.run_inline();
         // The flusher would be busy with the slow sync that the simulation has entered in the monitor.
         if !self.log.syncs.is_running() {
             self.flusher.flush_if_wanted();
@@ -129,7 +129,7 @@ impl LogStore {
     /// Notifies the threads that follow the log (dispatch, flush) after [`LogStore::append_untold`]. Costs almost
     /// nothing if they are awake.
     pub fn tell_followers(&self) {
-        self.log.appended();
+        self.log.notify_appended();
     }
 
     /// As [`LogStore::append_as`], but waits on this thread while there is no room, for at most the time limit for a new
@@ -221,7 +221,7 @@ impl LogStore {
     /// See [`crate::internal::room`].
     pub(crate) fn room(&self) -> i64 {
         self.preallocator
-            .limit()
+            .space_limit()
             .saturating_sub(self.log.max_offset().get())
     }
 

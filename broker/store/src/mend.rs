@@ -147,7 +147,7 @@ impl Patch {
             let piece = &self.bytes[(from - self.at) as usize..(to - self.at) as usize];
             let opened = file.open()?;
             opened
-                .write_all_at(piece, file.within(from))
+                .write_all_at(piece, file.position_of(from))
                 .and_then(|()| opened.sync_data())
                 .map_err(|error| StoreError::io(&file.path, "write", error))?;
         }
@@ -183,7 +183,7 @@ pub fn mend(
         // A file may be lost, or recovery may have deleted it with the end of the log.
         for base in (place.start - place.start % size..place.end).step_by(size as usize) {
             if files.iter().all(|file| file.base != base)
-                && let Some(path) = log_folders.for_new(disk, base, size)
+                && let Some(path) = log_folders.path_for_new_file(disk, base, size)
             {
                 files.push(Arc::new(folders::create(shared_disk, &path, base, size)?));
             }

@@ -270,7 +270,7 @@ impl Store {
     /// Call it after [`LogStore::append_untold`]. Dispatches what was appended on this thread if it is little
     /// ([`Dispatcher::dispatch_here`]). Otherwise notifies the threads that do it.
     pub fn dispatch_appended(&self) {
-        self.log().appended_to_flush();
+        self.log().notify_flusher();
         self.dispatcher.dispatch_here();
         // `dispatch_here` starts with a fence. A second one would cost each send some nanoseconds.
         self.log().extended().notify_after_fence();

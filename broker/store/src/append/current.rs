@@ -7,7 +7,7 @@ use std::sync::Arc;
 use minimq_protocol::message::{BLANK_LEN, MAGIC_BLANK};
 
 use crate::commit_log::file::LogFile;
-use crate::commit_log::preallocator::{Spare, refusal_of};
+use crate::commit_log::preallocator::{PreallocatedFile, refusal_of};
 use crate::error::{Refusal, StoreError};
 use crate::region::RegionWriter;
 
@@ -19,7 +19,7 @@ pub(super) struct ActiveFile {
 }
 
 impl ActiveFile {
-    pub(super) fn of(preallocated: Spare) -> Self {
+    pub(super) fn of(preallocated: PreallocatedFile) -> Self {
         Self {
             file: preallocated.file,
             writer: preallocated.writer,

@@ -245,7 +245,7 @@ impl Appender {
                 };
             // While the caller waits for room, readers can already get what was stored.
             if done > 0 && (notify == Notify::Now || !has_room) {
-                self.log.appended();
+                self.log.notify_appended();
             }
             messages = messages.get(done..).unwrap_or_default();
             prepared = prepared.get_mut(done..).unwrap_or_default();
@@ -357,7 +357,7 @@ impl Appender {
             add(&self.counters.refused_messages, refused as u64);
         }
         if stored > 0 {
-            self.preallocator.consumed(self.log.max_offset().get());
+            self.preallocator.on_appended(self.log.max_offset().get());
         }
         if has_room {
             LockedAppend::Done(done)
@@ -468,7 +468,7 @@ impl Appender {
             Some(current) => {
                 self.check_room(current, Author::Producer, state.refused_len + BLANK_LEN)
             }
-            None => self.preallocator.has_spare(self.log.max_offset().get()),
+            None => self.preallocator.check_spare(self.log.max_offset().get()),
         };
         checked.err().flatten()
     }
@@ -492,16 +492,17 @@ impl Appender {
             Author::Journal { .. } => (0, 0),
         };
         if current.writer.room() < len + headroom
-            && let Err(refusal @ Some(_)) = self.preallocator.has_spare(current.file.end())
+            && let Err(refusal @ Some(_)) = self.preallocator.check_spare(current.file.end())
         {
             return Err(refusal);
         }
         // A log of one file has nothing to delete, so it needs no reserve.
-        if current.next_offset() + (len + headroom + reserve) as i64 > self.preallocator.limit()
+        if current.next_offset() + (len + headroom + reserve) as i64
+            > self.preallocator.space_limit()
             && reserve > 0
             && self.log.min_offset().get() < current.file.base
         {
-            return Err(Some(self.preallocator.lack_of_room(&current.file)));
+            return Err(Some(self.preallocator.no_space_refusal(&current.file)));
         }
         self.check_pages_ready(current, len + BLANK_LEN)
     }
@@ -527,7 +528,7 @@ impl Appender {
         len: usize,
     ) -> Result<(), Option<Arc<Refusal>>> {
         let end = (current.next_offset() + len as i64).min(current.file.end());
-        self.preallocator.ready(end)
+        self.preallocator.check_ready(end)
     }
 
     /// Ends the current file and starts the next one. Errors are those of `Appender::ensure_room`.
@@ -537,7 +538,7 @@ impl Appender {
                 // Right after startup no pages are ready: the preallocator has yet to zero them, which would overwrite
                 // the end mark.
                 self.check_pages_ready(current, BLANK_LEN)?;
-                self.preallocator.has_spare(current.file.end())?;
+                self.preallocator.check_spare(current.file.end())?;
                 current.end_file()?;
                 current.file.end()
             }

@@ -17,7 +17,7 @@ use super::current::ActiveFile;
 use super::queue_offsets::QueueOffsets;
 use super::{Appended, Appender, State};
 use crate::commit_log::preallocator::RoomTicket;
-use crate::commit_log::scanner::{Step, judge, read_i32};
+use crate::commit_log::scanner::{Step, classify, read_i32};
 use crate::counters::add_locked;
 use crate::damage::list::DamageState;
 use crate::damage::{DamageList, DamagedRange, DamagedRecord};
@@ -101,7 +101,7 @@ impl<'a> FileChunk<'a> {
             let size_mismatch = ReplicaError::FileSize {
                 file_size: file_size.unsigned_abs(),
             };
-            match judge(rest, at, file_end, VerifyBody::Crc) {
+            match classify(rest, at, file_end, VerifyBody::Crc) {
                 Step::Record(record) => {
                     len += record.size();
                     if at + (record.size() + BLANK_LEN) as i64 > file_end {
@@ -197,7 +197,7 @@ impl Appender {
         state: DamageState,
     ) -> Result<Appended, ReplicaError> {
         let range = at.get()..at.get() + bytes.len() as i64;
-        let record = match judge(bytes, range.start, range.end, VerifyBody::Crc) {
+        let record = match classify(bytes, range.start, range.end, VerifyBody::Crc) {
             Step::Damaged { record, .. } => record,
             _ => None,
         };
@@ -269,8 +269,8 @@ impl Appender {
         self.log.publish(end, store_timestamp);
         add_locked(&self.counters.appended_bytes, bytes.len() as u64);
         drop(guard);
-        self.preallocator.consumed(end);
-        self.log.appended();
+        self.preallocator.on_appended(end);
+        self.log.notify_appended();
         Ok(ReplicaAppended::All {
             end: PhysicalOffset(end),
         })

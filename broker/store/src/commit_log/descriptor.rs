@@ -1,5 +1,5 @@
-//! The descriptor of a log file. It is *pinned* while the file must stay open. Otherwise it is in the cache of open files, which
-//! may close it.
+//! The file descriptor of a commit-log file. It is *pinned* while the file must stay open. Otherwise it is in the cache
+//! of open files, which may close it; the next read that may block reopens the file.
 
 use std::io;
 use std::sync::Arc;
@@ -48,7 +48,8 @@ impl Descriptor {
         }
         match (self.reopen)() {
             Ok(file) => {
-                // Only old files get closed, and the hint ends with the descriptor.
+                // Only old files get closed, and those are read sequentially. The read-ahead hint was lost with the
+                // previous descriptor.
                 file.expect_sequential_reads();
                 self.cache.insert(self.id, Arc::clone(&file));
                 Ok(file)

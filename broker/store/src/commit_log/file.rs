@@ -1,4 +1,5 @@
-//! One file of the log.
+//! One file of the commit log: reading, mapping and syncing it. Offsets are those of the whole log unless stated
+//! otherwise.
 //!
 //! A file that is appended to stays open until all of it is synced, because the kernel may forget a failed write to a closed file.
 
@@ -19,7 +20,8 @@ use crate::region::Region;
 /// If a part of a file cannot be read, blocks of this size are skipped.
 const SALVAGE_BLOCK: usize = 4096;
 
-/// Where the bytes of a file come from. The page cache may have sound bytes that the disk has lost, and the reverse.
+/// Whether reads use the page cache or bypass it. The cache may have intact bytes that are corrupt on disk, and the
+/// reverse.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReadFrom {
     Cache,
@@ -28,18 +30,17 @@ pub(crate) enum ReadFrom {
 
 /// A file of the log: its offset, its descriptor and, for recent messages, its mapping.
 pub(crate) struct LogFile {
-    /// Offset of its first byte in the log.
+    /// Log offset of the file's first byte.
     pub(crate) base: i64,
-    /// Its length: `mappedFileSizeCommitLog`.
+    /// Length of the file: `mappedFileSizeCommitLog`.
     pub(crate) size: i64,
-    /// Where it lies.
     pub(crate) path: PathBuf,
     descriptor: Arc<Descriptor>,
     /// Why a sync of messages has failed. Locked during such a sync, because the kernel reports a failure to only one caller.
     sync_failure: Mutex<Option<String>>,
     region: RwLock<Option<Arc<Region>>>,
     zeroed_to: AtomicI64,
-    advised: Once,
+    sequential_hint: Once,
     read_from: ReadFrom,
 }
 
@@ -53,7 +54,7 @@ impl LogFile {
             sync_failure: Mutex::default(),
             region: RwLock::new(None),
             zeroed_to: AtomicI64::new(base),
-            advised: Once::new(),
+            sequential_hint: Once::new(),
             read_from: ReadFrom::Cache,
         }
     }
@@ -78,7 +79,8 @@ impl LogFile {
             .map_err(|error| StoreError::io(&self.path, "open", error))
     }
 
-    /// Called before the file is deleted, so that its present readers can finish. If it cannot be opened, they get that error.
+    /// Pins the descriptor before the file is deleted, so that current readers can finish. If the file cannot be
+    /// opened, the readers get that error themselves.
     pub(crate) fn keep_open(&self) {
         let _ = self.descriptor.pin();
     }
@@ -92,12 +94,12 @@ impl LogFile {
         self.zeroed_to.store(to, Ordering::Release);
     }
 
-    /// Offset of the first byte after it.
+    /// Log offset of the first byte after the file.
     pub(crate) fn end(&self) -> i64 {
         self.base + self.size
     }
 
-    /// Its mapping, if it is mapped.
+    /// The file's memory mapping, if it is mapped.
     pub(crate) fn region(&self) -> Option<Arc<Region>> {
         self.region.read().clone()
     }
@@ -119,7 +121,7 @@ impl LogFile {
     pub(crate) fn map_for_reading(&self, from: i64, to: i64) {
         if let Some(region) = self.region() {
             // An error has no consequences: pages are mapped again when they are read.
-            let _ = region.map_for_reading(self.part(from, to));
+            let _ = region.map_for_reading(self.local_range(from, to));
         }
     }
 
@@ -137,7 +139,7 @@ impl LogFile {
         };
         let synced = self
             .region()
-            .and_then(|region| region.sync(self.part(from, to)));
+            .and_then(|region| region.sync(self.local_range(from, to)));
         synced
             .unwrap_or_else(|| file.sync_data())
             .inspect_err(|error| *failure = Some(error.to_string()))?;
@@ -147,18 +149,19 @@ impl LogFile {
         Ok(())
     }
 
-    /// The part of this file that lies in the range `[from, to)` of log offsets.
-    fn part(&self, from: i64, to: i64) -> Range<usize> {
+    /// The positions in this file that the range `[from, to)` of log offsets covers.
+    fn local_range(&self, from: i64, to: i64) -> Range<usize> {
         let within = |at: i64| usize::try_from(at.min(self.end()) - self.base).unwrap_or(0);
         within(from)..within(to)
     }
 
     /// Called before a consumer reads from the disk. A file that is only appended to keeps the usual read-ahead for its page faults.
     pub(crate) fn expect_sequential_reads(&self) {
-        if !self.advised.is_completed()
+        if !self.sequential_hint.is_completed()
             && let Some(file) = self.descriptor.get()
         {
-            self.advised.call_once(|| file.expect_sequential_reads());
+            self.sequential_hint
+                .call_once(|| file.expect_sequential_reads());
         }
     }
 
@@ -167,22 +170,27 @@ impl LogFile {
         self.read_with(&*self.descriptor.get_or_open()?, at, buffer)
     }
 
-    /// See [`DiskFile::read_at_nowait`]. Opening a file may wait for the disk too.
+    /// Reads only from the page cache. Also returns `WouldBlock` if the file is closed, because opening it may wait for
+    /// the disk.
     pub(crate) fn read_nowait(&self, at: i64, buffer: &mut [u8]) -> io::Result<usize> {
         let file = self.descriptor.get().ok_or(io::ErrorKind::WouldBlock)?;
-        file.read_at_nowait(buffer, self.within(at))
+        file.read_at_nowait(buffer, self.position_of(at))
     }
 
     fn read_with(&self, file: &dyn DiskFile, at: i64, buffer: &mut [u8]) -> io::Result<usize> {
         match self.read_from {
-            ReadFrom::Cache => file.read_at(buffer, self.within(at)),
-            ReadFrom::Disk => file.read_at_uncached(buffer, self.within(at)),
+            ReadFrom::Cache => file.read_at(buffer, self.position_of(at)),
+            ReadFrom::Disk => file.read_at_uncached(buffer, self.position_of(at)),
         }
     }
 
     /// As [`LogFile::read`], but returns zeros for blocks that cannot be read and for the missing end of a file that
     /// is too short. Returns the number of bytes and whether a block was skipped. Fails if the file cannot be opened.
-    pub(crate) fn salvage(&self, at: i64, buffer: &mut [u8]) -> Result<(usize, bool), StoreError> {
+    pub(crate) fn read_or_zeros(
+        &self,
+        at: i64,
+        buffer: &mut [u8],
+    ) -> Result<(usize, bool), StoreError> {
         let file = self.open()?;
         let available = usize::try_from(self.end() - at)
             .unwrap_or(0)
@@ -192,23 +200,23 @@ impl LogFile {
             buffer.get_mut(len..).unwrap_or_default().fill(0);
             return Ok((available, false));
         }
-        let mut given_up = false;
-        let to_border = SALVAGE_BLOCK - self.within(at) as usize % SALVAGE_BLOCK;
-        let (first, rest) = buffer.split_at_mut(to_border.min(available));
+        let mut skipped_block = false;
+        let to_block_boundary = SALVAGE_BLOCK - self.position_of(at) as usize % SALVAGE_BLOCK;
+        let (first, rest) = buffer.split_at_mut(to_block_boundary.min(available));
         let mut from = at;
         for block in std::iter::once(first).chain(rest.chunks_mut(SALVAGE_BLOCK)) {
             let len = self.read_with(&*file, from, block).unwrap_or_else(|_| {
-                given_up = true;
+                skipped_block = true;
                 0
             });
             block.get_mut(len..).unwrap_or_default().fill(0);
             from += block.len() as i64;
         }
-        Ok((available, given_up))
+        Ok((available, skipped_block))
     }
 
     /// The position of a log offset inside of the file.
-    pub(crate) fn within(&self, at: i64) -> u64 {
+    pub(crate) fn position_of(&self, at: i64) -> u64 {
         debug_assert!(at >= self.base && at <= self.end());
         u64::try_from(at - self.base).unwrap_or(0)
     }

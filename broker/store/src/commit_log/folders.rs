@@ -1,4 +1,5 @@
-//! The folders with the files of the log (`MappedFileQueue` of RocketMQ 4.9.8), and reading all files at start.
+//! The folders that hold the commit log's files (`MappedFileQueue` of RocketMQ 4.9.8): loads the files at startup,
+//! chooses the folder for a new file, creates files, and computes disk usage.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -37,21 +38,26 @@ impl LogFolders {
         &self.writable
     }
 
-    /// The folder for a new file: its number modulo the number of folders that are not nearly full, or of all folders
-    /// if all are.
-    pub(crate) fn for_new(&self, disk: &dyn Disk, base: i64, size: i64) -> Option<PathBuf> {
+    /// The path for a new file. Files are spread round-robin by their number over the folders that are not nearly full,
+    /// or over all folders if all are. `None` if no folder is writable.
+    pub(crate) fn path_for_new_file(
+        &self,
+        disk: &dyn Disk,
+        base: i64,
+        size: i64,
+    ) -> Option<PathBuf> {
         let has_room = |path: &&PathBuf| {
             disk.space(path)
                 .is_ok_and(|space| used_percent(space) <= AVOID_ABOVE_PERCENT)
         };
-        let roomy: Vec<_> = match self.writable.as_slice() {
+        let with_room: Vec<_> = match self.writable.as_slice() {
             [only] => vec![only],
             all => all.iter().filter(has_room).collect(),
         };
-        let folders = if roomy.is_empty() {
+        let folders = if with_room.is_empty() {
             self.writable.iter().collect()
         } else {
-            roomy
+            with_room
         };
         let index = usize::try_from(base / size)
             .unwrap_or(0)
@@ -85,7 +91,7 @@ impl LogFolders {
             }
         }
         found.sort();
-        check(&found, size)?;
+        check_files(&found, size)?;
         found
             .into_iter()
             .map(|(base, len, path)| {
@@ -118,12 +124,12 @@ fn log_file(
 }
 
 /// Refuses files of another size, and two files for the same offset.
-fn check(found: &[(i64, u64, PathBuf)], size: i64) -> Result<(), StoreError> {
+fn check_files(found: &[(i64, u64, PathBuf)], size: i64) -> Result<(), StoreError> {
     let mut previous: Option<(i64, u64)> = None;
     for (base, len, path) in found {
-        let next_to_previous =
+        let follows_shorter_file =
             previous.is_some_and(|(at, len)| len < size as u64 && at + len as i64 == *base);
-        if *len > size as u64 || base % size != 0 || next_to_previous {
+        if *len > size as u64 || base % size != 0 || follows_shorter_file {
             let key = "mappedFileSizeCommitLog";
             return Err(StoreError::FileSize {
                 path: path.clone(),
@@ -190,10 +196,11 @@ pub(crate) fn create(
     let file = disk
         .create(path)
         .map_err(|error| StoreError::io(path, "create", error))?;
-    let made = (|| {
+    let created = (|| {
         file.set_len(0)
             .map_err(|error| StoreError::io(path, "empty", error))?;
-        // An attempt would use the remaining space for a moment, in which queues and index might fail to be written.
+        // An allocation that is bound to fail would briefly use up the remaining space, so that writes of queues and
+        // index might fail.
         if disk
             .space(folder)
             .is_ok_and(|space| space.total > 0 && space.usable < size as u64)
@@ -208,7 +215,7 @@ pub(crate) fn create(
         disk.sync_folder(folder)
             .map_err(|error| StoreError::io(folder, "sync", error))
     })();
-    if let Err(error) = made {
+    if let Err(error) = created {
         // Frees the space of the incomplete file.
         let _ = file.set_len(0);
         let _ = disk.remove_file(path);
@@ -237,7 +244,7 @@ mod tests {
     fn files_are_spread_over_the_writable_folders_in_turn() {
         let disk = SimulatedDisk::new();
         let folders = folders(&["/c", "/a", "/b"], &["/b"]);
-        let place = |base| folders.for_new(&disk, base, 100).unwrap();
+        let place = |base| folders.path_for_new_file(&disk, base, 100).unwrap();
         assert_eq!(place(0), Path::new("/a/00000000000000000000"));
         assert_eq!(place(100), Path::new("/c/00000000000000000100"));
         assert_eq!(place(200), Path::new("/a/00000000000000000200"));

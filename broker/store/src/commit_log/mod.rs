@@ -10,8 +10,10 @@
 //! | `sound` | finds the sound records beside damage |
 //! | `preallocator` | files and pages made ready before they are needed |
 //!
-//! Three offsets describe it: `min` (the first byte) ≤ `flushed` (on disk up to here) ≤ `published` (readable up to
-//! here). `append` writes, `flush` syncs, and `recovery` finds the end after a crash.
+//! Three offsets describe the log: `min` (the first byte) ≤ `flushed` (on disk up to here) ≤ `published` (readable up
+//! to here). `append` writes, `flush` syncs, and `recovery` finds the end after a crash. The newest bytes are *hot*:
+//! they are read from the memory mapping. Older, *cold* bytes are read from the files. To *dispatch* a record is to add
+//! it to its consume queue.
 
 pub(crate) mod descriptor;
 pub(crate) mod file;
@@ -42,6 +44,7 @@ use crate::region::Published;
 use crate::signal::Signal;
 use crate::sync_monitor::SyncMonitor;
 
+/// The window of the moving average of flush sizes.
 const AVERAGED_FLUSHES: i64 = 32;
 
 /// Result of reading the log.
@@ -80,7 +83,7 @@ pub struct CommitLog {
     last_store_timestamp: AtomicI64,
     grown: Signal,
     extended: Signal,
-    flush_wanted: Signal,
+    flush_requested: Signal,
     flush_on_append: AtomicBool,
 }
 
@@ -115,7 +118,7 @@ impl CommitLog {
             last_store_timestamp: AtomicI64::new(last_store_timestamp),
             grown: Signal::default(),
             extended: Signal::default(),
-            flush_wanted: Signal::default(),
+            flush_requested: Signal::default(),
             flush_on_append: AtomicBool::new(
                 config.flush_disk_type == FlushDiskType::SyncFlush
                     || !config.flush_commit_log_timed,
@@ -189,22 +192,22 @@ impl CommitLog {
         &self.extended
     }
 
-    /// Notifies the flush thread that there is something to flush at once.
-    pub(crate) fn flush_wanted(&self) -> &Signal {
-        &self.flush_wanted
+    /// The signal that wakes the flush thread when there is something to flush at once.
+    pub(crate) fn flush_requested(&self) -> &Signal {
+        &self.flush_requested
     }
 
     /// Notifies all threads that follow the log.
-    pub(crate) fn appended(&self) {
+    pub(crate) fn notify_appended(&self) {
         self.grown.notify();
         self.extended.notify_after_fence();
-        self.appended_to_flush();
+        self.notify_flusher();
     }
 
     /// Notifies only the flush thread.
-    pub(crate) fn appended_to_flush(&self) {
+    pub(crate) fn notify_flusher(&self) {
         if self.flush_on_append.load(Ordering::Relaxed) {
-            self.flush_wanted.notify();
+            self.flush_requested.notify();
         }
     }
 
@@ -259,7 +262,7 @@ impl CommitLog {
     /// copied from the file: at once if the page cache has them, otherwise only if `may_wait` is set.
     ///
     /// # Errors
-    /// When the disk cannot read; nothing is known then about other places.
+    /// When the read fails. That says nothing about other ranges of the log.
     pub fn read(
         &self,
         at: PhysicalOffset,
@@ -345,7 +348,8 @@ impl CommitLog {
         if oldest.end() > self.max_offset().get() {
             return Ok(None);
         }
-        // Otherwise a start after a crash would take the file for lost. A full disk must not prevent the deletion, though.
+        // Record the new start first, or recovery after a crash would report the file as lost. A full disk must not
+        // prevent the deletion, though.
         self.checkpoint.set_log_start(next);
         if let Err(error) = self.checkpoint.write() {
             tracing::warn!(%error, "the checkpoint gets the new start of the log later");
@@ -374,7 +378,7 @@ impl CommitLog {
     /// When a file of [`CommitLog::file_list`] was last written to.
     ///
     /// # Errors
-    /// The system's.
+    /// When the file cannot be opened, or its metadata cannot be read.
     pub fn file_modified(
         &self,
         start: PhysicalOffset,
@@ -436,7 +440,7 @@ impl CommitLog {
         self.grown.notify();
     }
 
-    /// A moving average of the last flushes.
+    /// A moving average of the bytes per flush.
     pub(crate) fn average_flush_bytes(&self) -> i64 {
         self.average_flush_bytes.load(Ordering::Relaxed)
     }
@@ -462,16 +466,16 @@ impl CommitLog {
     /// Sets the first offset of an empty log, for a slave that starts in the middle.
     pub(crate) fn begin_at(&self, at: i64) {
         debug_assert!(self.files.read().is_empty());
-        for number in [&self.hot_from, &self.flushed, &self.published] {
-            number.store(at, Ordering::Release);
+        for offset in [&self.hot_from, &self.flushed, &self.published] {
+            offset.store(at, Ordering::Release);
         }
     }
 
-    /// Moves the border between file and memory access forward, and releases the pages before it.
+    /// Moves the start of the hot window forward, and releases the mapped pages before it.
     ///
     /// Keeping the whole log mapped would make pulls of old messages about a quarter cheaper. But a disk error would
     /// then end the process, and a page that has left memory would stall the connections of the thread that reads it.
-    pub(crate) fn cool(&self) {
+    pub(crate) fn evict_old_pages(&self) {
         let old = self.hot_from.load(Ordering::Acquire);
         let new = self
             .published

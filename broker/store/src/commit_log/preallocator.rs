@@ -2,9 +2,10 @@
 //! or waits for a disk. One thread prepares pages, another one the next file: syncing a new file may take a second on a
 //! busy disk, and pages are needed meanwhile.
 //!
-//! An append may write up to the offset `ready`. This offset can be in the next file, the *spare*, which is allocated,
-//! synced and mapped before the current file is full. The distance between the last append and `ready` depends on the
-//! load: it is short while few messages arrive, and doubles while appends use it up quickly.
+//! An append may write up to the log offset `ready_until`. This offset can be in the preallocated next file,
+//! the *spare*, which is allocated, synced and mapped before the current file is full. The distance between the last
+//! append and `ready_until` depends on the load: it is short while few messages arrive, and doubles while appends use
+//! it up quickly.
 //!
 //! With `ASYNC_FLUSH`, pages are filled with zeros and populated for writing. With `SYNC_FLUSH` they are filled with
 //! zeros and synced first: the file system need not change its metadata for blocks that were written once, so a flush
@@ -15,7 +16,7 @@
 //! Synced zeros save a little time in each flush, but the disk has to write every byte twice. So while flushes are large, pages are
 //! prepared as for `ASYNC_FLUSH`.
 //!
-//! The thread for pages also releases old ones, see [`CommitLog::cool`].
+//! The thread for pages also evicts old ones, see `CommitLog::evict_old_pages`.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -41,24 +42,24 @@ use crate::signal::Signal;
 const STEP: i64 = 1 << 20;
 /// Every step ends at a multiple of this, which is the size of one write of zeros ([`io::write_zeros`]). The system
 /// then allocates, writes back and maps the memory in pieces of that size.
-const PIECE: i64 = io::ZEROS_LEN as i64;
+const STEP_ALIGNMENT: i64 = io::ZEROS_LEN as i64;
 /// As [`STEP`], but for `SYNC_FLUSH`, where each step is synced.
 const SYNCED_STEP: i64 = 4 << 20;
 /// From this average size of flushes on, synced zeros cost more time than they save.
 const LARGE_FLUSH: i64 = 32 << 10;
 /// A failed attempt to get a file or pages is repeated after this time.
-const RETRY: Duration = Duration::from_millis(200);
+const RETRY_BACKOFF: Duration = Duration::from_millis(200);
 /// If pages are needed again within this time, the load is high.
-const BUSY: Duration = Duration::from_millis(20);
+const HIGH_LOAD_INTERVAL: Duration = Duration::from_millis(20);
 /// If no pages are needed for this time, there is no load.
-const QUIET: Duration = Duration::from_secs(1);
-/// The capacity of the log's cache of open files is divided by this for the number of files that may wait for a sync.
+const IDLE_INTERVAL: Duration = Duration::from_secs(1);
+/// Unsynced files may take this fraction (1/n) of the capacity of the log's cache of open files.
 const UNSYNCED_DIVISOR: usize = 8;
 
 /// The outcome of one step of the work on spare files.
 enum SpareStep {
-    Made,
-    Refused,
+    Created,
+    Failed,
     NotNeeded { room_in_files: i64 },
 }
 
@@ -68,30 +69,31 @@ pub struct RoomTicket(u64);
 
 /// The next file, ready to be written.
 #[derive(Debug)]
-pub(crate) struct Spare {
+pub(crate) struct PreallocatedFile {
     pub(crate) file: Arc<LogFile>,
     pub(crate) writer: RegionWriter,
 }
 
-/// Prepares pages and the next file. See the module.
+/// Prepares pages and the next file ahead of the appends.
 #[derive(Debug)]
 pub(crate) struct Preallocator {
     log: Arc<CommitLog>,
     gate: Arc<Gate>,
-    idle: i64,
-    load: i64,
-    ready: AtomicI64,
+    min_ahead_bytes: i64,
+    max_ahead_bytes: i64,
+    ready_until: AtomicI64,
     /// An append needs pages up to this offset.
-    wanted: AtomicI64,
+    requested_until: AtomicI64,
     /// When appends reach this offset, more pages must be prepared.
     wake_at: AtomicI64,
     /// The disk has room for the log up to this offset.
-    limit: AtomicI64,
+    space_limit: AtomicI64,
+    /// Counts changes of the state. A `RoomTicket` holds one of its values.
     generation: AtomicU64,
-    work: Signal,
-    nudged: AtomicBool,
+    page_signal: Signal,
+    pages_requested: AtomicBool,
     /// Notified when there is no spare file.
-    spare_wanted: Signal,
+    spare_requested: Signal,
     stop: AtomicBool,
     state: Mutex<State>,
     changed: Condvar,
@@ -99,7 +101,7 @@ pub(crate) struct Preallocator {
 
 #[derive(Debug, Default)]
 struct State {
-    spare: Option<Spare>,
+    spare: Option<PreallocatedFile>,
     /// Offset of the next spare file. `None` until a slave knows where its log starts.
     next_base: Option<i64>,
     /// Why no pages can be prepared at present.
@@ -111,15 +113,15 @@ struct State {
 
 impl State {
     /// Offset of the spare file, if it has to be created.
-    fn missing(&self) -> Option<i64> {
+    fn missing_spare_base(&self) -> Option<i64> {
         self.next_base.filter(|_| self.spare.is_none())
     }
 
     /// Checks that the next file exists and starts at `base`. Otherwise returns the reason, or `None` if it is being
     /// created.
-    fn has_spare(&self, base: i64) -> Result<(), Option<Arc<Refusal>>> {
-        let there = |spare: &Spare| spare.file.base == base;
-        if self.spare.as_ref().is_some_and(there) {
+    fn check_spare(&self, base: i64) -> Result<(), Option<Arc<Refusal>>> {
+        let starts_at_base = |spare: &PreallocatedFile| spare.file.base == base;
+        if self.spare.as_ref().is_some_and(starts_at_base) {
             Ok(())
         } else {
             Err(self.spare_refusal.clone())
@@ -128,7 +130,7 @@ impl State {
 }
 
 impl Preallocator {
-    /// For a log that ends at its published end. The next file will start at `next_base`.
+    /// Creates a preallocator that starts at the log's current end. The next file will start at `next_base`.
     pub(crate) fn new(
         log: Arc<CommitLog>,
         gate: Arc<Gate>,
@@ -138,18 +140,18 @@ impl Preallocator {
         let bytes = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX).max(4096);
         let end = log.max_offset().get();
         Self {
-            idle: bytes(config.populate_idle_bytes),
-            load: bytes(config.populate_load_bytes.max(config.populate_idle_bytes)),
+            min_ahead_bytes: bytes(config.populate_idle_bytes),
+            max_ahead_bytes: bytes(config.populate_load_bytes.max(config.populate_idle_bytes)),
             log,
             gate,
-            ready: AtomicI64::new(end),
-            wanted: AtomicI64::new(0),
+            ready_until: AtomicI64::new(end),
+            requested_until: AtomicI64::new(0),
             wake_at: AtomicI64::new(i64::MAX),
-            limit: AtomicI64::new(i64::MAX),
+            space_limit: AtomicI64::new(i64::MAX),
             generation: AtomicU64::new(0),
-            work: Signal::default(),
-            nudged: AtomicBool::new(true),
-            spare_wanted: Signal::default(),
+            page_signal: Signal::default(),
+            pages_requested: AtomicBool::new(true),
+            spare_requested: Signal::default(),
             stop: AtomicBool::new(false),
             state: Mutex::new(State {
                 next_base,
@@ -177,9 +179,9 @@ impl Preallocator {
     /// Tells the threads to end.
     pub(crate) fn stop(&self) {
         self.stop.store(true, Ordering::Release);
-        self.work.notify();
-        self.spare_wanted.notify();
-        self.announce(|_| {});
+        self.page_signal.notify();
+        self.spare_requested.notify();
+        self.update_and_notify(|_| {});
     }
 
     /// Removes the empty spare file. The threads must have ended.
@@ -197,35 +199,37 @@ impl Preallocator {
         Ok(())
     }
 
-    /// Checks that pages up to `end` are ready. Otherwise returns the reason, or `None` if they are being prepared.
-    pub(crate) fn ready(&self, end: i64) -> Result<(), Option<Arc<Refusal>>> {
-        if end <= self.ready.load(Ordering::Acquire) {
+    /// Checks that pages up to `end` are ready. Otherwise requests them, and returns the reason, or `None` if they are
+    /// being prepared.
+    pub(crate) fn check_ready(&self, end: i64) -> Result<(), Option<Arc<Refusal>>> {
+        if end <= self.ready_until.load(Ordering::Acquire) {
             return Ok(());
         }
-        self.wanted.fetch_max(end, Ordering::AcqRel);
-        self.nudge();
+        self.requested_until.fetch_max(end, Ordering::AcqRel);
+        self.wake_page_thread();
         Err(self.state.lock().page_refusal.clone())
     }
 
-    /// Called after an append that ended at `end`.
-    pub(crate) fn consumed(&self, end: i64) {
+    /// Called after an append that ended at `end`. Wakes the page thread if prepared pages run low.
+    pub(crate) fn on_appended(&self, end: i64) {
         if end >= self.wake_at.load(Ordering::Relaxed) {
-            self.nudge();
+            self.wake_page_thread();
         }
     }
 
-    /// See [`State::has_spare`].
-    pub(crate) fn has_spare(&self, base: i64) -> Result<(), Option<Arc<Refusal>>> {
-        self.state.lock().has_spare(base)
+    /// Checks that the next file exists and starts at `base`. The error is the reason, or `None` if the file is being
+    /// created.
+    pub(crate) fn check_spare(&self, base: i64) -> Result<(), Option<Arc<Refusal>>> {
+        self.state.lock().check_spare(base)
     }
 
-    /// The offset up to which the disk had room for the log when it was last looked at.
-    pub(crate) fn limit(&self) -> i64 {
-        self.limit.load(Ordering::Relaxed)
+    /// The log offset up to which the disk had room at the last measurement.
+    pub(crate) fn space_limit(&self) -> i64 {
+        self.space_limit.load(Ordering::Relaxed)
     }
 
-    /// The refusal for an append to this file that would come too close to [`Preallocator::limit`].
-    pub(crate) fn lack_of_room(&self, file: &LogFile) -> Arc<Refusal> {
+    /// The refusal for an append to this file that would come too close to the space limit.
+    pub(crate) fn no_space_refusal(&self, file: &LogFile) -> Arc<Refusal> {
         let known = self.state.lock().spare_refusal.clone();
         known.unwrap_or_else(|| {
             Arc::new(Refusal {
@@ -238,15 +242,15 @@ impl Preallocator {
         })
     }
 
-    /// Takes the next file. Errors are those of [`Preallocator::has_spare`].
-    pub(crate) fn take_spare(&self, base: i64) -> Result<Spare, Option<Arc<Refusal>>> {
+    /// Takes the next file. Errors are those of `Preallocator::check_spare`.
+    pub(crate) fn take_spare(&self, base: i64) -> Result<PreallocatedFile, Option<Arc<Refusal>>> {
         let mut state = self.state.lock();
-        state.has_spare(base)?;
+        state.check_spare(base)?;
         let spare = state.spare.take().ok_or(None)?;
         state.next_base = Some(spare.file.end());
         drop(state);
-        self.spare_wanted.notify();
-        self.nudge();
+        self.spare_requested.notify();
+        self.wake_page_thread();
         Ok(spare)
     }
 
@@ -259,9 +263,9 @@ impl Preallocator {
             }
             state.next_base = Some(at);
         }
-        self.ready.store(at, Ordering::Release);
-        self.spare_wanted.notify();
-        self.nudge();
+        self.ready_until.store(at, Ordering::Release);
+        self.spare_requested.notify();
+        self.wake_page_thread();
         true
     }
 
@@ -284,7 +288,7 @@ impl Preallocator {
     /// Waits until the state has changed since the ticket was issued. Returns false if it has not until `deadline`.
     pub(crate) fn wait(&self, ticket: RoomTicket, deadline: Instant) -> bool {
         if self.log.disk.is_without_threads() {
-            self.work_here();
+            self.run_inline();
             return self.ticket() != ticket;
         }
         let mut state = self.state.lock();
@@ -296,38 +300,39 @@ impl Preallocator {
         true
     }
 
-    /// Does on this thread what the two threads would do now.
-    pub(crate) fn work_here(&self) {
+    /// Runs the pending work of both threads on the caller's thread, for a simulated store without threads.
+    pub(crate) fn run_inline(&self) {
         if self.stop.load(Ordering::Acquire) {
             return;
         }
-        self.tend_spares();
-        while self.fill_pages(self.idle) == Some(true) {}
+        self.ensure_spare();
+        while self.fill_pages(self.min_ahead_bytes) == Some(true) {}
     }
 
-    /// One step of the work on pages. Returns whether there was any; `None` if it has failed.
+    /// Prepares one step of pages, and publishes a failure to the appends. Returns whether there was work; `None` if it
+    /// has failed.
     fn fill_pages(&self, ahead: i64) -> Option<bool> {
         match self.work_once(ahead) {
             Ok(has_worked) => {
                 if has_worked && self.state.lock().page_refusal.is_some() {
-                    self.announce(|state| state.page_refusal = None);
+                    self.update_and_notify(|state| state.page_refusal = None);
                 }
                 Some(has_worked)
             }
             Err(refusal) => {
-                self.announce(|state| state.page_refusal = Some(Arc::new(refusal)));
+                self.update_and_notify(|state| state.page_refusal = Some(Arc::new(refusal)));
                 None
             }
         }
     }
 
-    fn nudge(&self) {
-        self.nudged.store(true, Ordering::Release);
-        self.work.notify();
+    fn wake_page_thread(&self) {
+        self.pages_requested.store(true, Ordering::Release);
+        self.page_signal.notify();
     }
 
     /// Changes the state and wakes all who wait for a change.
-    fn announce<R>(&self, change: impl FnOnce(&mut State) -> R) -> R {
+    fn update_and_notify<R>(&self, change: impl FnOnce(&mut State) -> R) -> R {
         let mut state = self.state.lock();
         let result = change(&mut state);
         self.generation.fetch_add(1, Ordering::AcqRel);
@@ -340,16 +345,21 @@ impl Preallocator {
 
     fn run_spares(&self) {
         while !self.stop.load(Ordering::Acquire) {
-            match self.tend_spares() {
-                SpareStep::Made => self.nudge(),
-                SpareStep::Refused => {
-                    self.spare_wanted
-                        .wait(RETRY, || self.stop.load(Ordering::Acquire));
+            match self.ensure_spare() {
+                SpareStep::Created => self.wake_page_thread(),
+                SpareStep::Failed => {
+                    self.spare_requested
+                        .wait(RETRY_BACKOFF, || self.stop.load(Ordering::Acquire));
                 }
                 SpareStep::NotNeeded { room_in_files } => {
-                    let pause = if room_in_files == 0 { RETRY } else { QUIET };
-                    self.spare_wanted.wait(pause, || {
-                        self.stop.load(Ordering::Acquire) || self.state.lock().missing().is_some()
+                    let timeout = if room_in_files == 0 {
+                        RETRY_BACKOFF
+                    } else {
+                        IDLE_INTERVAL
+                    };
+                    self.spare_requested.wait(timeout, || {
+                        self.stop.load(Ordering::Acquire)
+                            || self.state.lock().missing_spare_base().is_some()
                     });
                 }
             }
@@ -357,65 +367,72 @@ impl Preallocator {
     }
 
     /// Makes the next spare file if one is missing, and measures the disk.
-    fn tend_spares(&self) -> SpareStep {
-        let missing = self.state.lock().missing();
-        let made = missing.map(|base| self.make_spare(base));
-        let is_refused = matches!(&made, Some(Err(error)) if error.lacks_space());
-        let room_in_files = self.measure_limit(is_refused);
-        match made {
-            Some(Ok(())) => SpareStep::Made,
+    fn ensure_spare(&self) -> SpareStep {
+        let missing = self.state.lock().missing_spare_base();
+        let created = missing.map(|base| self.make_spare(base));
+        let is_out_of_space = matches!(&created, Some(Err(error)) if error.lacks_space());
+        let room_in_files = self.update_space_limit(is_out_of_space);
+        match created {
+            Some(Ok(())) => SpareStep::Created,
             Some(Err(error)) => {
                 let mut refusal = refusal_of(error);
-                if is_refused {
+                if is_out_of_space {
                     refusal.reason += &format!(
                         ". A log file needs {} bytes: free space, or give a new store a smaller mappedFileSizeCommitLog",
                         self.log.file_size()
                     );
                 }
-                self.announce(|state| state.spare_refusal = Some(Arc::new(refusal)));
-                SpareStep::Refused
+                self.update_and_notify(|state| state.spare_refusal = Some(Arc::new(refusal)));
+                SpareStep::Failed
             }
             None => SpareStep::NotNeeded { room_in_files },
         }
     }
 
-    /// Sets the limit. Returns how many more files the disk has room for: none if it has just refused one.
-    fn measure_limit(&self, is_refused: bool) -> i64 {
+    /// Updates `space_limit`. Returns how many more files the disk has room for: 0 if creating one has just failed for
+    /// lack of space.
+    fn update_space_limit(&self, is_out_of_space: bool) -> i64 {
         let size = self.log.file_size();
         let files_in = |folder: &std::path::PathBuf| match self.log.disk.space(folder) {
             Ok(space) if space.total > 0 => i64::try_from(space.usable).unwrap_or(i64::MAX) / size,
             _ => i64::MAX,
         };
         // Folders may share a disk, so their room is not added up.
-        let most = self.log.folders.writable().iter().map(files_in).max();
-        let files = if is_refused { 0 } else { most.unwrap_or(0) };
+        let max_files = self.log.folders.writable().iter().map(files_in).max();
+        let files = if is_out_of_space {
+            0
+        } else {
+            max_files.unwrap_or(0)
+        };
         let state = self.state.lock();
         let spare_end = state.spare.as_ref().map(|spare| spare.file.end());
         if let Some(end) = spare_end.or(state.next_base) {
             let limit = end.saturating_add(files.saturating_mul(size));
-            self.limit.store(limit, Ordering::Relaxed);
+            self.space_limit.store(limit, Ordering::Relaxed);
         }
         files
     }
 
     fn run_pages(&self) {
-        let mut ahead = self.idle;
+        let mut ahead = self.min_ahead_bytes;
         let mut last_refill = Instant::now();
         while !self.stop.load(Ordering::Acquire) {
-            self.nudged.store(false, Ordering::Release);
-            self.log.cool();
-            let pause = match self.fill_pages(ahead) {
+            self.pages_requested.store(false, Ordering::Release);
+            self.log.evict_old_pages();
+            let timeout = match self.fill_pages(ahead) {
                 Some(true) => continue,
-                Some(false) => QUIET,
-                None => RETRY,
+                Some(false) => IDLE_INTERVAL,
+                None => RETRY_BACKOFF,
             };
             let refilled = Instant::now();
-            let nudged = self.work.wait(pause, || {
-                self.nudged.load(Ordering::Acquire) || self.stop.load(Ordering::Acquire)
+            let was_woken = self.page_signal.wait(timeout, || {
+                self.pages_requested.load(Ordering::Acquire) || self.stop.load(Ordering::Acquire)
             });
             ahead = match refilled.duration_since(last_refill) {
-                gap if gap < BUSY && nudged => ahead.saturating_mul(2).min(self.load),
-                _ if !nudged => self.idle,
+                gap if gap < HIGH_LOAD_INTERVAL && was_woken => {
+                    ahead.saturating_mul(2).min(self.max_ahead_bytes)
+                }
+                _ if !was_woken => self.min_ahead_bytes,
                 _ => ahead,
             };
             last_refill = refilled;
@@ -447,7 +464,7 @@ impl Preallocator {
         };
         let used = (self.log.max_offset().get() - (file.base - file.size)).max(0);
         let from = file.zeroed_to();
-        if from >= file.end() || from - file.base > used.saturating_add(self.load) {
+        if from >= file.end() || from - file.base > used.saturating_add(self.max_ahead_bytes) {
             return Ok(false);
         }
         self.zero(&file, (from + SYNCED_STEP).min(file.end()))?;
@@ -458,14 +475,14 @@ impl Preallocator {
     fn zero(&self, file: &LogFile, to: i64) -> Result<(), Refusal> {
         let from = file
             .zeroed_to()
-            .max(self.ready.load(Ordering::Acquire).min(file.end()));
+            .max(self.ready_until.load(Ordering::Acquire).min(file.end()));
         if from >= to {
             return Ok(());
         }
         write_zeros(file, from, to)?;
         if let Err(error) = file.open().map_err(refusal_of)?.sync_data() {
-            // The system reports a failed write only once. It may have concerned appended messages, whose senders would
-            // then be told that they are on disk.
+            // The kernel reports a failed write only once. The failure may concern appended messages, whose own sync
+            // would then seem to succeed. So the store must refuse further messages.
             return Err((*self.gate.fail(&file.path, format!("sync failed: {error}"))).clone());
         }
         file.set_zeroed_to(to);
@@ -489,7 +506,11 @@ impl Preallocator {
     pub(crate) fn make_spare(&self, base: i64) -> Result<(), StoreError> {
         self.limit_unsynced_files(base);
         let size = self.log.file_size();
-        let made = match self.log.folders.for_new(&*self.log.disk, base, size) {
+        let created = match self
+            .log
+            .folders
+            .path_for_new_file(&*self.log.disk, base, size)
+        {
             Some(path) => folders::create(&self.log.disk, &path, base, size).and_then(|file| {
                 let region = file
                     .map(0)
@@ -502,14 +523,14 @@ impl Preallocator {
                 reason: "every folder is also in readOnlyCommitLogStorePaths".into(),
             }),
         };
-        match made {
+        match created {
             Ok((file, region)) => {
-                let spare = region.writer().map(|writer| Spare {
+                let spare = region.writer().map(|writer| PreallocatedFile {
                     file: Arc::new(file),
                     writer,
                 });
                 add(&self.log.counters.files_made, 1);
-                self.announce(|state| {
+                self.update_and_notify(|state| {
                     state.spare = spare;
                     state.spare_refusal = None;
                 });
@@ -524,11 +545,11 @@ impl Preallocator {
 
     /// Prepares the next step of pages. Returns false if enough are ready.
     fn populate(&self, ahead: i64) -> Result<bool, Refusal> {
-        let from = self.ready.load(Ordering::Acquire);
+        let from = self.ready_until.load(Ordering::Acquire);
         let position = self.log.max_offset().get();
         let target = position
             .saturating_add(ahead)
-            .max(self.wanted.load(Ordering::Acquire));
+            .max(self.requested_until.load(Ordering::Acquire));
         self.wake_at.store(
             from.saturating_sub(ahead / 2).max(position),
             Ordering::Relaxed,
@@ -541,22 +562,22 @@ impl Preallocator {
         };
         let syncs_zeros = self.syncs_zeros();
         let step = if syncs_zeros { SYNCED_STEP } else { STEP };
-        let to = whole_pieces((from + step).min(target)).min(file.end());
-        let range = file.within(from) as usize..file.within(to) as usize;
+        let to = align_up((from + step).min(target)).min(file.end());
+        let range = file.position_of(from) as usize..file.position_of(to) as usize;
         let how = if syncs_zeros {
             self.zero(&file, to)?;
             Populate::Clean
         } else {
             // For a write, the kernel allocates memory in large pieces; for a page fault, page by page. On a virtual
-            // machine that has to get the memory from its host first, this costs ten times as much. No append writes
-            // beyond `ready`.
+            // machine that has to get the memory from its host first, page faults cost ten times as much. Zeroing is
+            // safe, because no append writes beyond `ready_until`.
             write_zeros(&file, from, to)?;
             Populate::ForWriting
         };
         region
             .populate(range, how)
-            .map_err(|error| not_ready(&file, &error))?;
-        self.ready.store(to, Ordering::Release);
+            .map_err(|error| page_refusal_of(&file, &error))?;
+        self.ready_until.store(to, Ordering::Release);
         self.wake_at.store(
             to.saturating_sub(ahead / 2).max(position),
             Ordering::Relaxed,
@@ -565,7 +586,7 @@ impl Preallocator {
             &self.log.counters.populated_bytes,
             u64::try_from(to - from).unwrap_or(0),
         );
-        self.announce(|_| {});
+        self.update_and_notify(|_| {});
         Ok(true)
     }
 
@@ -584,18 +605,21 @@ impl Preallocator {
     }
 }
 
-/// Rounds up to a multiple of [`PIECE`].
-fn whole_pieces(at: i64) -> i64 {
-    at.saturating_add(PIECE - 1) / PIECE * PIECE
+/// Rounds up to a multiple of `STEP_ALIGNMENT`.
+fn align_up(at: i64) -> i64 {
+    at.saturating_add(STEP_ALIGNMENT - 1) / STEP_ALIGNMENT * STEP_ALIGNMENT
 }
 
 fn write_zeros(file: &LogFile, from: i64, to: i64) -> Result<(), Refusal> {
-    let (from, len) = (file.within(from), u64::try_from(to - from).unwrap_or(0));
+    let (from, len) = (
+        file.position_of(from),
+        u64::try_from(to - from).unwrap_or(0),
+    );
     io::write_zeros(&*file.open().map_err(refusal_of)?, from, len)
-        .map_err(|error| not_ready(file, &error))
+        .map_err(|error| page_refusal_of(file, &error))
 }
 
-fn not_ready(file: &LogFile, error: &std::io::Error) -> Refusal {
+fn page_refusal_of(file: &LogFile, error: &std::io::Error) -> Refusal {
     let reason = format!("making pages ready failed: {error}");
     Refusal {
         path: file.path.clone(),

@@ -1,4 +1,5 @@
-//! Reads the records of the log one after the other, for dispatch and recovery.
+//! Reads and validates the records of the commit log one after the other, for recovery and for dispatch to the consume
+//! queues.
 //!
 //! Recent records are read from the mapped memory, others from the file in large pieces. Not here: what to do about
 //! damage (`recovery`), and how incompletely written properties are recognised (`damage`).
@@ -19,7 +20,7 @@ use crate::region::Published;
 
 /// No record is longer than this.
 pub const LONGEST_RECORD: usize = 20 << 20;
-/// The head, the topic and the properties of a record have fewer bytes than this.
+/// Upper bound for the bytes of a record other than its body: header, topic and properties.
 pub const MOST_BESIDE_BODY: usize = 128 << 10;
 /// Bytes read from a file at a time: large enough for the disk, small enough for a processor's cache.
 const READ_LEN: usize = 1 << 20;
@@ -27,7 +28,7 @@ const READ_LEN: usize = 1 << 20;
 /// What the scanner found.
 #[derive(Debug)]
 pub enum Step<'a> {
-    /// A whole record at its own offset. The scanner moves behind it.
+    /// An intact record whose header states this offset. The scanner moves past it.
     Record(RecordRef<'a>),
     /// The end mark of a file. The scanner moves to the start of the next file.
     EndOfFile,
@@ -43,11 +44,11 @@ pub enum Step<'a> {
         /// What is wrong.
         reason: String,
     },
-    /// There is no record of this offset here. The scanner does not move.
+    /// No record for this offset starts here. The scanner does not move.
     Nothing {
         /// What is wrong.
         reason: String,
-        /// The length in its head, if its offset and magic number are correct.
+        /// The length in the header, if the header's offset and magic number are correct.
         size: Option<usize>,
     },
 }
@@ -59,7 +60,7 @@ pub struct LogScanner {
     at: i64,
     verify: VerifyBody,
     /// These records were checked before, so only their lengths are read.
-    again: bool,
+    already_checked: bool,
     window: Window,
 }
 
@@ -76,7 +77,7 @@ enum Source {
 struct Window {
     at: i64,
     bytes: WindowBytes,
-    /// End of the file that contains them.
+    /// End of the file that contains these bytes.
     file_end: i64,
 }
 
@@ -104,7 +105,7 @@ impl Window {
         self.at + self.bytes().len() as i64
     }
 
-    fn from(&self, at: i64, limit: i64) -> &[u8] {
+    fn slice(&self, at: i64, limit: i64) -> &[u8] {
         let bytes = self.bytes();
         let start = usize::try_from(at - self.at).unwrap_or(usize::MAX);
         let end = usize::try_from(limit - self.at)
@@ -122,7 +123,7 @@ impl LogScanner {
             source: Source::Log(log),
             at,
             verify: VerifyBody::Crc,
-            again: false,
+            already_checked: false,
             window: Window::default(),
         }
     }
@@ -133,7 +134,7 @@ impl LogScanner {
             source: Source::Files(files),
             at,
             verify,
-            again: false,
+            already_checked: false,
             window: Window::default(),
         }
     }
@@ -150,8 +151,8 @@ impl LogScanner {
     }
 
     /// Sets whether the following records were read before, so that they need no second check.
-    pub(crate) fn set_again(&mut self, again: bool) {
-        self.again = again;
+    pub(crate) fn set_already_checked(&mut self, already_checked: bool) {
+        self.already_checked = already_checked;
     }
 
     /// Reads what is at the present offset, up to `limit`.
@@ -162,7 +163,7 @@ impl LogScanner {
         if self.at >= limit || !self.load(limit, BLANK_LEN)? {
             return Ok(Step::CaughtUp);
         }
-        let head = self.window.from(self.at, limit);
+        let head = self.window.slice(self.at, limit);
         let in_file = self.window.file_end - self.at;
         if let (Some(size), Some(magic)) = (read_i32(head, TOTAL_SIZE_AT), read_i32(head, MAGIC_AT))
             && magic != MAGIC_BLANK
@@ -173,13 +174,13 @@ impl LogScanner {
             self.load(limit, size)?;
         }
         let (at, file_end) = (self.at, self.window.file_end);
-        let bytes = self.window.from(at, limit.min(file_end));
+        let bytes = self.window.slice(at, limit.min(file_end));
         let is_hot = matches!(self.window.bytes, WindowBytes::Hot(_));
-        let known = (self.again && is_hot).then(|| RecordRef::parse_slice(bytes));
-        let step = match known {
-            Some(Ok(record)) => place(record, at),
-            _ if is_hot => judge(bytes, at, file_end, VerifyBody::Skip),
-            _ => judge(bytes, at, file_end, self.verify),
+        let parsed = (self.already_checked && is_hot).then(|| RecordRef::parse_slice(bytes));
+        let step = match parsed {
+            Some(Ok(record)) => check_offset(record, at),
+            _ if is_hot => classify(bytes, at, file_end, VerifyBody::Skip),
+            _ => classify(bytes, at, file_end, self.verify),
         };
         match &step {
             Step::Record(record) => self.at = at + record.size() as i64,
@@ -189,7 +190,8 @@ impl LogScanner {
         Ok(step)
     }
 
-    /// Calls `visit` for each sound record up to `limit`. Skips damaged records, and the rest of a file that has no record.
+    /// Calls `visit` for each intact record up to `limit`. Skips corrupt records. Where no record starts, skips the
+    /// rest of the file.
     ///
     /// # Errors
     /// When the disk of the open log cannot be read, or `visit` fails.
@@ -215,13 +217,13 @@ impl LogScanner {
         let loaded = self.load(i64::MAX, len);
         self.at = old;
         loaded?;
-        let bytes = self.window.from(at, i64::MAX);
+        let bytes = self.window.slice(at, i64::MAX);
         Ok(bytes.get(..len).unwrap_or(bytes))
     }
 
     /// The bytes of a range of the log, as far as the scanner has them in memory.
     pub(crate) fn loaded(&self, range: std::ops::Range<i64>) -> &[u8] {
-        self.window.from(range.start, range.end)
+        self.window.slice(range.start, range.end)
     }
 
     /// Loads at least `want` bytes from the present offset on, or all up to `limit` or the end of the file. Returns
@@ -262,8 +264,8 @@ impl LogScanner {
                 };
                 let left = (file.end().min(limit) - at) as usize;
                 let mut buffer = self.window.take_buffer(want.max(READ_LEN).min(left));
-                let (len, given_up) = file.salvage(at, &mut buffer)?;
-                if given_up {
+                let (len, skipped_block) = file.read_or_zeros(at, &mut buffer)?;
+                if skipped_block {
                     tracing::warn!(path = %file.path.display(), at, "part of the commit log cannot be read");
                 }
                 buffer.truncate(len);
@@ -293,8 +295,8 @@ impl Window {
     }
 }
 
-/// Checks `bytes`, which start at log offset `at`, in a file that ends at `file_end`.
-pub(crate) fn judge(bytes: &[u8], at: i64, file_end: i64, verify: VerifyBody) -> Step<'_> {
+/// Determines what `bytes` begin with. They start at log offset `at`, in a file that ends at `file_end`.
+pub(crate) fn classify(bytes: &[u8], at: i64, file_end: i64, verify: VerifyBody) -> Step<'_> {
     match check(bytes, verify) {
         Verdict::Blank { size } if i64::from(size) == file_end - at => Step::EndOfFile,
         Verdict::Blank { size } => {
@@ -304,44 +306,44 @@ pub(crate) fn judge(bytes: &[u8], at: i64, file_end: i64, verify: VerifyBody) ->
             );
             Step::Nothing { reason, size: None }
         }
-        Verdict::Whole(record) => place(record, at),
+        Verdict::Whole(record) => check_offset(record, at),
         Verdict::Damaged {
             record: Some(record),
             damage: Damage::Properties(soundness),
             ..
         } if soundness != Soundness::Sound && !is_torn(record.properties().as_bytes()) => {
-            place(record, at)
+            check_offset(record, at)
         }
         Verdict::Damaged {
             size,
             record,
             damage,
         } => match physical_offset(bytes) {
-            Some(own) if own == at => Step::Damaged {
+            Some(stated_offset) if stated_offset == at => Step::Damaged {
                 size,
                 record,
                 reason: damage.to_string(),
             },
-            own => Step::Nothing {
-                reason: misplaced(own),
+            stated_offset => Step::Nothing {
+                reason: offset_mismatch_reason(stated_offset),
                 size: None,
             },
         },
         Verdict::NotARecord(error) => {
-            let own =
+            let header_matches =
                 physical_offset(bytes) == Some(at) && !matches!(error, MessageError::Magic { .. });
             let size = read_i32(bytes, TOTAL_SIZE_AT).and_then(|size| usize::try_from(size).ok());
             Step::Nothing {
                 reason: error.to_string(),
-                size: size.filter(|size| own && *size >= MIN_RECORD_LEN),
+                size: size.filter(|size| header_matches && *size >= MIN_RECORD_LEN),
             }
         }
     }
 }
 
-/// What is wrong with bytes that should be the record at `at`; `None` if they are sound.
-pub(crate) fn fault_of(bytes: &[u8], at: i64) -> Option<String> {
-    match judge(bytes, at, at + bytes.len() as i64, VerifyBody::Crc) {
+/// What is wrong with bytes that should be the record at `at`; `None` if the record is intact.
+pub(crate) fn corruption_reason(bytes: &[u8], at: i64) -> Option<String> {
+    match classify(bytes, at, at + bytes.len() as i64, VerifyBody::Crc) {
         Step::Record(_) => None,
         Step::EndOfFile | Step::CaughtUp => Some("an end mark".into()),
         Step::Damaged { reason, .. } | Step::Nothing { reason, .. } => Some(reason),
@@ -349,19 +351,21 @@ pub(crate) fn fault_of(bytes: &[u8], at: i64) -> Option<String> {
 }
 
 /// Accepts a whole record only if `at` is the offset that it states.
-fn place(record: RecordRef<'_>, at: i64) -> Step<'_> {
+fn check_offset(record: RecordRef<'_>, at: i64) -> Step<'_> {
     if record.physical_offset() != at {
         return Step::Nothing {
-            reason: misplaced(Some(record.physical_offset())),
+            reason: offset_mismatch_reason(Some(record.physical_offset())),
             size: None,
         };
     }
     Step::Record(record)
 }
 
-fn misplaced(own: Option<i64>) -> String {
-    match own {
-        Some(own) => format!("a record of another offset: it states physical offset {own}"),
+fn offset_mismatch_reason(stated_offset: Option<i64>) -> String {
+    match stated_offset {
+        Some(stated_offset) => {
+            format!("a record of another offset: it states physical offset {stated_offset}")
+        }
         None => "a record cut short".into(),
     }
 }

@@ -10,7 +10,7 @@ use minimq_protocol::message::{
 
 use super::CommitLog;
 use super::file::LogFile;
-use super::scanner::{LONGEST_RECORD, LogScanner, Step, judge};
+use super::scanner::{LONGEST_RECORD, LogScanner, Step, classify};
 use crate::error::StoreError;
 use crate::offset::PhysicalOffset;
 use crate::record_location::RecordPlace;
@@ -26,7 +26,7 @@ pub fn sound_len(bytes: &[u8], from: i64, file_size: i64) -> usize {
         let at = from + len as i64;
         let left_in_file = file_size - at % file_size;
         let rest = &bytes[len..];
-        len += match judge(rest, at, at + left_in_file, VerifyBody::Crc) {
+        len += match classify(rest, at, at + left_in_file, VerifyBody::Crc) {
             Step::Record(record) => record.size(),
             Step::EndOfFile if rest.len() as i64 >= left_in_file => left_in_file as usize,
             _ => break,

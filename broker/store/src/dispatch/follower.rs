@@ -55,7 +55,7 @@ impl Follower {
 
     /// Sets whether the following records were read before.
     pub(super) fn set_again(&mut self, again: bool) {
-        self.scanner.set_again(again);
+        self.scanner.set_already_checked(again);
     }
 
     /// Calls `take` for the records of one batch that start at `from` or later and end at or before `limit`. An error

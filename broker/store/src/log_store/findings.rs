@@ -37,7 +37,7 @@ pub(super) fn note_lost_start(
         return put_aside(disk, root, &Arc::default(), nothing, Aside::LostStart).map(drop);
     }
     let (folders, size) = (LogFolders::of(config), config.mapped_file_size_commit_log);
-    let path_of = |base| folders.for_new(disk, base, size as i64);
+    let path_of = |base| folders.path_for_new_file(disk, base, size as i64);
     for path in lost.step_by(size as usize).filter_map(path_of) {
         // They take no room yet, because somebody may have deleted the files to free a full disk.
         disk.create(&path)

@@ -298,7 +298,7 @@ fn start(
         })?;
     }
     let (preallocator_threads, threads) = if disk.is_without_threads() {
-        preallocator.work_here();
+        preallocator.run_inline();
         (Vec::new(), Vec::new())
     } else {
         (preallocator.start()?, flusher.start()?)
@@ -383,7 +383,7 @@ fn end_log(
     }
     let last = kept.last().filter(|file| end < file.end());
     if let Some(file) = last {
-        let from = file.within(end);
+        let from = file.position_of(end);
         // A later recovery could take old bytes after the end for records. `allocate` fills holes now, while errors can be reported:
         // a write to a hole through the mapping would crash on a full disk.
         file.open()?
@@ -403,7 +403,7 @@ fn end_log(
     }
     let mut current = None;
     if let Some(file) = last {
-        let from = usize::try_from(file.within(end)).unwrap_or(0);
+        let from = usize::try_from(file.position_of(end)).unwrap_or(0);
         let region = file
             .map(from)
             .map_err(|error| StoreError::io(&file.path, "map", error))?;

@@ -10,7 +10,7 @@ use minimq_protocol::message::{
 use super::Reader;
 use super::blocks::{BLOCK_LEN, Span};
 use super::pool::BUFFER_LEN;
-use crate::commit_log::scanner::fault_of;
+use crate::commit_log::scanner::corruption_reason;
 use crate::consume_queue::{Blocking, ReadError};
 use crate::damage::list::DamageState;
 use crate::error::StoreError;
@@ -56,7 +56,7 @@ pub(super) fn claimed_len(head: &[u8], at: i64) -> Option<usize> {
 
 /// Checks a record. Recovery only checks the end of the log, but disks can lose data anywhere.
 fn is_whole(bytes: &[u8], at: i64) -> bool {
-    match fault_of(bytes, at) {
+    match corruption_reason(bytes, at) {
         None => true,
         Some(reason) => {
             tracing::error!(at, reason, "damaged record in the commit log: not served");
@@ -169,7 +169,7 @@ impl Reader {
         }
         // On some file systems the mapping is a private copy, which no repair reaches.
         let bytes = self.read_file(at, len, blocking)?;
-        Ok(fault_of(&bytes, at).is_none().then_some(bytes))
+        Ok(corruption_reason(&bytes, at).is_none().then_some(bytes))
     }
 
     /// Called if [`Reader::record_of_entry`] has found no record. Fails while another member of the set may have it.

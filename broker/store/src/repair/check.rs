@@ -81,7 +81,7 @@ pub fn check_reports(store: &Store) -> Result<(), StoreError> {
 pub fn salvage(log: &CommitLog, range: Range<i64>) -> Result<Bytes, StoreError> {
     let mut bytes = vec![0; (range.end - range.start) as usize];
     if let Some(file) = log.file_at(range.start) {
-        file.salvage(range.start, &mut bytes)?;
+        file.read_or_zeros(range.start, &mut bytes)?;
     }
     Ok(bytes.into())
 }

@@ -7,8 +7,23 @@ use crate::io::{Disk, SimulatedDisk};
 #[test]
 fn steps_end_at_whole_pieces() {
     assert_eq!(
-        [0, 1, PIECE - 1, PIECE, PIECE + 1, i64::MAX].map(whole_pieces),
-        [0, PIECE, PIECE, PIECE, 2 * PIECE, i64::MAX / PIECE * PIECE]
+        [
+            0,
+            1,
+            STEP_ALIGNMENT - 1,
+            STEP_ALIGNMENT,
+            STEP_ALIGNMENT + 1,
+            i64::MAX
+        ]
+        .map(align_up),
+        [
+            0,
+            STEP_ALIGNMENT,
+            STEP_ALIGNMENT,
+            STEP_ALIGNMENT,
+            2 * STEP_ALIGNMENT,
+            i64::MAX / STEP_ALIGNMENT * STEP_ALIGNMENT
+        ]
     );
 }
 
@@ -50,8 +65,12 @@ fn zeros_are_synced_ahead_only_while_flushes_are_small() {
             log.publish(end, 0);
             log.set_flushed(end);
         }
-        while preallocator.work_once(PIECE).unwrap() {}
-        assert!(preallocator.ready(log.max_offset().get() + PIECE).is_ok());
+        while preallocator.work_once(STEP_ALIGNMENT).unwrap() {}
+        assert!(
+            preallocator
+                .check_ready(log.max_offset().get() + STEP_ALIGNMENT)
+                .is_ok()
+        );
     };
     flush_often(2 * LARGE_FLUSH);
     assert_eq!(file.zeroed_to(), 0);

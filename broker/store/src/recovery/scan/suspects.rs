@@ -10,7 +10,7 @@ use minimq_protocol::properties::{PAIR_SEPARATOR, name};
 
 use super::{Pass, is_stale};
 use crate::append::queue_offsets::QueueOffsets;
-use crate::commit_log::scanner::{LONGEST_RECORD, fault_of, read_i32};
+use crate::commit_log::scanner::{LONGEST_RECORD, corruption_reason, read_i32};
 use crate::damage::{DamagedRange, SECTOR};
 use crate::dispatch_record::DispatchRecord;
 use crate::error::StoreError;
@@ -54,7 +54,7 @@ impl Pass<'_, '_> {
         {
             let mut corrected = self.scanner.peek(at, (end - at) as usize)?.to_vec();
             corrected.splice(..size_of::<i32>(), ((end - at) as i32).to_be_bytes());
-            if fault_of(&corrected, at).is_none() {
+            if corruption_reason(&corrected, at).is_none() {
                 return Ok(Some(end));
             }
         }
