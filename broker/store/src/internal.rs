@@ -149,7 +149,7 @@ pub fn room(store: &Store) -> i64 {
 /// The log offset below which a topic's messages are hidden; 0 if none are.
 #[must_use]
 pub fn floor(store: &Store, topic: &str) -> i64 {
-    store.queues().floor(topic)
+    store.queues().low_watermark(topic)
 }
 
 /// Lets a topic's queues begin at a log offset, until the store is closed. 0 forgets the floor of a deleted topic.
@@ -157,7 +157,7 @@ pub fn floor(store: &Store, topic: &str) -> i64 {
 /// # Errors
 /// When a queue cannot be read.
 pub fn set_floor(store: &Store, topic: &str, floor: i64) -> Result<(), StoreError> {
-    store.queues().set_floor(topic, floor)
+    store.queues().set_low_watermark(topic, floor)
 }
 
 /// Why the log cannot grow by a producer's message, if it cannot. That can happen below the disk's watermark, since a log file is large.

@@ -200,7 +200,7 @@ impl EntryCheck<'_> {
             return Ok(());
         }
         *offsets = 0..0;
-        queue.include(offset, record)?;
+        queue.extend_to_record(offset, record)?;
         store.reader().rebuild(queue, offset).map(drop)
     }
 }

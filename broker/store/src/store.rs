@@ -439,7 +439,7 @@ impl Store {
         // At a start, the list of queues is only valid if the checkpoint says that queues were flushed since it was
         // created.
         let noted = self.checkpointer.flush_all();
-        noted.inspect_err(|_| self.queues.call_off_deletion(topics))
+        noted.inspect_err(|_| self.queues.cancel_deletion(topics))
     }
 
     /// Deletes the queues of all topics except those in `in_use` and those that the store itself needs. Returns the
@@ -467,7 +467,7 @@ impl Store {
     pub fn clean_expired_queues(&self) -> Result<Vec<(Box<str>, i32)>, StoreError> {
         let _one_at_a_time = self.deletion.lock();
         let log_min = self.log().min_offset().get();
-        self.queues.forget_deleted(log_min);
+        self.queues.prune_deletions(log_min);
         let mut expired = self.queues.all();
         expired.retain(|queue| {
             let next = self

@@ -27,15 +27,15 @@ impl ConsumeQueue {
             return Ok(if max == 0 { 0 } else { min });
         }
         let per_file = self.entries_per_file();
-        let mut probe = |number: i64| -> Result<Probe, StoreError> {
-            Ok(match entry_at(number)? {
+        let mut probe = |queue_offset: i64| -> Result<Probe, StoreError> {
+            Ok(match entry_at(queue_offset)? {
                 None => Probe::Unreadable,
                 Some(entry) if entry.is_filler() || entry.physical_offset < log_min => Probe::Gone,
                 Some(QueueEntry {
                     physical_offset,
                     size,
                     ..
-                }) => time_of(physical_offset, size).map_or(Probe::Unreadable, Probe::At),
+                }) => time_of(physical_offset, size).map_or(Probe::Unreadable, Probe::StoredAt),
             })
         };
         // The first file whose last message was stored at or after this time, or the last file.
@@ -43,7 +43,7 @@ impl ConsumeQueue {
         while file < last_file {
             let middle = file + (last_file - file) / 2;
             match probe(middle * per_file + per_file - 1)? {
-                Probe::At(time) if time >= timestamp => last_file = middle,
+                Probe::StoredAt(time) if time >= timestamp => last_file = middle,
                 _ => file = middle + 1,
             }
         }
@@ -56,13 +56,15 @@ impl ConsumeQueue {
 /// Result of reading one entry.
 enum Probe {
     /// Stored at this time.
-    At(i64),
+    StoredAt(i64),
     /// The record was deleted, or the entry has none.
     Gone,
     /// The record should exist but cannot be read.
     Unreadable,
 }
 
+/// Binary search in `first..=last` for the queue offset whose store time is nearest to `timestamp`. `None` if the
+/// search meets an unreadable record, or finds no record.
 fn bisect(
     first: i64,
     last: i64,
@@ -77,12 +79,12 @@ fn bisect(
         match probe(middle)? {
             Probe::Gone => low = middle + 1,
             Probe::Unreadable => return Ok(None),
-            Probe::At(time) if time == timestamp => return Ok(Some(middle)),
-            Probe::At(time) if time > timestamp => {
+            Probe::StoredAt(time) if time == timestamp => return Ok(Some(middle)),
+            Probe::StoredAt(time) if time > timestamp => {
                 high = middle - 1;
                 later = Some((middle, time));
             }
-            Probe::At(time) => {
+            Probe::StoredAt(time) => {
                 low = middle + 1;
                 earlier = Some((middle, time));
             }
@@ -93,7 +95,7 @@ fn bisect(
             let nearer_after = timestamp.abs_diff(time) > timestamp.abs_diff(later_time);
             Some(if nearer_after { after } else { before })
         }
-        (Some((number, _)), None) | (None, Some((number, _))) => Some(number),
+        (Some((queue_offset, _)), None) | (None, Some((queue_offset, _))) => Some(queue_offset),
         (None, None) => None,
     })
 }

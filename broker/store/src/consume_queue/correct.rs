@@ -1,4 +1,6 @@
-//! Replaces damaged entries of a queue, and compares its files with what the list of queues says about them.
+//! Replaces corrupt entries of a consume queue, and checks at startup that the queue's files still hold what the queue
+//! list (the file `queues`, written at each checkpoint) recorded for them. A *filler* is an entry that occupies a queue
+//! offset without a message.
 //!
 //! Not here: finding the right entries in the log (`read::rebuild`).
 
@@ -6,73 +8,74 @@ use std::ops::Range;
 use std::sync::atomic::Ordering;
 
 use super::entry::{ENTRY_LEN, QueueEntry, entries};
-use super::queue::{ConsumeQueue, ENTRY, MAX_GAP, WhenFull};
+use super::queue::{ConsumeQueue, ENTRY_BYTES, MAX_GAP, WhenFull};
 use super::{Blocking, ReadError};
 use crate::dispatch_record::DispatchRecord;
 use crate::error::StoreError;
 
 /// Where the entries of a queue end.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct End {
-    /// The queue offset after the last one.
+pub(super) struct QueueEnd {
+    /// The queue offset after the last entry.
     pub(super) next: i64,
-    /// The log offset after the last record that they name; 0 if that is not known.
+    /// The log offset after the last record that an entry refers to; 0 if that is not known.
     pub(super) physical: i64,
 }
 
-/// The entries that the files of a queue have for sure.
+/// The range of a queue's entries that is known to be on disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Extent {
+pub(super) struct DurableExtent {
     pub(super) first: i64,
-    pub(super) end: End,
+    pub(super) end: QueueEnd,
 }
 
 impl ConsumeQueue {
     /// One entry for each of these offsets, with zeros for those that are missing.
     pub(crate) fn stored_entries(
         &self,
-        numbers: Range<i64>,
+        queue_offsets: Range<i64>,
     ) -> Result<Vec<QueueEntry>, StoreError> {
         let (mut all, mut bytes) = (Vec::new(), Vec::new());
-        let mut next = numbers.start;
-        while next < numbers.end {
+        let mut next = queue_offsets.start;
+        while next < queue_offsets.end {
             let left_in_file = self.entries_per_file() - next % self.entries_per_file();
-            let count = left_in_file.min(numbers.end - next) as usize;
+            let count = left_in_file.min(queue_offsets.end - next) as usize;
             self.read(next, count, &mut bytes, Blocking::Allowed)
                 .map_err(ReadError::into_store_error)?;
             if bytes.is_empty() {
                 bytes.resize(count * ENTRY_LEN, 0);
             }
             all.extend(entries(&bytes));
-            next = numbers.start + all.len() as i64;
+            next = queue_offsets.start + all.len() as i64;
         }
         Ok(all)
     }
 
     /// Whether retention has deleted the record of an entry. The log starts at `log_min`.
-    pub(crate) fn has_expired(&self, number: i64, entry: &QueueEntry, log_min: i64) -> bool {
+    pub(crate) fn has_expired(&self, queue_offset: i64, entry: &QueueEntry, log_min: i64) -> bool {
         // The cleaner raises the minimum only some time after it has deleted a file of the log.
-        let just_deleted = self.lowest_place.load(Ordering::Acquire)..log_min;
+        let just_deleted = self.min_log_offset.load(Ordering::Acquire)..log_min;
         (entry.is_written() && just_deleted.contains(&entry.physical_offset))
-            || number < self.stored_min()
+            || queue_offset < self.stored_min()
     }
 
-    /// The log has a sound record for an offset. Its entry may have passed for expired, or may be filler after the last message.
-    pub(crate) fn include(
+    /// Extends the queue's bounds to cover an intact record that the log has for this queue offset. The record's entry
+    /// may have been mistaken for expired, or may be filler after the last message.
+    pub(crate) fn extend_to_record(
         &self,
-        number: i64,
+        queue_offset: i64,
         record: &DispatchRecord<'_>,
     ) -> Result<(), StoreError> {
         // The cleaner must not delete the file meanwhile.
         let mut writer = self.writer.lock();
-        if !writer.empty && self.entry(number)?.is_some() {
+        if !writer.empty && self.entry(queue_offset)?.is_some() {
             writer.physical_end = writer.physical_end.max(record.end().get());
-            self.min.fetch_min(number, Ordering::AcqRel);
+            self.min.fetch_min(queue_offset, Ordering::AcqRel);
         }
         Ok(())
     }
 
-    /// Changes when other messages get the same offsets.
+    /// A counter that changes whenever queue offsets may be reassigned to other messages.
     pub(crate) fn generation(&self) -> u64 {
         self.writer.lock().generation
     }
@@ -82,34 +85,35 @@ impl ConsumeQueue {
     pub(crate) fn replace(
         &self,
         first: i64,
-        right: &[QueueEntry],
+        corrected: &[QueueEntry],
         generation: u64,
     ) -> Result<bool, StoreError> {
-        let end = first + right.len() as i64;
-        let bytes: Vec<u8> = right.iter().flat_map(QueueEntry::encode).collect();
+        let end = first + corrected.len() as i64;
+        let bytes: Vec<u8> = corrected.iter().flat_map(QueueEntry::encode).collect();
         let mut writer = self.writer.lock();
         if writer.deleted || writer.generation != generation || end <= self.stored_min() {
             return Ok(false);
         }
-        self.files.delete_if_unreadable(first * ENTRY)?;
-        self.write_rest(&mut writer)?;
-        self.files.write(first * ENTRY, &bytes)?;
-        self.forget_tail(&writer);
+        self.files.delete_if_unreadable(first * ENTRY_BYTES)?;
+        self.write_pending(&mut writer)?;
+        self.files.write(first * ENTRY_BYTES, &bytes)?;
+        self.clear_tail(&writer);
         drop(writer);
-        self.files.sync(first * ENTRY, end * ENTRY)?;
+        self.files.sync(first * ENTRY_BYTES, end * ENTRY_BYTES)?;
         Ok(true)
     }
 
-    /// What the list of queues notes for the next start.
-    pub(super) fn extent(&self) -> Extent {
-        Extent {
+    /// The range that the queue list records, so that the next startup can detect lost entries.
+    pub(super) fn extent(&self) -> DurableExtent {
+        DurableExtent {
             first: self.stored_min(),
             end: self.writer.lock().synced,
         }
     }
 
-    /// Used in recovery. Returns whether the files reach the listed end, and if so takes them for synced up to there.
-    pub(super) fn confirm_end(&self, listed: End) -> Result<bool, StoreError> {
+    /// Used in recovery. Returns whether the files reach the end that the queue list recorded, and if so marks them as
+    /// synced up to there.
+    pub(super) fn confirm_end(&self, listed: QueueEnd) -> Result<bool, StoreError> {
         if self.max_offset() < listed.next {
             return Ok(false);
         }
@@ -128,22 +132,24 @@ impl ConsumeQueue {
     pub(super) fn lacks_start(&self, listed_first: i64, log_min: i64) -> Result<bool, StoreError> {
         let first = self.stored_min();
         // Filler does not say where in the log the messages before it are.
-        let may_follow_kept =
+        let may_follow_retained_message =
             |entry: QueueEntry| entry.is_filler() || entry.physical_offset > log_min;
-        Ok(first > listed_first && self.entry(first)?.is_some_and(may_follow_kept))
+        Ok(first > listed_first && self.entry(first)?.is_some_and(may_follow_retained_message))
     }
 
-    /// Adds filler up to the offset that was next before this start, or up to `listed_next` if that is higher.
+    /// Used in recovery. Adds filler up to the queue's next offset before the restart, or up to `listed_next` if that
+    /// is higher, so that no offset is assigned twice.
     pub(super) fn restore_end(&self, listed_next: i64) -> Result<(), StoreError> {
         let mut writer = self.writer.lock();
-        let next = writer.next_before_start.max(listed_next);
+        let next = writer.next_before_restart.max(listed_next);
         if writer.empty {
             drop(writer);
             self.begin_at(next);
         } else if (1..=MAX_GAP).contains(&(next - self.max_offset())) {
             self.pad(&mut writer, next, WhenFull::KeepInMemory)?;
             drop(writer);
-            // Recovery has erased the entries that tell of these offsets. If the disk is full, a later flush writes the filler.
+            // Recovery has erased the entries that showed these offsets to be in use, so flush the filler now. If the
+            // disk is full, a later flush writes it.
             let _ = self.flush();
         }
         Ok(())

@@ -56,8 +56,9 @@ impl QueueEntry {
         self.physical_offset >= 0 && self.size > 0
     }
 
-    /// Whether both name a record, and this one does not lie before `next`. Then one of the two is damaged.
-    pub(crate) fn contradicts(&self, next: &Self) -> bool {
+    /// Whether both entries refer to records, and this entry's record ends after that of `next` starts. Then one of the
+    /// entries is corrupt.
+    pub(crate) fn is_out_of_order_with(&self, next: &Self) -> bool {
         next.physical_end().is_some() && self.physical_end() > Some(next.physical_offset)
     }
 

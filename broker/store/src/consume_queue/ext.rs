@@ -1,5 +1,6 @@
-//! The extension of a consume queue (`ConsumeQueueExt` of RocketMQ 4.9.8). If the tag field of an entry contains the
-//! address of a unit, the unit has the real tags code, the store time, and a bloom filter over consumer groups.
+//! The extension files of a consume queue (`ConsumeQueueExt` of RocketMQ 4.9.8), which hold variable-length *units*. If
+//! the tag field of a queue entry contains the address of a unit, the unit has the real tags code, the store time, and
+//! a bloom filter over consumer groups.
 //!
 //! The broker defines the bits of the filter. `queue` assigns units to entries.
 
@@ -11,7 +12,7 @@ use crate::error::StoreError;
 const MAX_ADDRESS: i64 = i32::MIN as i64 - 1;
 
 /// Bytes of a unit without its bit map.
-const UNIT_HEAD: usize = 20;
+const UNIT_HEADER_LEN: usize = 20;
 
 /// Bytes that stay free at the end of a file, for the end mark.
 const END_ROOM: i64 = 4;
@@ -34,7 +35,7 @@ pub(crate) fn position_of(address: i64) -> i64 {
     address.wrapping_sub(i64::MIN)
 }
 
-/// One unit.
+/// The extra data of one queue entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ExtUnit {
     /// Hash of the tags, or the delivery time of a delayed message.
@@ -53,11 +54,11 @@ impl ExtUnit {
         bit_map: &[u8],
         out: &mut Vec<u8>,
     ) -> Option<usize> {
-        let size = i16::try_from(UNIT_HEAD + bit_map.len()).ok()?;
+        let size = i16::try_from(UNIT_HEADER_LEN + bit_map.len()).ok()?;
         out.extend_from_slice(&size.to_be_bytes());
         out.extend_from_slice(&tags_code.to_be_bytes());
         out.extend_from_slice(&store_timestamp.to_be_bytes());
-        out.extend_from_slice(&(size - UNIT_HEAD as i16).to_be_bytes());
+        out.extend_from_slice(&(size - UNIT_HEADER_LEN as i16).to_be_bytes());
         out.extend_from_slice(bit_map);
         Some(size as usize)
     }
@@ -65,9 +66,9 @@ impl ExtUnit {
     /// Reads a unit at the start of `bytes`.
     fn decode(bytes: &[u8]) -> Option<Self> {
         let size = unit_size(bytes)?;
-        let head: &[u8; UNIT_HEAD] = bytes.first_chunk()?;
+        let head: &[u8; UNIT_HEADER_LEN] = bytes.first_chunk()?;
         let map_len = usize::from(u16::from_be_bytes([head[18], head[19]]));
-        (map_len + UNIT_HEAD == size).then_some(())?;
+        (map_len + UNIT_HEADER_LEN == size).then_some(())?;
         let number = |at: usize| {
             head[at..at + 8]
                 .iter()
@@ -76,7 +77,7 @@ impl ExtUnit {
         Some(Self {
             tags_code: number(2),
             store_timestamp: number(10),
-            bit_map: bytes.get(UNIT_HEAD..size)?.to_vec(),
+            bit_map: bytes.get(UNIT_HEADER_LEN..size)?.to_vec(),
         })
     }
 }
@@ -84,10 +85,10 @@ impl ExtUnit {
 /// The size field of a unit. `None` for zeros, the end mark, and anything else that is not a unit.
 fn unit_size(bytes: &[u8]) -> Option<usize> {
     let size = i16::from_be_bytes(*bytes.first_chunk()?);
-    usize::try_from(size).ok().filter(|s| *s >= UNIT_HEAD)
+    usize::try_from(size).ok().filter(|s| *s >= UNIT_HEADER_LEN)
 }
 
-/// The position of the next unit. Only the writer of the queue uses it.
+/// Buffers new units, and tracks the position of the next one. Only the writer of the queue uses it.
 #[derive(Debug, Default)]
 pub(crate) struct ExtWriter {
     /// Byte offset of the first pending byte.
@@ -117,7 +118,7 @@ impl ExtWriter {
         store_timestamp: i64,
         bit_map: &[u8],
     ) -> Option<i64> {
-        let size = (UNIT_HEAD + bit_map.len()) as i64;
+        let size = (UNIT_HEADER_LEN + bit_map.len()) as i64;
         let left = |next: i64| file_len - next % file_len;
         if size > file_len - END_ROOM || size > i64::from(i16::MAX) {
             return None;
@@ -168,7 +169,7 @@ pub(crate) fn read(
     let position = position_of(address);
     let room = files.start_of(position) + files.file_len() - position;
     let mut bytes = vec![0; room.min(256) as usize];
-    let read = files.salvage(position, &mut bytes, blocking)?;
+    let read = files.read_or_zeros(position, &mut bytes, blocking)?;
     let Some(size) = unit_size(&bytes[..read]) else {
         return Ok(None);
     };
@@ -186,7 +187,7 @@ pub(crate) fn read(
 pub(crate) fn end_of_unit(files: &Segments, address: i64) -> Result<Option<i64>, StoreError> {
     let position = position_of(address);
     let unit = read(files, address, Blocking::Allowed).map_err(ReadError::into_store_error)?;
-    Ok(unit.map(|u| position + (UNIT_HEAD + u.bit_map.len()) as i64))
+    Ok(unit.map(|u| position + (UNIT_HEADER_LEN + u.bit_map.len()) as i64))
 }
 
 /// Finds the end of the last unit by reading all units from the first file on. Needed if none of the queue's last
@@ -196,7 +197,7 @@ pub(crate) fn scan_end(files: &Segments, starts: &[i64]) -> Result<i64, StoreErr
     let mut bytes = vec![0; files.file_len() as usize];
     for &start in starts {
         let read = files
-            .salvage(start, &mut bytes, Blocking::Allowed)
+            .read_or_zeros(start, &mut bytes, Blocking::Allowed)
             .map_err(ReadError::into_store_error)?;
         let mut rest = &bytes[..read];
         while let Some(next) = unit_size(rest).and_then(|size| rest.get(size..)) {
@@ -222,14 +223,14 @@ pub(crate) fn delete_below(files: &Segments, address: i64) -> Result<(), StoreEr
 mod tests {
     use std::sync::Arc;
 
-    use super::super::segments::Shared;
+    use super::super::segments::SegmentIo;
     use super::*;
     use crate::io::RealDisk;
 
     #[test]
     fn units_fill_files_up_to_an_end_mark_and_can_be_read_again() {
         let folder = tempfile::tempdir().unwrap();
-        let shared = Shared::new(Arc::new(RealDisk));
+        let shared = SegmentIo::new(Arc::new(RealDisk));
         let files = Segments::new(
             folder.path().join("a/b/0"),
             100,

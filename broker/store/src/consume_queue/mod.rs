@@ -3,17 +3,19 @@
 //!
 //! | module | what |
 //! |---|---|
-//! | [`entry`] | the 20 bytes |
-//! | [`queue`] | one queue: entries in, entries out |
-//! | `trim` | one queue: its end after a stop, its beginning after cleaning |
-//! | `correct` | one queue: entries that are replaced, and an end that differs from the listed one |
-//! | `by_time` | one queue: which message was stored when |
-//! | `usage` | one queue: how many bytes its records take in the log |
-//! | [`ext`] | extension units |
-//! | [`table`] | all queues |
-//! | `queue_list` | which queues there were, to notice one whose files are gone |
-//! | `deletions` | which records count for nothing at a start, since their topic was deleted |
-//! | `segments` | equal files of one address space |
+//! | [`entry`] | the format of an entry |
+//! | [`queue`] | adds, reads and flushes the entries of one queue |
+//! | `trim` | recovers and truncates a queue, and deletes its expired files |
+//! | `correct` | replaces corrupt entries, and detects lost ones at startup |
+//! | `by_time` | searches a queue by store time |
+//! | `cursor` | iterates over the entries of a queue |
+//! | `low_watermark` | hides the entries below a log offset |
+//! | `usage` | estimates how many bytes a queue's records take in the log |
+//! | [`ext`] | optional extra data of entries, for filtering |
+//! | [`table`] | all queues of a store |
+//! | `queue_list` | the file that lists queues and deleted topics, to detect lost queues |
+//! | `deletions` | which records recovery ignores because their topic was deleted |
+//! | `segments` | a byte sequence stored in files of equal length |
 //!
 //! `dispatch` writes the entries, `read` finds messages for consumers, and `retention` decides what to delete.
 
@@ -27,7 +29,7 @@ mod correct;
 mod deletions;
 pub mod entry;
 pub mod ext;
-mod floor;
+mod low_watermark;
 pub mod queue;
 mod queue_list;
 mod segments;
@@ -47,9 +49,9 @@ pub use table::ConsumeQueues;
 /// Whether a read may wait for the disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Blocking {
-    /// It may wait.
+    /// The read may wait.
     Allowed,
-    /// It must not wait, because the caller's thread serves connections. It returns [`ReadError::WouldBlock`]
+    /// The read must not wait, because the caller's thread serves connections. It returns [`ReadError::WouldBlock`]
     /// instead.
     Refused,
 }
@@ -66,7 +68,7 @@ pub enum ReadError {
 }
 
 impl ReadError {
-    /// For reads that may wait, which never return `WouldBlock`.
+    /// Converts the error of a read that was allowed to wait, which is never `WouldBlock`.
     pub fn into_store_error(self) -> StoreError {
         match self {
             Self::WouldBlock => StoreError::io("", "read", std::io::ErrorKind::WouldBlock.into()),

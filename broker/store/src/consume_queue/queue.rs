@@ -8,6 +8,9 @@
 //! copy memory, because a file write can wait 10 to 80 ms for the file system while the log is flushed. Lock `writer`
 //! before `tail`.
 //!
+//! A *filler* is an entry that occupies a queue offset without a message. An *extension unit* holds optional filter
+//! data of an entry.
+//!
 //! `trim` has recovery, truncation and cleaning, `by_time` the search by time, and `table` the list of all queues.
 
 use std::ops::Range;
@@ -19,26 +22,26 @@ use parking_lot::Mutex;
 
 use minimq_protocol::name::TIMER_TOPIC;
 
-use super::correct::End;
+use super::correct::QueueEnd;
 use super::entry::{ENTRY_LEN, QueueEntry, entries};
 use super::ext::{self, ExtUnit, ExtWriter};
-use super::segments::{Segments, Shared};
+use super::segments::{SegmentIo, Segments};
 use super::trim::OnDisk;
 use super::usage::RecordSizes;
 use super::{Blocking, QueueSettings, ReadError};
 use crate::dispatch_record::DispatchRecord;
 use crate::error::StoreError;
 
-pub(super) const ENTRY: i64 = ENTRY_LEN as i64;
+pub(super) const ENTRY_BYTES: i64 = ENTRY_LEN as i64;
 
 /// How many of the last entries are kept in memory, so that consumers without lag need no file access.
 const TAIL_ENTRIES: usize = 64;
 
 /// When this many entries are not written, the next one causes a write.
-const WRITE_AT: i64 = 64;
+const WRITE_BATCH_ENTRIES: i64 = 64;
 
 /// How many filler entries are written together.
-const FILLER_AT: i64 = 4096;
+const FILLER_BATCH_ENTRIES: i64 = 4096;
 
 /// The largest gap that is filled with filler entries. If more entries are missing, the record is damaged.
 pub(super) const MAX_GAP: i64 = 1 << 24;
@@ -61,9 +64,10 @@ pub enum Pushed {
 /// What becomes of a new entry if the disk has no room for the earlier ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum WhenFull {
-    /// The dispatcher tries again later.
+    /// Return the error. The dispatcher tries again later.
     Fail,
-    /// Recovery cannot wait, because only an open store deletes what has expired.
+    /// Keep the entry in memory. Recovery cannot wait for space, because expired files are deleted only after the store
+    /// has opened.
     KeepInMemory,
 }
 
@@ -76,15 +80,15 @@ pub struct ConsumeQueue {
     pub(super) ext_files: Option<Segments>,
     pub(super) min: AtomicI64,
     pub(super) max: AtomicI64,
-    /// No sound entry from `min` on names a record below this log offset.
-    pub(super) lowest_place: AtomicI64,
+    /// No intact entry from `min` on refers to a record below this log offset.
+    pub(super) min_log_offset: AtomicI64,
     /// Held while the log is searched for damaged entries' records. Locked before `writer`.
     pub(crate) rebuilding: Mutex<()>,
     /// The log offset below which the topic's messages are hidden. Changed with the lock `writer`.
-    pub(super) floor: AtomicI64,
-    /// The entries below this one are hidden by the floor.
-    pub(super) hidden: AtomicI64,
-    /// Entries that are on disk for sure.
+    pub(super) low_watermark: AtomicI64,
+    /// The entries below this queue offset are hidden by the low watermark.
+    pub(super) hidden_below: AtomicI64,
+    /// The entries below this queue offset are synced.
     flushed: AtomicI64,
     /// Whether old bytes after the end were erased since the last flush. After a power cut they could exist again.
     pub(super) erased: AtomicBool,
@@ -94,27 +98,28 @@ pub struct ConsumeQueue {
 
 #[derive(Debug)]
 pub(super) struct Writer {
-    /// Number of the next entry.
+    /// Queue offset of the next entry.
     next: i64,
-    /// Entries below are in the files.
+    /// The entries below this queue offset are written to the files.
     written: i64,
     /// End of the last record with an entry, in the commit log.
     pub(super) physical_end: i64,
-    /// The same without damaged records, whose filler does not tell where they are.
+    /// As `physical_end`, but ignoring corrupt records, whose filler entries have no log offset.
     message_end: i64,
     /// The end of the entries that are on disk for sure.
-    pub(super) synced: End,
-    /// The next offset according to the entries that a start has found for what is left of the log.
-    pub(super) next_before_start: i64,
+    pub(super) synced: QueueEnd,
+    /// The next queue offset before the restart, according to the entries that recovery found for the surviving part of
+    /// the log.
+    pub(super) next_before_restart: i64,
     /// Whether there is no entry yet, in the files or in memory.
     pub(super) empty: bool,
     pub(super) ext: ExtWriter,
-    /// Of the entries that recovery has scanned, and of those added since.
+    /// Record sizes of the entries that recovery has scanned, and of those added since.
     pub(super) sizes: RecordSizes,
     /// What recovery found, until the queue is truncated.
     pub(super) on_disk: OnDisk,
-    /// Whether an entry was added since the last call of [`ConsumeQueue::rest`].
-    busy: bool,
+    /// Whether an entry was added since the last call of `ConsumeQueue::release_idle_memory`.
+    recently_used: bool,
     pub(super) deleted: bool,
     /// Changes when other entries get the same queue offsets. Then earlier results about them are invalid.
     pub(super) generation: u64,
@@ -123,7 +128,7 @@ pub(super) struct Writer {
 /// The last entries, including all that are not written yet.
 #[derive(Debug, Default)]
 struct Tail {
-    /// Number of the first entry in `bytes`.
+    /// Queue offset of the first entry in `bytes`.
     from: i64,
     bytes: Vec<u8>,
 }
@@ -134,22 +139,22 @@ impl ConsumeQueue {
         topic: &str,
         queue_id: i32,
         settings: &QueueSettings,
-        shared: &Arc<Shared>,
+        shared: &Arc<SegmentIo>,
     ) -> Self {
-        let below = |root: &Path| root.join(topic).join(queue_id.to_string());
+        let folder_under = |root: &Path| root.join(topic).join(queue_id.to_string());
         let ext = settings.ext.as_ref();
         Self {
             topic: topic.into(),
             queue_id,
             files: Segments::new(
-                below(&settings.folder),
+                folder_under(&settings.folder),
                 settings.file_len,
                 "mappedFileSizeConsumeQueue",
                 shared,
             ),
             ext_files: ext.map(|e| {
                 Segments::new(
-                    below(&e.folder),
+                    folder_under(&e.folder),
                     e.file_len,
                     "mappedFileSizeConsumeQueueExt",
                     shared,
@@ -157,10 +162,10 @@ impl ConsumeQueue {
             }),
             min: AtomicI64::new(0),
             max: AtomicI64::new(0),
-            lowest_place: AtomicI64::new(0),
+            min_log_offset: AtomicI64::new(0),
             rebuilding: Mutex::default(),
-            floor: AtomicI64::new(0),
-            hidden: AtomicI64::new(0),
+            low_watermark: AtomicI64::new(0),
+            hidden_below: AtomicI64::new(0),
             flushed: AtomicI64::new(0),
             erased: AtomicBool::new(false),
             writer: Mutex::new(Writer::new()),
@@ -178,14 +183,14 @@ impl ConsumeQueue {
         self.queue_id
     }
 
-    /// Offset of the first entry whose message is still in the log, and not below the topic's floor. Equals [`Self::max_offset`] if
-    /// there is none.
+    /// Offset of the first entry whose message is still in the log, and not below the topic's low watermark. Equals
+    /// [`Self::max_offset`] if there is none.
     pub fn min_offset(&self) -> i64 {
-        let hidden = self.hidden.load(Ordering::Acquire);
+        let hidden = self.hidden_below.load(Ordering::Acquire);
         self.stored_min().max(hidden.min(self.max_offset()))
     }
 
-    /// As [`Self::min_offset`], whatever the floor hides.
+    /// As [`Self::min_offset`], but including the entries that the low watermark hides.
     pub(crate) fn stored_min(&self) -> i64 {
         self.min.load(Ordering::Acquire)
     }
@@ -221,37 +226,37 @@ impl ConsumeQueue {
         if writer.deleted {
             return Ok(Pushed::Deleted);
         }
-        let number = record.queue_offset.get();
-        if !self.is_sane(&writer, record) {
+        let queue_offset = record.queue_offset.get();
+        if !self.is_plausible(&writer, record) {
             return Ok(Pushed::Refused);
         }
         let physical_end = record.end().get();
         if physical_end <= writer.physical_end {
             return Ok(Pushed::Present);
         }
-        if number == 0 && !writer.empty {
-            self.begin_again(&mut writer)?;
+        if queue_offset == 0 && !writer.empty {
+            self.reset(&mut writer)?;
         }
-        if number < writer.next && !self.go_back_to(&mut writer, number)? {
+        if queue_offset < writer.next && !self.try_rewind_to(&mut writer, queue_offset)? {
             return Ok(Pushed::NumberTaken);
         }
-        if writer.next - writer.written >= WRITE_AT {
+        if writer.next - writer.written >= WRITE_BATCH_ENTRIES {
             self.write_batch(&mut writer, when_full)?;
         }
         if writer.empty {
-            self.lowest_place
+            self.min_log_offset
                 .store(record.physical_offset.get(), Ordering::Release);
         }
-        if number > writer.next || writer.empty {
-            self.pad(&mut writer, number, when_full)?;
+        if queue_offset > writer.next || writer.empty {
+            self.pad(&mut writer, queue_offset, when_full)?;
         }
         let entry = self.entry_for(&mut writer, record, bit_map);
         writer.physical_end = physical_end;
         writer.message_end = entry.physical_end().unwrap_or(writer.message_end);
-        writer.busy = true;
+        writer.recently_used = true;
         writer.sizes.add(&entry);
-        if record.physical_offset.get() < self.floor.load(Ordering::Relaxed) {
-            self.hidden.store(number + 1, Ordering::Release);
+        if record.physical_offset.get() < self.low_watermark.load(Ordering::Relaxed) {
+            self.hidden_below.store(queue_offset + 1, Ordering::Release);
         }
         self.add(&mut writer, &entry);
         Ok(Pushed::Added)
@@ -264,10 +269,11 @@ impl ConsumeQueue {
         self.max.fetch_max(writer.next, Ordering::AcqRel);
     }
 
-    fn is_sane(&self, writer: &Writer, record: &DispatchRecord<'_>) -> bool {
-        let number = record.queue_offset.get();
-        let near = writer.empty || number.saturating_sub(writer.next) <= MAX_GAP;
-        let addressable = (0..i64::MAX / ENTRY - self.files.file_len()).contains(&number);
+    fn is_plausible(&self, writer: &Writer, record: &DispatchRecord<'_>) -> bool {
+        let queue_offset = record.queue_offset.get();
+        let near = writer.empty || queue_offset.saturating_sub(writer.next) <= MAX_GAP;
+        let addressable =
+            (0..i64::MAX / ENTRY_BYTES - self.files.file_len()).contains(&queue_offset);
         near && addressable && record.physical_offset.get() >= 0 && record.size > 0
     }
 
@@ -298,9 +304,9 @@ impl ConsumeQueue {
         }
     }
 
-    /// Called when a newer record has a queue offset that already exists. The topic was deleted and created again,
-    /// and the present entries belong to the old one.
-    fn begin_again(&self, writer: &mut Writer) -> Result<(), StoreError> {
+    /// Discards all entries. Called when a newer record has a queue offset that already exists: the topic was deleted
+    /// and created again, and the current entries belong to the old topic.
+    fn reset(&self, writer: &mut Writer) -> Result<(), StoreError> {
         tracing::info!(
             topic = self.topic(),
             queue = self.queue_id,
@@ -317,13 +323,13 @@ impl ConsumeQueue {
     }
 
     /// Used in recovery. Removes all entries if the last record ends at or below `below`. Returns whether it did.
-    pub(crate) fn begin_again_after(&self, below: i64) -> Result<bool, StoreError> {
+    pub(crate) fn reset_if_ends_by(&self, below: i64) -> Result<bool, StoreError> {
         let mut writer = self.writer.lock();
-        let begins = !writer.deleted && (1..=below).contains(&writer.physical_end);
-        if begins {
-            self.begin_again(&mut writer)?;
+        let should_reset = !writer.deleted && (1..=below).contains(&writer.physical_end);
+        if should_reset {
+            self.reset(&mut writer)?;
         }
-        Ok(begins)
+        Ok(should_reset)
     }
 
     fn delete_files(&self) -> Result<(), StoreError> {
@@ -335,7 +341,7 @@ impl ConsumeQueue {
 
     /// Used in recovery if the files are not usable. Removes them and returns the offset that the next message would
     /// have had.
-    pub(super) fn start_over(&self) -> Result<i64, StoreError> {
+    pub(super) fn discard_files(&self) -> Result<i64, StoreError> {
         let mut writer = self.writer.lock();
         self.delete_files()?;
         let max = self.max_offset();
@@ -347,13 +353,13 @@ impl ConsumeQueue {
         Ok(max)
     }
 
-    /// Continues with entry `number`, although the previous ones exist neither here nor in the log.
-    pub(crate) fn begin_at(&self, number: i64) {
+    /// Lets an empty queue continue at `queue_offset`, although the earlier messages exist neither here nor in the log.
+    pub(crate) fn begin_at(&self, queue_offset: i64) {
         let mut writer = self.writer.lock();
-        if writer.empty && number > writer.next {
-            self.set_end(&mut writer, number, 0);
+        if writer.empty && queue_offset > writer.next {
+            self.set_end(&mut writer, queue_offset, 0);
             writer.empty = true;
-            self.min.store(number, Ordering::Release);
+            self.min.store(queue_offset, Ordering::Release);
         }
     }
 
@@ -362,7 +368,8 @@ impl ConsumeQueue {
         self.writer.lock().empty
     }
 
-    /// Deletes the files if the log, which starts at `log_min`, has none of their messages. The offsets go on. Returns whether it did.
+    /// Deletes the files if the log, which starts at `log_min`, has none of their messages. The queue keeps its next
+    /// offset. Returns whether the files were deleted.
     pub(crate) fn delete_expired_files(&self, log_min: i64) -> Result<bool, StoreError> {
         // Files in the middle must never be missing.
         self.clean(log_min)?;
@@ -374,7 +381,7 @@ impl ConsumeQueue {
         let next = self.max_offset();
         self.set_end(&mut writer, next, 0);
         (writer.empty, writer.ext) = (true, ExtWriter::default());
-        writer.synced = End::default();
+        writer.synced = QueueEnd::default();
         self.min.store(next, Ordering::Release);
         Ok(true)
     }
@@ -387,9 +394,9 @@ impl ConsumeQueue {
         when_full: WhenFull,
     ) -> Result<(), StoreError> {
         if writer.empty {
-            let first = self.files.start_of(to * ENTRY) / ENTRY;
+            let first = self.files.start_of(to * ENTRY_BYTES) / ENTRY_BYTES;
             // Delete older files, which may have entries of messages that the log has lost.
-            self.files.delete_below(first * ENTRY)?;
+            self.files.delete_below(first * ENTRY_BYTES)?;
             (writer.next, writer.written) = (first, first);
             self.tail.lock().from = first;
             // Set before the first entry becomes visible, so that the minimum is never a filler entry.
@@ -406,7 +413,7 @@ impl ConsumeQueue {
         }
         while writer.next < to {
             self.add(writer, &QueueEntry::FILLER);
-            if writer.next - writer.written >= FILLER_AT {
+            if writer.next - writer.written >= FILLER_BATCH_ENTRIES {
                 self.write_batch(writer, when_full)?;
             }
         }
@@ -418,41 +425,46 @@ impl ConsumeQueue {
     /// # Errors
     /// When the disk fails or is full; the entries stay in memory.
     pub fn write_out(&self) -> Result<(), StoreError> {
-        self.write_rest(&mut self.writer.lock())
+        self.write_pending(&mut self.writer.lock())
     }
 
     fn write_batch(&self, writer: &mut Writer, when_full: WhenFull) -> Result<(), StoreError> {
         let unwritten = writer.next.abs_diff(writer.written);
         match when_full {
-            WhenFull::Fail => self.write_rest(writer),
+            WhenFull::Fail => self.write_pending(writer),
             // Each attempt copies all unwritten entries, so attempts get rarer as those pile up.
             WhenFull::KeepInMemory if unwritten.is_power_of_two() => self.write_if_room(writer),
             WhenFull::KeepInMemory => Ok(()),
         }
     }
 
-    /// As [`Self::write_rest`], but a full disk is no error. It is one with extension units, whose end is searched in their files.
+    /// As `write_pending`, but on a full disk the entries just stay in memory. A queue with extension units still
+    /// fails, because the end of the units is determined from their files.
     pub(super) fn write_if_room(&self, writer: &mut Writer) -> Result<(), StoreError> {
-        match self.write_rest(writer) {
+        match self.write_pending(writer) {
             Err(error) if error.lacks_space() && self.ext_files.is_none() => Ok(()),
             written => written,
         }
     }
 
-    /// `out` has what the files have of these entries, if anything. Adds those that are in memory.
-    pub(super) fn overlay_tail(&self, numbers: Range<i64>, out: &mut Vec<u8>) {
+    /// Copies the in-memory entries of this range over `out`, which holds what was read from the files, and extends
+    /// `out` if needed.
+    pub(super) fn overlay_tail(&self, queue_offsets: Range<i64>, out: &mut Vec<u8>) {
         let tail = self.tail.lock();
         let tail_end = tail.from + (tail.bytes.len() / ENTRY_LEN) as i64;
-        let (from, to) = (numbers.start.max(tail.from), numbers.end.min(tail_end));
+        let (from, to) = (
+            queue_offsets.start.max(tail.from),
+            queue_offsets.end.min(tail_end),
+        );
         if from < to {
-            let at = |number: i64, first: i64| (number - first) as usize * ENTRY_LEN;
-            out.resize(out.len().max(at(to, numbers.start)), 0);
-            out[at(from, numbers.start)..at(to, numbers.start)]
+            let at = |queue_offset: i64, first: i64| (queue_offset - first) as usize * ENTRY_LEN;
+            out.resize(out.len().max(at(to, queue_offsets.start)), 0);
+            out[at(from, queue_offsets.start)..at(to, queue_offsets.start)]
                 .copy_from_slice(&tail.bytes[at(from, tail.from)..at(to, tail.from)]);
         }
     }
 
-    pub(super) fn write_rest(&self, writer: &mut Writer) -> Result<(), StoreError> {
+    pub(super) fn write_pending(&self, writer: &mut Writer) -> Result<(), StoreError> {
         if writer.deleted || writer.written >= writer.next {
             return Ok(());
         }
@@ -466,22 +478,22 @@ impl ConsumeQueue {
             .lock()
             .copy(writer.written, writer.next, &mut bytes);
         debug_assert!(copied, "what is not written is in memory");
-        self.files.write(writer.written * ENTRY, &bytes)?;
+        self.files.write(writer.written * ENTRY_BYTES, &bytes)?;
         writer.written = writer.next;
         self.tail.lock().shorten(TAIL_ENTRIES);
         Ok(())
     }
 
     /// Frees the memory of the last entries if none was added since the previous call.
-    pub(super) fn rest(&self) {
+    pub(super) fn release_idle_memory(&self) {
         let mut writer = self.writer.lock();
-        if !std::mem::take(&mut writer.busy) && writer.written == writer.next {
-            self.forget_tail(&writer);
+        if !std::mem::take(&mut writer.recently_used) && writer.written == writer.next {
+            self.clear_tail(&writer);
         }
     }
 
-    /// All entries must be written.
-    pub(super) fn forget_tail(&self, writer: &Writer) {
+    /// Drops the in-memory entries. All of them must have been written to the files.
+    pub(super) fn clear_tail(&self, writer: &Writer) {
         *self.tail.lock() = Tail {
             from: writer.next,
             bytes: Vec::new(),
@@ -514,7 +526,7 @@ impl ConsumeQueue {
             tail.from.clamp(from, end)
         };
         out.resize((in_memory_from - from) as usize * ENTRY_LEN, 0);
-        let read = self.files.salvage(from * ENTRY, out, blocking);
+        let read = self.files.read_or_zeros(from * ENTRY_BYTES, out, blocking);
         out.truncate(*read.as_ref().unwrap_or(&0));
         read?;
         if !out.is_empty() {
@@ -525,9 +537,9 @@ impl ConsumeQueue {
     }
 
     /// Returns one entry. May read from disk.
-    pub fn entry(&self, number: i64) -> Result<Option<QueueEntry>, StoreError> {
+    pub fn entry(&self, queue_offset: i64) -> Result<Option<QueueEntry>, StoreError> {
         let mut bytes = Vec::with_capacity(ENTRY_LEN);
-        self.read(number, 1, &mut bytes, Blocking::Allowed)
+        self.read(queue_offset, 1, &mut bytes, Blocking::Allowed)
             .map_err(ReadError::into_store_error)?;
         Ok(entries(&bytes).next().filter(QueueEntry::is_written))
     }
@@ -554,13 +566,13 @@ impl ConsumeQueue {
 
     /// Entries in one file.
     pub fn entries_per_file(&self) -> i64 {
-        self.files.file_len() / ENTRY
+        self.files.file_len() / ENTRY_BYTES
     }
 
-    /// Whether at least `least` entries may not be on disk, or an erasure may not be.
-    pub fn has_unflushed(&self, least: i64) -> bool {
+    /// Whether at least `min_entries` entries are unsynced, or an erasure is.
+    pub fn has_unflushed(&self, min_entries: i64) -> bool {
         self.erased.load(Ordering::Acquire)
-            || self.max_offset() - self.flushed.load(Ordering::Acquire) >= least.max(1)
+            || self.max_offset() - self.flushed.load(Ordering::Acquire) >= min_entries.max(1)
     }
 
     /// Writes and syncs all entries and their extension units.
@@ -580,17 +592,18 @@ impl ConsumeQueue {
             let from = self.ext_start(flushed)?.unwrap_or(0);
             files.sync(from, end + erased)?;
         }
-        self.files.sync(flushed * ENTRY, max * ENTRY + erased)?;
+        self.files
+            .sync(flushed * ENTRY_BYTES, max * ENTRY_BYTES + erased)?;
         self.set_flushed(written);
         Ok(())
     }
 
     /// Writes all entries. When they are synced, [`Self::set_flushed`] must be called.
-    pub(super) fn write_for_flush(&self) -> Result<Written, StoreError> {
+    pub(super) fn write_for_flush(&self) -> Result<FlushPoint, StoreError> {
         let mut writer = self.writer.lock();
-        self.write_rest(&mut writer)?;
-        Ok(Written {
-            end: End {
+        self.write_pending(&mut writer)?;
+        Ok(FlushPoint {
+            end: QueueEnd {
                 next: writer.written,
                 physical: writer.message_end,
             },
@@ -599,7 +612,7 @@ impl ConsumeQueue {
     }
 
     /// Called when the written entries are synced. Has no effect if other entries have replaced them meanwhile.
-    pub(super) fn set_flushed(&self, written: Written) {
+    pub(super) fn set_flushed(&self, written: FlushPoint) {
         let mut writer = self.writer.lock();
         if writer.generation == written.generation {
             if !writer.empty {
@@ -610,9 +623,11 @@ impl ConsumeQueue {
         }
     }
 
-    /// Byte offset of the unit of entry `number`.
-    fn ext_start(&self, number: i64) -> Result<Option<i64>, StoreError> {
-        let entry = self.entry(number)?.filter(|e| ext::is_address(e.tags_code));
+    /// Byte offset of an entry's extension unit.
+    fn ext_start(&self, queue_offset: i64) -> Result<Option<i64>, StoreError> {
+        let entry = self
+            .entry(queue_offset)?
+            .filter(|e| ext::is_address(e.tags_code));
         Ok(entry.map(|e| ext::position_of(e.tags_code)))
     }
 
@@ -626,20 +641,20 @@ impl ConsumeQueue {
             tail.bytes.truncate(len);
         } else {
             writer.written = next;
-            self.forget_tail(writer);
+            self.clear_tail(writer);
         }
         writer.empty = false;
         writer.generation += 1;
         writer.physical_end = physical_end;
         writer.message_end = physical_end;
         if next < writer.synced.next {
-            writer.synced = End {
+            writer.synced = QueueEnd {
                 next,
                 physical: physical_end,
             };
         }
         self.min.fetch_min(next, Ordering::AcqRel);
-        self.hidden.fetch_min(next, Ordering::AcqRel);
+        self.hidden_below.fetch_min(next, Ordering::AcqRel);
         self.flushed.fetch_min(next, Ordering::AcqRel);
         self.max.store(next, Ordering::Release);
     }
@@ -668,10 +683,10 @@ impl ConsumeQueue {
 
 /// The entries that a flush writes.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Written {
-    /// Entries below are written.
-    end: End,
-    /// Which entries they were.
+pub(super) struct FlushPoint {
+    /// The end of the written entries.
+    end: QueueEnd,
+    /// The queue's generation when they were written.
     generation: u64,
 }
 
@@ -682,13 +697,13 @@ impl Writer {
             written: 0,
             physical_end: 0,
             message_end: 0,
-            synced: End::default(),
-            next_before_start: 0,
+            synced: QueueEnd::default(),
+            next_before_restart: 0,
             empty: true,
             ext: ExtWriter::default(),
             sizes: RecordSizes::default(),
             on_disk: OnDisk::default(),
-            busy: false,
+            recently_used: false,
             deleted: false,
             generation: 0,
         }

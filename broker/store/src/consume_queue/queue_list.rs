@@ -1,17 +1,25 @@
 //! The file `queues` under the root. It lists the queues that existed at the last flush, and the deleted topics. The
 //! fields of a line are separated by tabs. RocketMQ ignores the file.
 //!
-//! * Topic, queue id, next number. A queue in it without files was lost (somebody deleted its folder). Its entries are
-//!   made again from the log, and its numbers go on even if the log has none of its messages any more. With the fourth
-//!   field `empty`, the queue has no files because all its messages have expired. Otherwise three more fields say what its
-//!   files have for sure: the first number, the number after the last, and the end of the last record in the log.
-//! * Topic, `deleted`, offset. Messages of the topic that begin below that offset of the log are of one that was deleted;
-//!   a new one of this name may have some from there on. The line stays as long as the log has anything below. If
-//!   a record that ends there has deleted the topic, a fourth field has the offset of the deletion before, or 0.
-//! * Topic, `deleting`, offset. A deletion began when the log ended there: messages below are of the deleted topic, those
-//!   from there on of it or of a new one. It stands there before the numbers begin at 0, and `deleted` takes its place.
-//! * `sum` and a checksum. If that is wrong, the deletions come from the journal. Without a journal the file counts all the same,
-//!   because deleted topics would otherwise return.
+//! * Topic, queue id, next queue offset. A listed queue without files is *lost* (somebody deleted its folder). Its
+//!   entries are
+//!   rebuilt from the commit log, and its offsets continue even if the log has none of its messages. With the fourth
+//!   field
+//!   `empty`, the queue has no files because all its messages have expired. Otherwise three more fields describe its
+//!   synced
+//!   entries: the first queue offset, the one after the last, and the end of the last record in the log.
+//! * Topic, `deleted`, log offset. Messages of the topic that start below the offset are deleted; later ones belong to
+//!   a new
+//!   topic of the same name. The line stays as long as the log starts below the offset. If a journal record that ends
+//!   at the
+//!   offset deleted the topic, a fourth field has the offset of the previous deletion, or 0.
+//! * Topic, `deleting`, log offset. A deletion started when the log ended there: earlier messages are deleted, later
+//!   ones may
+//!   belong to the old topic or a new one. The line is written before queue offsets restart at 0, and `deleted`
+//!   replaces it.
+//! * `sum` and a checksum. If the checksum is wrong, the deletions come from the journal (the broker's state, kept as
+//!   records in
+//!   the log). Without a journal the file is used anyway, because deleted topics would otherwise reappear.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -19,7 +27,7 @@ use std::sync::Arc;
 
 use minimq_protocol::name::JOURNAL_TOPIC;
 
-use super::correct::{End, Extent};
+use super::correct::{DurableExtent, QueueEnd};
 use super::queue::ConsumeQueue;
 use crate::error::StoreError;
 use crate::io::Disk;
@@ -35,7 +43,7 @@ const EMPTY: &str = "empty";
 
 /// A queue without files.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Lost {
+pub(super) struct LostQueue {
     pub(super) topic: String,
     pub(super) queue_id: i32,
     /// Offset of the next message.
@@ -44,12 +52,12 @@ pub(super) struct Lost {
     pub(super) has_expired: bool,
 }
 
-/// A queue that had files.
+/// A queue that had files when the list was written.
 #[derive(Debug, Clone)]
-pub(super) struct Listed {
+pub(super) struct ListedQueue {
     pub(super) topic: String,
     pub(super) queue_id: i32,
-    pub(super) extent: Extent,
+    pub(super) extent: DurableExtent,
 }
 
 /// For each deleted topic, the log offset below which its messages are.
@@ -59,30 +67,31 @@ pub(super) type DeletedTopics = BTreeMap<Box<str>, i64>;
 #[derive(Debug)]
 pub(super) struct QueueList {
     path: PathBuf,
-    /// What the file says, once that is known.
+    /// The text that was last written to the file.
     written: Option<String>,
-    lost: Vec<Lost>,
-    /// Kept until the start is over.
-    pub(super) listed: Vec<Listed>,
-    /// How many damaged queues the start has found. A wrong sum counts as one.
-    pub(super) faults: u64,
+    lost: Vec<LostQueue>,
+    /// The queues that were read from the file. Kept until recovery ends.
+    pub(super) listed: Vec<ListedQueue>,
+    /// How many corrupt queues recovery has found. A wrong checksum of this file counts as one.
+    pub(super) corrupt_count: u64,
     deleted: DeletedTopics,
-    /// Of these, the topics that a record has deleted, with the offset that counts if a cut removes the record.
-    undone_to: DeletedTopics,
+    /// For each topic that a journal record deleted: the offset of its previous deletion, which applies again if the
+    /// record is truncated.
+    previous_deletions: DeletedTopics,
     /// Topics whose deletion has started, with the end of the log at that time.
-    begun: DeletedTopics,
-    remade: RemadeTopics,
-    /// Where this start cuts the log.
-    cut: Option<i64>,
-    /// The file has a deletion that this start has undone.
+    deleting: DeletedTopics,
+    topics_to_rebuild: TopicsToRebuild,
+    /// The offset at which this recovery truncates the log, if that was requested.
+    truncate_at: Option<i64>,
+    /// The file still has a deletion that recovery has undone.
     is_file_outdated: bool,
     /// The file was corrupt, so any topic may have a deletion that only the journal knows.
     pub(super) lacks_deletions: bool,
 }
 
-/// Deleted topics whose queues a start did not restore, because it cannot be known which messages belong to the
-/// deleted topic. Their queues are built again from the whole log.
-pub(super) type RemadeTopics = BTreeSet<Box<str>>;
+/// Deleted topics for which recovery cannot tell which queue entries belong to the deleted topic. Their queues are
+/// rebuilt from the whole log.
+pub(super) type TopicsToRebuild = BTreeSet<Box<str>>;
 
 impl QueueList {
     pub(super) fn new(root: &Path) -> Self {
@@ -91,12 +100,12 @@ impl QueueList {
             written: None,
             lost: Vec::new(),
             listed: Vec::new(),
-            faults: 0,
+            corrupt_count: 0,
             deleted: DeletedTopics::new(),
-            undone_to: DeletedTopics::new(),
-            begun: DeletedTopics::new(),
-            remade: RemadeTopics::new(),
-            cut: None,
+            previous_deletions: DeletedTopics::new(),
+            deleting: DeletedTopics::new(),
+            topics_to_rebuild: TopicsToRebuild::new(),
+            truncate_at: None,
             is_file_outdated: false,
             lacks_deletions: false,
         }
@@ -113,9 +122,9 @@ impl QueueList {
             return Ok(false);
         };
         let (lines, sum) = split_sum(&text);
-        self.take_in(lines, &has_entries);
+        self.load_text(lines, &has_entries);
         if sum == Sum::Wrong {
-            self.faults += 1;
+            self.corrupt_count += 1;
             let path = self.path.display();
             if has_entries(JOURNAL_TOPIC, 0) {
                 tracing::error!(%path, "the list of queues is damaged or was edited: its deleted topics are taken from the journal");
@@ -127,28 +136,29 @@ impl QueueList {
         Ok(true)
     }
 
-    /// A wrong name or offset would hide messages. So the queues of these topics are rebuilt from the whole log. The journal has
-    /// all deletions, and applies them again before the broker serves.
+    /// Discards the deletions of a corrupt file, where a wrong name or offset would hide messages. The queues of these
+    /// topics are rebuilt from the whole log. The journal has all deletions, and applies them again before the broker
+    /// serves.
     fn leave_deletions_to_journal(&mut self) {
-        self.remade
+        self.topics_to_rebuild
             .extend(std::mem::take(&mut self.deleted).into_keys());
-        self.undone_to.clear();
+        self.previous_deletions.clear();
         self.lacks_deletions = true;
     }
 
-    /// Takes over the content of the file, see [`QueueList::read`].
-    pub(super) fn take_in(&mut self, text: &str, has_entries: impl Fn(&str, i32) -> bool) {
+    /// Loads the lines of the file, see [`QueueList::read`].
+    pub(super) fn load_text(&mut self, text: &str, has_entries: impl Fn(&str, i32) -> bool) {
         for line in text.lines() {
             match parse(line) {
-                Some((topic, Entry::Deleted { below })) => self.set_deleted(topic, below),
-                Some((topic, Entry::DeletedByRecord { below, before })) => {
+                Some((topic, ListLine::Deleted { below })) => self.set_deleted(topic, below),
+                Some((topic, ListLine::DeletedByRecord { below, before })) => {
                     self.set_deleted(topic, before);
                     self.set_deleted_by_record(topic, below);
                 }
-                Some((topic, Entry::Deleting { from })) => self.begin_deletion(topic, from),
+                Some((topic, ListLine::Deleting { from })) => self.begin_deletion(topic, from),
                 Some((
                     topic,
-                    Entry::Queue {
+                    ListLine::Queue {
                         id,
                         max,
                         has_expired,
@@ -156,7 +166,7 @@ impl QueueList {
                     },
                 )) if max > 0 => {
                     if !has_entries(topic, id) {
-                        self.lost.push(Lost {
+                        self.lost.push(LostQueue {
                             topic: topic.to_owned(),
                             queue_id: id,
                             max,
@@ -164,7 +174,7 @@ impl QueueList {
                         });
                     }
                     if !has_expired {
-                        self.listed.push(Listed {
+                        self.listed.push(ListedQueue {
                             topic: topic.to_owned(),
                             queue_id: id,
                             extent,
@@ -174,22 +184,23 @@ impl QueueList {
                 _ => {}
             }
         }
-        if let Some(cut) = self.cut {
-            self.undo_deletions(cut);
+        if let Some(truncate_at) = self.truncate_at {
+            self.undo_deletions(truncate_at);
         }
     }
 
-    /// Undoes the deletions whose records end behind `end`. Returns their topics, whose queues have to be built again.
+    /// Undoes the deletions whose journal records end after log offset `end`. Returns their topics, whose queues have
+    /// to be rebuilt.
     pub(super) fn undo_deletions(&mut self, end: i64) -> Vec<Box<str>> {
         let is_lost = |topic: &str| self.deleted.get(topic) > Some(&end);
         let undone: DeletedTopics = self
-            .undone_to
+            .previous_deletions
             .extract_if(.., |topic, _| is_lost(topic))
             .collect();
         for (topic, &before) in &undone {
             let below = if before <= end { before } else { 0 };
             self.deleted.insert(topic.clone(), below);
-            self.remade.insert(topic.clone());
+            self.topics_to_rebuild.insert(topic.clone());
             self.lost.retain(|lost| *lost.topic != **topic);
             self.listed.retain(|listed| *listed.topic != **topic);
             self.is_file_outdated = true;
@@ -197,12 +208,12 @@ impl QueueList {
         undone.into_keys().collect()
     }
 
-    /// Called before [`QueueList::read`] by a start that cuts the log.
-    pub(super) fn will_cut(&mut self, at: i64) {
-        self.cut = Some(at);
+    /// Called before [`QueueList::read`] if recovery will truncate the log at `at`.
+    pub(super) fn set_truncation_offset(&mut self, at: i64) {
+        self.truncate_at = Some(at);
     }
 
-    pub(super) fn lost(&self) -> &[Lost] {
+    pub(super) fn lost(&self) -> &[LostQueue] {
         &self.lost
     }
 
@@ -212,11 +223,11 @@ impl QueueList {
 
     /// Records that messages of a topic below this log offset belong to a deleted topic. All of them must be on disk.
     pub(super) fn set_deleted(&mut self, topic: &str, below: i64) {
-        self.begun.remove(topic);
+        self.deleting.remove(topic);
         let known = self.deleted.entry(topic.into()).or_default();
         if below > *known {
             *known = below;
-            self.undone_to.remove(topic);
+            self.previous_deletions.remove(topic);
         }
     }
 
@@ -224,61 +235,62 @@ impl QueueList {
     pub(super) fn set_deleted_by_record(&mut self, topic: &str, below: i64) {
         let before = self.deleted.get(topic).copied().unwrap_or(0);
         self.set_deleted(topic, below);
-        self.undone_to.insert(topic.into(), before);
+        self.previous_deletions.insert(topic.into(), before);
     }
 
     /// Records that the deletion of a topic starts. Messages below this log offset, all of which must be on disk,
     /// will belong to the deleted topic, and the offsets of its queues will start at 0.
     pub(super) fn begin_deletion(&mut self, topic: &str, from: i64) {
-        self.begun.insert(topic.into(), from);
+        self.deleting.insert(topic.into(), from);
     }
 
     /// Cancels a deletion that has started.
-    pub(super) fn call_off_deletion(&mut self, topic: &str) {
-        self.begun.remove(topic);
+    pub(super) fn cancel_deletion(&mut self, topic: &str) {
+        self.deleting.remove(topic);
     }
 
-    pub(super) fn is_deletion_begun(&self, topic: &str) -> bool {
-        self.begun.contains_key(topic)
+    pub(super) fn is_deleting(&self, topic: &str) -> bool {
+        self.deleting.contains_key(topic)
     }
 
     /// Called at start. Completes deletions that had started, and marks the queues of these topics to be built again.
-    pub(super) fn end_begun_deletions(&mut self) {
-        for (topic, from) in std::mem::take(&mut self.begun) {
+    pub(super) fn complete_interrupted_deletions(&mut self) {
+        for (topic, from) in std::mem::take(&mut self.deleting) {
             self.lost.retain(|lost| *lost.topic != *topic);
             self.set_deleted(&topic, from);
-            self.remade.insert(topic);
+            self.topics_to_rebuild.insert(topic);
         }
         self.listed
-            .retain(|listed| !self.remade.contains(&*listed.topic));
+            .retain(|listed| !self.topics_to_rebuild.contains(&*listed.topic));
     }
 
-    /// Called at start. Whether to remove a queue, because its topic was deleted or the queue will be built again.
-    pub(super) fn goes(&mut self, queue: &ConsumeQueue, clean: bool) -> bool {
+    /// Called in recovery. Whether to remove a queue, because its topic was deleted or the queue will be rebuilt.
+    /// `clean`: the last shutdown was clean.
+    pub(super) fn should_remove(&mut self, queue: &ConsumeQueue, clean: bool) -> bool {
         // The queue may belong to the deleted topic or to a new one, if the broker was stopped before the queue was
         // removed.
-        let only_damaged = !clean && queue.max_offset() > 0 && queue.physical_end() == 0;
-        if only_damaged && self.deleted.contains_key(queue.topic()) {
-            self.remade.insert(queue.topic().into());
+        let has_only_filler = !clean && queue.max_offset() > 0 && queue.physical_end() == 0;
+        if has_only_filler && self.deleted.contains_key(queue.topic()) {
+            self.topics_to_rebuild.insert(queue.topic().into());
             return true;
         }
-        self.remade.contains(queue.topic()) || self.is_deleted(queue)
+        self.topics_to_rebuild.contains(queue.topic()) || self.is_deleted(queue)
     }
 
-    pub(super) fn remade(&self) -> &RemadeTopics {
-        &self.remade
+    pub(super) fn topics_to_rebuild(&self) -> &TopicsToRebuild {
+        &self.topics_to_rebuild
     }
 
     /// Called when the log starts at `min`. Removes deletions that no longer concern any message.
-    pub(super) fn forget_deleted(&mut self, min: i64) {
+    pub(super) fn prune_deletions(&mut self, min: i64) {
         self.deleted.retain(|_, below| *below > min);
-        self.undone_to
+        self.previous_deletions
             .retain(|topic, _| self.deleted.contains_key(topic));
     }
 
-    /// Called when the log ends at `end`. Later messages do not belong to a deleted topic. Returns whether the
-    /// file has to be written.
-    pub(super) fn end_deleted(&mut self, end: i64) -> bool {
+    /// Lowers deletion offsets to `end`, the recovered end of the log, so that new messages do not count as deleted.
+    /// Returns whether the file has to be written.
+    pub(super) fn clamp_deletions(&mut self, end: i64) -> bool {
         let beyond = self.deleted.values_mut().filter(|below| **below > end);
         let has_lowered = beyond.map(|below| *below = end).count() > 0;
         std::mem::take(&mut self.is_file_outdated) || has_lowered
@@ -288,14 +300,15 @@ impl QueueList {
     pub(super) fn is_deleted(&self, queue: &ConsumeQueue) -> bool {
         queue.is_deleted()
             || self.deleted.get(queue.topic()).is_some_and(|below| {
-                // If it has no entry for a message, it may be new, and its first messages may be damaged.
+                // A queue in which no entry refers to a record may be a new one whose first messages are corrupt, so it
+                // is kept.
                 (1..=*below).contains(&queue.physical_end())
             })
     }
 
     /// Adds a queue without usable files. Its next message gets at least the offset `max`.
     pub(super) fn add_lost(&mut self, topic: &str, queue_id: i32, max: i64) {
-        self.lost.push(Lost {
+        self.lost.push(LostQueue {
             topic: topic.to_owned(),
             queue_id,
             max,
@@ -303,24 +316,25 @@ impl QueueList {
         });
     }
 
-    pub(super) fn lacks_any(&self) -> bool {
-        self.lost.iter().any(|lost| !lost.has_expired) || !self.remade.is_empty()
+    pub(super) fn needs_rebuild(&self) -> bool {
+        self.lost.iter().any(|lost| !lost.has_expired) || !self.topics_to_rebuild.is_empty()
     }
 
-    pub(super) fn take_lost(&mut self) -> Vec<Lost> {
+    pub(super) fn take_lost(&mut self) -> Vec<LostQueue> {
         std::mem::take(&mut self.lost)
     }
 
     fn line_of(&self, queue: &ConsumeQueue) -> Option<String> {
         let (topic, id, max) = (queue.topic(), queue.queue_id(), queue.max_offset());
         if !queue.is_empty() {
-            let Extent { first, end } = queue.extent();
+            let DurableExtent { first, end } = queue.extent();
             return Some(format!(
                 "{topic}\t{id}\t{max}\t{first}\t{}\t{}\n",
                 end.next, end.physical
             ));
         }
-        // The messages of a topic that was made after the deletion are all in the log, so this queue is of the deleted one.
+        // If the topic was recreated after a listed deletion, the log still has all its messages. So an empty queue
+        // belongs to the deleted topic.
         (!self.deleted.contains_key(topic)).then(|| format!("{topic}\t{id}\t{max}\t{EMPTY}\n"))
     }
 
@@ -336,13 +350,13 @@ impl QueueList {
         let mut lines: Vec<_> = listed.filter_map(|queue| self.line_of(queue)).collect();
         let deleted = self.deleted.iter();
         lines.extend(
-            deleted.map(|(topic, below)| match self.undone_to.get(topic) {
+            deleted.map(|(topic, below)| match self.previous_deletions.get(topic) {
                 Some(before) => format!("{topic}\t{DELETED}\t{below}\t{before}\n"),
                 None => format!("{topic}\t{DELETED}\t{below}\n"),
             }),
         );
-        let begun = self.begun.iter();
-        lines.extend(begun.map(|(topic, from)| format!("{topic}\t{DELETING}\t{from}\n")));
+        let deleting = self.deleting.iter();
+        lines.extend(deleting.map(|(topic, from)| format!("{topic}\t{DELETING}\t{from}\n")));
         lines.sort_unstable();
         let text = with_sum(&lines.concat());
         if self.written.as_ref() != Some(&text) {
@@ -355,12 +369,12 @@ impl QueueList {
 
 /// The meaning of a line.
 #[derive(Debug, PartialEq, Eq)]
-enum Entry {
+enum ListLine {
     Queue {
         id: i32,
         max: i64,
         has_expired: bool,
-        extent: Extent,
+        extent: DurableExtent,
     },
     Deleted {
         below: i64,
@@ -374,26 +388,26 @@ enum Entry {
     },
 }
 
-fn parse(line: &str) -> Option<(&str, Entry)> {
+fn parse(line: &str) -> Option<(&str, ListLine)> {
     let mut fields = line.split('\t');
-    let (topic, what, number) = (fields.next()?, fields.next()?, fields.next()?);
+    let (topic, kind, number) = (fields.next()?, fields.next()?, fields.next()?);
     let number = number.parse().ok()?;
-    let entry = match what {
+    let entry = match kind {
         DELETED => match fields.next().and_then(|before| before.parse().ok()) {
-            Some(before) => Entry::DeletedByRecord {
+            Some(before) => ListLine::DeletedByRecord {
                 below: number,
                 before,
             },
-            None => Entry::Deleted { below: number },
+            None => ListLine::Deleted { below: number },
         },
-        DELETING => Entry::Deleting { from: number },
-        id => Entry::Queue {
+        DELETING => ListLine::Deleting { from: number },
+        id => ListLine::Queue {
             id: id.parse().ok()?,
             max: number,
             has_expired: fields.clone().next() == Some(EMPTY),
-            extent: parse_extent(fields).unwrap_or(Extent {
+            extent: parse_extent(fields).unwrap_or(DurableExtent {
                 first: 0,
-                end: End {
+                end: QueueEnd {
                     next: number,
                     physical: 0,
                 },
@@ -403,12 +417,12 @@ fn parse(line: &str) -> Option<(&str, Entry)> {
     Some((topic, entry))
 }
 
-/// `None` for the line of an earlier release or of a backup.
-fn parse_extent<'a>(mut fields: impl Iterator<Item = &'a str>) -> Option<Extent> {
+/// `None` if the line lacks these fields, as in a file from an earlier release or from a backup.
+fn parse_extent<'a>(mut fields: impl Iterator<Item = &'a str>) -> Option<DurableExtent> {
     let mut number = || fields.next()?.parse().ok().filter(|number| *number >= 0);
-    Some(Extent {
+    Some(DurableExtent {
         first: number()?,
-        end: End {
+        end: QueueEnd {
             next: number()?,
             physical: number()?,
         },
@@ -431,7 +445,7 @@ mod tests {
     #[test]
     fn a_file_without_deleted_topics_shows_lost_queues() {
         let queue_list = read("Gone\t-1\t7\nHere\t0\t5\nNothing\t0\t0\nno line\nT\tx\t1\n\n");
-        let lost = Lost {
+        let lost = LostQueue {
             topic: "Gone".into(),
             queue_id: -1,
             max: 7,
@@ -453,10 +467,10 @@ mod tests {
         queue_list.set_deleted("A", 500);
         queue_list.set_deleted("B", 800);
         assert_eq!(deleted(&queue_list), "A 700, B 800");
-        assert!(!queue_list.end_deleted(800));
-        assert!(queue_list.end_deleted(750));
+        assert!(!queue_list.clamp_deletions(800));
+        assert!(queue_list.clamp_deletions(750));
         assert_eq!(deleted(&queue_list), "A 700, B 750");
-        queue_list.forget_deleted(700);
+        queue_list.prune_deletions(700);
         assert_eq!(deleted(&queue_list), "B 750");
     }
 }

@@ -22,14 +22,14 @@ pub(crate) fn file_name(start: i64) -> String {
     format!("{start:020}")
 }
 
-/// What all these sequences of a store share.
+/// The disk and the cache of open files, which all `Segments` of a store share.
 #[derive(Debug)]
-pub(crate) struct Shared {
+pub(crate) struct SegmentIo {
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) open_files: Arc<OpenFiles>,
 }
 
-impl Shared {
+impl SegmentIo {
     pub(crate) fn new(disk: Arc<dyn Disk>) -> Self {
         Self {
             open_files: disk.file_caches().queues,
@@ -43,12 +43,13 @@ impl Shared {
 pub(crate) struct Segments {
     folder: PathBuf,
     file_len: i64,
-    /// Setting that says `file_len`.
-    key: &'static str,
+    /// The configuration key of `file_len`, for error messages.
+    config_key: &'static str,
+    /// Identifies this sequence in the cache of open files.
     owner: u64,
-    shared: Arc<Shared>,
+    shared: Arc<SegmentIo>,
     /// Whether files were created or deleted since the folder was synced.
-    new_names: AtomicBool,
+    folder_dirty: AtomicBool,
     /// The starts of the files that may be open. Locked while a file is opened or deleted. Otherwise the descriptor of a deleted
     /// file could stay in the cache, and later writes would go there instead of to a new file with the same name.
     opened: Mutex<BTreeSet<i64>>,
@@ -67,16 +68,16 @@ impl Segments {
     pub(crate) fn new(
         folder: PathBuf,
         file_len: i64,
-        key: &'static str,
-        shared: &Arc<Shared>,
+        config_key: &'static str,
+        shared: &Arc<SegmentIo>,
     ) -> Self {
         Self {
             folder,
             file_len,
-            key,
+            config_key,
             owner: shared.open_files.new_owner(),
             shared: Arc::clone(shared),
-            new_names: AtomicBool::new(false),
+            folder_dirty: AtomicBool::new(false),
             opened: Mutex::default(),
         }
     }
@@ -108,11 +109,15 @@ impl Segments {
 
     /// The start addresses of all files, sorted. Ignores files with other names.
     pub(crate) fn list(&self) -> Result<Vec<i64>, StoreError> {
-        Ok(self.listed()?.into_iter().map(|(start, _)| start).collect())
+        Ok(self
+            .list_with_lengths()?
+            .into_iter()
+            .map(|(start, _)| start)
+            .collect())
     }
 
     /// The start addresses and lengths of all files.
-    fn listed(&self) -> Result<Vec<(i64, u64)>, StoreError> {
+    fn list_with_lengths(&self) -> Result<Vec<(i64, u64)>, StoreError> {
         let entries = self
             .shared
             .disk
@@ -137,7 +142,7 @@ impl Segments {
     /// As [`Segments::list`], for the start of the store. Also checks the lengths. A file that is too short is extended. One
     /// that is too long is an error, because the configured size does not fit the store.
     pub(crate) fn load(&self) -> Result<Vec<i64>, StoreError> {
-        let files = self.listed()?;
+        let files = self.list_with_lengths()?;
         let len = self.file_len as u64;
         for (start, found) in &files {
             if *found > len || start % self.file_len != 0 {
@@ -145,7 +150,7 @@ impl Segments {
                     path: self.path(*start),
                     len: *found,
                     expected: len,
-                    key: self.key,
+                    key: self.config_key,
                 });
             }
         }
@@ -162,7 +167,7 @@ impl Segments {
         }
     }
 
-    fn keep(
+    fn cache_file(
         &self,
         opened: &mut BTreeSet<i64>,
         start: i64,
@@ -182,7 +187,7 @@ impl Segments {
         }
         let mut opened = self.opened.lock();
         match self.shared.disk.open(&self.path(start)) {
-            Ok(file) => Ok(Some(self.keep(&mut opened, start, file))),
+            Ok(file) => Ok(Some(self.cache_file(&mut opened, start, file))),
             Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(e) => Err(self.error("open", start, e)),
         }
@@ -196,7 +201,7 @@ impl Segments {
         let disk = &self.shared.disk;
         let path = self.path(start);
         if !disk.exists(&path) {
-            self.new_names.store(true, Ordering::Release);
+            self.folder_dirty.store(true, Ordering::Release);
             disk.create_folder(&self.folder)
                 .map_err(|e| self.folder_error("create", e))?;
         }
@@ -206,7 +211,7 @@ impl Segments {
             }
             Ok(file)
         });
-        Ok(self.keep(
+        Ok(self.cache_file(
             &mut opened,
             start,
             file.map_err(|e| self.error("create", start, e))?,
@@ -251,24 +256,25 @@ impl Segments {
             return Ok(0);
         };
         let room = (start + self.file_len - address) as usize;
-        let wanted = room.min(buffer.len());
+        let len = room.min(buffer.len());
         let at = (address - start) as u64;
-        read_fully(&*file, &mut buffer[..wanted], at, blocking).map_err(|e| match e.kind() {
+        read_fully(&*file, &mut buffer[..len], at, blocking).map_err(|e| match e.kind() {
             io::ErrorKind::WouldBlock => ReadError::WouldBlock,
             _ => self.error("read", start, e).into(),
         })?;
-        Ok(wanted)
+        Ok(len)
     }
 
-    /// As [`Segments::read`], with zeros for what the disk has lost, so that it is rebuilt like other damage.
-    pub(crate) fn salvage(
+    /// As [`Segments::read`], but returns zeros if the read fails, so that the entries are rebuilt like other corrupt
+    /// ones.
+    pub(crate) fn read_or_zeros(
         &self,
         address: i64,
         buffer: &mut [u8],
         blocking: Blocking,
     ) -> Result<usize, ReadError> {
         match self.read(address, buffer, blocking) {
-            Err(error) if is_loss(&error) => {
+            Err(error) if is_data_loss(&error) => {
                 tracing::warn!(%error, "a part of a consume queue cannot be read");
                 buffer.fill(0);
                 let room = self.start_of(address) + self.file_len - address;
@@ -286,7 +292,7 @@ impl Segments {
             &mut vec![0; self.file_len as usize],
             Blocking::Allowed,
         ) {
-            Err(error) if is_loss(&error) => self.delete(start),
+            Err(error) if is_data_loss(&error) => self.delete(start),
             read => read.map(drop).map_err(ReadError::into_store_error),
         }
     }
@@ -297,7 +303,7 @@ impl Segments {
         let first = self.start_of(from);
         for start in self.list()?.into_iter().rev().take_while(|s| *s > first) {
             self.delete(start)?;
-            self.new_names.store(true, Ordering::Release);
+            self.folder_dirty.store(true, Ordering::Release);
         }
         let Some(file) = self.open(first)? else {
             return Ok(());
@@ -322,7 +328,7 @@ impl Segments {
     pub(crate) fn delete_below(&self, address: i64) -> Result<(), StoreError> {
         for start in self.list()?.into_iter().take_while(|s| *s < address) {
             self.delete(start)?;
-            self.new_names.store(true, Ordering::Release);
+            self.folder_dirty.store(true, Ordering::Release);
         }
         Ok(())
     }
@@ -349,15 +355,15 @@ impl Segments {
             }
             start += self.file_len;
         }
-        if self.new_names.swap(false, Ordering::AcqRel) {
-            self.sync_names()
-                .inspect_err(|_| self.new_names.store(true, Ordering::Release))?;
+        if self.folder_dirty.swap(false, Ordering::AcqRel) {
+            self.sync_folders()
+                .inspect_err(|_| self.folder_dirty.store(true, Ordering::Release))?;
         }
         Ok(())
     }
 
     /// Syncs the folder, and also the two folders above it (topic, all topics), which may be new.
-    fn sync_names(&self) -> Result<(), StoreError> {
+    fn sync_folders(&self) -> Result<(), StoreError> {
         for folder in self.folder.ancestors().take(3) {
             self.shared
                 .disk
@@ -368,8 +374,9 @@ impl Segments {
     }
 }
 
-/// A file that cannot be opened may be sound: the process may lack descriptors or rights.
-fn is_loss(error: &ReadError) -> bool {
+/// Whether the error means that data is lost. A file that cannot be opened may be intact: the process may lack
+/// descriptors or permissions.
+fn is_data_loss(error: &ReadError) -> bool {
     matches!(
         error,
         ReadError::Store(StoreError::Io {
@@ -408,7 +415,7 @@ mod tests {
     use crate::io::open_files::{FileCaches, FileLimit};
 
     fn segments(folder: &Path) -> Segments {
-        let shared = Shared {
+        let shared = SegmentIo {
             disk: Arc::new(RealDisk),
             open_files: FileCaches::new(FileLimit::Fixed(8)).queues,
         };

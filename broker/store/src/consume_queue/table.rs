@@ -1,4 +1,7 @@
-//! All consume queues of a store, by topic and queue id.
+//! All consume queues of a store, by topic and queue id: their recovery and flushing, and the deletion of topics.
+//!
+//! The *queue list* is the file `queues`. It records which queues exist and which topics were deleted, so that recovery
+//! can rebuild lost queues from the commit log without bringing deleted ones back.
 //!
 //! Not here: what happens inside one queue (`queue`).
 
@@ -12,11 +15,11 @@ use dashmap::DashMap;
 use parking_lot::Mutex;
 
 use super::QueueSettings;
-use super::correct::Extent;
+use super::correct::DurableExtent;
 use super::deletions::{Deletions, QueueNames};
 use super::queue::ConsumeQueue;
 use super::queue_list::QueueList;
-use super::segments::Shared;
+use super::segments::SegmentIo;
 use crate::checkpoint::CheckpointContent;
 use crate::config::StoreConfig;
 use crate::error::StoreError;
@@ -26,7 +29,7 @@ use crate::record_location::RecordPlace;
 
 /// Up to this many files are synced one by one. If there are more, the whole file system is synced, which takes one
 /// journal commit instead of one for each file.
-const SYNCED_ONE_BY_ONE: usize = 16;
+const MAX_INDIVIDUAL_SYNCS: usize = 16;
 
 /// The queues of one topic.
 type Queues = BTreeMap<i32, Arc<ConsumeQueue>>;
@@ -35,25 +38,25 @@ type Queues = BTreeMap<i32, Arc<ConsumeQueue>>;
 #[derive(Debug)]
 pub struct ConsumeQueues {
     settings: QueueSettings,
-    shared: Arc<Shared>,
+    shared: Arc<SegmentIo>,
     topics: DashMap<Box<str>, Queues>,
     /// The log offset below which a topic's messages are hidden.
-    floors: DashMap<Box<str>, i64>,
+    low_watermarks: DashMap<Box<str>, i64>,
     queue_list: Mutex<QueueList>,
-    /// The evictions of the cache of open files before the last sync of the file system.
+    /// The eviction count of the cache of open files, as of the last sync of the file system.
     synced_evictions: AtomicU64,
 }
 
 impl ConsumeQueues {
     /// A table without queues. Does not access the disk.
     pub fn new(config: &StoreConfig, disk: Arc<dyn Disk>) -> Self {
-        let shared = Arc::new(Shared::new(disk));
+        let shared = Arc::new(SegmentIo::new(disk));
         Self {
             settings: QueueSettings::new(config),
             synced_evictions: shared.open_files.evictions().into(),
             shared,
             topics: DashMap::new(),
-            floors: DashMap::new(),
+            low_watermarks: DashMap::new(),
             queue_list: Mutex::new(QueueList::new(&config.store_path_root_dir)),
         }
     }
@@ -97,7 +100,7 @@ impl ConsumeQueues {
         Ok(without_queues)
     }
 
-    /// One queue, if there is one.
+    /// Returns a queue, if it exists.
     pub fn get(&self, topic: &str, queue_id: i32) -> Option<Arc<ConsumeQueue>> {
         self.topics.get(topic)?.get(&queue_id).map(Arc::clone)
     }
@@ -110,29 +113,37 @@ impl ConsumeQueues {
         let mut queues = self.topics.entry(topic.into()).or_default();
         let queue = queues.entry(queue_id).or_insert_with(|| {
             let mut queue = ConsumeQueue::new(topic, queue_id, &self.settings, &self.shared);
-            *queue.floor.get_mut() = self.floor(topic);
+            *queue.low_watermark.get_mut() = self.low_watermark(topic);
             Arc::new(queue)
         });
         Arc::clone(queue)
     }
 
-    /// See [`crate::internal::floor`].
-    pub(crate) fn floor(&self, topic: &str) -> i64 {
-        self.floors.get(topic).map_or(0, |floor| *floor)
+    /// The log offset below which a topic's messages are hidden; 0 if none are.
+    pub(crate) fn low_watermark(&self, topic: &str) -> i64 {
+        self.low_watermarks
+            .get(topic)
+            .map_or(0, |low_watermark| *low_watermark)
     }
 
-    /// See [`crate::internal::set_floor`].
-    pub(crate) fn set_floor(&self, topic: &str, floor: i64) -> Result<(), StoreError> {
-        if floor == 0 {
-            self.floors.remove(topic);
+    /// Hides a topic's messages below a log offset, until the store is closed. 0 forgets the low watermark of a deleted
+    /// topic.
+    pub(crate) fn set_low_watermark(
+        &self,
+        topic: &str,
+        low_watermark: i64,
+    ) -> Result<(), StoreError> {
+        if low_watermark == 0 {
+            self.low_watermarks.remove(topic);
             return Ok(());
         }
-        let is_lower = self.floors.insert(topic.into(), floor) > Some(floor);
+        let is_lower =
+            self.low_watermarks.insert(topic.into(), low_watermark) > Some(low_watermark);
         self.of_topic(topic).iter().try_for_each(|queue| {
             if is_lower {
-                queue.lower_floor(floor)
+                queue.lower_low_watermark(low_watermark)
             } else {
-                queue.raise_floor(floor)
+                queue.raise_low_watermark(low_watermark)
             }
         })
     }
@@ -189,8 +200,9 @@ impl ConsumeQueues {
             self.get_or_create(&lost.topic, lost.queue_id)
                 .begin_at(lost.max);
         }
-        // Record this before the next message, which a later start could otherwise assign to a deleted topic.
-        if queue_list.end_deleted(physical) {
+        // Write this before the next append. Otherwise a later recovery could assign the new message to a deleted
+        // topic.
+        if queue_list.clamp_deletions(physical) {
             queue_list.write(&*self.shared.disk, &self.all())?;
         }
         Ok(())
@@ -205,7 +217,7 @@ impl ConsumeQueues {
         let mut queue_list = self.queue_list.lock();
         let has_entries = |topic: &str, id| self.get(topic, id).is_some_and(|q| q.max_offset() > 0);
         let found = queue_list.read(&*self.shared.disk, has_entries)?;
-        queue_list.end_begun_deletions();
+        queue_list.complete_interrupted_deletions();
         for lost in queue_list.lost().iter().filter(|lost| !lost.has_expired) {
             tracing::warn!(
                 ?lost,
@@ -216,15 +228,15 @@ impl ConsumeQueues {
             Ok(!queue.confirm_end(listed.end)?)
         })?;
         for queue in self.all() {
-            if queue_list.goes(&queue, clean) {
+            if queue_list.should_remove(&queue, clean) {
                 self.delete(&queue, i64::MAX)?;
-                self.leave_out_topic(queue.topic());
+                self.remove_topic_if_empty(queue.topic());
             }
         }
         Ok(found)
     }
 
-    /// Has the queues built again whose first files are missing. The log starts at `log_min`.
+    /// Marks the queues whose first files are missing for a rebuild. The log starts at `log_min`.
     pub(crate) fn check_starts(&self, log_min: i64) -> Result<(), StoreError> {
         self.drop_damaged(&mut self.queue_list.lock(), |queue, listed| {
             queue.lacks_start(listed.first, log_min)
@@ -235,7 +247,7 @@ impl ConsumeQueues {
     fn drop_damaged(
         &self,
         queue_list: &mut QueueList,
-        is_damaged: impl Fn(&ConsumeQueue, Extent) -> Result<bool, StoreError>,
+        is_damaged: impl Fn(&ConsumeQueue, DurableExtent) -> Result<bool, StoreError>,
     ) -> Result<(), StoreError> {
         for listed in queue_list.listed.clone() {
             if let Some(queue) = self.get(&listed.topic, listed.queue_id)
@@ -245,16 +257,17 @@ impl ConsumeQueues {
                     ?listed,
                     "a consume queue lacks entries that it had: made again from the log"
                 );
-                let next = queue.start_over()?.max(listed.extent.end.next);
+                let next = queue.discard_files()?.max(listed.extent.end.next);
                 queue_list.add_lost(&listed.topic, listed.queue_id, next);
-                queue_list.faults += 1;
+                queue_list.corrupt_count += 1;
             }
         }
         Ok(())
     }
 
-    /// Ends a start. The last messages of a queue may lie in the holes of the log, which end at `holes_end`. Their offsets get filler,
-    /// because consumers would skip new messages with the same ones. Returns how many damaged queues the start has found.
+    /// The last step of recovery. A queue's last messages may lie in corrupt ranges of the log (holes), which end at
+    /// `holes_end`. Their queue offsets are padded with filler entries, because consumers would skip new messages that
+    /// reused them. Returns how many corrupt queues recovery has found.
     pub(crate) fn finish_recovery(&self, holes_end: i64, log_end: i64) -> Result<u64, StoreError> {
         let mut queue_list = self.queue_list.lock();
         let is_before_hole = |queue: &ConsumeQueue| queue.physical_end() < holes_end;
@@ -272,32 +285,34 @@ impl ConsumeQueues {
             }
             is_outdated |= queue.max_offset() < end.next || queue.physical_end() < end.physical;
         }
-        if is_outdated && queue_list.remade().is_empty() {
-            // This only spares a start after a crash the rebuilding of queues that have become shorter with the log.
+        if is_outdated && queue_list.topics_to_rebuild().is_empty() {
+            // Only an optimisation: after another crash, queues that were truncated with the log would otherwise be
+            // rebuilt.
             let _ = queue_list.write(&*self.shared.disk, &self.all());
         }
-        Ok(queue_list.faults)
+        Ok(queue_list.corrupt_count)
     }
 
-    /// Called before [`ConsumeQueues::read_catalogue`] by a start that cuts the log.
-    pub(crate) fn will_cut(&self, at: i64) {
-        self.queue_list.lock().will_cut(at);
+    /// Called before [`ConsumeQueues::read_catalogue`] if recovery will truncate the log at `at`.
+    pub(crate) fn set_truncation_offset(&self, at: i64) {
+        self.queue_list.lock().set_truncation_offset(at);
     }
 
-    /// Called at start. Undoes the deletions whose records end behind `end`, and removes the queues of their topics. Returns whether
-    /// there were any.
+    /// Called in recovery. Undoes the deletions whose journal records end after log offset `end`, and removes the
+    /// queues of their topics for a rebuild. Returns whether there were any.
     pub(crate) fn undo_deletions(&self, end: i64) -> Result<bool, StoreError> {
         let topics = self.queue_list.lock().undo_deletions(end);
         for topic in &topics {
             for queue in self.of_topic(topic) {
                 self.delete(&queue, i64::MAX)?;
             }
-            self.leave_out_topic(topic);
+            self.remove_topic_if_empty(topic);
         }
         Ok(!topics.is_empty())
     }
 
-    /// The deleted topics of which the log still has messages, each with the offset below which these are.
+    /// The deleted topics whose messages may still be in the log, each with the log offset below which those messages
+    /// lie.
     pub fn deleted_topics(&self) -> Vec<(Box<str>, i64)> {
         self.queue_list
             .lock()
@@ -312,37 +327,38 @@ impl ConsumeQueues {
         self.queue_list.lock().deleted().get(topic) >= Some(&below)
     }
 
-    /// As [`ConsumeQueues::delete_topics`], for a deletion whose record ends at `below` and is on disk. A start applies that record
-    /// again, so a full disk that has no room for the list of queues does not stop the deletion.
+    /// As [`ConsumeQueues::delete_topics`], for a deletion whose journal record ends at `below` and is on disk. That
+    /// record is replayed at startup, so the deletion proceeds even if the disk is too full for the queue list.
     pub(crate) fn delete_below(&self, topic: &str, below: i64) -> Result<(), StoreError> {
         self.queue_list.lock().set_deleted_by_record(topic, below);
         let queues = self.of_topic(topic);
         if queues.is_empty() {
             return Ok(());
         }
-        // This spares a start the search of the whole log for queues that seem lost.
+        // Best effort. Otherwise recovery after a crash would take the queues for lost, and scan the whole log for
+        // them.
         let _ = self.write_queue_list();
         queues.iter().try_for_each(|q| self.delete(q, below))?;
-        self.leave_out_topic(topic);
+        self.remove_topic_if_empty(topic);
         if let Err(error) = self.write_queue_list() {
             tracing::warn!(topic, %error, "the list of queues gets the deletion at a later flush");
         }
         self.sync_folders()
     }
 
-    /// The known deletions, if the checkpoint matches them.
+    /// The known deletions, for recovery. The queue list must match `checkpoint`.
     pub(crate) fn deletions(&self, checkpoint: &CheckpointContent) -> Deletions {
         let mut on_disk = QueueNames::new();
         for queue in self.all() {
             let queues = on_disk.entry(queue.topic().into()).or_default();
             queues.insert(queue.queue_id());
         }
-        Deletions::listed(checkpoint, &self.queue_list.lock(), on_disk)
+        Deletions::from_queue_list(checkpoint, &self.queue_list.lock(), on_disk)
     }
 
     /// Whether files of a queue are missing or not usable, so that the whole log must be searched for its records.
     pub fn lacks_any(&self) -> bool {
-        self.queue_list.lock().lacks_any()
+        self.queue_list.lock().needs_rebuild()
     }
 
     /// Writes the list of queues if it has changed.
@@ -373,38 +389,39 @@ impl ConsumeQueues {
         &self,
         range: &Range<PhysicalOffset>,
     ) -> Result<Vec<RecordPlace>, StoreError> {
-        let mut places = Vec::new();
+        let mut locations = Vec::new();
         for queue in self.all() {
-            queue.record_starts(range, &mut places)?;
+            queue.record_starts(range, &mut locations)?;
         }
-        places.sort_unstable();
-        places.dedup();
-        Ok(places)
+        locations.sort_unstable();
+        locations.dedup();
+        Ok(locations)
     }
 
     /// Increases the minimum of each queue to the first message in the log, which now starts at `log_min`.
     pub(crate) fn raise_min(&self, log_min: i64) -> Result<(), StoreError> {
-        self.forget_deleted(log_min);
+        self.prune_deletions(log_min);
         self.all().iter().try_for_each(|q| q.raise_min(log_min))
     }
 
     /// Called when the log starts at `log_min`. Removes deletions that no longer concern any message.
-    pub(crate) fn forget_deleted(&self, log_min: i64) {
-        self.queue_list.lock().forget_deleted(log_min);
+    pub(crate) fn prune_deletions(&self, log_min: i64) {
+        self.queue_list.lock().prune_deletions(log_min);
     }
 
-    /// Syncs the queues with at least `least_pages` unflushed pages. 0 means all with unflushed entries.
-    pub(crate) fn flush(&self, least_pages: u64) -> Result<(), StoreError> {
-        let least_entries = (least_pages * 4096 / 20) as i64;
+    /// Syncs the queues with at least `min_pages` unflushed pages. 0 means all with unflushed entries.
+    pub(crate) fn flush(&self, min_pages: u64) -> Result<(), StoreError> {
+        let min_entries = (min_pages * 4096 / 20) as i64;
         let mut unflushed = self.all();
-        unflushed.retain(|q| q.has_unflushed(least_entries));
-        if unflushed.len() <= SYNCED_ONE_BY_ONE {
+        unflushed.retain(|q| q.has_unflushed(min_entries));
+        if unflushed.len() <= MAX_INDIVIDUAL_SYNCS {
             unflushed.iter().try_for_each(|q| q.flush())?;
-            // The kernel may forget a failed write to a file that was closed before its sync, but not that the file system had
-            // one. The checkpoint follows a flush of all entries, so that one asks.
+            // The kernel may forget a failed write to a file that was closed before its sync, but a sync of the file
+            // system still reports it. A checkpoint follows a flush of all entries, so such a flush must check for
+            // these failures.
             let has_closed_files =
                 self.shared.open_files.evictions() != self.synced_evictions.load(Ordering::Relaxed);
-            if least_pages == 0 && has_closed_files && self.shared.disk.exists(self.folder()) {
+            if min_pages == 0 && has_closed_files && self.shared.disk.exists(self.folder()) {
                 self.sync_file_system()?;
             }
             return Ok(());
@@ -432,25 +449,25 @@ impl ConsumeQueues {
     }
 
     /// Frees memory of queues that were not used since the last call.
-    pub(crate) fn rest(&self) {
-        self.all().iter().for_each(|q| q.rest());
+    pub(crate) fn release_idle_memory(&self) {
+        self.all().iter().for_each(|q| q.release_idle_memory());
     }
 
     /// Deletes a queue, unless it has records that end after `below`.
     pub(super) fn delete(&self, queue: &Arc<ConsumeQueue>, below: i64) -> Result<(), StoreError> {
         // The queue remains in the table while its files are deleted, so that no new queue uses the same files.
         if queue.delete(below)? {
-            self.leave_out(queue);
+            self.remove_queue(queue);
         }
         Ok(())
     }
 
     /// Removes a deleted queue from the table, unless another queue has replaced it.
-    pub(crate) fn leave_out(&self, queue: &Arc<ConsumeQueue>) {
+    pub(crate) fn remove_queue(&self, queue: &Arc<ConsumeQueue>) {
         if let Some(mut queues) = self.topics.get_mut(queue.topic())
             && queues
                 .get(&queue.queue_id())
-                .is_some_and(|here| Arc::ptr_eq(here, queue))
+                .is_some_and(|current| Arc::ptr_eq(current, queue))
         {
             queues.remove(&queue.queue_id());
         }
@@ -461,17 +478,17 @@ impl ConsumeQueues {
     /// whether any of the topics has a queue.
     pub(crate) fn begin_deletion(&self, topics: &[&str], from: i64) -> bool {
         let mut queue_list = self.queue_list.lock();
-        let there = topics.iter().filter(|t| self.topics.contains_key(**t));
-        there
+        let existing = topics.iter().filter(|t| self.topics.contains_key(**t));
+        existing
             .map(|topic| queue_list.begin_deletion(topic, from))
             .count()
             > 0
     }
 
     /// Cancels the deletion of these topics.
-    pub(crate) fn call_off_deletion(&self, topics: &[&str]) {
+    pub(crate) fn cancel_deletion(&self, topics: &[&str]) {
         let mut queue_list = self.queue_list.lock();
-        topics.iter().for_each(|t| queue_list.call_off_deletion(t));
+        topics.iter().for_each(|t| queue_list.cancel_deletion(t));
     }
 
     /// Deletes the queues of topics, except those with records that end after the topic's offset. The log below that
@@ -483,8 +500,8 @@ impl ConsumeQueues {
             let mut queue_list = self.queue_list.lock();
             for (topic, below) in topics {
                 let queues = self.of_topic(topic);
-                if !queues.is_empty() || queue_list.is_deletion_begun(topic) {
-                    // Offsets start at 0 there, even if the files cannot be deleted.
+                if !queues.is_empty() || queue_list.is_deleting(topic) {
+                    // Queue offsets restart at 0 from `below` on, even if the files cannot be deleted.
                     queue_list.set_deleted(topic, *below);
                     deleted.push((*topic, *below, queues));
                 }
@@ -497,7 +514,7 @@ impl ConsumeQueues {
         }
         for (topic, below, queues) in &deleted {
             queues.iter().try_for_each(|q| self.delete(q, *below))?;
-            self.leave_out_topic(topic);
+            self.remove_topic_if_empty(topic);
         }
         self.write_queue_list()?;
         self.sync_folders()?;
@@ -521,9 +538,9 @@ impl ConsumeQueues {
     }
 
     /// Removes a topic without queues from the table, and its folder from disk.
-    fn leave_out_topic(&self, topic: &str) {
-        let left_out = self.topics.remove_if(topic, |_, queues| queues.is_empty());
-        if left_out.is_none() {
+    fn remove_topic_if_empty(&self, topic: &str) {
+        let removed = self.topics.remove_if(topic, |_, queues| queues.is_empty());
+        if removed.is_none() {
             return;
         }
         for folder in self.folders().map(|f| f.join(topic)) {

@@ -260,14 +260,14 @@ fn fill(queues: &ConsumeQueues, numbers: Range<i64>) {
 fn a_floor_hides_late_entries_too_and_deletes_no_file() {
     let folder = tempfile::tempdir().unwrap();
     let queues = loaded(&small_config(folder.path()));
-    queues.set_floor("t", 1_500).unwrap();
+    queues.set_low_watermark("t", 1_500).unwrap();
     fill(&queues, 0..20);
     let queue = queues.get_or_create("t", 0);
     assert_eq!(queue.min_offset(), 15);
     // The entries in between become filler.
     fill(&queues, 30..40);
     for (floor, first) in [(1_900, 19), (2_500, 20), (3_001, 31), (4_000, 40)] {
-        queues.set_floor("t", floor).unwrap();
+        queues.set_low_watermark("t", floor).unwrap();
         assert_eq!(queue.min_offset(), first);
     }
     assert_eq!(queue.clean(0).unwrap(), 0);
@@ -294,10 +294,10 @@ fn entries_are_readable_before_they_are_written_and_across_files() {
             assert_eq!(numbers, (from..=n).collect::<Vec<_>>(), "{n}");
         }
     }
-    queues.rest();
+    queues.release_idle_memory();
     queue.write_out().unwrap();
-    queues.rest();
-    queues.rest();
+    queues.release_idle_memory();
+    queues.release_idle_memory();
     assert_eq!(
         all_entries(&queue).len(),
         500,
@@ -530,7 +530,7 @@ fn only_the_deleted_queue_is_removed_from_the_table() {
     queues.delete(&old, i64::MAX).unwrap();
     fill(&queues, 0..2);
     let new = queues.get("t", 0).unwrap();
-    queues.leave_out(&old);
+    queues.remove_queue(&old);
     assert!(Arc::ptr_eq(&new, &queues.get("t", 0).unwrap()));
     // The queue has a record that was appended after the deletion.
     queues.delete(&new, 150).unwrap();

@@ -1,4 +1,6 @@
-//! Finds the end of a queue after a stop (`ConsumeQueue` of RocketMQ 4.9.8), and its start after the log was cleaned.
+//! Recovers the end of a consume queue at startup (`ConsumeQueue` of RocketMQ 4.9.8), and moves its start after
+//! retention has deleted commit-log files. `physical` offsets are those of the log. A *filler* is an entry that
+//! occupies a queue offset without a message.
 //!
 //! Recovery has three steps. [`ConsumeQueue::recover`] finds the entries on disk. [`ConsumeQueue::rewind`] moves
 //! back, in memory only, to the point from which the log is dispatched again; later entries remain readable for
@@ -12,7 +14,7 @@ use super::Blocking;
 use super::ReadError;
 use super::entry::{ENTRY_LEN, QueueEntry, entries};
 use super::ext::{self, ExtWriter};
-use super::queue::{ConsumeQueue, ENTRY, Writer};
+use super::queue::{ConsumeQueue, ENTRY_BYTES, Writer};
 use super::usage::RecordSizes;
 use crate::error::StoreError;
 use crate::offset::PhysicalOffset;
@@ -22,15 +24,15 @@ use crate::record_location::RecordPlace;
 const RECOVERED_FILES: usize = 3;
 
 /// Entries read at a time when walking.
-const BLOCK: i64 = 3200;
+const WALK_BATCH_ENTRIES: i64 = 3200;
 
 /// Entries read at a time when searching.
-const PROBE: i64 = 32;
+const SEARCH_BATCH_ENTRIES: i64 = 32;
 
 /// What [`ConsumeQueue::recover`] found on disk.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct OnDisk {
-    /// Number just past the last entry.
+    /// Queue offset just past the last entry.
     end: i64,
     /// Whether bytes after the last entry must be erased.
     dirty: bool,
@@ -47,20 +49,22 @@ impl ConsumeQueue {
         if let Some(files) = &self.ext_files {
             files.load()?;
         }
-        let run = last_run(&starts, self.files.file_len());
+        let run = contiguous_suffix(&starts, self.files.file_len());
         let (Some(first), Some(last)) = (run.first(), run.last()) else {
             return Ok(None);
         };
         let scanned_from = self.scan_start(run, trusted)?;
-        let (end, sizes) =
-            self.scan(scanned_from / ENTRY, last / ENTRY + self.entries_per_file())?;
+        let (end, sizes) = self.scan(
+            scanned_from / ENTRY_BYTES,
+            last / ENTRY_BYTES + self.entries_per_file(),
+        )?;
         let mut writer = self.writer.lock();
-        self.min.store(first / ENTRY, Ordering::Release);
-        self.go_on_at(&mut writer, end)?;
+        self.min.store(first / ENTRY_BYTES, Ordering::Release);
+        self.resume_at(&mut writer, end)?;
         writer.sizes = sizes;
         writer.on_disk = OnDisk {
             end,
-            dirty: !clean || end * ENTRY < *last,
+            dirty: !clean || end * ENTRY_BYTES < *last,
         };
         drop(writer);
         if clean {
@@ -68,7 +72,7 @@ impl ConsumeQueue {
         }
         if run.len() < starts.len() {
             tracing::warn!(folder = %self.files.folder().display(), from = first, "files missing in a consume queue: it is made again from the log");
-            return self.start_over().map(Some);
+            return self.discard_files().map(Some);
         }
         Ok(None)
     }
@@ -76,17 +80,17 @@ impl ConsumeQueue {
     /// The start of the file in which the search for the end begins: the third from the end, or an earlier one if
     /// later entries may not be on disk. A power cut may remove whole files of unsynced entries and keep later ones.
     fn scan_start(&self, run: &[i64], trusted: i64) -> Result<i64, StoreError> {
-        let mut place = run.len().saturating_sub(RECOVERED_FILES);
-        while place > 0 {
-            let first = self.raw_entry(run[place] / ENTRY)?;
+        let mut index = run.len().saturating_sub(RECOVERED_FILES);
+        while index > 0 {
+            let first = self.raw_entry(run[index] / ENTRY_BYTES)?;
             if first
                 .is_some_and(|e| e.is_written() && !e.is_filler() && e.physical_offset < trusted)
             {
                 break;
             }
-            place -= 1;
+            index -= 1;
         }
-        Ok(run[place])
+        Ok(run[index])
     }
 
     /// The offset after the last valid entry in `[from, to)`, and the sizes of the records up to it.
@@ -117,7 +121,7 @@ impl ConsumeQueue {
         let mut bytes = Vec::new();
         let mut next = from;
         while next < to {
-            self.read_files(next, (to - next).min(BLOCK), &mut bytes)?;
+            self.read_files(next, (to - next).min(WALK_BATCH_ENTRIES), &mut bytes)?;
             if bytes.is_empty() || !entries(&bytes).all(|e| visit(&e)) {
                 return Ok(());
             }
@@ -126,11 +130,14 @@ impl ConsumeQueue {
         Ok(())
     }
 
-    /// Reads entries from the files, published or not, up to the end of a file. Includes those for which the disk had no room.
+    /// Reads entries from the files, even beyond the queue's maximum offset, up to the end of a file. Includes entries
+    /// that are only in memory because the disk was full.
     fn read_files(&self, from: i64, count: i64, out: &mut Vec<u8>) -> Result<(), StoreError> {
         out.clear();
         out.resize(count as usize * ENTRY_LEN, 0);
-        let read = self.files.salvage(from * ENTRY, out, Blocking::Allowed);
+        let read = self
+            .files
+            .read_or_zeros(from * ENTRY_BYTES, out, Blocking::Allowed);
         out.truncate(read.map_err(ReadError::into_store_error)?);
         let left_in_file = self.entries_per_file() - from % self.entries_per_file();
         self.overlay_tail(from..from + count.min(left_in_file), out);
@@ -138,7 +145,7 @@ impl ConsumeQueue {
     }
 
     /// Sets the end after entry `next - 1`.
-    fn go_on_at(&self, writer: &mut Writer, next: i64) -> Result<(), StoreError> {
+    fn resume_at(&self, writer: &mut Writer, next: i64) -> Result<(), StoreError> {
         let physical_end = self
             .last_message(next)?
             .and_then(|e| e.physical_end())
@@ -165,11 +172,11 @@ impl ConsumeQueue {
         self.last_before(before, |e| e.is_written() && !e.is_filler())
     }
 
-    /// The last `wanted` entry below `before`, in the same file or the previous one.
+    /// The last entry below `before` that satisfies `predicate`, in the same file or the previous one.
     fn last_before(
         &self,
         before: i64,
-        wanted: impl Fn(&QueueEntry) -> bool,
+        predicate: impl Fn(&QueueEntry) -> bool,
     ) -> Result<Option<QueueEntry>, StoreError> {
         let per_file = self.entries_per_file();
         let lowest =
@@ -178,9 +185,9 @@ impl ConsumeQueue {
         let mut to = before;
         while to > lowest {
             let file_first = (to - 1) - (to - 1) % per_file;
-            let from = (to - PROBE).max(file_first).max(lowest);
+            let from = (to - SEARCH_BATCH_ENTRIES).max(file_first).max(lowest);
             self.read_files(from, to - from, &mut bytes)?;
-            if let Some(entry) = entries(&bytes).rev().find(&wanted) {
+            if let Some(entry) = entries(&bytes).rev().find(&predicate) {
                 return Ok(Some(entry));
             }
             to = from;
@@ -193,7 +200,7 @@ impl ConsumeQueue {
         let mut bytes = Vec::new();
         let mut next = from;
         while next < to {
-            self.read_files(next, (to - next).min(PROBE), &mut bytes)?;
+            self.read_files(next, (to - next).min(SEARCH_BATCH_ENTRIES), &mut bytes)?;
             let found = (next..)
                 .zip(entries(&bytes))
                 .find(|(_, e)| e.is_written() && !e.is_filler());
@@ -205,39 +212,47 @@ impl ConsumeQueue {
         Ok(None)
     }
 
-    /// As [`Self::next_message`], without entries that contradict a neighbour below `end`. They would mislead a search.
+    /// As [`Self::next_message`], but skips entries that are out of order with a neighbour below `end`. They would
+    /// mislead a binary search.
     fn next_ordered_message(
         &self,
-        mut numbers: Range<i64>,
+        mut queue_offsets: Range<i64>,
         end: i64,
     ) -> Result<Option<(i64, QueueEntry)>, StoreError> {
-        let neighbour = |number| match (self.stored_min()..end).contains(&number) {
-            true => self.raw_entry(number),
+        let neighbour = |queue_offset| match (self.stored_min()..end).contains(&queue_offset) {
+            true => self.raw_entry(queue_offset),
             false => Ok(None),
         };
-        while let Some((number, entry)) = self.next_message(numbers.start, numbers.end)? {
-            if neighbour(number - 1)?.is_none_or(|before| !before.contradicts(&entry))
-                && neighbour(number + 1)?.is_none_or(|after| !entry.contradicts(&after))
+        while let Some((queue_offset, entry)) =
+            self.next_message(queue_offsets.start, queue_offsets.end)?
+        {
+            if neighbour(queue_offset - 1)?
+                .is_none_or(|before| !before.is_out_of_order_with(&entry))
+                && neighbour(queue_offset + 1)?
+                    .is_none_or(|after| !entry.is_out_of_order_with(&after))
             {
-                return Ok(Some((number, entry)));
+                return Ok(Some((queue_offset, entry)));
             }
-            numbers.start = number + 1;
+            queue_offsets.start = queue_offset + 1;
         }
         Ok(None)
     }
 
     /// The offset after those entries below `to` that stay if the log ends at `physical`.
-    fn end_for_log(&self, physical: i64, to: i64) -> Result<i64, StoreError> {
-        let mut number = self.first_at_or_after(physical, to)?;
-        if self.next_message(number, to)?.is_none() {
-            number = to;
+    fn end_after_truncation(&self, physical: i64, to: i64) -> Result<i64, StoreError> {
+        let mut queue_offset = self.first_at_or_after(physical, to)?;
+        if self.next_message(queue_offset, to)?.is_none() {
+            queue_offset = to;
         }
-        while number > self.stored_min()
-            && self.raw_entry(number - 1)?.and_then(|e| e.physical_end()) > Some(physical)
+        while queue_offset > self.stored_min()
+            && self
+                .raw_entry(queue_offset - 1)?
+                .and_then(|e| e.physical_end())
+                > Some(physical)
         {
-            number -= 1;
+            queue_offset -= 1;
         }
-        Ok(number)
+        Ok(queue_offset)
     }
 
     /// Offset of the first entry below `to` whose record is at or after `physical`. Filler belongs to the message
@@ -247,7 +262,9 @@ impl ConsumeQueue {
         while low < high {
             let middle = low + (high - low) / 2;
             match self.next_ordered_message(middle..high, to)? {
-                Some((number, entry)) if entry.physical_offset < physical => low = number + 1,
+                Some((queue_offset, entry)) if entry.physical_offset < physical => {
+                    low = queue_offset + 1
+                }
                 _ => high = middle,
             }
         }
@@ -260,23 +277,31 @@ impl ConsumeQueue {
         let mut writer = self.writer.lock();
         let max = self.max_offset();
         writer.on_disk.end = writer.on_disk.end.max(max);
-        let number = self.first_at_or_after(physical, max)?;
+        let queue_offset = self.first_at_or_after(physical, max)?;
         // Filler at the very end has no information about its records, but its offsets remain in use.
-        if self.next_message(number, max)?.is_some() {
-            self.go_on_at(&mut writer, number)?;
+        if self.next_message(queue_offset, max)?.is_some() {
+            self.resume_at(&mut writer, queue_offset)?;
         }
         Ok(())
     }
 
-    /// Moves back to `number`, unless this or a later offset has a message. A queue whose files were lost continues
-    /// with its previous offset. If the log was also shortened, the master may assign some of these offsets again.
-    pub(super) fn go_back_to(&self, writer: &mut Writer, number: i64) -> Result<bool, StoreError> {
+    /// Moves the end back to `queue_offset`, unless this or a later offset has a message. Returns whether it did. This
+    /// is needed because a queue whose files were lost continues with its previous offset: if the log was also
+    /// truncated, the master may assign some of these offsets again.
+    pub(super) fn try_rewind_to(
+        &self,
+        writer: &mut Writer,
+        queue_offset: i64,
+    ) -> Result<bool, StoreError> {
         self.write_if_room(writer)?;
-        if self.next_message(number, self.max_offset())?.is_some() {
+        if self
+            .next_message(queue_offset, self.max_offset())?
+            .is_some()
+        {
             return Ok(false);
         }
         let empty = writer.empty;
-        self.go_on_at(writer, number)?;
+        self.resume_at(writer, queue_offset)?;
         writer.empty |= empty;
         Ok(true)
     }
@@ -287,24 +312,24 @@ impl ConsumeQueue {
         self.write_if_room(&mut self.writer.lock())?;
         let mut writer = self.writer.lock();
         let max = self.max_offset();
-        let number = self.end_for_log(physical, max)?;
+        let queue_offset = self.end_after_truncation(physical, max)?;
         if writer.on_disk.end > max {
-            writer.next_before_start = self.end_for_log(physical, writer.on_disk.end)?;
+            writer.next_before_restart = self.end_after_truncation(physical, writer.on_disk.end)?;
         }
-        let cut = number < max;
-        if cut {
+        let drops_entries = queue_offset < max;
+        if drops_entries {
             tracing::info!(
                 topic = self.topic(),
                 queue = self.queue_id(),
-                from = number,
+                from = queue_offset,
                 to = max,
                 "entries beyond the end of the log dropped"
             );
-            self.go_on_at(&mut writer, number)?;
+            self.resume_at(&mut writer, queue_offset)?;
         }
-        let was = std::mem::take(&mut writer.on_disk);
-        if cut || was.dirty || was.end > number {
-            self.files.erase_from(number * ENTRY)?;
+        let recovered = std::mem::take(&mut writer.on_disk);
+        if drops_entries || recovered.dirty || recovered.end > queue_offset {
+            self.files.erase_from(queue_offset * ENTRY_BYTES)?;
             if let Some(files) = &self.ext_files {
                 files.erase_from(writer.ext.written())?;
             }
@@ -313,9 +338,9 @@ impl ConsumeQueue {
         Ok(())
     }
 
-    fn raw_entry(&self, number: i64) -> Result<Option<QueueEntry>, StoreError> {
+    fn raw_entry(&self, queue_offset: i64) -> Result<Option<QueueEntry>, StoreError> {
         let mut bytes = Vec::new();
-        self.read_files(number, 1, &mut bytes)?;
+        self.read_files(queue_offset, 1, &mut bytes)?;
         Ok(entries(&bytes).next())
     }
 
@@ -345,23 +370,23 @@ impl ConsumeQueue {
     pub(super) fn raise_min(&self, log_min: i64) -> Result<(), StoreError> {
         let generation = self.writer.lock().generation;
         let (min, max) = (self.stored_min(), self.max_offset());
-        let mut number = min;
+        let mut queue_offset = min;
         if self
             .entry(min)?
             .is_none_or(|e| e.is_filler() || e.physical_offset < log_min)
         {
             self.write_if_room(&mut self.writer.lock())?;
-            number = self.first_at_or_after(log_min, max)?;
-            // A damaged entry is not passed: its message may be in the log.
-            self.walk(number, max, |entry| {
-                number += i64::from(entry.is_filler());
+            queue_offset = self.first_at_or_after(log_min, max)?;
+            // Skip only filler, not a corrupt entry: its message may be in the log.
+            self.walk(queue_offset, max, |entry| {
+                queue_offset += i64::from(entry.is_filler());
                 entry.is_filler()
             })?;
         }
         let writer = self.writer.lock();
         if writer.generation == generation {
-            self.min.fetch_max(number, Ordering::AcqRel);
-            self.lowest_place.store(log_min, Ordering::Release);
+            self.min.fetch_max(queue_offset, Ordering::AcqRel);
+            self.min_log_offset.store(log_min, Ordering::Release);
         }
         Ok(())
     }
@@ -376,7 +401,7 @@ impl ConsumeQueue {
         let starts = self.files.list()?;
         let mut deleted = 0;
         for start in starts.iter().take(starts.len().saturating_sub(1)) {
-            if start / ENTRY + self.entries_per_file() > min {
+            if start / ENTRY_BYTES + self.entries_per_file() > min {
                 break;
             }
             self.files.delete(*start)?;
@@ -392,7 +417,7 @@ impl ConsumeQueue {
 }
 
 /// The files at the end of the list that follow each other without a gap.
-fn last_run(starts: &[i64], file_len: i64) -> &[i64] {
+fn contiguous_suffix(starts: &[i64], file_len: i64) -> &[i64] {
     let breaks = starts
         .windows(2)
         .rposition(|w| matches!(w, [a, b] if *b != a + file_len));
@@ -405,8 +430,8 @@ mod tests {
 
     #[test]
     fn the_last_run_ends_at_a_gap() {
-        assert_eq!(last_run(&[], 20), &[] as &[i64]);
-        assert_eq!(last_run(&[0, 20, 40], 20), [0, 20, 40]);
-        assert_eq!(last_run(&[0, 20, 60, 80], 20), [60, 80]);
+        assert_eq!(contiguous_suffix(&[], 20), &[] as &[i64]);
+        assert_eq!(contiguous_suffix(&[0, 20, 40], 20), [0, 20, 40]);
+        assert_eq!(contiguous_suffix(&[0, 20, 60, 80], 20), [60, 80]);
     }
 }

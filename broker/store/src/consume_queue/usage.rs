@@ -1,4 +1,4 @@
-//! Estimates how many bytes a queue's records take in the log, as their number times their mean size.
+//! Estimates how many bytes a consume queue's records take in the commit log, as their number times their mean size.
 
 use std::ops::Range;
 
@@ -16,7 +16,7 @@ const RUN_LEN: i64 = 200;
 pub(super) struct RecordSizes {
     count: i64,
     bytes: i64,
-    last: i32,
+    last_size: i32,
 }
 
 impl RecordSizes {
@@ -24,11 +24,11 @@ impl RecordSizes {
         if entry.physical_end().is_some() {
             self.count += 1;
             self.bytes += i64::from(entry.size);
-            self.last = entry.size;
+            self.last_size = entry.size;
         }
     }
 
-    fn scaled_to(self, offsets: Range<i64>) -> i64 {
+    fn estimate_bytes(self, offsets: Range<i64>) -> i64 {
         let mean = self.bytes as f64 / self.count.max(1) as f64;
         (mean * (offsets.end - offsets.start).max(0) as f64).round() as i64
     }
@@ -37,9 +37,9 @@ impl RecordSizes {
 /// The bytes of one queue in the log.
 #[derive(Debug, Clone, Copy)]
 pub struct QueueUsage {
-    /// Of the readable messages.
+    /// Bytes of the readable messages.
     pub bytes: i64,
-    /// Of the purged or expired messages.
+    /// Bytes of the messages that are purged or expired, but still in the log.
     pub purged_bytes: i64,
     /// Whether the mean size is that of just the readable messages, so that a sample would not improve it.
     pub is_exact: bool,
@@ -48,16 +48,16 @@ pub struct QueueUsage {
 }
 
 impl QueueUsage {
-    /// Reads no file.
+    /// Estimates the usage from the record sizes that the queue has summed up in memory. Reads no file.
     #[must_use]
     pub fn from_memory(queue: &ConsumeQueue) -> Self {
         let writer = queue.writer.lock();
         let (min, max) = (queue.min_offset(), queue.max_offset());
         Self {
-            bytes: writer.sizes.scaled_to(min..max),
-            purged_bytes: writer.sizes.scaled_to(queue.stored_min()..min),
+            bytes: writer.sizes.estimate_bytes(min..max),
+            purged_bytes: writer.sizes.estimate_bytes(queue.stored_min()..min),
             is_exact: min == 0 && writer.sizes.count == max,
-            newest_at: writer.physical_end - i64::from(writer.sizes.last),
+            newest_at: writer.physical_end - i64::from(writer.sizes.last_size),
         }
     }
 
@@ -81,5 +81,5 @@ fn sampled_bytes(queue: &ConsumeQueue, offsets: Range<i64>) -> Result<i64, ReadE
         queue.read(from, count, &mut run, Blocking::Allowed)?;
         entries(&run).for_each(|entry| sizes.add(&entry));
     }
-    Ok(sizes.scaled_to(offsets))
+    Ok(sizes.estimate_bytes(offsets))
 }

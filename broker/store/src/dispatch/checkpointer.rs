@@ -129,7 +129,7 @@ impl Checkpointer {
             self.dispatcher.store_timestamp(),
         );
         self.queues.flush(0)?;
-        self.queues.rest();
+        self.queues.release_idle_memory();
         self.queues.write_queue_list()?;
         if timestamp > 0 {
             self.checkpoint.set_dispatched(position, timestamp);

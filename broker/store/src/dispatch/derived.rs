@@ -59,7 +59,7 @@ impl<'a> DerivedData<'a> {
 impl Derived for DerivedData<'_> {
     fn will_cut(&mut self, at: PhysicalOffset) {
         self.is_cutting = true;
-        self.queues.will_cut(at.get());
+        self.queues.set_truncation_offset(at.get());
     }
 
     fn load(&mut self, clean: bool, checkpoint: &CheckpointContent) -> Result<(), StoreError> {

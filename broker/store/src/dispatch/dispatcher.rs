@@ -465,7 +465,7 @@ pub(super) fn enter(
         match queue.push_with(record, bits, when_full)? {
             Pushed::Added | Pushed::Present => {}
             Pushed::NumberTaken => {
-                if queue.begin_again_after(restart_below(record.topic))? {
+                if queue.reset_if_ends_by(restart_below(record.topic))? {
                     continue;
                 }
             }
@@ -478,7 +478,7 @@ pub(super) fn enter(
             ),
             Pushed::Deleted => {
                 // The files of the queue are deleted, but it may still be in the table.
-                queues.leave_out(&Arc::clone(queue));
+                queues.remove_queue(&Arc::clone(queue));
                 recent.forget();
                 continue;
             }

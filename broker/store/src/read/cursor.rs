@@ -1,4 +1,5 @@
-//! Walks over the messages of a queue from an offset of the log on.
+//! A cursor over the entries of a consume queue, starting at a queue offset or a commit-log offset. It skips *filler*
+//! entries, which occupy a queue offset without a message.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -7,8 +8,8 @@ use super::Reader;
 use crate::consume_queue::{ConsumeQueue, QueueEntry};
 use crate::error::StoreError;
 
-/// Entries of one read. A topic may have thousands of queues, each with a cursor.
-const ENTRIES_A_READ: i64 = 128;
+/// Kept small, because a topic may have thousands of queues, each with a cursor.
+const ENTRIES_PER_READ: i64 = 128;
 
 /// A position in a queue. Its methods wait for the disk.
 #[derive(Debug)]
@@ -16,21 +17,21 @@ pub struct QueueCursor {
     queue: Arc<ConsumeQueue>,
     offset: i64,
     /// The entries from `offset` on, as far as they are read.
-    ahead: VecDeque<QueueEntry>,
+    buffered: VecDeque<QueueEntry>,
 }
 
 impl QueueCursor {
-    /// At a queue offset.
+    /// Creates a cursor at a queue offset.
     #[must_use]
     pub fn new(queue: Arc<ConsumeQueue>, offset: i64) -> Self {
         Self {
             queue,
             offset,
-            ahead: VecDeque::new(),
+            buffered: VecDeque::new(),
         }
     }
 
-    /// After the last message that begins below this offset of the log.
+    /// Creates a cursor after the last message that starts below log offset `at`.
     ///
     /// # Errors
     /// When the disk fails.
@@ -39,37 +40,37 @@ impl QueueCursor {
         Ok(Self::new(queue, offset))
     }
 
-    /// The queue offset at which it is.
+    /// The cursor's current queue offset.
     #[must_use]
     pub fn offset(&self) -> i64 {
         self.offset
     }
 
-    /// Skips filler, and returns the entry of the next message without passing it. `None` at the end of the queue.
+    /// Skips filler, and returns the entry of the next message without consuming it. `None` at the end of the queue.
     ///
     /// # Errors
     /// As [`Reader::entries`].
     pub fn peek(&mut self, reader: &Reader) -> Result<Option<QueueEntry>, StoreError> {
         loop {
-            match self.ahead.front() {
+            match self.buffered.front() {
                 Some(entry) if entry.is_filler() => self.advance(),
                 Some(entry) => return Ok(Some(*entry)),
                 None if self.offset >= self.queue.max_offset() => return Ok(None),
                 None => {
-                    let end = self.queue.max_offset().min(self.offset + ENTRIES_A_READ);
-                    self.ahead = reader.entries(&self.queue, self.offset..end)?.into();
+                    let end = self.queue.max_offset().min(self.offset + ENTRIES_PER_READ);
+                    self.buffered = reader.entries(&self.queue, self.offset..end)?.into();
                 }
             }
         }
     }
 
-    /// Passes the entry that [`QueueCursor::peek`] has returned.
+    /// Moves past the entry that [`QueueCursor::peek`] has returned.
     pub fn advance(&mut self) {
-        self.ahead.pop_front();
+        self.buffered.pop_front();
         self.offset += 1;
     }
 
-    /// Its queue.
+    /// The queue that the cursor reads.
     #[must_use]
     pub fn queue(&self) -> &ConsumeQueue {
         &self.queue

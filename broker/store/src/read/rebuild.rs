@@ -131,8 +131,8 @@ impl Reader {
         let checked = |offset| {
             let entry = entry_at(offset);
             let is_possible = entry.physical_end().is_some_and(|end| end <= log_end)
-                && !entry_at(offset - 1).contradicts(&entry)
-                && !entry.contradicts(&entry_at(offset + 1));
+                && !entry_at(offset - 1).is_out_of_order_with(&entry)
+                && !entry.is_out_of_order_with(&entry_at(offset + 1));
             match is_possible || entry.is_filler() {
                 true => Ok(entry),
                 false => self.checked_entry(queue, offset),

@@ -1,0 +1,84 @@
+//! Hides the entries of a consume queue whose records lie below a commit-log offset, the *low watermark* of its topic.
+//!
+//! Only memory changes. The broker persists low watermarks in its journal (records in the log). So if a failover
+//! discards such a record, the hidden messages are still there.
+
+use std::ops::Range;
+use std::sync::atomic::Ordering;
+
+use super::queue::ConsumeQueue;
+use crate::error::StoreError;
+
+impl ConsumeQueue {
+    /// Hides the entries of records below `low_watermark`, also those that are added later. Writes nothing, so it works
+    /// on a full disk.
+    pub(super) fn raise_low_watermark(&self, low_watermark: i64) -> Result<(), StoreError> {
+        loop {
+            let writer = self.writer.lock();
+            self.low_watermark
+                .fetch_max(low_watermark, Ordering::Relaxed);
+            if writer.physical_end <= low_watermark {
+                self.hidden_below
+                    .fetch_max(self.max_offset(), Ordering::AcqRel);
+                return Ok(());
+            }
+            let generation = writer.generation;
+            // The dispatcher must not wait for the search.
+            drop(writer);
+            let first = self.first_above(low_watermark)?;
+            let writer = self.writer.lock();
+            if writer.generation == generation {
+                self.hidden_below.fetch_max(first, Ordering::AcqRel);
+                return Ok(());
+            }
+        }
+    }
+
+    /// Makes the entries of the records from `low_watermark` on visible again.
+    pub(super) fn lower_low_watermark(&self, low_watermark: i64) -> Result<(), StoreError> {
+        let _writer = self.writer.lock();
+        let first = self.search_from(self.stored_min(), low_watermark)?;
+        self.low_watermark.store(low_watermark, Ordering::Relaxed);
+        self.hidden_below.store(first, Ordering::Release);
+        Ok(())
+    }
+
+    /// The queue offset after the last message that starts below `log_offset`.
+    pub(crate) fn first_above(&self, log_offset: i64) -> Result<i64, StoreError> {
+        Ok(self
+            .search_from(self.min_offset(), log_offset)?
+            .max(self.min_offset()))
+    }
+
+    fn search_from(&self, mut low: i64, log_offset: i64) -> Result<i64, StoreError> {
+        let mut high = self.max_offset();
+        while low < high {
+            let middle = low + (high - low) / 2;
+            match self.first_message_in(middle..high)? {
+                Some((queue_offset, at)) if at < log_offset => low = queue_offset + 1,
+                _ => high = middle,
+            }
+        }
+        Ok(low)
+    }
+
+    /// Queue offset and log offset of the first of these entries that has a message. A corrupt entry that points too
+    /// far back is skipped, because it would hide the messages before it.
+    fn first_message_in(
+        &self,
+        queue_offsets: Range<i64>,
+    ) -> Result<Option<(i64, i64)>, StoreError> {
+        // The cleaner may delete files during the search.
+        for queue_offset in queue_offsets.filter(|queue_offset| *queue_offset >= self.stored_min())
+        {
+            if let Some(entry) = self.entry(queue_offset)?.filter(|entry| !entry.is_filler())
+                && self
+                    .entry(queue_offset - 1)?
+                    .is_none_or(|before| !before.is_out_of_order_with(&entry))
+            {
+                return Ok(Some((queue_offset, entry.physical_offset)));
+            }
+        }
+        Ok(None)
+    }
+}
