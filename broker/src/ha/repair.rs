@@ -53,7 +53,7 @@ impl Replication {
         let store = self.store.clone();
         // If this fails, the slave reports the corruption.
         let _ = blocking(move || internal::find_damage(&store, from..from + VERIFY_LEN)).await;
-        let is_ahead = |part: &DamagedPart| part.place().end > from;
+        let is_ahead = |part: &DamagedPart| part.log_range().end > from;
         let decided = async {
             while self
                 .store

@@ -162,7 +162,7 @@ impl<'a> RepairSources<'a> {
     }
 
     pub(crate) async fn decide(&mut self, part: &DamagedPart) -> RepairAction {
-        let corrupt_range = part.place();
+        let corrupt_range = part.log_range();
         // Try the local log first: a read error may have been transient, or the broker wrote a repaired copy before it
         // restarted.
         if let Some(local) = may_block(|| local_intact_copy(self.store, &corrupt_range)) {

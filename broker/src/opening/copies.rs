@@ -46,7 +46,11 @@ impl Opener<'_> {
             let gaps = opened.journal.gaps();
             let mut patches = self.patches_for_log(&opened)?;
             let mut patched = opened.damage().undecided();
-            patched.retain(|part| patches.iter().any(|patch| part.place().contains(&patch.at)));
+            patched.retain(|part| {
+                patches
+                    .iter()
+                    .any(|patch| part.log_range().contains(&patch.at))
+            });
             let is_for_journal = patches.is_empty();
             if is_for_journal {
                 patches = self.patches_for_journal(&opened);
@@ -59,14 +63,18 @@ impl Opener<'_> {
                 return Ok(opened);
             }
             let mut unchanged = opened.damage().undecided();
-            unchanged.retain(|part| patched.iter().any(|before| before.place() == part.place()));
+            unchanged.retain(|part| {
+                patched
+                    .iter()
+                    .any(|before| before.log_range() == part.log_range())
+            });
             for part in unchanged {
                 if !self.keys.store.skip_damaged_records {
                     opened.close()?;
                     return Err(StartError::Setting(format!(
                         "the log is still damaged at offset {} after another member's copy was written there. Check the disk. \
                          Promote that member, which has more messages, or give them up with skipDamagedRecords=true",
-                        part.place().start
+                        part.log_range().start
                     )));
                 }
                 internal::give_up(&opened.store, &part)?;

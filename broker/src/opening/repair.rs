@@ -75,7 +75,7 @@ pub(crate) fn repair_in(
         lines.push("Start the broker, and make the lost changes again. As master it gives these tables to all members of its set.".to_owned());
         opened.journal.log().accept(&gaps)?;
         for part in opened.damage().undecided() {
-            if gaps.iter().any(|gap| part.place().contains(&gap.at)) {
+            if gaps.iter().any(|gap| part.log_range().contains(&gap.at)) {
                 match part.state {
                     DamageState::LostEnd => opener.leave_end_to_replication(&opened)?,
                     _ => internal::give_up(&opened.store, &part)?,

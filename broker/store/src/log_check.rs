@@ -32,7 +32,7 @@ pub(crate) fn check_records(
     while scanner.position() < range.end.min(end) {
         let at = scanner.position();
         if let Some(listed) = damage.part_at(PhysicalOffset(at)) {
-            scanner.seek(listed.place().end);
+            scanner.seek(listed.log_range().end);
             continue;
         }
         let (size, record, reason) = match scanner.step(end)? {

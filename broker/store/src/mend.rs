@@ -55,7 +55,7 @@ pub fn lost_journal_end(store: &Store) -> Option<Range<i64>> {
     let damaged = store.log_store().damage().ranges();
     let damaged = damaged
         .iter()
-        .map(DamagedRange::place)
+        .map(DamagedRange::log_range)
         .filter(|place| is_last(place) && names_journal(store, place));
     once_on_disk
         .chain(before.unreadable.clone())
@@ -84,7 +84,7 @@ fn read(store: &Store, place: &Range<i64>) -> Option<Bytes> {
 
 fn place_in_journal(range: &DamagedRange) -> Option<Range<i64>> {
     let record = range.record.as_ref()?;
-    (record.topic == JOURNAL_TOPIC).then(|| range.place())
+    (record.topic == JOURNAL_TOPIC).then(|| range.log_range())
 }
 
 /// What an operator has to know while files in `cut/` say that the log has lost records.

@@ -277,10 +277,10 @@ fn the_scrub_finds_damage_that_the_page_cache_hides_and_the_cache_repairs_it() {
         panic!("{damage:?}")
     };
     let at = record.physical_offset.get();
-    assert_eq!(part.place(), at..record.end().get());
+    assert_eq!(part.log_range(), at..record.end().get());
     assert_eq!(bodies(&store, "T", 0), [BODY]);
 
-    let bytes = salvage(store.log(), part.place()).unwrap();
+    let bytes = salvage(store.log(), part.log_range()).unwrap();
     repair(&store, part, &Patch { at, bytes }).unwrap();
     assert!(damage.undecided().is_empty() && on_device().is_some());
     store.close().unwrap();

@@ -334,7 +334,7 @@ fn the_scrub_reaches_damage_although_the_store_restarts_after_each_step() {
             .unwrap();
         if let [part] = &scene.store.log_store().damage().undecided()[..] {
             return assert_eq!(
-                part.place(),
+                part.log_range(),
                 victim.physical_offset.get()..victim.end().get()
             );
         }

@@ -1,8 +1,10 @@
-//! The files that keep the list of damage. RocketMQ ignores them. Fields are separated by tabs.
+//! Persists the list of corrupt commit-log ranges in two text files. A range either waits to be repaired with a copy
+//! from another broker of the broker set, or is given up for good. RocketMQ ignores the files. Fields are separated by
+//! tabs.
 //!
-//! | file | a line for each part that | fields |
+//! | file | a line for each range that | fields |
 //! |---|---|---|
-//! | `damaged` | the queues were built without | first offset, end offset, topic, queue id, queue offset (`-` if unknown), reason |
+//! | `damaged` | the consume queues omit | first offset, end offset, topic, queue id, queue offset (`-` if unknown), reason |
 //! | `unrepaired` | waits for a copy, and may lie beyond the end of the log | first offset, end offset |
 
 use std::io;
@@ -18,23 +20,23 @@ use crate::small_file::{Sum, read_text, replace_file, split_sum, with_sum};
 pub(crate) const DAMAGED: &str = "damaged";
 const UNREPAIRED: &str = "unrepaired";
 
-/// The first line of `damaged` while some of its parts are in `unrepaired`.
+/// The first line of `damaged` while some of its ranges are in `unrepaired`.
 const WAITING: &str = "waiting\n";
 
-const WRONG_SUM: &str = "its checksum is wrong. Remove both `damaged` and `unrepaired`, and the broker finds the damage again. If you \
+const WRONG_CHECKSUM: &str = "its checksum is wrong. Remove both `damaged` and `unrepaired`, and the broker finds the damage again. If you \
                          have edited the file, remove its line `sum` instead";
 const INCOMPLETE: &str = "it is missing or incomplete. Remove both `damaged` and `unrepaired`, and the broker finds the damage again. \
                           If you have edited it, remove the lines `waiting` and `sum` from `damaged` instead";
 
 /// The content of both files.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Stored {
+pub(super) struct DamageFiles {
     pub(super) damaged: Vec<DamagedRange>,
     pub(super) unrepaired: Vec<Range<i64>>,
 }
 
-impl Stored {
-    /// Ignores invalid lines.
+impl DamageFiles {
+    /// Reads both files. Ignores invalid lines, but fails on a wrong checksum.
     pub(super) fn read(disk: &dyn Disk, root: &Path) -> Result<Self, StoreError> {
         let text = |name| read_text(disk, &root.join(name)).map(Option::unwrap_or_default);
         let (damaged, unrepaired) = (text(DAMAGED)?, text(UNREPAIRED)?);
@@ -43,16 +45,16 @@ impl Stored {
         let refusal =
             |name, reason| StoreError::io(root.join(name), "read", io::Error::other(reason));
         match (damaged_sum, unrepaired_sum) {
-            // A wrong offset would hide sound records.
-            (Sum::Wrong, _) => Err(refusal(DAMAGED, WRONG_SUM)),
-            (_, Sum::Wrong) => Err(refusal(UNREPAIRED, WRONG_SUM)),
-            // The parts that wait for a copy would pass for given up.
+            // A wrong offset would hide intact records.
+            (Sum::Wrong, _) => Err(refusal(DAMAGED, WRONG_CHECKSUM)),
+            (_, Sum::Wrong) => Err(refusal(UNREPAIRED, WRONG_CHECKSUM)),
+            // Without `unrepaired`, the ranges that wait for a copy would be treated as given up.
             (_, Sum::Missing) if damaged.starts_with(WAITING) => {
                 Err(refusal(UNREPAIRED, INCOMPLETE))
             }
             _ => Ok(Self {
                 damaged: parse_damaged(damaged),
-                unrepaired: unrepaired.lines().filter_map(parse_place).collect(),
+                unrepaired: unrepaired.lines().filter_map(parse_range).collect(),
             }),
         }
     }
@@ -62,31 +64,31 @@ impl Stored {
         let write = |name: &str, lines: String| {
             replace_file(disk, &root.join(name), with_sum(&lines).as_bytes())
         };
-        // First, because a part that is only in `damaged` counts as given up.
+        // `unrepaired` is written first, because a range that is only in `damaged` counts as given up.
         if self != old {
             let line = |part: &Range<i64>| format!("{}\t{}\n", part.start, part.end);
             write(UNREPAIRED, self.unrepaired.iter().map(line).collect())?;
         }
-        if self.damaged != old.damaged || self.has_waiting_parts() != old.has_waiting_parts() {
-            let head = self.has_waiting_parts().then(|| WAITING.to_owned());
+        if self.damaged != old.damaged || self.has_waiting_ranges() != old.has_waiting_ranges() {
+            let head = self.has_waiting_ranges().then(|| WAITING.to_owned());
             write(
                 DAMAGED,
                 head.into_iter()
-                    .chain(self.damaged.iter().map(line))
+                    .chain(self.damaged.iter().map(format_line))
                     .collect(),
             )?;
         }
         Ok(())
     }
 
-    /// Whether a part of `damaged` waits for a copy.
+    /// Whether a range of `damaged` waits for a copy.
     pub(super) fn is_waiting(&self, range: &DamagedRange) -> bool {
         self.unrepaired
             .iter()
-            .any(|place| place.contains(&range.from.get()))
+            .any(|unrepaired| unrepaired.contains(&range.from.get()))
     }
 
-    fn has_waiting_parts(&self) -> bool {
+    fn has_waiting_ranges(&self) -> bool {
         self.damaged.iter().any(|range| self.is_waiting(range))
     }
 }
@@ -95,12 +97,12 @@ pub(crate) fn parse_damaged(text: &str) -> Vec<DamagedRange> {
     text.lines().filter_map(parse_line).collect()
 }
 
-fn parse_place(line: &str) -> Option<Range<i64>> {
+fn parse_range(line: &str) -> Option<Range<i64>> {
     let (from, to) = line.split_once('\t')?;
     Some(from.parse().ok()?..to.parse().ok()?)
 }
 
-fn line(range: &DamagedRange) -> String {
+fn format_line(range: &DamagedRange) -> String {
     let record = range.record.as_ref();
     let topic = record.map_or("-", |record| &record.topic);
     let queue_id = record.map_or("-".into(), |record| record.queue_id.to_string());

@@ -1,5 +1,6 @@
-//! All known damage of the log. The broker decides what becomes of a part: it copies it from another member of its set, waits, or
-//! gives it up.
+//! The list of all known corrupt ranges (*parts*) of the commit log, with the repair state of each. The broker decides
+//! what happens to a part: it copies the bytes from another member of its broker set (a master and its slaves), waits,
+//! or gives the part up. Readers consult the list, and report offsets at which they find no intact record.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -12,65 +13,66 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use parking_lot::{Mutex, RwLock};
 
 use super::DamagedRange;
-use super::files::Stored;
+use super::files::DamageFiles;
 use super::report::RecoveryReport;
 use crate::error::StoreError;
 use crate::io::Disk;
 use crate::offset::PhysicalOffset;
 
-/// At most so many reports are kept. Readers that wait report the other places again.
-const MOST_REPORTS: usize = 1024;
+/// Maximum number of pending reports. Further ones are dropped; blocked readers report their offsets again when they
+/// retry.
+const MAX_REPORTS: usize = 1024;
 
-/// What has become of a damaged part.
+/// The repair state of a corrupt part.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DamageState {
-    /// It was found in the open store. The queues are right, so a copy repairs it in place.
+    /// Found while the store was open. The consume queues are correct, so a copy repairs the part in place.
     Waiting,
-    /// Such a part for which no copy was found. It is tried again after a restart.
+    /// Was `Waiting`, but no copy was found. Readers skip the part, and the repair is tried again after a restart.
     Skipped,
-    /// A start has found it, and has built the queues without it. So its repair takes another start. The store must not become master
-    /// meanwhile: new messages would take the offsets of the missing ones.
+    /// Found by recovery, which built the queues without the part, so a repair needs the store to be reopened. The
+    /// store must not become master meanwhile: new messages would take the queue offsets of the missing ones.
     Unrepaired,
-    /// The same for the end of the log, which recovery has cut off.
+    /// As `Unrepaired`, for the end of the log, which recovery has truncated.
     LostEnd,
-    /// The queues go on without it for good.
+    /// Accepted as lost. The queues omit the part permanently.
     GivenUp,
 }
 
 impl DamageState {
-    fn is_passed_over(self) -> bool {
+    fn is_skipped_by_readers(self) -> bool {
         matches!(self, Self::Skipped | Self::Unrepaired | Self::GivenUp)
     }
 
-    fn needs_start(self) -> bool {
+    fn repair_needs_reopen(self) -> bool {
         matches!(self, Self::Unrepaired | Self::LostEnd)
     }
 }
 
-/// An entry of the list.
+/// A corrupt range of the log, with its repair state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DamagedPart {
     pub(crate) range: DamagedRange,
-    /// What has become of it.
+    /// The repair state.
     pub state: DamageState,
 }
 
 impl DamagedPart {
-    fn lost_end(place: Range<i64>) -> Self {
+    fn lost_end(log_range: Range<i64>) -> Self {
         Self {
-            range: DamagedRange::without_record(place, "the end of the log is lost"),
+            range: DamagedRange::without_record(log_range, "the end of the log is lost"),
             state: DamageState::LostEnd,
         }
     }
 
-    /// Its log offsets.
+    /// The log offsets that the part covers.
     #[must_use]
-    pub fn place(&self) -> Range<i64> {
-        self.range.place()
+    pub fn log_range(&self) -> Range<i64> {
+        self.range.log_range()
     }
 
-    /// What is left of it in a range of the log.
-    fn within(&self, kept: Range<i64>) -> Option<Self> {
+    /// The intersection of this part with a range of the log; `None` if it is empty.
+    fn clamped_to(&self, kept: Range<i64>) -> Option<Self> {
         let mut rest = self.clone();
         rest.range.to = rest.range.to.min(PhysicalOffset(kept.end));
         if rest.range.from.get() < kept.start {
@@ -86,22 +88,23 @@ impl DamagedPart {
 pub struct DamageList {
     disk: Arc<dyn Disk>,
     root: PathBuf,
-    /// Spares readers the lock while there is no damage.
-    any: AtomicBool,
+    /// Lets readers skip the lock while the list is empty.
+    has_parts: AtomicBool,
     parts: RwLock<Vec<DamagedPart>>,
-    /// Locked while the files are written.
-    stored: Mutex<Stored>,
-    /// Where readers have found no sound record. A queue entry may be wrong, so only a check of the log makes that a part.
+    /// What the files on disk contain. Locked while they are written.
+    stored: Mutex<DamageFiles>,
+    /// Log offsets at which readers have found no intact record. The reader's queue entry may be what is wrong, so a
+    /// report becomes a part only after a check of the log.
     reports: Mutex<BTreeSet<i64>>,
     readers_wait: AtomicBool,
 }
 
-// Programs may rely on this trait, which the handle of the disk would take away.
+// Users of the crate may rely on this auto trait, which the `dyn Disk` field would remove.
 impl UnwindSafe for DamageList {}
 
 impl DamageList {
     pub(crate) fn load(disk: &Arc<dyn Disk>, root: &Path) -> Result<Self, StoreError> {
-        let stored = Stored::read(&**disk, root)?;
+        let stored = DamageFiles::read(&**disk, root)?;
         let mut parts = Vec::new();
         for range in stored.damaged.iter().cloned() {
             let state = if stored.is_waiting(&range) {
@@ -111,17 +114,17 @@ impl DamageList {
             };
             parts.push(DamagedPart { range, state });
         }
-        let listed_end = parts.iter().map(|part| part.place().end).max();
+        let listed_end = parts.iter().map(|part| part.log_range().end).max();
         let beyond = stored
             .unrepaired
             .last()
-            .filter(|place| Some(place.end) > listed_end);
+            .filter(|log_range| Some(log_range.end) > listed_end);
         parts.extend(beyond.cloned().map(DamagedPart::lost_end));
         parts.sort_by_key(|part| part.range.from);
         Ok(Self {
             disk: Arc::clone(disk),
             root: root.to_owned(),
-            any: AtomicBool::new(!parts.is_empty()),
+            has_parts: AtomicBool::new(!parts.is_empty()),
             parts: RwLock::new(parts),
             stored: Mutex::new(stored),
             reports: Mutex::default(),
@@ -131,7 +134,7 @@ impl DamageList {
 
     /// The part that contains the byte at `at`.
     pub(crate) fn part_at(&self, at: PhysicalOffset) -> Option<DamagedPart> {
-        if !self.any.load(Ordering::Acquire) {
+        if !self.has_parts.load(Ordering::Acquire) {
             return None;
         }
         let parts = self.parts.read();
@@ -146,20 +149,21 @@ impl DamageList {
         Some(self.part_at(at)?.state)
     }
 
-    /// Whether readers pass over the record at `at`.
+    /// Whether readers skip the record at `at`.
     #[must_use]
     pub fn contains(&self, at: PhysicalOffset) -> bool {
-        self.state_at(at).is_some_and(DamageState::is_passed_over)
+        self.state_at(at)
+            .is_some_and(DamageState::is_skipped_by_readers)
     }
 
     pub(crate) fn parts(&self) -> Vec<DamagedPart> {
         self.parts.read().clone()
     }
 
-    /// The parts that readers pass over.
+    /// The parts that readers skip.
     #[must_use]
     pub fn ranges(&self) -> Vec<DamagedRange> {
-        self.select(DamageState::is_passed_over)
+        self.select(DamageState::is_skipped_by_readers)
             .map(|part| part.range)
             .collect()
     }
@@ -167,31 +171,35 @@ impl DamageList {
     /// The parts that are neither repaired nor given up.
     #[must_use]
     pub fn undecided(&self) -> Vec<DamagedPart> {
-        self.select(|state| state == DamageState::Waiting || state.needs_start())
+        self.select(|state| state == DamageState::Waiting || state.repair_needs_reopen())
             .collect()
     }
 
-    /// The first of them whose messages the queues lack.
+    /// The first part that awaits repair and whose messages are missing from the consume queues.
     #[must_use]
     pub fn first_unrepaired(&self) -> Option<Range<i64>> {
-        Some(self.select(DamageState::needs_start).next()?.place())
+        Some(
+            self.select(DamageState::repair_needs_reopen)
+                .next()?
+                .log_range(),
+        )
     }
 
-    /// The end of the log that recovery has cut off, while it waits for a copy.
+    /// The end of the log that recovery has truncated, while that range waits for a copy.
     #[must_use]
     pub fn lost_end(&self) -> Option<Range<i64>> {
         Some(
             self.select(|state| state == DamageState::LostEnd)
                 .next()?
-                .place(),
+                .log_range(),
         )
     }
 
-    fn select(&self, is_wanted: impl Fn(DamageState) -> bool) -> std::vec::IntoIter<DamagedPart> {
+    fn select(&self, predicate: impl Fn(DamageState) -> bool) -> std::vec::IntoIter<DamagedPart> {
         let mut selected = Vec::new();
-        if self.any.load(Ordering::Acquire) {
+        if self.has_parts.load(Ordering::Acquire) {
             let parts = self.parts.read();
-            selected.extend(parts.iter().filter(|part| is_wanted(part.state)).cloned());
+            selected.extend(parts.iter().filter(|part| predicate(part.state)).cloned());
         }
         selected.into_iter()
     }
@@ -201,20 +209,20 @@ impl DamageList {
         self.readers_wait.store(true, Ordering::Relaxed);
     }
 
-    /// Whether another member of the set may have a copy of a damaged record.
-    pub(crate) fn do_readers_wait(&self) -> bool {
+    /// Whether readers wait for the repair of a corrupt record, because another member of the set may have a copy.
+    pub(crate) fn readers_wait_for_repair(&self) -> bool {
         self.readers_wait.load(Ordering::Relaxed)
     }
 
-    /// A reader has found no sound record at `at`. Fails if the reader has to wait for it.
+    /// Records that a reader has found no intact record at `at`. Fails if the reader has to wait for the repair.
     pub(crate) fn report(&self, at: i64) -> Result<(), StoreError> {
         if self.state_at(PhysicalOffset(at)).is_none() {
             let mut reports = self.reports.lock();
-            if reports.len() < MOST_REPORTS {
+            if reports.len() < MAX_REPORTS {
                 reports.insert(at);
             }
         }
-        if !self.do_readers_wait() {
+        if !self.readers_wait_for_repair() {
             return Ok(());
         }
         let reason = format!(
@@ -224,7 +232,7 @@ impl DamageList {
         Err(StoreError::io("the log", "read", io::Error::other(reason)))
     }
 
-    /// Whether readers have reported a place that is not checked yet.
+    /// Whether readers have reported an offset that is not checked yet.
     #[must_use]
     pub fn has_reports(&self) -> bool {
         !self.reports.lock().is_empty()
@@ -243,8 +251,8 @@ impl DamageList {
             }
             match parts[..index].last_mut() {
                 _ if range.to <= range.from => {}
-                // A slave gets a long hole in pieces.
-                Some(before) if before.state == state && before.range.goes_on_in(&range) => {
+                // Merge adjacent parts: a slave receives a long corrupt range in pieces.
+                Some(before) if before.state == state && before.range.can_merge_with(&range) => {
                     before.range.to = range.to
                 }
                 _ => parts.insert(index, DamagedPart { range, state }),
@@ -252,12 +260,12 @@ impl DamageList {
         });
     }
 
-    /// Takes a range off the list. What a part has before and after it stays.
-    pub fn remove(&self, place: &Range<i64>) {
+    /// Removes a range from the list. A part that overlaps the range keeps its bytes outside of it.
+    pub fn remove(&self, log_range: &Range<i64>) {
         let around = |part: &DamagedPart| {
             [
-                part.within(0..place.start),
-                part.within(place.end..i64::MAX),
+                part.clamped_to(0..log_range.start),
+                part.clamped_to(log_range.end..i64::MAX),
             ]
         };
         self.change(|parts| *parts = parts.iter().flat_map(around).flatten().collect());
@@ -272,7 +280,7 @@ impl DamageList {
     }
 
     /// Replaces what the list says about the part of the log that recovery has scanned, and forgets what lies before `log_min`.
-    pub(crate) fn take_scan(
+    pub(crate) fn apply_recovery_report(
         &self,
         report: &RecoveryReport,
         log_min: i64,
@@ -289,43 +297,44 @@ impl DamageList {
         });
         let is_unscanned = |part: &DamagedPart| part.range.from < report.scanned_from;
         let mut all: Vec<_> = self
-            .select(DamageState::is_passed_over)
+            .select(DamageState::is_skipped_by_readers)
             .filter(is_unscanned)
             .chain(found)
-            .filter(|part| part.place().end > log_min)
-            .filter_map(|part| part.within(0..report.end.get()))
+            .filter(|part| part.log_range().end > log_min)
+            .filter_map(|part| part.clamped_to(0..report.end.get()))
             .chain(lost_end.map(DamagedPart::lost_end))
             .collect();
         all.sort_by_key(|part| part.range.from);
-        // A missing file is found without a scan, and may have had listed parts. The search of the list needs parts that do not overlap.
+        // A missing file is found without a scan, and may overlap parts that were listed before. Trim overlaps, because
+        // the list is binary-searched.
         let mut listed_end = 0;
-        let new_rest = |part: &DamagedPart| {
-            let rest = part.within(listed_end..i64::MAX)?;
-            listed_end = rest.place().end;
+        let trim_overlap = |part: &DamagedPart| {
+            let rest = part.clamped_to(listed_end..i64::MAX)?;
+            listed_end = rest.log_range().end;
             Some(rest)
         };
-        self.change(|parts| *parts = all.iter().filter_map(new_rest).collect());
+        self.change(|parts| *parts = all.iter().filter_map(trim_overlap).collect());
         self.save()
     }
 
     fn change(&self, change: impl FnOnce(&mut Vec<DamagedPart>)) {
         let mut parts = self.parts.write();
         change(&mut parts);
-        self.any.store(!parts.is_empty(), Ordering::Release);
+        self.has_parts.store(!parts.is_empty(), Ordering::Release);
     }
 
-    /// Writes what the next start has to know, if it has changed.
+    /// Persists the parts that the next recovery has to know, if they have changed.
     ///
     /// # Errors
     /// When the disk fails or is full.
     pub fn save(&self) -> Result<(), StoreError> {
         let mut stored = self.stored.lock();
         let is_hole = |state| matches!(state, DamageState::Unrepaired | DamageState::GivenUp);
-        let new = Stored {
+        let new = DamageFiles {
             damaged: self.select(is_hole).map(|part| part.range).collect(),
             unrepaired: self
-                .select(DamageState::needs_start)
-                .map(|part| part.place())
+                .select(DamageState::repair_needs_reopen)
+                .map(|part| part.log_range())
                 .collect(),
         };
         new.write(&*self.disk, &self.root, &stored)?;
@@ -368,7 +377,7 @@ mod tests {
             ..RecoveryReport::default()
         };
         let found = vec![range(100, 200, Some(record.clone())), range(500, 900, None)];
-        list.take_scan(&scan(0, found), 0, DamageState::GivenUp, None)
+        list.apply_recovery_report(&scan(0, found), 0, DamageState::GivenUp, None)
             .unwrap();
 
         let again = DamageList::load(&disk, root).unwrap();
@@ -382,11 +391,11 @@ mod tests {
 
         // A later scan from 400 on finds no damage there. The older damage is removed when its log file is deleted.
         again
-            .take_scan(&scan(400, vec![]), 150, DamageState::GivenUp, None)
+            .apply_recovery_report(&scan(400, vec![]), 150, DamageState::GivenUp, None)
             .unwrap();
         assert_eq!(again.ranges().len(), 1);
         again
-            .take_scan(&scan(400, vec![]), 200, DamageState::GivenUp, None)
+            .apply_recovery_report(&scan(400, vec![]), 200, DamageState::GivenUp, None)
             .unwrap();
         assert_eq!(DamageList::load(&disk, root).unwrap().ranges(), []);
     }

@@ -1,4 +1,5 @@
-//! Damaged parts of the log: what one is, the one `list` of them, and the `files` that keep it over a restart.
+//! Corruption in the commit log: the types that describe a corrupt range, and the test for torn writes. `list` tracks
+//! all corrupt ranges of a store, and `files` persists them across restarts.
 
 pub(crate) mod files;
 pub(crate) mod list;
@@ -36,9 +37,9 @@ pub fn is_torn(properties: &[u8]) -> bool {
 /// A damaged part of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DamagedRange {
-    /// Its first byte, which is that of a record.
+    /// The first corrupt byte, which is the start of a record.
     pub from: PhysicalOffset,
-    /// The first byte after it, which is that of the next whole record.
+    /// The first byte after the range, which is the start of the next intact record.
     pub to: PhysicalOffset,
     /// The record, if its head is valid.
     pub record: Option<DamagedRecord>,
@@ -47,32 +48,32 @@ pub struct DamagedRange {
 }
 
 impl DamagedRange {
-    pub(crate) fn without_record(place: Range<i64>, reason: impl Into<String>) -> Self {
+    pub(crate) fn without_record(log_range: Range<i64>, reason: impl Into<String>) -> Self {
         Self {
-            from: PhysicalOffset(place.start),
-            to: PhysicalOffset(place.end),
+            from: PhysicalOffset(log_range.start),
+            to: PhysicalOffset(log_range.end),
             record: None,
             reason: reason.into(),
         }
     }
 
-    fn goes_on_in(&self, next: &Self) -> bool {
+    fn can_merge_with(&self, next: &Self) -> bool {
         self.to == next.from && self.record.is_none() && next.record.is_none()
     }
 
-    pub(crate) fn place(&self) -> Range<i64> {
+    pub(crate) fn log_range(&self) -> Range<i64> {
         self.from.get()..self.to.get()
     }
 }
 
-/// Data in the head of a damaged record.
+/// The identity of a corrupt record, from its header.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DamagedRecord {
-    /// Its topic.
+    /// The record's topic.
     pub topic: String,
-    /// Its queue.
+    /// The record's queue.
     pub queue_id: i32,
-    /// Its number in the queue.
+    /// The record's offset in that queue.
     pub queue_offset: QueueOffset,
 }
 

@@ -96,8 +96,13 @@ pub(super) fn note_findings(
 
     let log_min = scan.files.first().map_or(0, |file| file.base);
     match has_replicas {
-        true => damage.take_scan(&scanned.report, log_min, DamageState::Unrepaired, lost_end),
-        false => damage.take_scan(&scanned.report, log_min, DamageState::GivenUp, None),
+        true => damage.apply_recovery_report(
+            &scanned.report,
+            log_min,
+            DamageState::Unrepaired,
+            lost_end,
+        ),
+        false => damage.apply_recovery_report(&scanned.report, log_min, DamageState::GivenUp, None),
     }
 }
 
@@ -107,7 +112,7 @@ fn lost_end(scan: &Scan<'_>, scanned: &Scanned, damage: &DamageList) -> Option<R
     scan.checkpoint.flushed_offset?;
     let remains = scanned.remains;
     let seen_end = remains.records_end.filter(|_| !remains.is_tail);
-    let listed_end = damage.undecided().last().map(|part| part.place().end);
+    let listed_end = damage.undecided().last().map(|part| part.log_range().end);
     let former_end = scan
         .tail
         .safe_offset

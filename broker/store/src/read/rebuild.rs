@@ -313,7 +313,7 @@ impl Reader {
         let parts = self.damage.undecided().into_iter();
         let mut places = parts
             .filter(|part| part.state == DamageState::Waiting)
-            .map(|part| part.place());
+            .map(|part| part.log_range());
         Some(
             places
                 .find(|place| place.start < stretch.end && stretch.start < place.end)?

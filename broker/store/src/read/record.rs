@@ -142,7 +142,7 @@ impl Reader {
         let hot = self.log.is_hot(PhysicalOffset(at));
         let needs_check = match self.damage.state_at(PhysicalOffset(at)) {
             // A checksum costs little beside a read of the file, or beside replication.
-            None => !hot || self.damage.do_readers_wait(),
+            None => !hot || self.damage.readers_wait_for_repair(),
             // A read error may have passed, or only the disk has lost what the page cache still has.
             Some(DamageState::Waiting) => true,
             Some(_) => return Ok(None),

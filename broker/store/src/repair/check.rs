@@ -118,7 +118,7 @@ pub fn repair(store: &Store, part: &DamagedPart, patch: &Patch) -> Result<(), St
 /// # Errors
 /// When that cannot be noted.
 pub fn give_up(store: &Store, part: &DamagedPart) -> Result<(), StoreError> {
-    let (damage, place) = (store.log_store().damage(), part.place());
+    let (damage, place) = (store.log_store().damage(), part.log_range());
     tracing::error!(
         "the log is damaged from offset {} to {}, and no other broker has sent a sound copy: consumers skip the messages there",
         place.start,

@@ -107,7 +107,7 @@ impl Pass<'_, '_> {
         {
             self.derived.see_damaged(&record);
         }
-        let Range { start, end } = damage.range.place();
+        let Range { start, end } = damage.range.log_range();
         // If its lengths do not add up, its size may be wrong and still lead to a record.
         let is_size_doubtful = damage.bytes.is_empty() && start < self.durable;
         if is_size_doubtful || !self.may_begin_at(end, start)? {
