@@ -1,4 +1,5 @@
-//! The data of a record that consume queues and index need.
+//! The fields of a commit-log record that are needed to *dispatch* it: to add it to its consume queue and to the key
+//! index.
 
 use minimq_protocol::hash::tags_code;
 use minimq_protocol::message::RecordRef;
@@ -15,15 +16,15 @@ const UNIQ_KEY: &[u8] = name::UNIQ_KEY.as_bytes();
 
 /// The properties that queues and index use.
 #[derive(Debug, Default)]
-pub(crate) struct Marks<'a> {
+pub(crate) struct DispatchProperties<'a> {
     pub(crate) tags: Option<&'a [u8]>,
     pub(crate) keys: Option<&'a [u8]>,
     pub(crate) uniq_key: Option<&'a [u8]>,
 }
 
-impl<'a> Marks<'a> {
+impl<'a> DispatchProperties<'a> {
     /// Reads the properties once. If a name occurs twice, the last value counts.
-    pub(crate) fn look_at(&mut self, properties: &'a [u8]) {
+    pub(crate) fn extract_from(&mut self, properties: &'a [u8]) {
         for (name, value) in Properties::from_bytes(properties).iter_bytes() {
             match name {
                 TAGS => self.tags = Some(value),
@@ -35,7 +36,7 @@ impl<'a> Marks<'a> {
     }
 }
 
-/// A record of the commit log as consume queues, index and held pulls need it. It borrows the bytes of the log and is
+/// A record of the commit log as consume queues, index and long polls need it. It borrows the bytes of the log and is
 /// only valid while the record is dispatched.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DispatchRecord<'a> {
@@ -74,16 +75,16 @@ impl<'a> DispatchRecord<'a> {
     #[must_use]
     pub fn of(record: &'a RecordRef<'_>, delay_levels: &DelayLevels) -> Self {
         let properties = record.properties();
-        let mut marks = Marks::default();
-        marks.look_at(properties.as_bytes());
+        let mut extracted = DispatchProperties::default();
+        extracted.extract_from(properties.as_bytes());
         let text =
             |value: Option<&'a [u8]>| value.and_then(|value| std::str::from_utf8(value).ok());
         let (topic, store_timestamp) = (record.topic(), record.store_timestamp());
         let due = delay_levels.due_time(topic, properties, store_timestamp);
         Self {
-            tags_code: due.unwrap_or_else(|| tags_code(text(marks.tags))),
-            keys: text(marks.keys).unwrap_or_default(),
-            uniq_key: text(marks.uniq_key),
+            tags_code: due.unwrap_or_else(|| tags_code(text(extracted.tags))),
+            keys: text(extracted.keys).unwrap_or_default(),
+            uniq_key: text(extracted.uniq_key),
             properties: properties.as_bytes(),
             damaged: false,
             ..Self::damaged(record)
@@ -122,10 +123,10 @@ impl<'a> DispatchRecord<'a> {
         matches!(self.sys_flag & 0xC, 0x0 | 0x8)
     }
 
-    /// Whether its entry may have this tags code. That of a delayed message is its delivery time. The files do not show which
-    /// `messageDelayLevel` applied when the entry was written, so any delay of whole seconds is accepted. RocketMQ gives a timer the
-    /// hash of its tag.
-    pub(crate) fn may_have_code(&self, tags_code: i64) -> bool {
+    /// Whether `tags_code` is valid in this record's queue entry. For a delayed message the code is its delivery time.
+    /// The files do not show which `messageDelayLevel` applied when the entry was written, so any delay of whole
+    /// seconds is accepted. For a timed message a tag hash is accepted too, because RocketMQ writes that.
+    pub(crate) fn accepts_tags_code(&self, tags_code: i64) -> bool {
         let delay = tags_code.checked_sub(self.store_timestamp);
         tags_code == self.tags_code
             || (self.topic == TIMER_TOPIC && i32::try_from(tags_code).is_ok())

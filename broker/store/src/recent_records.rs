@@ -15,7 +15,7 @@ use minimq_protocol::timer::stored_due_ms;
 use parking_lot::Mutex;
 
 use crate::delay_level::SCHEDULE_TOPIC;
-use crate::dispatch_record::{DispatchRecord, Marks};
+use crate::dispatch_record::{DispatchProperties, DispatchRecord};
 use crate::offset::{PhysicalOffset, QueueOffset};
 
 /// Number of records kept. Under load, the threads that follow the log are rarely further behind. A record takes 80
@@ -55,9 +55,9 @@ impl Digest {
         if topic == SCHEDULE_TOPIC {
             return None;
         }
-        let mut marks = Marks::default();
-        marks.look_at(own);
-        marks.look_at(appended);
+        let mut marks = DispatchProperties::default();
+        marks.extract_from(own);
+        marks.extract_from(appended);
         let appended_at = joined_len(own, appended) - appended.len();
         let span = |value: &[u8]| {
             let place = |text: &[u8]| {

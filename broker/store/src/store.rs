@@ -359,7 +359,7 @@ impl Store {
         }
         let recount = |offsets: &mut QueueOffsets| self.recount(topic, below, offsets);
         let recount = || self.log_store.with_queues(recount);
-        if !self.dispatcher.leave_out(topic, below, recount)? {
+        if !self.dispatcher.skip_deleted_topic(topic, below, recount)? {
             return Ok(());
         }
         // If a power cut removed the record but not the deletion, the topic would be there without its messages.
@@ -570,9 +570,9 @@ impl Drop for Store {
 /// When the disk fails.
 pub fn do_background_work(store: &Store, checkpoint: bool) -> Result<(), StoreError> {
     store.log_store.work_here();
-    store.dispatcher.work_here();
+    store.dispatcher.run_inline();
     if let Some(indexer) = &store.indexer {
-        indexer.work_here();
+        indexer.run_inline();
     }
     if checkpoint {
         store.log_store.flush()?;

@@ -1,5 +1,5 @@
-//! The thread that writes queues and index to disk and then records in the checkpoint what is there
-//! (`DefaultMessageStore` of RocketMQ 4.9.8).
+//! The thread that syncs the consume queues and the key index, and then records in the checkpoint file up to which
+//! commit-log offset they are on disk (`DefaultMessageStore` of RocketMQ 4.9.8).
 //!
 //! Not here: flushing the log (`flush`).
 
@@ -18,7 +18,8 @@ use crate::index::Index;
 use crate::read::Reader;
 use crate::signal::Signal;
 
-/// A start after a crash reads the log from the checkpoint on. So that is also written when so many bytes have been dispatched.
+/// A checkpoint is also written after this many dispatched bytes, because crash recovery reads the log from the
+/// checkpoint on.
 const CHECKPOINT_BYTES: i64 = 1 << 30;
 
 /// Flushes queues and index of a store.
@@ -31,25 +32,25 @@ pub(crate) struct Checkpointer {
     reader: Arc<Reader>,
     settings: RwLock<Settings>,
     /// Counts changes of the settings.
-    changes: AtomicUsize,
+    settings_version: AtomicUsize,
     stop: AtomicBool,
-    woken: Signal,
+    wakeup: Signal,
 }
 
 /// Settings that can change at run time.
 #[derive(Clone, Copy, Debug)]
 struct Settings {
     interval: Duration,
-    least_pages: u64,
-    thorough_interval: Duration,
+    min_pages: u64,
+    checkpoint_interval: Duration,
 }
 
 impl Settings {
     fn of(config: &StoreConfig) -> Self {
         Self {
             interval: Duration::from_millis(config.flush_interval_consume_queue_ms.max(1)),
-            least_pages: config.flush_consume_queue_least_pages,
-            thorough_interval: Duration::from_millis(
+            min_pages: config.flush_consume_queue_least_pages,
+            checkpoint_interval: Duration::from_millis(
                 config.flush_consume_queue_thorough_interval_ms,
             ),
         }
@@ -72,50 +73,55 @@ impl Checkpointer {
             checkpoint,
             reader,
             settings: RwLock::new(Settings::of(config)),
-            changes: AtomicUsize::new(0),
+            settings_version: AtomicUsize::new(0),
             stop: AtomicBool::new(false),
-            woken: Signal::default(),
+            wakeup: Signal::default(),
         }
     }
 
     /// Applies changed settings at once.
     pub(crate) fn reconfigure(&self, config: &StoreConfig) {
         *self.settings.write() = Settings::of(config);
-        self.changes.fetch_add(1, Ordering::AcqRel);
-        self.woken.notify();
+        self.settings_version.fetch_add(1, Ordering::AcqRel);
+        self.wakeup.notify();
     }
 
     pub(crate) fn stop(&self) {
         self.stop.store(true, Ordering::Release);
-        self.woken.notify();
+        self.wakeup.notify();
     }
 
     /// The loop of the thread.
     pub(crate) fn run(&self) {
-        let (mut thorough, mut checked) = (Instant::now(), self.dispatcher.position().get());
+        let (mut last_checkpoint, mut checkpointed_offset) =
+            (Instant::now(), self.dispatcher.position().get());
         loop {
-            let (settings, changes) = (*self.settings.read(), self.changes.load(Ordering::Acquire));
-            self.woken.wait(settings.interval, || {
-                self.stop.load(Ordering::Acquire) || self.changes.load(Ordering::Acquire) != changes
+            let (settings, settings_version) = (
+                *self.settings.read(),
+                self.settings_version.load(Ordering::Acquire),
+            );
+            self.wakeup.wait(settings.interval, || {
+                self.stop.load(Ordering::Acquire)
+                    || self.settings_version.load(Ordering::Acquire) != settings_version
             });
             if self.stop.load(Ordering::Acquire) {
                 return;
             }
             let settings = *self.settings.read();
             let position = self.dispatcher.position().get();
-            let due = thorough.elapsed() >= settings.thorough_interval
-                || position - checked >= CHECKPOINT_BYTES;
+            let due = last_checkpoint.elapsed() >= settings.checkpoint_interval
+                || position - checkpointed_offset >= CHECKPOINT_BYTES;
             if due {
-                (thorough, checked) = (Instant::now(), position);
+                (last_checkpoint, checkpointed_offset) = (Instant::now(), position);
                 self.reader.rest();
             }
             let flushed = if due {
                 self.flush_all()
             } else {
-                self.queues.flush(settings.least_pages)
+                self.queues.flush(settings.min_pages)
             };
             if let Err(error) = flushed {
-                // What is not flushed is not in the checkpoint either, so the next start makes it again from the log.
+                // What is not flushed is not in the checkpoint either, so the next recovery rebuilds it from the log.
                 tracing::error!(%error, "consume queues or index cannot be flushed");
             }
         }

@@ -1,4 +1,5 @@
-//! Corrects queues and index during recovery, so that they agree with the log.
+//! Brings the data that is *derived* from the commit log, the consume queues and the key index, into agreement with the
+//! log. Recovery calls this through the trait `Derived` while it scans the log.
 //!
 //! Not here: the scan of the log (`recovery`). The index adds missing records by itself after the store is open.
 
@@ -7,7 +8,7 @@ use std::ops::Range;
 use minimq_protocol::message::RecordRef;
 use minimq_protocol::name::JOURNAL_TOPIC;
 
-use super::dispatcher::{RecentQueues, enter};
+use super::dispatcher::{RecentQueues, add_to_queue};
 use super::last_stop::LastStop;
 use crate::checkpoint::CheckpointContent;
 use crate::consume_queue::{ConsumeQueues, Deletions, WhenFull};
@@ -27,7 +28,8 @@ pub struct DerivedData<'a> {
     /// After a clean stop: all records below this offset have their entries.
     complete_below: i64,
     log_min: i64,
-    is_cutting: bool,
+    /// Whether this recovery truncates the log on request, as a slave does to match its master.
+    is_truncating: bool,
     pub(crate) last_stop: LastStop,
 }
 
@@ -41,12 +43,12 @@ impl<'a> DerivedData<'a> {
             deletions: Deletions::default(),
             complete_below: 0,
             log_min: 0,
-            is_cutting: false,
+            is_truncating: false,
             last_stop: LastStop::default(),
         }
     }
 
-    /// The place of the last record in the journal's queue.
+    /// The log range of the last record in the queue of the journal, the topic in which the broker keeps its own state.
     fn journal_end(&self) -> Result<Option<Range<i64>>, StoreError> {
         let Some(queue) = self.queues.get(JOURNAL_TOPIC, 0) else {
             return Ok(None);
@@ -58,14 +60,14 @@ impl<'a> DerivedData<'a> {
 
 impl Derived for DerivedData<'_> {
     fn will_cut(&mut self, at: PhysicalOffset) {
-        self.is_cutting = true;
+        self.is_truncating = true;
         self.queues.set_truncation_offset(at.get());
     }
 
     fn load(&mut self, clean: bool, checkpoint: &CheckpointContent) -> Result<(), StoreError> {
-        // If a 4.9.8 broker used the store since, it may have deleted queues.
-        let ours = checkpoint.flushed_offset.zip(checkpoint.dispatched_offset);
-        let dispatched = ours.map(|(flushed, dispatched)| flushed.min(dispatched));
+        // A checkpoint without these offsets was written by a RocketMQ 4.9.8 broker, which may have deleted queues.
+        let checkpoint_offsets = checkpoint.flushed_offset.zip(checkpoint.dispatched_offset);
+        let dispatched = checkpoint_offsets.map(|(flushed, dispatched)| flushed.min(dispatched));
         let trusted = dispatched.filter(|_| !clean).unwrap_or(i64::MAX);
         let without_queues = self.queues.load(clean, trusted)?;
         match dispatched {
@@ -74,15 +76,16 @@ impl Derived for DerivedData<'_> {
                 self.complete_below = if clean { dispatched } else { 0 };
             }
             None if clean => {
-                let entered = self.queues.largest_physical_end();
-                self.deletions = Deletions::by_empty_folders(without_queues, entered);
+                let ever_dispatched = self.queues.largest_physical_end();
+                self.deletions = Deletions::by_empty_folders(without_queues, ever_dispatched);
             }
             _ => {}
         }
-        // Only now is a damaged queue dropped, whose last entry would tell of a record that never was.
+        // This must come after corrupt queues were dropped above: their last entry could refer to a record that never
+        // existed.
         self.last_stop = LastStop {
             flushed: checkpoint.flushed_offset.unwrap_or(0),
-            journal_end: self.journal_end()?.filter(|_| !self.is_cutting),
+            journal_end: self.journal_end()?.filter(|_| !self.is_truncating),
             unreadable: None,
         };
         self.index.load(clean, checkpoint.index_timestamp)
@@ -94,8 +97,8 @@ impl Derived for DerivedData<'_> {
     }
 
     fn see_damaged(&mut self, record: &RecordRef<'_>) {
-        // What a slave cuts off is no loss: it copies that part again.
-        if !self.is_cutting {
+        // What a slave truncates is not lost: it copies that range again.
+        if !self.is_truncating {
             self.last_stop.see(record, false);
         }
     }
@@ -140,7 +143,7 @@ impl Derived for DerivedData<'_> {
             true => i64::MAX,
             false => log_min,
         };
-        enter(
+        add_to_queue(
             self.queues,
             &mut self.recent,
             record,

@@ -15,7 +15,7 @@ use parking_lot::{Mutex, RwLock};
 
 use minimq_protocol::name::TIMER_TOPIC;
 
-use super::follower::{Batch, Follower};
+use super::tailer::{BatchEnd, LogTailer};
 use crate::commit_log::CommitLog;
 use crate::consume_queue::{ConsumeQueue, ConsumeQueues, Pushed, WhenFull};
 use crate::counters::add;
@@ -28,22 +28,22 @@ use crate::offset::{PhysicalOffset, QueueOffset};
 use crate::signal::Signal;
 
 /// Pause before a failed batch is repeated.
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 
 /// Signals end all waits. This limit only matters if a signal is lost.
-const LONG: Duration = Duration::from_secs(3600);
+const MAX_WAIT: Duration = Duration::from_secs(3600);
 
 /// If more bytes of the log than this are new, the dispatch thread handles them.
-const HERE_BYTES: i64 = 128 * 1024;
+const MAX_INLINE_BYTES: i64 = 128 * 1024;
 /// Number of batches that a sender's thread dispatches at most.
-const HERE_BATCHES: usize = 4;
+const MAX_INLINE_BATCHES: usize = 4;
 
 /// A message that consumers can read from now on.
 #[derive(Clone, Copy, Debug)]
 pub struct Dispatched<'a> {
-    /// Its topic.
+    /// The message's topic.
     pub topic: &'a str,
-    /// Its queue.
+    /// The message's queue.
     pub queue_id: i32,
     /// The new maximum offset of the queue: the offset of this message plus one.
     pub new_max_offset: QueueOffset,
@@ -55,7 +55,7 @@ pub struct Dispatched<'a> {
     pub properties: &'a [u8],
 }
 
-/// Gets new messages, to answer held pulls.
+/// Is notified of new messages, to answer long polls.
 pub trait DispatchListener: Send + Sync {
     /// Whether any consumer is waiting. Called once per batch, after its entries are readable. A consumer that starts
     /// to wait must check the maximum of its queue afterwards, or it may miss a message.
@@ -64,7 +64,7 @@ pub trait DispatchListener: Send + Sync {
     /// Called once for a batch with delayed messages, after they became readable, even if no consumer is waiting.
     fn delayed_messages(&self) {}
 
-    /// The same for timed messages, with the earliest of their due times.
+    /// As `delayed_messages`, for timed messages. Gets the earliest of their due times.
     fn timed_messages(&self, _due_ms: i64) {}
 
     /// Called for each message that became readable, on the dispatch thread or on a sender's thread, so it must be
@@ -94,11 +94,11 @@ pub struct Dispatcher {
     progress: Signal,
     stop: AtomicBool,
     /// A thread must hold this lock to dispatch and to change `position`.
-    pass: Mutex<Pass>,
-    trouble: Mutex<Option<Arc<Refusal>>>,
+    state: Mutex<DispatchState>,
+    failure: Mutex<Option<Arc<Refusal>>>,
 }
 
-/// What came of an attempt to dispatch.
+/// The result of an attempt to dispatch a batch.
 enum Progress {
     Made,
     /// The rest of a record lies beyond this limit.
@@ -127,7 +127,7 @@ impl Dispatcher {
         gate: Arc<Gate>,
     ) -> Self {
         let end = log.max_offset().get();
-        let follower = Follower::new(
+        let tailer = LogTailer::new(
             Arc::clone(&log),
             Arc::clone(&damage),
             Arc::clone(&delay_levels),
@@ -135,8 +135,8 @@ impl Dispatcher {
         );
         Self {
             position: AtomicI64::new(end),
-            pass: Mutex::new(Pass {
-                follower,
+            state: Mutex::new(DispatchState {
+                tailer,
                 recent: RecentQueues::default(),
                 bits: Vec::new(),
                 deleted: Vec::new(),
@@ -149,7 +149,7 @@ impl Dispatcher {
             filter_bits: RwLock::default(),
             progress: Signal::default(),
             stop: AtomicBool::new(false),
-            trouble: Mutex::default(),
+            failure: Mutex::default(),
         }
     }
 
@@ -184,29 +184,29 @@ impl Dispatcher {
     /// Why no messages can be dispatched at present, if so. Dispatch is retried automatically.
     #[must_use]
     pub fn trouble(&self) -> Option<Arc<Refusal>> {
-        self.trouble.lock().clone()
+        self.failure.lock().clone()
     }
 
-    /// Waits until everything below `end` is in the queues. Returns false if it is not within `limit`.
-    pub fn wait_for(&self, end: PhysicalOffset, limit: Duration) -> bool {
+    /// Waits until everything below `end` is in the queues. Returns false if that takes longer than `timeout`.
+    pub fn wait_for(&self, end: PhysicalOffset, timeout: Duration) -> bool {
         if self.log.disk.is_without_threads() {
-            self.work_here();
+            self.run_inline();
             return self.position() >= end;
         }
         self.progress
-            .wait(limit, || self.position() >= end || self.is_stopped())
+            .wait(timeout, || self.position() >= end || self.is_stopped())
             && self.position() >= end
     }
 
     /// Gives no entry to messages of `topic` that begin below `below`. Nothing is dispatched while `work` runs.
-    pub(crate) fn leave_out<R>(
+    pub(crate) fn skip_deleted_topic<R>(
         &self,
         topic: &str,
         below: PhysicalOffset,
         work: impl FnOnce() -> R,
     ) -> R {
-        let mut pass = self.pass.lock();
-        pass.deleted.push((topic.into(), below));
+        let mut state = self.state.lock();
+        state.deleted.push((topic.into(), below));
         work()
     }
 
@@ -220,17 +220,17 @@ impl Dispatcher {
         self.log.grown().notify();
         self.progress.notify();
         // Waits for a sender's thread that is dispatching.
-        drop(self.pass.lock());
+        drop(self.state.lock());
     }
 
-    /// Dispatches what was just appended on this thread, if it is little. Otherwise, or after an error, leaves it to
-    /// the dispatch thread. If another thread is dispatching, that thread does it: this call never waits.
+    /// Dispatches newly appended records on the caller's thread, if they are few. Otherwise, or after an error, wakes
+    /// the dispatch thread. If another thread is dispatching, that thread handles the records: this call never waits.
     pub fn dispatch_here(&self) {
-        for _ in 0..HERE_BATCHES {
+        for _ in 0..MAX_INLINE_BATCHES {
             // The appended messages must be visible before this thread tries to lock. A thread that holds the lock
             // checks the log again after releasing it.
             fence(Ordering::SeqCst);
-            let Some(mut pass) = self.pass.try_lock() else {
+            let Some(mut state) = self.state.try_lock() else {
                 return;
             };
             let before = self.position.load(Ordering::Relaxed);
@@ -238,14 +238,14 @@ impl Dispatcher {
             if limit <= before || self.is_stopped() {
                 return;
             }
-            if limit - before > HERE_BYTES {
+            if limit - before > MAX_INLINE_BYTES {
                 break;
             }
-            match self.batch(&mut pass, before, limit) {
-                Ok(Batch::Until(end)) if end > before => {}
+            match self.dispatch_batch(&mut state, before, limit) {
+                Ok(BatchEnd::Until(end)) if end > before => {}
                 Ok(_) | Err(_) => break,
             }
-            drop(pass);
+            drop(state);
             fence(Ordering::SeqCst);
             if !self.is_behind() {
                 return;
@@ -254,8 +254,8 @@ impl Dispatcher {
         self.log.grown().notify();
     }
 
-    /// Does on this thread what the dispatcher's would do now.
-    pub(crate) fn work_here(&self) {
+    /// Runs the dispatch thread's pending work on the caller's thread, for a simulated store without threads.
+    pub(crate) fn run_inline(&self) {
         while self.is_behind() && !self.is_stopped() && matches!(self.next_batch(), Progress::Made)
         {
         }
@@ -263,29 +263,29 @@ impl Dispatcher {
 
     fn next_batch(&self) -> Progress {
         let (before, limit, batch) = {
-            let mut pass = self.pass.lock();
+            let mut state = self.state.lock();
             let before = self.position.load(Ordering::Relaxed);
             let limit = self.log.dispatch_limit();
             if limit.get() <= before {
                 // A sender's thread may have dispatched the batch that failed here.
-                self.set_trouble(None);
+                self.set_failure(None);
                 return Progress::Made;
             }
-            let batch = self.batch(&mut pass, before, limit.get());
+            let batch = self.dispatch_batch(&mut state, before, limit.get());
             (before, limit, batch)
         };
-        let trouble = match batch {
-            Ok(Batch::Until(end)) if end > before => {
-                self.set_trouble(None);
+        let reason = match batch {
+            Ok(BatchEnd::Until(end)) if end > before => {
+                self.set_failure(None);
                 return Progress::Made;
             }
-            Ok(Batch::Until(_)) => return Progress::RecordIncomplete { limit },
-            Ok(Batch::Stuck { at, reason }) => {
+            Ok(BatchEnd::Until(_)) => return Progress::RecordIncomplete { limit },
+            Ok(BatchEnd::Stuck { at, reason }) => {
                 format!("no record at offset {at} of the commit log: {reason}")
             }
             Err(error) => error.to_string(),
         };
-        self.set_trouble(Some(trouble));
+        self.set_failure(Some(reason));
         Progress::Failed
     }
 
@@ -299,7 +299,7 @@ impl Dispatcher {
             if self.trouble().is_none() {
                 self.log
                     .grown()
-                    .wait(LONG, || self.is_behind() || self.is_stopped());
+                    .wait(MAX_WAIT, || self.is_behind() || self.is_stopped());
             }
             if self.is_stopped() {
                 return;
@@ -308,24 +308,25 @@ impl Dispatcher {
                 Progress::Made => {}
                 Progress::RecordIncomplete { limit } => {
                     let grown = || self.log.dispatch_limit() > limit || self.is_stopped();
-                    self.log.grown().wait(LONG, grown);
+                    self.log.grown().wait(MAX_WAIT, grown);
                 }
-                Progress::Failed => self.pause(),
+                Progress::Failed => self.back_off(),
             }
         }
     }
 
-    fn pause(&self) {
-        self.log.grown().wait(RETRY, || self.is_stopped());
+    fn back_off(&self) {
+        self.log.grown().wait(RETRY_BACKOFF, || self.is_stopped());
     }
 
-    /// While messages cannot be dispatched, the store refuses new ones, because no consumer could read them.
-    fn set_trouble(&self, reason: Option<String>) {
-        let mut trouble = self.trouble.lock();
-        if trouble.as_ref().map(|t| &t.reason) == reason.as_ref() {
+    /// Sets or clears the dispatch failure. While there is one, the store refuses new messages, because no consumer
+    /// could read them.
+    fn set_failure(&self, reason: Option<String>) {
+        let mut failure = self.failure.lock();
+        if failure.as_ref().map(|t| &t.reason) == reason.as_ref() {
             return;
         }
-        *trouble = reason.map(|reason| {
+        *failure = reason.map(|reason| {
             tracing::error!(reason, "messages cannot be dispatched; retrying");
             let path = self.queues.folder().to_path_buf();
             Arc::new(Refusal {
@@ -334,26 +335,31 @@ impl Dispatcher {
                 until_restart: false,
             })
         });
-        if trouble.is_none() {
+        if failure.is_none() {
             tracing::info!("messages are dispatched again");
         }
-        self.gate.set_dispatch_trouble(trouble.clone());
+        self.gate.set_dispatch_trouble(failure.clone());
     }
 
     /// Dispatches one batch. After an error the same batch is repeated: queues ignore entries that they already have.
-    fn batch(&self, pass: &mut Pass, from: i64, limit: i64) -> Result<Batch, StoreError> {
-        let begun = Instant::now();
+    fn dispatch_batch(
+        &self,
+        state: &mut DispatchState,
+        from: i64,
+        limit: i64,
+    ) -> Result<BatchEnd, StoreError> {
+        let started = Instant::now();
         let (mut timestamp, mut messages, mut delayed) = (0, 0, false);
         let mut first_due = i64::MAX;
         let filter_bits = self.filter_bits.read().clone();
-        let Pass {
-            follower,
+        let DispatchState {
+            tailer,
             recent,
             bits,
             deleted,
-        } = pass;
+        } = state;
         deleted.retain(|(_, below)| below.get() > from);
-        let batch = follower.batch(from, limit, |record| {
+        let batch = tailer.read_batch(from, limit, |record| {
             timestamp = record.store_timestamp;
             let is_deleted = |(topic, below): &(Box<str>, PhysicalOffset)| {
                 record.physical_offset < *below && record.topic == &**topic
@@ -370,18 +376,18 @@ impl Dispatcher {
             if let Some(filter_bits) = &filter_bits {
                 filter_bits.bits_of(record, bits);
             }
-            enter(&self.queues, recent, record, bits, WhenFull::Fail, |_| 0)
+            add_to_queue(&self.queues, recent, record, bits, WhenFull::Fail, |_| 0)
         });
-        if let Ok(Batch::Until(to) | Batch::Stuck { at: to, .. }) = batch {
+        if let Ok(BatchEnd::Until(to) | BatchEnd::Stuck { at: to, .. }) = batch {
             self.advance(from, to, timestamp, messages);
             if messages > 0 {
-                self.notify_listener(follower, from..to, delayed, first_due);
+                self.notify_listener(tailer, from..to, delayed, first_due);
             }
             // Waiting consumers are notified before the index thread.
             self.progress.notify();
         }
         add(&self.log.counters.dispatch_batches, 1);
-        let nanos = u64::try_from(begun.elapsed().as_nanos()).unwrap_or(u64::MAX);
+        let nanos = u64::try_from(started.elapsed().as_nanos()).unwrap_or(u64::MAX);
         add(&self.log.counters.dispatch_nanos, nanos);
         batch
     }
@@ -402,7 +408,7 @@ impl Dispatcher {
     /// earliest time of the timed ones.
     fn notify_listener(
         &self,
-        follower: &mut Follower,
+        tailer: &mut LogTailer,
         range: std::ops::Range<i64>,
         delayed: bool,
         first_due: i64,
@@ -419,8 +425,8 @@ impl Dispatcher {
         if !listener.is_waiting() {
             return;
         }
-        follower.set_again(true);
-        let passed = follower.batch(range.start, range.end, |record| {
+        tailer.set_already_checked(true);
+        let result = tailer.read_batch(range.start, range.end, |record| {
             if record.is_consumable() && !record.damaged {
                 listener.dispatched(&Dispatched {
                     topic: record.topic,
@@ -433,8 +439,8 @@ impl Dispatcher {
             }
             Ok(())
         });
-        follower.set_again(false);
-        if let Err(error) = passed {
+        tailer.set_already_checked(false);
+        if let Err(error) = result {
             tracing::warn!(%error, "held pulls were not notified of new messages; they are answered when their time limit is over");
         }
         listener.batch_end();
@@ -442,8 +448,8 @@ impl Dispatcher {
 }
 
 /// State that is kept between batches.
-struct Pass {
-    follower: Follower,
+struct DispatchState {
+    tailer: LogTailer,
     recent: RecentQueues,
     bits: Vec<u8>,
     /// Deleted topics whose last messages are not dispatched yet, with the offset of the deletion.
@@ -452,7 +458,7 @@ struct Pass {
 
 /// Adds the entry of a record to its queue. If the queue already has another record with the same offset, the queue
 /// starts again with this record, provided that its last record ends at or before `restart_below(topic)`.
-pub(super) fn enter(
+pub(super) fn add_to_queue(
     queues: &ConsumeQueues,
     recent: &mut RecentQueues,
     record: &DispatchRecord<'_>,
@@ -479,7 +485,7 @@ pub(super) fn enter(
             Pushed::Deleted => {
                 // The files of the queue are deleted, but it may still be in the table.
                 queues.remove_queue(&Arc::clone(queue));
-                recent.forget();
+                recent.clear();
                 continue;
             }
         }
@@ -491,31 +497,31 @@ pub(super) fn enter(
 /// of queues.
 #[derive(Debug, Default)]
 pub(super) struct RecentQueues {
-    places: Vec<Option<Arc<ConsumeQueue>>>,
+    slots: Vec<Option<Arc<ConsumeQueue>>>,
 }
 
 impl RecentQueues {
-    /// With eight bytes for each place, this is enough for about ten thousand busy queues.
-    const PLACES: usize = 32 * 1024;
+    /// With eight bytes for each slot, this is enough for about ten thousand busy queues.
+    const SLOTS: usize = 32 * 1024;
 
     /// Returns the queue, and creates it if necessary.
     fn find(&mut self, queues: &ConsumeQueues, topic: &str, queue_id: i32) -> &Arc<ConsumeQueue> {
-        self.places.resize(Self::PLACES, None);
+        self.slots.resize(Self::SLOTS, None);
         // The names of a broker's topics differ mostly at their ends, and queues by their number.
-        let ends = topic
+        let suffix_hash = topic
             .bytes()
             .rev()
             .take(4)
             .fold(topic.len(), |sum, byte| sum * 31 + usize::from(byte));
-        let place = &mut self.places[(ends * 31 + queue_id as usize) % Self::PLACES];
-        let known = place
+        let slot = &mut self.slots[(suffix_hash * 31 + queue_id as usize) % Self::SLOTS];
+        let cached = slot
             .take()
             .filter(|q| q.queue_id() == queue_id && q.topic() == topic);
-        place.insert(known.unwrap_or_else(|| queues.get_or_create(topic, queue_id)))
+        slot.insert(cached.unwrap_or_else(|| queues.get_or_create(topic, queue_id)))
     }
 
     /// Clears the cache after a queue was deleted.
-    fn forget(&mut self) {
-        self.places.clear();
+    fn clear(&mut self) {
+        self.slots.clear();
     }
 }

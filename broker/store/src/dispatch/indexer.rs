@@ -1,5 +1,6 @@
-//! The thread that fills the index. It works independently of the dispatcher. After a crash, or if the index was lost,
-//! it starts further back. Only queries wait for it, and only for a short time.
+//! The thread that fills the key index from the commit log. It follows the dispatcher, which fills the consume queues,
+//! and never delays it. After a crash, or if the index was lost, it starts further back. Only queries wait for it, and
+//! only for a short time.
 //!
 //! Not here: how the index stores a record (`index`).
 
@@ -10,7 +11,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use super::dispatcher::Dispatcher;
-use super::follower::{Batch, Follower};
+use super::tailer::{BatchEnd, LogTailer};
 use crate::commit_log::CommitLog;
 use crate::counters::add;
 use crate::damage::DamageList;
@@ -21,11 +22,12 @@ use crate::offset::PhysicalOffset;
 use crate::signal::Signal;
 
 /// Pause before a failed batch is repeated.
-const RETRY: Duration = Duration::from_secs(1);
-const LONG: Duration = Duration::from_secs(3600);
+const RETRY_BACKOFF: Duration = Duration::from_secs(1);
+/// Signals end all waits. This limit only matters if a signal is lost.
+const MAX_WAIT: Duration = Duration::from_secs(3600);
 /// Pause when everything is indexed. Messages that arrive meanwhile are indexed together, so not every message wakes
 /// the thread.
-const REST: Duration = Duration::from_millis(2);
+const IDLE_PAUSE: Duration = Duration::from_millis(2);
 
 /// Fills the index on its own thread.
 #[derive(Debug)]
@@ -70,14 +72,14 @@ impl Indexer {
         PhysicalOffset(self.position.load(Ordering::Acquire))
     }
 
-    /// Waits until everything below `end` is in the index. Returns false if it is not within `limit`.
-    pub fn wait_for(&self, end: PhysicalOffset, limit: Duration) -> bool {
+    /// Waits until everything below `end` is in the index. Returns false if that takes longer than `timeout`.
+    pub fn wait_for(&self, end: PhysicalOffset, timeout: Duration) -> bool {
         if self.log.disk.is_without_threads() {
-            self.work_here();
+            self.run_inline();
             return self.position() >= end;
         }
         self.progress
-            .wait(limit, || self.position() >= end || self.is_stopped())
+            .wait(timeout, || self.position() >= end || self.is_stopped())
             && self.position() >= end
     }
 
@@ -110,65 +112,67 @@ impl Indexer {
         self.progress.notify();
     }
 
-    /// Does on this thread what the threads of the dispatcher and the indexer would do now.
-    pub(crate) fn work_here(&self) {
-        self.dispatcher.work_here();
+    /// Runs the pending work of dispatcher and indexer on the caller's thread, for a simulated store without threads.
+    pub(crate) fn run_inline(&self) {
+        self.dispatcher.run_inline();
         let is_behind = || self.position() < self.dispatcher.position() && !self.is_stopped();
         if is_behind() {
-            let mut follower = self.follower();
-            while is_behind() && self.batch(&mut follower, &mut Vec::new()).is_ok() {}
+            let mut tailer = self.tailer();
+            while is_behind() && self.index_batch(&mut tailer, &mut Vec::new()).is_ok() {}
         }
     }
 
-    fn follower(&self) -> Follower {
+    fn tailer(&self) -> LogTailer {
         let (log, damage) = (Arc::clone(&self.log), Arc::clone(&self.damage));
-        let mut follower = Follower::new(
+        let mut tailer = LogTailer::new(
             log,
             damage,
             Arc::clone(&self.delay_levels),
             self.position().get(),
         );
-        follower.set_again(true);
-        follower
+        tailer.set_already_checked(true);
+        tailer
     }
 
     /// The loop of the thread.
     pub(crate) fn run(&self) {
-        let mut follower = self.follower();
+        let mut tailer = self.tailer();
         let (mut keys, mut failing) = (Vec::new(), false);
         loop {
-            self.dispatcher.progress().wait(LONG, || {
+            self.dispatcher.progress().wait(MAX_WAIT, || {
                 self.dispatcher.position() > self.position() || self.is_stopped()
             });
             if self.is_stopped() {
                 return;
             }
-            match self.batch(&mut follower, &mut keys) {
+            match self.index_batch(&mut tailer, &mut keys) {
                 Ok(()) => {
                     failing = false;
                     if self.position() >= self.dispatcher.position() {
-                        std::thread::sleep(REST);
+                        std::thread::sleep(IDLE_PAUSE);
                     }
                 }
                 Err(error) => {
                     if !std::mem::replace(&mut failing, true) {
                         tracing::error!(%error, "the index cannot be written; queries by key miss newer messages; retrying");
                     }
-                    self.dispatcher.progress().wait(RETRY, || self.is_stopped());
+                    self.dispatcher
+                        .progress()
+                        .wait(RETRY_BACKOFF, || self.is_stopped());
                 }
             }
         }
     }
 
-    /// Indexes one batch. `keys` is only kept for its memory.
-    fn batch(&self, follower: &mut Follower, keys: &mut Vec<Key>) -> Result<(), StoreError> {
+    /// Indexes one batch. `keys` is a reusable scratch buffer.
+    fn index_batch(&self, tailer: &mut LogTailer, keys: &mut Vec<Key>) -> Result<(), StoreError> {
         let _writing = self.writing.lock();
         let from = self.position().get();
         let limit = self.dispatcher.position().get();
         debug_assert!(from <= limit, "the index follows the dispatcher");
         let mut records = 0;
         keys.clear();
-        let batch = follower.batch(from, limit, |record| {
+        let batch = tailer.read_batch(from, limit, |record| {
             records += 1;
             Key::collect(record, keys);
             Ok(())
@@ -178,9 +182,10 @@ impl Indexer {
         }
         self.index.write_out()?;
         let to = match batch {
-            Batch::Until(to) if to > from => to,
-            // The dispatcher has already skipped this place, or its file is missing. So there is nothing to index here.
-            Batch::Until(_) | Batch::Stuck { .. } => self
+            BatchEnd::Until(to) if to > from => to,
+            // The dispatcher has already skipped this offset, or its file is missing. So there is nothing to index
+            // here.
+            BatchEnd::Until(_) | BatchEnd::Stuck { .. } => self
                 .log
                 .next_file_start(PhysicalOffset(from))
                 .get()

@@ -81,11 +81,12 @@ pub(crate) fn agrees(
     let unit = queue.ext_unit(entry.tags_code, Blocking::Allowed);
     Ok(match unit.map_err(ReadError::into_store_error)? {
         Some(unit) => {
-            record.may_have_code(unit.tags_code) && unit.store_timestamp == record.store_timestamp
+            record.accepts_tags_code(unit.tags_code)
+                && unit.store_timestamp == record.store_timestamp
         }
         // Extensions may have been switched off. Without its unit a message passes every filter, but a delay would be over.
         None if is_address(entry.tags_code) => record.topic != SCHEDULE_TOPIC,
-        None => record.may_have_code(entry.tags_code),
+        None => record.accepts_tags_code(entry.tags_code),
     })
 }
 
@@ -188,7 +189,7 @@ impl Reader {
     #[doc(hidden)]
     pub fn may_be_due_at(&self, record: &[u8], due_ms: i64) -> bool {
         RecordRef::parse_slice(record).is_ok_and(|record| {
-            DispatchRecord::of(&record, &self.delay_levels).may_have_code(due_ms)
+            DispatchRecord::of(&record, &self.delay_levels).accepts_tags_code(due_ms)
         })
     }
 

@@ -386,7 +386,7 @@ impl Queue {
         tags_code: i64,
     ) -> Result<bool, StoreError> {
         if !is_address(tags_code) || self.ext.is_empty() {
-            return Ok(record.may_have_code(tags_code));
+            return Ok(record.accepts_tags_code(tags_code));
         }
         let position = position_of(tags_code);
         let file = self.ext.iter().find(|(start, ..)| {
@@ -401,7 +401,7 @@ impl Queue {
                 .and_then(|rest| rest.first_chunk())
                 .map(|word| i64::from_be_bytes(*word))
         };
-        Ok(word(2).is_some_and(|code| record.may_have_code(code))
+        Ok(word(2).is_some_and(|code| record.accepts_tags_code(code))
             && word(10) == Some(record.store_timestamp))
     }
 }

@@ -1,4 +1,6 @@
-//! Reads the records of the open log in batches.
+//! Tails the commit log in batches, for the threads that fill the consume queues and the key index. Skips ranges that
+//! are known to be corrupt, and reports newly found corruption. Records that were just appended need no parsing: the
+//! append has left their metadata in memory.
 
 use std::sync::Arc;
 
@@ -20,7 +22,7 @@ const BATCH_BYTES: i64 = 256 * 1024;
 
 /// Reads the log from an offset on.
 #[derive(Debug)]
-pub(super) struct Follower {
+pub(super) struct LogTailer {
     log: Arc<CommitLog>,
     damage: Arc<DamageList>,
     delay_levels: Arc<DelayLevels>,
@@ -30,14 +32,14 @@ pub(super) struct Follower {
 
 /// How a batch ended.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Batch {
-    /// It ended at this offset. There may be more records.
+pub(super) enum BatchEnd {
+    /// The batch ended at this offset. There may be more records.
     Until(i64),
     /// There is no record at this offset, and it is not known to be damaged. Dispatch cannot continue.
     Stuck { at: i64, reason: String },
 }
 
-impl Follower {
+impl LogTailer {
     pub(super) fn new(
         log: Arc<CommitLog>,
         damage: Arc<DamageList>,
@@ -53,19 +55,19 @@ impl Follower {
         }
     }
 
-    /// Sets whether the following records were read before.
-    pub(super) fn set_again(&mut self, again: bool) {
-        self.scanner.set_already_checked(again);
+    /// Sets whether the following records were validated before, so that those in memory need no second check.
+    pub(super) fn set_already_checked(&mut self, already_checked: bool) {
+        self.scanner.set_already_checked(already_checked);
     }
 
-    /// Calls `take` for the records of one batch that start at `from` or later and end at or before `limit`. An error
-    /// of `take` ends the batch.
-    pub(super) fn batch(
+    /// Calls `visit` for the records of one batch that start at `from` or later and end at or before `limit`. An error
+    /// of `visit` ends the batch.
+    pub(super) fn read_batch(
         &mut self,
         from: i64,
         limit: i64,
-        mut take: impl FnMut(&DispatchRecord<'_>) -> Result<(), StoreError>,
-    ) -> Result<Batch, StoreError> {
+        mut visit: impl FnMut(&DispatchRecord<'_>) -> Result<(), StoreError>,
+    ) -> Result<BatchEnd, StoreError> {
         // Old files may have been deleted meanwhile.
         let from = from.max(self.log.min_offset().get());
         self.scanner.seek(from);
@@ -74,33 +76,33 @@ impl Follower {
         loop {
             let at = self.scanner.position();
             if at >= end {
-                return Ok(Batch::Until(at));
+                return Ok(BatchEnd::Until(at));
             }
             if let Some(end) = self.range_without_records(at) {
                 if end > limit {
-                    return Ok(Batch::Until(at));
+                    return Ok(BatchEnd::Until(at));
                 }
                 self.scanner.seek(end);
                 continue;
             }
-            if let Some(end) = self.take_recent(at, limit, &mut take)? {
+            if let Some(end) = self.visit_recent(at, limit, &mut visit)? {
                 self.scanner.seek(end);
                 continue;
             }
             let next = match self.scanner.step(limit)? {
-                Step::CaughtUp => return Ok(Batch::Until(at)),
+                Step::CaughtUp => return Ok(BatchEnd::Until(at)),
                 Step::EndOfFile => {
                     // The slave may have received only a part of the end mark.
                     if self.scanner.position() > limit {
-                        return Ok(Batch::Until(at));
+                        return Ok(BatchEnd::Until(at));
                     }
                     continue;
                 }
                 Step::Record(record) => {
                     if self.damage.contains(PhysicalOffset(at)) {
-                        take(&DispatchRecord::damaged(&record))?;
+                        visit(&DispatchRecord::damaged(&record))?;
                     } else {
-                        take(&DispatchRecord::of(&record, &self.delay_levels))?;
+                        visit(&DispatchRecord::of(&record, &self.delay_levels))?;
                     }
                     continue;
                 }
@@ -119,23 +121,23 @@ impl Follower {
                         );
                     }
                     if let Some(record) = record {
-                        take(&DispatchRecord::damaged(&record))?;
+                        visit(&DispatchRecord::damaged(&record))?;
                     }
                     at + size as i64
                 }
                 Step::Nothing { reason, size } => {
                     // A slave's data can end anywhere in a record, and the rest will follow.
-                    let cut = size.map_or(limit - at < MIN_RECORD_LEN as i64, |size| {
+                    let is_incomplete = size.map_or(limit - at < MIN_RECORD_LEN as i64, |size| {
                         at + size as i64 > limit
                     });
-                    if cut {
-                        return Ok(Batch::Until(at));
+                    if is_incomplete {
+                        return Ok(BatchEnd::Until(at));
                     }
                     match self.damage_end(at) {
                         Some(end) => end,
                         None => {
                             self.damage.report(at)?;
-                            return Ok(Batch::Stuck { at, reason });
+                            return Ok(BatchEnd::Stuck { at, reason });
                         }
                     }
                 }
@@ -144,12 +146,12 @@ impl Follower {
         }
     }
 
-    /// If the record at `at` was just appended and ends at or before `limit`, passes it to `take` and returns its end.
-    fn take_recent(
+    /// If the record at `at` was just appended and ends at or before `limit`, passes it to `visit` and returns its end.
+    fn visit_recent(
         &mut self,
         at: i64,
         limit: i64,
-        take: &mut impl FnMut(&DispatchRecord<'_>) -> Result<(), StoreError>,
+        visit: &mut impl FnMut(&DispatchRecord<'_>) -> Result<(), StoreError>,
     ) -> Result<Option<i64>, StoreError> {
         let Some(recent) = self.recent.at(&self.log.recent_records, at) else {
             return Ok(None);
@@ -172,7 +174,7 @@ impl Follower {
                 .map(|record| DispatchRecord::of(record, &self.delay_levels)),
             "what the append knew is what the record says"
         );
-        take(&record)?;
+        visit(&record)?;
         Ok(Some(recent.end()))
     }
 
