@@ -17,7 +17,7 @@ use crate::consume_queue::{Blocking, ConsumeQueue, QueueEntry};
 use crate::counters::add;
 use crate::dispatch_record::DispatchRecord;
 use crate::error::StoreError;
-use crate::index::{ChainCheck, Chains, Key};
+use crate::index::{ChainCheck, ChainStatus, Key};
 use crate::offset::PhysicalOffset;
 use crate::read::rebuild::agrees;
 use crate::repair::check::check_log;
@@ -135,9 +135,9 @@ impl ScrubPass {
         while read_bytes < bytes && !self.chain_checks.is_empty() {
             let mut check = self.chain_checks.remove(0);
             match check.advance(&mut read_bytes)? {
-                Chains::SoundSoFar => self.chain_checks.insert(0, check),
-                Chains::Sound => {}
-                Chains::Broken => self.rebuild_index(store, check.end_physical())?,
+                ChainStatus::IntactSoFar => self.chain_checks.insert(0, check),
+                ChainStatus::Intact => {}
+                ChainStatus::Broken => self.rebuild_index(store, check.end_physical())?,
             }
         }
         Ok(read_bytes)

@@ -1,4 +1,6 @@
-//! Finds damage in the index of an open store: keys of the log that it lacks, and chains that do not lead to all entries.
+//! Finds corruption in the key index of an open store, for the background scrub. In an index file, each hash slot
+//! points to a *chain* of entries, newest first. The checks find keys of the commit log that the index lacks, and
+//! chains that do not reach all entries.
 
 use std::collections::HashMap;
 use std::io::ErrorKind;
@@ -8,46 +10,46 @@ use std::sync::Arc;
 use super::file::IndexFile;
 use super::key::Key;
 use super::layout::{ENTRY_LEN, Entry, Header, SLOT_LEN};
-use super::slots::PAGE;
+use super::slots::SLOTS_PER_PAGE;
 use super::table::Index;
 use crate::error::StoreError;
 
 /// Entries that are read at once.
-const BLOCK: u32 = 1024;
+const ENTRIES_PER_READ: u32 = 1024;
 
 /// Whether an error shows that the disk has lost a file or a part of it.
-pub(super) fn is_loss(error: &StoreError) -> bool {
+pub(super) fn is_data_loss(error: &StoreError) -> bool {
     matches!(error, StoreError::Io { operation, source, .. } if *operation == "read" || source.kind() == ErrorKind::NotFound)
 }
 
 /// Store times of keys, by log offset and hash.
-type Wanted = HashMap<(i64, i32), i64>;
+type ExpectedKeys = HashMap<(i64, i32), i64>;
 
 impl Index {
-    /// The log offset of the first of these keys, which are in log order, that has no sound entry.
+    /// The log offset of the first key that has no correct entry in the index. `keys` must be in log order.
     pub(crate) fn first_missing(&self, keys: &[Key]) -> Result<Option<i64>, StoreError> {
         let (Some(first), Some(last)) = (keys.first(), keys.last()) else {
             return Ok(None);
         };
-        let stretch = first.place.physical..last.place.physical + 1;
-        let mut wanted: Wanted = keys
+        let log_range = first.position.physical..last.position.physical + 1;
+        let mut expected: ExpectedKeys = keys
             .iter()
-            .map(|key| ((key.place.physical, key.hash), key.timestamp))
+            .map(|key| ((key.position.physical, key.hash), key.timestamp))
             .collect();
         let files = self.files.read().clone();
         for file in files {
-            match remove_found(&file, &stretch, &mut wanted) {
-                Err(error) if is_loss(&error) => {
+            match remove_found(&file, &log_range, &mut expected) {
+                Err(error) if is_data_loss(&error) => {
                     tracing::warn!(%error, "an index file cannot be read")
                 }
                 searched => searched?,
             }
         }
-        Ok(wanted.into_keys().map(|(physical, _)| physical).min())
+        Ok(expected.into_keys().map(|(physical, _)| physical).min())
     }
 
-    /// A check for each file whose last record lies in this stretch of the log.
-    pub(crate) fn chain_checks(&self, stretch: &Range<i64>) -> Vec<ChainCheck> {
+    /// A check for each file whose last record lies in this range of the log.
+    pub(crate) fn chain_checks(&self, log_range: &Range<i64>) -> Vec<ChainCheck> {
         let files = self.files.read().clone();
         let checks = files.into_iter().map(|file| ChainCheck {
             header: file.header(),
@@ -57,41 +59,42 @@ impl Index {
             heads: Vec::new(),
         });
         checks
-            .filter(|check| check.header.count > 1 && stretch.contains(&check.end_physical()))
+            .filter(|check| check.header.count > 1 && log_range.contains(&check.end_physical()))
             .collect()
     }
 }
 
-/// Takes the keys out of `wanted` that have a sound entry in this file.
+/// Removes the keys that have a correct entry in this file from `expected`.
 fn remove_found(
     file: &IndexFile,
-    stretch: &Range<i64>,
-    wanted: &mut Wanted,
+    log_range: &Range<i64>,
+    expected: &mut ExpectedKeys,
 ) -> Result<(), StoreError> {
     let header = file.header();
-    if header.end_physical < stretch.start || header.begin_physical >= stretch.end {
+    if header.end_physical < log_range.start || header.begin_physical >= log_range.end {
         return Ok(());
     }
     let (mut low, mut high) = (1, header.count);
-    while high - low > BLOCK {
+    while high - low > ENTRIES_PER_READ {
         let middle = low.midpoint(high);
         match file.entries(middle..middle + 1)?.pop() {
-            Some(entry) if entry.physical < stretch.start => low = middle + 1,
+            Some(entry) if entry.physical < log_range.start => low = middle + 1,
             _ => high = middle,
         }
     }
-    for first in (low..header.count).step_by(BLOCK as usize) {
-        for (number, entry) in (first..).zip(file.entries(first..header.count.min(first + BLOCK))?)
+    for first in (low..header.count).step_by(ENTRIES_PER_READ as usize) {
+        for (number, entry) in
+            (first..).zip(file.entries(first..header.count.min(first + ENTRIES_PER_READ))?)
         {
-            if entry.physical >= stretch.end {
+            if entry.physical >= log_range.end {
                 return Ok(());
             }
             let key = (entry.physical, entry.key_hash);
-            if wanted
+            if expected
                 .get(&key)
-                .is_some_and(|timestamp| has_time(&header, number, &entry, *timestamp))
+                .is_some_and(|timestamp| timestamps_match(&header, number, &entry, *timestamp))
             {
-                wanted.remove(&key);
+                expected.remove(&key);
             }
         }
     }
@@ -99,9 +102,9 @@ fn remove_found(
 }
 
 /// Whether the times by which a query chooses files and entries are those of the entry's record.
-fn has_time(header: &Header, number: u32, entry: &Entry, timestamp: i64) -> bool {
+fn timestamps_match(header: &Header, number: u32, entry: &Entry, timestamp: i64) -> bool {
     let is_right = match number {
-        // Its seconds count from the end of the previous file, which may be gone.
+        // The first entry's seconds count from the end of the previous file, which may be deleted.
         1 => header.begin_timestamp == timestamp && entry.seconds >= 0,
         _ => entry.seconds == header.seconds_until(timestamp),
     };
@@ -110,17 +113,18 @@ fn has_time(header: &Header, number: u32, entry: &Entry, timestamp: i64) -> bool
 
 /// What is known about the chains of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Chains {
-    SoundSoFar,
-    Sound,
+pub(crate) enum ChainStatus {
+    IntactSoFar,
+    Intact,
     Broken,
 }
 
-/// Reads a file piece by piece: each entry has to follow the one before it in its slot, and each slot has to name its last entry.
+/// An incremental check of one file: each entry must link to the previous entry of its slot, and each slot must point
+/// to its last entry.
 #[derive(Debug)]
 pub(crate) struct ChainCheck {
     file: Arc<IndexFile>,
-    /// As it was at the beginning. Later entries are left to the next check.
+    /// The header when the check started. Later entries are left to the next check.
     header: Header,
     next_entry: u32,
     next_page: usize,
@@ -135,7 +139,7 @@ impl ChainCheck {
     }
 
     /// Reads the next piece, and adds its length to `read_bytes`.
-    pub(crate) fn advance(&mut self, read_bytes: &mut u64) -> Result<Chains, StoreError> {
+    pub(crate) fn advance(&mut self, read_bytes: &mut u64) -> Result<ChainStatus, StoreError> {
         if self.heads.is_empty() {
             self.heads = vec![0; self.file.geometry.slots as usize];
         }
@@ -144,41 +148,41 @@ impl ChainCheck {
             false => self.check_slots(read_bytes),
         };
         match checked {
-            Err(error) if is_loss(&error) => Ok(Chains::Broken),
+            Err(error) if is_data_loss(&error) => Ok(ChainStatus::Broken),
             checked => checked,
         }
     }
 
-    fn check_entries(&mut self, read_bytes: &mut u64) -> Result<Chains, StoreError> {
-        let end = self.header.count.min(self.next_entry + BLOCK);
+    fn check_entries(&mut self, read_bytes: &mut u64) -> Result<ChainStatus, StoreError> {
+        let end = self.header.count.min(self.next_entry + ENTRIES_PER_READ);
         for entry in self.file.entries(self.next_entry..end)? {
             let head = &mut self.heads[self.file.geometry.slot_of(entry.key_hash) as usize];
             if u32::try_from(entry.previous) != Ok(*head) {
-                return Ok(Chains::Broken);
+                return Ok(ChainStatus::Broken);
             }
             *head = self.next_entry;
             self.next_entry += 1;
             *read_bytes += ENTRY_LEN as u64;
         }
-        Ok(Chains::SoundSoFar)
+        Ok(ChainStatus::IntactSoFar)
     }
 
-    fn check_slots(&mut self, read_bytes: &mut u64) -> Result<Chains, StoreError> {
-        let Some(heads) = self.heads.chunks(PAGE).nth(self.next_page) else {
-            return Ok(Chains::Sound);
+    fn check_slots(&mut self, read_bytes: &mut u64) -> Result<ChainStatus, StoreError> {
+        let Some(heads) = self.heads.chunks(SLOTS_PER_PAGE).nth(self.next_page) else {
+            return Ok(ChainStatus::Intact);
         };
         let slots = self.file.slot_page(self.next_page)?;
         self.next_page += 1;
         *read_bytes += heads.len() as u64 * SLOT_LEN;
         let newer = self.header.count..self.file.header().count;
-        let is_sound = heads
+        let is_intact = heads
             .iter()
             .zip(slots.iter())
             .all(|(head, slot)| slot == head || newer.contains(slot));
-        Ok(if is_sound {
-            Chains::SoundSoFar
+        Ok(if is_intact {
+            ChainStatus::IntactSoFar
         } else {
-            Chains::Broken
+            ChainStatus::Broken
         })
     }
 }

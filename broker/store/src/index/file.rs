@@ -13,14 +13,14 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use super::key::{Key, Place};
+use super::key::{Key, KeyPosition};
 use super::layout::{ENTRY_LEN, Entry, Geometry, HEADER_LEN, Header};
-use super::slots::{PAGE, Slots};
+use super::slots::{SLOTS_PER_PAGE, Slots};
 use crate::error::StoreError;
 use crate::io::{Disk, DiskFile};
 
 /// Number of entries read at a time when all are read.
-const BLOCK: usize = 3200;
+const ENTRIES_PER_READ: usize = 3200;
 
 /// One index file.
 #[derive(Debug)]
@@ -113,8 +113,9 @@ impl IndexFile {
         self.state.lock().header
     }
 
-    /// Whether the last entry is where the geometry says, and `with_slots` whether its slot leads to it. The file does not state
-    /// its number of slots, and two geometries can give the same length.
+    /// Whether the file matches the configured numbers of slots and entries: its last entry is at the expected position
+    /// and, if `with_slots` is set, that entry's slot leads to it. The file does not state its number of slots, and two
+    /// geometries can give the same length.
     pub(super) fn fits_geometry(&self, with_slots: bool) -> Result<bool, StoreError> {
         let header = self.header();
         let Some(last) = header.count.checked_sub(1).filter(|last| *last > 0) else {
@@ -143,10 +144,10 @@ impl IndexFile {
         }
     }
 
-    /// Adds the keys from `next` on in memory, and moves `next` behind each. Returns false if the file is full before
-    /// the last one.
-    pub(super) fn put(&self, keys: &[Key], next: &mut Place) -> Result<bool, StoreError> {
-        let keys = &keys[keys.partition_point(|key| key.place < *next)..];
+    /// Adds the keys from position `next` on in memory, and advances `next` past each. Returns false if the file is
+    /// full before the last key.
+    pub(super) fn put(&self, keys: &[Key], next: &mut KeyPosition) -> Result<bool, StoreError> {
+        let keys = &keys[keys.partition_point(|key| key.position < *next)..];
         let mut state = self.state.lock();
         let room = self.geometry.entries.saturating_sub(state.header.count) as usize;
         if room > 0 && !keys.is_empty() {
@@ -156,7 +157,7 @@ impl IndexFile {
                 state
                     .add(self.geometry, &*file, key)
                     .map_err(self.error("read"))?;
-                *next = key.place;
+                *next = key.position;
                 next.number += 1;
             }
         }
@@ -187,7 +188,7 @@ impl IndexFile {
             if !state.changed {
                 // There are no new keys since the last flush, so the slots are dropped from memory. They are read again
                 // when needed.
-                state.slots.forget_clean();
+                state.slots.evict_clean_pages();
                 return Ok(state.header.end_timestamp);
             }
             self.write_pending(&mut state)?;
@@ -195,19 +196,24 @@ impl IndexFile {
         };
         // Keys that arrive during the sync are left for the next flush.
         file.sync_data().map_err(self.error("flush"))?;
-        self.write_head(&*file, &header)?;
+        self.write_slots_and_header(&*file, &header)?;
         file.sync_data().map_err(self.error("flush"))?;
         if header.count >= self.geometry.entries {
             let mut state = self.state.lock();
-            state.slots.forget_clean();
+            state.slots.evict_clean_pages();
             state.file = None;
         }
         Ok(header.end_timestamp)
     }
 
-    fn write_head(&self, file: &dyn DiskFile, header: &Header) -> Result<(), StoreError> {
+    fn write_slots_and_header(
+        &self,
+        file: &dyn DiskFile,
+        header: &Header,
+    ) -> Result<(), StoreError> {
         let mut state = self.state.lock();
-        // The checkpoint's flush can be overtaken by that of the thread which fills the file. Nobody flushes a full file again.
+        // The indexer's flush of a full file can overtake the checkpointer's flush. The older header must not be
+        // written then, because a full file is never flushed again.
         if header.count < state.flushed_count {
             return Ok(());
         }
@@ -228,9 +234,9 @@ impl IndexFile {
         state.changed = true;
         let (mut used, mut number) = (0, 1);
         let count = state.header.count;
-        let mut bytes = vec![0; BLOCK * ENTRY_LEN];
+        let mut bytes = vec![0; ENTRIES_PER_READ * ENTRY_LEN];
         while number < count {
-            let block = &mut bytes[..((count - number) as usize).min(BLOCK) * ENTRY_LEN];
+            let block = &mut bytes[..((count - number) as usize).min(ENTRIES_PER_READ) * ENTRY_LEN];
             file.read_at(block, self.geometry.entry_at(number))
                 .map_err(self.error("read"))?;
             for entry in block.as_chunks().0.iter().map(Entry::decode) {
@@ -253,7 +259,8 @@ impl IndexFile {
         Ok(used == state.header.slots_used)
     }
 
-    /// Entries that the header counts. The disk is read without the lock, so that the index does not wait.
+    /// Reads a range of entries below the header's count. The disk is read without the lock, so that adding keys does
+    /// not wait.
     pub(super) fn entries(&self, numbers: Range<u32>) -> Result<Vec<Entry>, StoreError> {
         self.write_entries()?;
         let file = self.opened(&self.state.lock())?;
@@ -264,7 +271,7 @@ impl IndexFile {
     }
 
     /// The slots of a page, as a query sees them.
-    pub(super) fn slot_page(&self, page: usize) -> Result<Box<[u32; PAGE]>, StoreError> {
+    pub(super) fn slot_page(&self, page: usize) -> Result<Box<[u32; SLOTS_PER_PAGE]>, StoreError> {
         let state = self.state.lock();
         state
             .slots
@@ -291,11 +298,11 @@ impl IndexFile {
         Ok(found)
     }
 
-    /// Adds the physical offsets of a key's records, newest first, until there are `wanted.max`.
+    /// Adds the log offsets of a key's records to `found`, newest first, until there are `limits.max`.
     pub(super) fn select(
         &self,
         key_hash: i32,
-        wanted: &QueryLimits,
+        limits: &QueryLimits,
         found: &mut Vec<i64>,
     ) -> Result<(), StoreError> {
         let state = self.state.lock();
@@ -308,7 +315,7 @@ impl IndexFile {
         if number > header.count || header.count <= 1 {
             return Ok(());
         }
-        while number > 0 && found.len() < wanted.max {
+        while number > 0 && found.len() < limits.max {
             let entry = state
                 .entry(self.geometry, &*file, number)
                 .map_err(self.error("read"))?;
@@ -318,12 +325,12 @@ impl IndexFile {
             let time = header
                 .begin_timestamp
                 .saturating_add(i64::from(entry.seconds) * 1000);
-            if entry.key_hash == key_hash && (wanted.begin..=wanted.end).contains(&time) {
+            if entry.key_hash == key_hash && (limits.begin..=limits.end).contains(&time) {
                 found.push(entry.physical);
             }
             // Previous entries always have smaller numbers. Anything else is damage and could cause an endless loop.
             match u32::try_from(entry.previous) {
-                Ok(previous) if previous < number && time >= wanted.begin => number = previous,
+                Ok(previous) if previous < number && time >= limits.begin => number = previous,
                 _ => break,
             }
         }
@@ -349,7 +356,7 @@ impl State {
     }
 
     fn add(&mut self, geometry: Geometry, file: &dyn DiskFile, key: &Key) -> io::Result<()> {
-        let (key_hash, physical, timestamp) = (key.hash, key.place.physical, key.timestamp);
+        let (key_hash, physical, timestamp) = (key.hash, key.position.physical, key.timestamp);
         let header = &mut self.header;
         let slot = self.slots.get_mut(geometry.slot_of(key_hash), file)?;
         let previous = if *slot > header.count { 0 } else { *slot };

@@ -37,7 +37,7 @@ impl Geometry {
     }
 }
 
-/// The header of a file.
+/// The header of a file, with the store times and commit-log (`physical`) offsets of its first and last record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Header {
     pub(super) begin_timestamp: i64,
@@ -62,7 +62,7 @@ impl Header {
         }
     }
 
-    /// What an entry notes of its record's store time.
+    /// A store time as an entry records it: whole seconds since `begin_timestamp`.
     pub(super) fn seconds_until(&self, timestamp: i64) -> i32 {
         if self.begin_timestamp <= 0 {
             return 0;
@@ -72,13 +72,13 @@ impl Header {
 
     pub(super) fn encode(&self) -> [u8; HEADER_LEN] {
         let mut bytes = [0; HEADER_LEN];
-        let times = [
+        let fields = [
             self.begin_timestamp,
             self.end_timestamp,
             self.begin_physical,
             self.end_physical,
         ];
-        for (to, number) in bytes.chunks_exact_mut(8).zip(times) {
+        for (to, number) in bytes.chunks_exact_mut(8).zip(fields) {
             to.copy_from_slice(&number.to_be_bytes());
         }
         bytes[32..36].copy_from_slice(&self.slots_used.to_be_bytes());

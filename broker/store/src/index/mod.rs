@@ -22,7 +22,7 @@ pub mod table;
 mod tests;
 mod walk;
 
-pub(crate) use check::{ChainCheck, Chains};
+pub(crate) use check::{ChainCheck, ChainStatus};
 pub(crate) use key::Key;
 pub use table::{Found, Index};
-pub(crate) use walk::{IndexEntries, IndexPlace, find_index_sizes, index_len};
+pub(crate) use walk::{IndexEntries, NumberedEntry, find_index_sizes, index_len};

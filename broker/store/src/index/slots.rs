@@ -9,11 +9,11 @@ use super::layout::{Geometry, SLOT_LEN};
 use crate::io::DiskFile;
 
 /// Number of slots in a page.
-pub(super) const PAGE: usize = 1024;
+pub(super) const SLOTS_PER_PAGE: usize = 1024;
 
 #[derive(Debug)]
 struct Page {
-    slots: Box<[u32; PAGE]>,
+    slots: Box<[u32; SLOTS_PER_PAGE]>,
     dirty: bool,
 }
 
@@ -26,7 +26,7 @@ pub(super) struct Slots {
 
 impl Slots {
     pub(super) fn new(geometry: Geometry) -> Self {
-        let pages = (geometry.slots as usize).div_ceil(PAGE);
+        let pages = (geometry.slots as usize).div_ceil(SLOTS_PER_PAGE);
         Self {
             geometry,
             pages: (0..pages).map(|_| None).collect(),
@@ -35,34 +35,45 @@ impl Slots {
 
     /// The value of a slot. Does not keep its page in memory.
     pub(super) fn get(&self, slot: u32, file: &dyn DiskFile) -> io::Result<u32> {
-        if let Some(Some(page)) = self.pages.get(slot as usize / PAGE) {
-            return Ok(page.slots[slot as usize % PAGE]);
+        if let Some(Some(page)) = self.pages.get(slot as usize / SLOTS_PER_PAGE) {
+            return Ok(page.slots[slot as usize % SLOTS_PER_PAGE]);
         }
         let mut bytes = [0; SLOT_LEN as usize];
         file.read_at(&mut bytes, self.geometry.slot_at(slot))?;
         Ok(u32::from_be_bytes(bytes))
     }
 
-    /// The values of a page. The last one may reach beyond the slots.
-    pub(super) fn page(&self, number: usize, file: &dyn DiskFile) -> io::Result<Box<[u32; PAGE]>> {
+    /// The slot values of a page. The last page may extend beyond the slots.
+    pub(super) fn page(
+        &self,
+        number: usize,
+        file: &dyn DiskFile,
+    ) -> io::Result<Box<[u32; SLOTS_PER_PAGE]>> {
         match self.pages.get(number) {
             Some(Some(page)) => Ok(page.slots.clone()),
-            _ => Ok(read_page(file, self.geometry.slot_at((number * PAGE) as u32))?.slots),
+            _ => Ok(read_page(
+                file,
+                self.geometry.slot_at((number * SLOTS_PER_PAGE) as u32),
+            )?
+            .slots),
         }
     }
 
     /// The value of a slot, for changing it.
     pub(super) fn get_mut(&mut self, slot: u32, file: &dyn DiskFile) -> io::Result<&mut u32> {
-        let (number, at) = (slot as usize / PAGE, slot as usize % PAGE);
-        let place = self
+        let (number, at) = (
+            slot as usize / SLOTS_PER_PAGE,
+            slot as usize % SLOTS_PER_PAGE,
+        );
+        let cached = self
             .pages
             .get_mut(number)
             .ok_or(io::ErrorKind::InvalidInput)?;
-        let page = match place {
+        let page = match cached {
             Some(page) => page,
-            None => place.insert(read_page(
+            None => cached.insert(read_page(
                 file,
-                self.geometry.slot_at((number * PAGE) as u32),
+                self.geometry.slot_at((number * SLOTS_PER_PAGE) as u32),
             )?),
         };
         page.dirty = true;
@@ -73,7 +84,7 @@ impl Slots {
     pub(super) fn reset(&mut self) {
         for page in &mut self.pages {
             *page = Some(Page {
-                slots: Box::new([0; PAGE]),
+                slots: Box::new([0; SLOTS_PER_PAGE]),
                 dirty: true,
             });
         }
@@ -95,11 +106,15 @@ impl Slots {
                         first = number;
                     }
                     // The last page may reach beyond the slots.
-                    let used = (self.geometry.slots as usize - number * PAGE).min(PAGE);
+                    let used = (self.geometry.slots as usize - number * SLOTS_PER_PAGE)
+                        .min(SLOTS_PER_PAGE);
                     bytes.extend(page.slots[..used].iter().flat_map(|s| s.to_be_bytes()));
                 }
                 None if !bytes.is_empty() => {
-                    file.write_all_at(&bytes, self.geometry.slot_at((first * PAGE) as u32))?;
+                    file.write_all_at(
+                        &bytes,
+                        self.geometry.slot_at((first * SLOTS_PER_PAGE) as u32),
+                    )?;
                     bytes.clear();
                 }
                 None => {}
@@ -112,7 +127,7 @@ impl Slots {
     }
 
     /// Releases the memory of unchanged pages.
-    pub(super) fn forget_clean(&mut self) {
+    pub(super) fn evict_clean_pages(&mut self) {
         for page in &mut self.pages {
             if page.as_ref().is_some_and(|p| !p.dirty) {
                 *page = None;
@@ -122,9 +137,9 @@ impl Slots {
 }
 
 fn read_page(file: &dyn DiskFile, at: u64) -> io::Result<Page> {
-    let mut bytes = [0; PAGE * SLOT_LEN as usize];
+    let mut bytes = [0; SLOTS_PER_PAGE * SLOT_LEN as usize];
     file.read_at(&mut bytes, at)?;
-    let mut slots = Box::new([0; PAGE]);
+    let mut slots = Box::new([0; SLOTS_PER_PAGE]);
     for (slot, bytes) in slots.iter_mut().zip(bytes.as_chunks().0) {
         *slot = u32::from_be_bytes(*bytes);
     }

@@ -1,4 +1,5 @@
-//! All index files of a store.
+//! The key index of a store: a sequence of hash files that map a topic and a message key to commit-log (`physical`)
+//! offsets. This file loads, extends, queries and deletes them.
 //!
 //! Only one thread at a time may add records ([`Index::put`]), in log order. Any thread may query.
 //!
@@ -13,9 +14,9 @@ use parking_lot::{Mutex, RwLock};
 use minimq_protocol::hash::index_key_hash;
 use minimq_protocol::time_zone;
 
-use super::check::is_loss;
+use super::check::is_data_loss;
 use super::file::{IndexFile, QueryLimits};
-use super::key::{Key, Place};
+use super::key::{Key, KeyPosition};
 use super::layout::{Geometry, Header};
 use crate::config::StoreConfig;
 use crate::dispatch_record::DispatchRecord;
@@ -29,7 +30,7 @@ pub struct Found {
     pub physical_offsets: Vec<i64>,
     /// Store time of the newest record in the index.
     pub last_update_timestamp: i64,
-    /// Its offset in the log.
+    /// Log offset of the newest record in the index.
     pub last_update_physical: i64,
 }
 
@@ -41,8 +42,8 @@ pub struct Index {
     disk: Arc<dyn Disk>,
     /// Oldest first.
     pub(super) files: RwLock<Vec<Arc<IndexFile>>>,
-    /// The keys before this place are in the index. After a crash, the last record may have only some of its keys.
-    next: Mutex<Place>,
+    /// The keys before this position are in the index. After a crash, the last record may have only some of its keys.
+    next: Mutex<KeyPosition>,
 }
 
 impl Index {
@@ -83,7 +84,7 @@ impl Index {
             paths.push(path);
         }
         match self.load_files(&paths, clean, flushed_timestamp) {
-            Err(error) if is_loss(&error) => {
+            Err(error) if is_data_loss(&error) => {
                 tracing::warn!(%error, "the index cannot be read: built again from the log");
                 self.files.write().clear();
                 paths.iter().try_for_each(|path| self.delete(path))
@@ -113,7 +114,8 @@ impl Index {
         }
         let files = self.files.read().clone();
         for (at, file) in files.iter().enumerate() {
-            // The slots of this one are right, but only in memory.
+            // After an unclean stop, the last file's slots were rebuilt only in memory, so those on disk cannot be
+            // checked.
             let is_rebuilt = !clean && at + 1 == files.len();
             if !file.fits_geometry(!is_rebuilt)? {
                 tracing::warn!(path = %file.path().display(), "the index file was made with another maxHashSlotNum: built again from the log");
@@ -121,7 +123,7 @@ impl Index {
                 break;
             }
         }
-        self.find_next()
+        self.recover_next_position()
     }
 
     /// Drops the files that contain records at or after `physical`, the new end of the log.
@@ -130,7 +132,7 @@ impl Index {
     /// When the disk fails.
     pub fn truncate(&self, physical: i64) -> Result<(), StoreError> {
         self.drop_from(|header| header.end_physical >= physical)?;
-        self.find_next()
+        self.recover_next_position()
     }
 
     /// Drops the file that should have the keys of the record at `physical`, and all later ones.
@@ -139,16 +141,16 @@ impl Index {
         self.drop_from(|header| {
             header.end_physical >= physical || header.count < self.geometry.entries
         })?;
-        self.find_next()
+        self.recover_next_position()
     }
 
-    /// Deletes the first file that is `unwanted` and all later ones.
-    fn drop_from(&self, unwanted: impl Fn(&Header) -> bool) -> Result<(), StoreError> {
+    /// Deletes the first file whose header satisfies `should_drop`, and all later ones.
+    fn drop_from(&self, should_drop: impl Fn(&Header) -> bool) -> Result<(), StoreError> {
         let keep = self
             .files
             .read()
             .iter()
-            .take_while(|f| !unwanted(&f.header()))
+            .take_while(|f| !should_drop(&f.header()))
             .count();
         while self.files.read().len() > keep {
             self.delete_last()?;
@@ -169,14 +171,15 @@ impl Index {
             .map_err(|e| StoreError::io(path, "delete", e))
     }
 
-    fn find_next(&self) -> Result<(), StoreError> {
-        let mut next = Place::default();
+    /// Sets `next` to the position after the last indexed key. The keys of one record may span several files.
+    fn recover_next_position(&self) -> Result<(), StoreError> {
+        let mut next = KeyPosition::default();
         if let Some(last) = self.last() {
             next.physical = last.header().end_physical;
             for file in self.files.read().iter().rev() {
-                let here = file.entries_at_end_of(next.physical)?;
-                next.number += here;
-                if here + 1 < file.header().count {
+                let in_file = file.entries_at_end_of(next.physical)?;
+                next.number += in_file;
+                if in_file + 1 < file.header().count {
                     break;
                 }
             }
@@ -262,7 +265,8 @@ impl Index {
         Ok(file)
     }
 
-    /// The local time in milliseconds, or a later one if a file with this or a later name exists.
+    /// The path for a new file, named after the local time to the millisecond. The name is raised above that of the
+    /// newest file if necessary.
     fn unused_name(&self) -> PathBuf {
         let now = Timestamp::now().to_zoned(time_zone::local());
         let now = now.strftime("%Y%m%d%H%M%S%3f").to_string();
@@ -291,7 +295,7 @@ impl Index {
     ) -> Result<Found, StoreError> {
         let files = self.files.read().clone();
         let key_hash = index_key_hash(topic, key);
-        let wanted = QueryLimits { begin, end, max };
+        let limits = QueryLimits { begin, end, max };
         let mut found = Found::default();
         if let Some(newest) = files.last().map(|f| f.header()) {
             found.last_update_timestamp = newest.end_timestamp;
@@ -300,7 +304,7 @@ impl Index {
         for file in files.iter().rev() {
             let header = file.header();
             if begin <= header.end_timestamp && end >= header.begin_timestamp {
-                file.select(key_hash, &wanted, &mut found.physical_offsets)?;
+                file.select(key_hash, &limits, &mut found.physical_offsets)?;
             }
             if header.begin_timestamp < begin || found.physical_offsets.len() >= max {
                 break;
@@ -314,17 +318,19 @@ impl Index {
     /// # Errors
     /// When the disk fails.
     pub fn clean(&self, log_min: i64) -> Result<usize, StoreError> {
-        let gone: Vec<_> = {
+        let expired: Vec<_> = {
             let mut files = self.files.write();
-            let most = files.len().saturating_sub(1);
-            let gone = files
+            let max_deletable = files.len().saturating_sub(1);
+            let expired = files
                 .iter()
-                .take(most)
+                .take(max_deletable)
                 .take_while(|f| f.header().end_physical < log_min)
                 .count();
-            files.drain(..gone).collect()
+            files.drain(..expired).collect()
         };
-        gone.iter().try_for_each(|file| self.delete(file.path()))?;
-        Ok(gone.len())
+        expired
+            .iter()
+            .try_for_each(|file| self.delete(file.path()))?;
+        Ok(expired.len())
     }
 }

@@ -148,7 +148,7 @@ fn sizes_found(sizes: (u32, u32), count: u32, keys_a_record: u32) -> Vec<Option<
     (config.max_hash_slot_num, config.max_index_num) = sizes;
     let index = empty(&config, folder.path());
     let key = |number: u32| Key {
-        place: key::Place {
+        position: key::KeyPosition {
             physical: i64::from(number / keys_a_record) * 500,
             number: number % keys_a_record,
         },
@@ -168,7 +168,7 @@ fn a_slow_flush_does_not_undo_that_of_the_full_file() {
     (config.max_hash_slot_num, config.max_index_num) = (4, 4);
     let open = || Index::new(&config, Arc::new(disk.clone()));
     let key = |physical| Key {
-        place: key::Place {
+        position: key::KeyPosition {
             physical,
             number: 0,
         },

@@ -1,4 +1,6 @@
-//! Reads all entries of an index file in order, for tools that read a store without opening it.
+//! Reads and checks all entries of a key-index file in order, for tools that read a store without opening it. In the
+//! file, each hash slot points to a *chain* of entries, newest first. A file does not state its numbers of slots and
+//! entries (its *geometry*), so this module can also infer them.
 
 use std::path::{Path, PathBuf};
 
@@ -6,20 +8,20 @@ use super::layout::{ENTRY_LEN, Entry, Geometry, HEADER_LEN, Header, SLOT_LEN};
 use crate::error::StoreError;
 
 /// Number of entries read at a time.
-const BLOCK: u32 = 1_000;
+const ENTRIES_PER_READ: u32 = 1_000;
 /// Number of entries that are checked to find out the sizes of a file.
-const LOOK: u32 = 256;
+const GEOMETRY_SAMPLE_ENTRIES: u32 = 256;
 
-/// One entry.
+/// An index entry with its number in the file.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct IndexPlace {
+pub(crate) struct NumberedEntry {
     pub(crate) number: u32,
     pub(crate) key_hash: i32,
     pub(crate) physical: i64,
 }
 
 /// Reads a part of a file: path, offset, maximum length.
-pub(crate) type Read<'a> = &'a dyn Fn(&Path, u64, usize) -> Result<Vec<u8>, StoreError>;
+pub(crate) type ReadFn<'a> = &'a dyn Fn(&Path, u64, usize) -> Result<Vec<u8>, StoreError>;
 
 /// Reads the entries that the header counts.
 #[derive(Debug)]
@@ -32,7 +34,7 @@ pub(crate) struct IndexEntries {
     block_from: u32,
     /// The newest entry of each chain, among those read so far.
     heads: Vec<u32>,
-    fault: Option<String>,
+    problem: Option<String>,
 }
 
 impl IndexEntries {
@@ -41,7 +43,7 @@ impl IndexEntries {
             slots: slots.max(1),
             entries: entries.max(2),
         };
-        let (header, fault) = match head.first_chunk::<HEADER_LEN>() {
+        let (header, problem) = match head.first_chunk::<HEADER_LEN>() {
             Some(head) => (Header::decode(head, geometry), None),
             None => (Header::following(0, 0), Some("no header".to_owned())),
         };
@@ -53,7 +55,7 @@ impl IndexEntries {
             block: Vec::new(),
             block_from: 1,
             heads: Vec::new(),
-            fault,
+            problem,
         }
     }
 
@@ -62,18 +64,18 @@ impl IndexEntries {
     }
 
     /// The next entry; `None` at the end.
-    pub(crate) fn next(&mut self, read: Read<'_>) -> Result<Option<IndexPlace>, StoreError> {
+    pub(crate) fn next(&mut self, read: ReadFn<'_>) -> Result<Option<NumberedEntry>, StoreError> {
         if self.next >= self.header.count {
             return Ok(None);
         }
         let at = |this: &Self| (this.next - this.block_from) as usize * ENTRY_LEN;
         if self.block.get(at(self)..at(self) + ENTRY_LEN).is_none() {
-            let many = BLOCK.min(self.header.count - self.next);
+            let count = ENTRIES_PER_READ.min(self.header.count - self.next);
             self.block_from = self.next;
             self.block = read(
                 &self.path,
                 self.geometry.entry_at(self.next),
-                many as usize * ENTRY_LEN,
+                count as usize * ENTRY_LEN,
             )?;
         }
         let Some(bytes) = self
@@ -81,7 +83,7 @@ impl IndexEntries {
             .get(at(self)..)
             .and_then(|rest| rest.first_chunk::<ENTRY_LEN>())
         else {
-            self.fault
+            self.problem
                 .get_or_insert_with(|| format!("it ends before entry {}", self.next));
             return Ok(None);
         };
@@ -95,7 +97,7 @@ impl IndexEntries {
             .get_mut(self.geometry.slot_of(entry.key_hash) as usize);
         if let Some(head) = head {
             if entry.key_hash < 0 || u32::try_from(entry.previous) != Ok(*head) {
-                self.fault.get_or_insert_with(|| {
+                self.problem.get_or_insert_with(|| {
                     format!(
                         "entry {number} follows {} in its chain, not {head}",
                         entry.previous
@@ -104,7 +106,7 @@ impl IndexEntries {
             }
             *head = number;
         }
-        Ok(Some(IndexPlace {
+        Ok(Some(NumberedEntry {
             number,
             key_hash: entry.key_hash,
             physical: entry.physical,
@@ -113,39 +115,40 @@ impl IndexEntries {
 
     /// Called after the last entry. Returns what is wrong inside the file, if anything. With `slots`, the slots are
     /// checked too.
-    pub(crate) fn fault(
+    pub(crate) fn finish(
         &mut self,
         slots: bool,
-        read: Read<'_>,
+        read: ReadFn<'_>,
     ) -> Result<Option<String>, StoreError> {
-        if self.fault.is_none() && slots && !self.heads.is_empty() {
+        if self.problem.is_none() && slots && !self.heads.is_empty() {
             let mut slot = 0;
             while slot < self.geometry.slots {
-                let wanted = (self.geometry.slots - slot) as usize * SLOT_LEN as usize;
-                let bytes = read(&self.path, self.geometry.slot_at(slot), wanted)?;
+                let len = (self.geometry.slots - slot) as usize * SLOT_LEN as usize;
+                let bytes = read(&self.path, self.geometry.slot_at(slot), len)?;
                 if bytes.len() < SLOT_LEN as usize {
                     break;
                 }
                 for value in bytes.as_chunks::<4>().0 {
                     let head = self.heads.get(slot as usize).copied().unwrap_or(0);
-                    if u32::from_be_bytes(*value) != head && self.fault.is_none() {
-                        let has = u32::from_be_bytes(*value);
-                        self.fault =
-                            Some(format!("slot {slot} says {has}, its chain ends at {head}"));
+                    if u32::from_be_bytes(*value) != head && self.problem.is_none() {
+                        let actual = u32::from_be_bytes(*value);
+                        self.problem = Some(format!(
+                            "slot {slot} says {actual}, its chain ends at {head}"
+                        ));
                     }
                     slot += 1;
                 }
             }
         }
         self.heads = Vec::new();
-        Ok(self.fault.take())
+        Ok(self.problem.take())
     }
 }
 
 /// RocketMQ's default numbers of slots and entries.
 const DEFAULT_SIZES: (u32, u32) = (5_000_000, 20_000_000);
-/// For longer files, no other numbers are tried.
-const SEARCHED: u64 = 256 << 20;
+/// Longer files are only compared with the default geometry.
+const MAX_INFERENCE_FILE_LEN: u64 = 256 << 20;
 
 /// Length of a file with these numbers of slots and entries.
 pub(crate) fn index_len((slots, entries): (u32, u32)) -> u64 {
@@ -160,7 +163,7 @@ pub(crate) fn find_index_sizes(
     if len == index_len(DEFAULT_SIZES) {
         return Some(DEFAULT_SIZES);
     }
-    (len <= SEARCHED)
+    (len <= MAX_INFERENCE_FILE_LEN)
         .then(|| infer_geometry(&read()?))
         .flatten()
 }
@@ -185,11 +188,11 @@ fn infer_geometry(bytes: &[u8]) -> Option<(u32, u32)> {
     let header = Header::decode(head, unlimited);
     (header.count..)
         .map_while(with_entries)
-        .find(|geometry| agrees(bytes, &header, *geometry))
+        .find(|geometry| is_consistent(bytes, &header, *geometry))
         .map(|geometry| (geometry.slots, geometry.entries))
 }
 
-fn agrees(bytes: &[u8], header: &Header, geometry: Geometry) -> bool {
+fn is_consistent(bytes: &[u8], header: &Header, geometry: Geometry) -> bool {
     let entry = |number: u32| {
         let at = usize::try_from(geometry.entry_at(number)).ok()?;
         bytes
@@ -211,7 +214,7 @@ fn agrees(bytes: &[u8], header: &Header, geometry: Geometry) -> bool {
         return false;
     }
     let mut before = i64::MIN;
-    (1..header.count.min(LOOK)).all(|number| {
+    (1..header.count.min(GEOMETRY_SAMPLE_ENTRIES)).all(|number| {
         let Some(entry) = entry(number) else {
             return false;
         };

@@ -9,7 +9,7 @@ use super::files::{Layout, read_at};
 use super::report::{Finding, Findings, IndexCounts};
 use crate::dispatch_record::DispatchRecord;
 use crate::error::StoreError;
-use crate::index::{IndexEntries, IndexPlace};
+use crate::index::{IndexEntries, NumberedEntry};
 use crate::offset::PhysicalOffset;
 
 /// Bytes read at a time.
@@ -24,7 +24,7 @@ pub(super) struct IndexCheck {
     log_min: i64,
     current: Option<IndexEntries>,
     /// The first entry that was not assigned to a record yet.
-    next: Option<IndexPlace>,
+    next: Option<NumberedEntry>,
     began: bool,
     counts: IndexCounts,
 }
@@ -64,7 +64,7 @@ impl IndexCheck {
                 if self.next.is_some() {
                     return Ok(());
                 }
-                if let Some(reason) = current.fault(self.check_slots, &read)? {
+                if let Some(reason) = current.finish(self.check_slots, &read)? {
                     findings.add(Finding::IndexFile {
                         path: current.path().to_owned(),
                         reason,
