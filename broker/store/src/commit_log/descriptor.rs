@@ -62,7 +62,7 @@ impl Descriptor {
     pub(super) fn pin(&self) -> io::Result<Arc<dyn DiskFile>> {
         let file = self.get_or_open()?;
         *self.pinned.write() = Some(Arc::clone(&file));
-        self.cache.forget(self.id);
+        self.cache.remove(self.id);
         Ok(file)
     }
 
@@ -76,6 +76,6 @@ impl Descriptor {
 
 impl Drop for Descriptor {
     fn drop(&mut self) {
-        self.cache.forget(self.id);
+        self.cache.remove(self.id);
     }
 }

@@ -58,7 +58,7 @@ pub(crate) struct Segments {
 impl Drop for Segments {
     fn drop(&mut self) {
         for &start in &*self.opened.lock() {
-            self.shared.open_files.forget(self.id(start));
+            self.shared.open_files.remove(self.id(start));
         }
     }
 }
@@ -317,7 +317,7 @@ impl Segments {
     pub(crate) fn delete(&self, start: i64) -> Result<(), StoreError> {
         let mut opened = self.opened.lock();
         opened.remove(&start);
-        self.shared.open_files.forget(self.id(start));
+        self.shared.open_files.remove(self.id(start));
         self.shared
             .disk
             .remove_file(&self.path(start))

@@ -30,7 +30,7 @@ pub(crate) const ZEROS_LEN: usize = 64 * 1024;
 /// Writes zeros to a range, [`ZEROS_LEN`] bytes at a time.
 ///
 /// # Errors
-/// The system's.
+/// Any I/O error.
 pub(crate) fn write_zeros(file: &dyn DiskFile, offset: u64, len: u64) -> io::Result<()> {
     static ZEROS: [u8; ZEROS_LEN] = [0; ZEROS_LEN];
     let end = offset.saturating_add(len);
@@ -71,19 +71,19 @@ pub trait Disk: Debug + Send + Sync {
     /// Opens an existing file for reading and writing. `NotFound` if there is none.
     ///
     /// # Errors
-    /// The system's.
+    /// Any I/O error.
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>>;
 
     /// Creates a file, or opens the existing one without changing it. The folder must exist.
     ///
     /// # Errors
-    /// The system's.
+    /// Any I/O error.
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>>;
 
     /// Entries of a folder, sorted by name; empty if the folder does not exist.
     ///
     /// # Errors
-    /// The system's.
+    /// Any I/O error.
     fn list(&self, folder: &Path) -> io::Result<Vec<FolderEntry>>;
 
     /// Whether a file or folder exists.
@@ -92,13 +92,13 @@ pub trait Disk: Debug + Send + Sync {
     /// Creates a folder and its parents.
     ///
     /// # Errors
-    /// The system's.
+    /// Any I/O error.
     fn create_folder(&self, folder: &Path) -> io::Result<()>;
 
     /// As [`Self::create_folder`], but other users of the machine cannot enter a new folder.
     ///
     /// # Errors
-    /// The system's.
+    /// Any I/O error.
     #[doc(hidden)]
     fn create_private_folder(&self, folder: &Path) -> io::Result<()> {
         self.create_folder(folder)
@@ -107,37 +107,37 @@ pub trait Disk: Debug + Send + Sync {
     /// Deletes a file. Its bytes stay available while it is open. A missing file is no error.
     ///
     /// # Errors
-    /// The system's.
+    /// Any I/O error.
     fn remove_file(&self, path: &Path) -> io::Result<()>;
 
     /// Deletes an empty folder. A missing folder is no error.
     ///
     /// # Errors
-    /// The system's.
+    /// Any I/O error.
     fn remove_folder(&self, folder: &Path) -> io::Result<()>;
 
     /// Renames a file, replacing an existing one.
     ///
     /// # Errors
-    /// The system's.
+    /// Any I/O error.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
 
     /// Syncs the names in a folder.
     ///
     /// # Errors
-    /// The system's.
+    /// Any I/O error.
     fn sync_folder(&self, folder: &Path) -> io::Result<()>;
 
     /// Syncs everything that was written to the file system of `folder`, including names.
     ///
     /// # Errors
-    /// The system's.
+    /// Any I/O error.
     fn sync_all(&self, folder: &Path) -> io::Result<()>;
 
     /// Space of the file system of `path`.
     ///
     /// # Errors
-    /// The system's.
+    /// Any I/O error.
     fn space(&self, path: &Path) -> io::Result<Space>;
 
     /// An id that changes with each start of the machine, which loses the page cache; empty if it is unknown.
@@ -150,7 +150,7 @@ pub trait Disk: Debug + Send + Sync {
     /// it. Dropping the returned value releases the lock.
     ///
     /// # Errors
-    /// The system's.
+    /// Any I/O error.
     fn lock(&self, path: &Path) -> io::Result<Box<dyn Any + Send + Sync>>;
 
     /// Where stores on this disk keep their open files.
@@ -161,7 +161,8 @@ pub trait Disk: Debug + Send + Sync {
         OF_PROCESS.clone()
     }
 
-    /// Whether a store on this disk starts no threads. Its user then calls [`crate::internal::do_background_work`].
+    /// Whether a store on this disk starts no threads, for deterministic tests. The test then calls
+    /// [`crate::internal::do_background_work`].
     #[doc(hidden)]
     fn is_without_threads(&self) -> bool {
         false
@@ -177,45 +178,45 @@ pub trait DiskFile: Debug + Send + Sync {
     /// Length in bytes.
     ///
     /// # Errors
-    /// The system's.
+    /// Any I/O error.
     fn len(&self) -> io::Result<u64>;
 
     /// Truncates the file, or extends it with a hole.
     ///
     /// # Errors
-    /// The system's.
+    /// Any I/O error.
     fn set_len(&self, len: u64) -> io::Result<()>;
 
     /// Reserves blocks for a range and extends the file if necessary. Bytes that were never written read as zeros. A
     /// full disk is reported here, and never by later writes to this range.
     ///
     /// # Errors
-    /// The system's.
+    /// Any I/O error.
     fn allocate(&self, offset: u64, len: u64) -> io::Result<()>;
 
     /// Fills a range with zeros. Keeps its reserved blocks and the length of the file.
     ///
     /// # Errors
-    /// The system's.
+    /// Any I/O error.
     fn zero(&self, offset: u64, len: u64) -> io::Result<()>;
 
     /// Reads up to `buffer.len()` bytes. Returns fewer only at the end of the file.
     ///
     /// # Errors
-    /// The system's, `EIO` among them.
+    /// Any I/O error, including `EIO` for unreadable sectors.
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize>;
 
     /// As [`DiskFile::read_at`], but only reads bytes that are available without waiting for the disk. Returns
     /// `WouldBlock` if there are none, or if this cannot be distinguished from the end of the file.
     ///
     /// # Errors
-    /// The system's.
+    /// Any I/O error.
     fn read_at_nowait(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize>;
 
-    /// As [`DiskFile::read_at`], but past the page cache where the system can do that.
+    /// As [`DiskFile::read_at`], but bypasses the page cache where the system supports that.
     ///
     /// # Errors
-    /// The system's.
+    /// Any I/O error.
     #[doc(hidden)]
     fn read_at_uncached(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
         self.read_at(buffer, offset)
@@ -228,24 +229,24 @@ pub trait DiskFile: Debug + Send + Sync {
     /// Writes all of `bytes`.
     ///
     /// # Errors
-    /// The system's.
+    /// Any I/O error.
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
 
     /// Syncs the written bytes and the length (fdatasync).
     ///
     /// # Errors
-    /// The system's. After an error it is unknown what is on disk.
+    /// Any I/O error. After an error it is unknown what is on disk.
     fn sync_data(&self) -> io::Result<()>;
 
     /// When the file was last written to.
     ///
     /// # Errors
-    /// The system's.
+    /// Any I/O error.
     fn modified(&self) -> io::Result<SystemTime>;
 
     /// Maps the whole file. Its first `published` bytes will not change. A file may only be mapped once at a time.
     ///
     /// # Errors
-    /// The system's.
+    /// Any I/O error.
     fn map(&self, published: usize) -> io::Result<Arc<Region>>;
 }

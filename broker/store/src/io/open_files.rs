@@ -10,10 +10,11 @@ use rustix::process::{Resource, getrlimit};
 
 use super::DiskFile;
 
-/// The limit is divided by these. The rest of it is left for connections, and for files that are open for a moment.
+/// The caches of the consume queues and of the commit log get these fractions (1/n) of the file limit. The rest is left
+/// for connections, and for files that are open for a moment.
 const QUEUE_DIVISOR: usize = 4;
 const LOG_DIVISOR: usize = 8;
-/// A higher limit counts as this one, because each open file takes memory of the kernel.
+/// Caps the file limit, because each open file takes kernel memory.
 const MAX_LIMIT: u64 = 1 << 18;
 
 /// How many files may be open.
@@ -36,7 +37,8 @@ impl FileLimit {
     }
 }
 
-/// The log has a cache of its own, so that a flush of all queues does not close its files.
+/// The two caches of open files. The commit log has its own, so that a flush of all queues does not close the log's
+/// files.
 #[derive(Debug, Clone)]
 pub struct FileCaches {
     pub(crate) queues: Arc<OpenFiles>,
@@ -68,10 +70,11 @@ pub(crate) struct OpenFiles {
     clock: Mutex<Clock>,
 }
 
+/// The state of the CLOCK eviction algorithm.
 #[derive(Debug, Default)]
 struct Clock {
     slots: Vec<Slot>,
-    places: HashMap<FileId, usize>,
+    index_by_id: HashMap<FileId, usize>,
     hand: usize,
     evictions: u64,
 }
@@ -103,7 +106,7 @@ impl OpenFiles {
         self.clock.lock().evictions
     }
 
-    /// A new number for a sequence of files.
+    /// Allocates a `FileId::owner` for a new sequence of files.
     pub(crate) fn new_owner(&self) -> u64 {
         self.next_owner.fetch_add(1, Ordering::Relaxed)
     }
@@ -111,8 +114,8 @@ impl OpenFiles {
     /// The file if it is open.
     pub(crate) fn get(&self, id: FileId) -> Option<Arc<dyn DiskFile>> {
         let mut clock = self.clock.lock();
-        let place = *clock.places.get(&id)?;
-        let slot = &mut clock.slots[place];
+        let index = *clock.index_by_id.get(&id)?;
+        let slot = &mut clock.slots[index];
         slot.used = true;
         Some(Arc::clone(&slot.file))
     }
@@ -130,7 +133,7 @@ impl OpenFiles {
     }
 
     /// Closes a file that is no longer needed.
-    pub(crate) fn forget(&self, id: FileId) {
+    pub(crate) fn remove(&self, id: FileId) {
         let _closed = self.clock.lock().remove(id);
     }
 
@@ -146,17 +149,17 @@ impl Clock {
     fn insert(&mut self, slot: Slot, capacity: usize) -> Vec<Slot> {
         let mut closed = Vec::from_iter(self.remove(slot.id));
         while self.slots.len() >= capacity {
-            let place = self.unused();
-            closed.extend(self.remove(self.slots[place].id));
+            let index = self.next_victim();
+            closed.extend(self.remove(self.slots[index].id));
             self.evictions += 1;
         }
-        self.places.insert(slot.id, self.slots.len());
+        self.index_by_id.insert(slot.id, self.slots.len());
         self.slots.push(slot);
         closed
     }
 
     /// Moves the hand to a file that was not used since the last round.
-    fn unused(&mut self) -> usize {
+    fn next_victim(&mut self) -> usize {
         loop {
             self.hand = (self.hand + 1) % self.slots.len();
             let slot = &mut self.slots[self.hand];
@@ -167,10 +170,10 @@ impl Clock {
     }
 
     fn remove(&mut self, id: FileId) -> Option<Slot> {
-        let place = self.places.remove(&id)?;
-        let slot = self.slots.swap_remove(place);
-        if let Some(moved) = self.slots.get(place) {
-            self.places.insert(moved.id, place);
+        let index = self.index_by_id.remove(&id)?;
+        let slot = self.slots.swap_remove(index);
+        if let Some(moved) = self.slots.get(index) {
+            self.index_by_id.insert(moved.id, index);
         }
         Some(slot)
     }
@@ -220,7 +223,7 @@ mod tests {
         for start in 0..3 {
             files.insert(FileId { owner: 1, start }, file());
         }
-        files.forget(FileId { owner: 1, start: 0 });
+        files.remove(FileId { owner: 1, start: 0 });
         assert!(files.get(FileId { owner: 1, start: 0 }).is_none());
         assert!(files.get(FileId { owner: 1, start: 1 }).is_some());
         assert!(files.get(FileId { owner: 1, start: 2 }).is_some());

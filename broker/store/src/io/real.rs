@@ -1,4 +1,5 @@
-//! The real disk.
+//! Implements the store's `Disk` and `DiskFile` traits on the machine's file systems, including the lock that keeps two
+//! brokers from opening the same store.
 
 use std::any::Any;
 use std::collections::HashSet;
@@ -108,7 +109,7 @@ impl Disk for RealDisk {
             .parent()
             .map_or_else(|| Ok(PathBuf::from(".")), fs::canonicalize)?;
         let name = folder.join(path.file_name().unwrap_or_default());
-        let name = OpenHere::claim(name)?;
+        let name = LockFileClaim::claim(name)?;
         let mut file = File::options()
             .read(true)
             .write(true)
@@ -134,15 +135,15 @@ pub(crate) fn open_for_reading(path: &Path) -> io::Result<Arc<dyn DiskFile>> {
 /// Whether a broker, in this process or another one, has opened the store with this `lock` file. Changes nothing.
 pub(crate) fn is_in_use(lock: &Path) -> io::Result<bool> {
     // Closing a descriptor of the file would release a lock that this process holds.
-    if OpenHere::has(lock) {
+    if LockFileClaim::is_claimed(lock) {
         return Ok(true);
     }
     let file = match File::open(lock) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
         file => file?,
     };
-    let wanted = Flock::from(FlockType::WriteLock);
-    Ok(rustix::process::fcntl_getlk(&file, &wanted)?.is_some())
+    let write_lock = Flock::from(FlockType::WriteLock);
+    Ok(rustix::process::fcntl_getlk(&file, &write_lock)?.is_some())
 }
 
 fn ignore_missing(result: io::Result<()>) -> io::Result<()> {
@@ -153,23 +154,27 @@ fn ignore_missing(result: io::Result<()>) -> io::Result<()> {
 }
 
 /// Lock files that are open in this process.
-static OPEN_HERE: Mutex<Option<HashSet<PathBuf>>> = Mutex::new(None);
+static CLAIMED_LOCK_FILES: Mutex<Option<HashSet<PathBuf>>> = Mutex::new(None);
 
-struct OpenHere(PathBuf);
+/// Keeps a path in `CLAIMED_LOCK_FILES` until it is dropped.
+struct LockFileClaim(PathBuf);
 
-impl OpenHere {
-    fn has(path: &Path) -> bool {
+impl LockFileClaim {
+    fn is_claimed(path: &Path) -> bool {
         let folder = path
             .parent()
             .and_then(|folder| fs::canonicalize(folder).ok());
         let name = folder
             .unwrap_or_default()
             .join(path.file_name().unwrap_or_default());
-        OPEN_HERE.lock().get_or_insert_default().contains(&name)
+        CLAIMED_LOCK_FILES
+            .lock()
+            .get_or_insert_default()
+            .contains(&name)
     }
 
     fn claim(path: PathBuf) -> io::Result<Self> {
-        if OPEN_HERE
+        if CLAIMED_LOCK_FILES
             .lock()
             .get_or_insert_default()
             .insert(path.clone())
@@ -181,9 +186,12 @@ impl OpenHere {
     }
 }
 
-impl Drop for OpenHere {
+impl Drop for LockFileClaim {
     fn drop(&mut self) {
-        OPEN_HERE.lock().get_or_insert_default().remove(&self.0);
+        CLAIMED_LOCK_FILES
+            .lock()
+            .get_or_insert_default()
+            .remove(&self.0);
     }
 }
 
@@ -268,8 +276,8 @@ impl DiskFile for RealFile {
         LOGGED.call_once(|| {
             tracing::info!("the commit log's file system may need new blocks for each write: messages are written by system calls, which is a little slower than on ext4 or XFS");
         });
-        // On file systems that do not support shared mappings, a private mapping would not show what is written to the
-        // file. So this fails there.
+        // Probe for shared mappings, and fail without them: on such a file system, the private mapping below would not
+        // show what is written to the file.
         drop(map_file(&self.0, len)?);
         let file = self.0.try_clone()?;
         let save = move |bytes: &[u8], at: usize| file.write_all_at(bytes, at as u64);

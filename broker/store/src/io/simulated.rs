@@ -29,7 +29,7 @@ const SECTOR: usize = 512;
 /// Without power, every change fails with this error (EIO).
 const NO_POWER: i32 = 5;
 
-/// Each disk has a limit of its own, so that a test depends neither on other tests nor on the machine.
+/// The limit of open files. Each disk has its own, so that a test depends neither on other tests nor on the machine.
 const FILE_LIMIT: usize = 4096;
 
 /// Operations that can be made to fail.
@@ -53,22 +53,22 @@ pub struct SimulatedDisk {
     state: Arc<Mutex<State>>,
     faults: Arc<Faults>,
     /// Number of power cuts so far.
-    cuts: u64,
+    power_cuts: u64,
     is_without_threads: bool,
     file_caches: FileCaches,
 }
 
 #[derive(Default)]
 struct State {
-    live: Names,
-    durable: Names,
+    live: Namespace,
+    durable: Namespace,
     /// Changes of names since the last sync of a folder, oldest first.
     pending: Vec<NameChange>,
     locked: BTreeSet<PathBuf>,
 }
 
 #[derive(Clone, Default)]
-struct Names {
+struct Namespace {
     folders: BTreeSet<PathBuf>,
     files: BTreeMap<PathBuf, Arc<SimulatedFile>>,
 }
@@ -82,7 +82,7 @@ enum NameChange {
     Rename(PathBuf, PathBuf),
 }
 
-impl Names {
+impl Namespace {
     fn apply(&mut self, change: &NameChange) {
         match change {
             NameChange::AddFolder(path) => {
@@ -109,28 +109,29 @@ impl Names {
 #[derive(Default)]
 struct Faults {
     rules: Mutex<FaultRules>,
-    released: Condvar,
+    syncs_unblocked: Condvar,
 }
 
 #[derive(Default)]
 struct FaultRules {
+    /// Injected errors: operation, substring of the path, errno.
     failing: Vec<(Operation, String, i32)>,
-    holding: bool,
-    held: usize,
+    blocks_syncs: bool,
+    blocked_syncs: usize,
     capacity: Option<u64>,
     reserved: u64,
-    copies: bool,
+    maps_copies: bool,
     used: u64,
-    refused: u64,
+    refused_allocations: u64,
     /// Number of changes that were started.
     changes: u64,
     /// From this change on there is no power.
     powerless_from: Option<u64>,
     /// Actions, each with the number of the change before which it runs.
-    before: Vec<(u64, Act)>,
+    hooks: Vec<(u64, Hook)>,
 }
 
-type Act = Box<dyn FnOnce() + Send>;
+type Hook = Box<dyn FnOnce() + Send>;
 
 impl Default for SimulatedDisk {
     fn default() -> Self {
@@ -154,7 +155,7 @@ impl SimulatedDisk {
         Self {
             state: Arc::default(),
             faults: Arc::default(),
-            cuts: 0,
+            power_cuts: 0,
             is_without_threads: false,
             file_caches: FileCaches::new(FileLimit::Fixed(FILE_LIMIT)),
         }
@@ -174,9 +175,9 @@ impl SimulatedDisk {
         let mut rules = self.faults.rules.lock();
         rules.failing.clear();
         rules.powerless_from = None;
-        let acts = std::mem::take(&mut rules.before);
+        let hooks = std::mem::take(&mut rules.hooks);
         drop(rules);
-        drop(acts);
+        drop(hooks);
     }
 
     /// Cuts the power after `count` more changes. Every operation that creates, writes, syncs, renames or removes
@@ -201,7 +202,7 @@ impl SimulatedDisk {
     pub fn before_change(&self, count: u64, act: impl FnOnce() + Send + 'static) {
         let mut rules = self.faults.rules.lock();
         let change = rules.changes + count;
-        rules.before.push((change, Box::new(act)));
+        rules.hooks.push((change, Box::new(act)));
     }
 
     /// Sets the size of the disk. A full disk returns ENOSPC.
@@ -214,27 +215,27 @@ impl SimulatedDisk {
         self.faults.rules.lock().reserved = bytes;
     }
 
-    /// From now on, regions are copies of their files, as on file systems that need new blocks for each write.
+    /// From now on, a mapping is a private copy of its file, as on copy-on-write file systems.
     pub fn map_copies(&self) {
-        self.faults.rules.lock().copies = true;
+        self.faults.rules.lock().maps_copies = true;
     }
 
     /// How often more space was requested than available.
     #[must_use]
     pub fn refused(&self) -> u64 {
-        self.faults.rules.lock().refused
+        self.faults.rules.lock().refused_allocations
     }
 
     /// While `hold` is set, syncs hang.
     pub fn hold_syncs(&self, hold: bool) {
-        self.faults.rules.lock().holding = hold;
-        self.faults.released.notify_all();
+        self.faults.rules.lock().blocks_syncs = hold;
+        self.faults.syncs_unblocked.notify_all();
     }
 
     /// Number of syncs that hang at present.
     #[must_use]
     pub fn held_syncs(&self) -> usize {
-        self.faults.rules.lock().held
+        self.faults.rules.lock().blocked_syncs
     }
 
     /// Returns a new disk with what is left after a power cut. `keep` decides, in a fixed order, whether each unsynced
@@ -250,14 +251,17 @@ impl SimulatedDisk {
             names.apply(change);
         }
         let after = Self {
-            cuts: self.cuts + 1,
+            power_cuts: self.power_cuts + 1,
             is_without_threads: self.is_without_threads,
             ..Self::new()
         };
-        after.faults.rules.lock().copies = self.faults.rules.lock().copies;
+        after.faults.rules.lock().maps_copies = self.faults.rules.lock().maps_copies;
         for file in names.files.values_mut() {
-            let content = file.after_cut(&mut keep);
-            *file = Arc::new(SimulatedFile::with(content, Arc::clone(&after.faults)));
+            let content = file.content_after_power_cut(&mut keep);
+            *file = Arc::new(SimulatedFile::with_content(
+                content,
+                Arc::clone(&after.faults),
+            ));
         }
         {
             let mut state = after.state.lock();
@@ -275,7 +279,10 @@ impl SimulatedDisk {
 
     /// Creates a file that is durable at once, for example a damaged one.
     pub fn put(&self, path: &Path, content: Vec<u8>) {
-        let file = Arc::new(SimulatedFile::with(content, Arc::clone(&self.faults)));
+        let file = Arc::new(SimulatedFile::with_content(
+            content,
+            Arc::clone(&self.faults),
+        ));
         let mut guard = self.state.lock();
         let state = &mut *guard;
         let folders: Vec<_> = path.ancestors().skip(1).map(Path::to_owned).collect();
@@ -307,7 +314,7 @@ pub fn disk_without_threads() -> SimulatedDisk {
     }
 }
 
-/// The same disk, for a process that may open so many files.
+/// A handle to the same disk, for a process that may open at most `limit` files.
 #[must_use]
 pub fn disk_with_file_limit(disk: &SimulatedDisk, limit: usize) -> SimulatedDisk {
     SimulatedDisk {
@@ -316,11 +323,11 @@ pub fn disk_with_file_limit(disk: &SimulatedDisk, limit: usize) -> SimulatedDisk
     }
 }
 
-/// What a killed process leaves: all that it has written, on a machine that was not restarted.
+/// The disk after its process was killed: all written data survives, and the boot id stays the same.
 #[must_use]
 pub fn disk_after_kill(disk: &SimulatedDisk) -> SimulatedDisk {
     SimulatedDisk {
-        cuts: disk.cuts,
+        power_cuts: disk.power_cuts,
         ..disk.cut(|| true)
     }
 }
@@ -364,7 +371,10 @@ impl Disk for SimulatedDisk {
         {
             return Err(io::ErrorKind::NotFound.into());
         }
-        let file = Arc::new(SimulatedFile::with(Vec::new(), Arc::clone(&self.faults)));
+        let file = Arc::new(SimulatedFile::with_content(
+            Vec::new(),
+            Arc::clone(&self.faults),
+        ));
         Self::change(
             &mut state,
             NameChange::Add(path.to_owned(), Arc::clone(&file)),
@@ -415,7 +425,7 @@ impl Disk for SimulatedDisk {
     }
 
     fn create_folder(&self, folder: &Path) -> io::Result<()> {
-        self.faults.change()?;
+        self.faults.begin_change()?;
         let mut state = self.state.lock();
         let missing: Vec<_> = folder
             .ancestors()
@@ -431,14 +441,14 @@ impl Disk for SimulatedDisk {
         self.faults.check(Operation::Remove, path)?;
         let mut state = self.state.lock();
         if let Some(file) = state.live.files.get(path) {
-            self.faults.give_back(file.len() as u64);
+            self.faults.free_space(file.len() as u64);
             Self::change(&mut state, NameChange::Remove(path.to_owned()));
         }
         Ok(())
     }
 
     fn remove_folder(&self, folder: &Path) -> io::Result<()> {
-        self.faults.change()?;
+        self.faults.begin_change()?;
         let mut state = self.state.lock();
         let used = state
             .live
@@ -456,7 +466,7 @@ impl Disk for SimulatedDisk {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.faults.change()?;
+        self.faults.begin_change()?;
         let mut state = self.state.lock();
         if !state.live.files.contains_key(from) {
             return Err(io::ErrorKind::NotFound.into());
@@ -496,7 +506,7 @@ impl Disk for SimulatedDisk {
     }
 
     fn boot_id(&self) -> String {
-        format!("boot {}", self.cuts)
+        format!("boot {}", self.power_cuts)
     }
 
     fn lock(&self, path: &Path) -> io::Result<Box<dyn Any + Send + Sync>> {
@@ -522,17 +532,17 @@ impl Drop for SimulatedLock {
 }
 
 impl Faults {
-    /// Called before every change.
-    fn change(&self) -> io::Result<()> {
+    /// Called before every change. Counts it, runs the hooks that are due, and fails if the power is off.
+    fn begin_change(&self) -> io::Result<()> {
         let mut rules = self.rules.lock();
         let change = rules.changes;
         rules.changes += 1;
-        let acts: Vec<_> = rules
-            .before
+        let hooks: Vec<_> = rules
+            .hooks
             .extract_if(.., |(at, _)| *at <= change)
             .collect();
         drop(rules);
-        acts.into_iter().for_each(|(_, act)| act());
+        hooks.into_iter().for_each(|(_, act)| act());
         match self.rules.lock().powerless_from {
             Some(from) if from <= change => Err(io::Error::from_raw_os_error(NO_POWER)),
             _ => Ok(()),
@@ -541,7 +551,7 @@ impl Faults {
 
     fn check(&self, operation: Operation, path: &Path) -> io::Result<()> {
         if operation != Operation::Read {
-            self.change()?;
+            self.begin_change()?;
         }
         let rules = self.rules.lock();
         let path = path.to_string_lossy();
@@ -555,31 +565,31 @@ impl Faults {
         }
     }
 
-    fn take(&self, bytes: u64) -> io::Result<()> {
+    fn allocate_space(&self, bytes: u64) -> io::Result<()> {
         let mut rules = self.rules.lock();
         if rules
             .capacity
             .is_some_and(|capacity| rules.used + bytes > capacity)
         {
-            rules.refused += 1;
+            rules.refused_allocations += 1;
             return Err(io::ErrorKind::StorageFull.into());
         }
         rules.used += bytes;
         Ok(())
     }
 
-    fn give_back(&self, bytes: u64) {
+    fn free_space(&self, bytes: u64) {
         let mut rules = self.rules.lock();
         rules.used = rules.used.saturating_sub(bytes);
     }
 
-    fn pass_sync(&self) {
+    fn wait_while_syncs_blocked(&self) {
         let mut rules = self.rules.lock();
-        rules.held += 1;
-        while rules.holding {
-            self.released.wait(&mut rules);
+        rules.blocked_syncs += 1;
+        while rules.blocks_syncs {
+            self.syncs_unblocked.wait(&mut rules);
         }
-        rules.held -= 1;
+        rules.blocked_syncs -= 1;
     }
 }
 
@@ -593,7 +603,7 @@ struct SimulatedFile {
 }
 
 impl SimulatedFile {
-    fn with(content: Vec<u8>, faults: Arc<Faults>) -> Self {
+    fn with_content(content: Vec<u8>, faults: Arc<Faults>) -> Self {
         let live = HeapBytes::zeroed(content.len());
         live.write(&content, 0);
         Self {
@@ -630,7 +640,7 @@ impl SimulatedFile {
         content
     }
 
-    fn after_cut(&self, keep: &mut dyn FnMut() -> bool) -> Vec<u8> {
+    fn content_after_power_cut(&self, keep: &mut dyn FnMut() -> bool) -> Vec<u8> {
         let live = Arc::clone(&self.live.lock());
         let mut written = vec![0; live.len()];
         live.read(&mut written, 0);
@@ -656,9 +666,9 @@ impl SimulatedFile {
             return Ok(());
         }
         if len > live.len() {
-            self.faults.take((len - live.len()) as u64)?;
+            self.faults.allocate_space((len - live.len()) as u64)?;
         } else {
-            self.faults.give_back((live.len() - len) as u64);
+            self.faults.free_space((live.len() - len) as u64);
         }
         let mut content = vec![0; live.len().min(len)];
         live.read(&mut content, 0);
@@ -731,7 +741,7 @@ impl DiskFile for OpenFile {
     fn sync_data(&self) -> io::Result<()> {
         // Only bytes that were published before the sync are durable after it.
         let published = self.file.readable();
-        self.file.faults.pass_sync();
+        self.file.faults.wait_while_syncs_blocked();
         self.file.faults.check(Operation::Sync, &self.path)?;
         let live = Arc::clone(&self.file.live.lock());
         let mut durable = self.file.durable.lock();
@@ -747,7 +757,7 @@ impl DiskFile for OpenFile {
 
     fn map(&self, published: usize) -> io::Result<Arc<Region>> {
         let live = Arc::clone(&self.file.live.lock());
-        let region = if self.file.faults.rules.lock().copies {
+        let region = if self.file.faults.rules.lock().maps_copies {
             let mut content = vec![0; live.len()];
             live.read(&mut content, 0);
             let copy = HeapBytes::zeroed(content.len());
@@ -833,14 +843,14 @@ mod tests {
     #[test]
     fn the_power_fails_before_a_change_and_nothing_changes_after() {
         let (disk, file) = disk_with_synced_file(&[1; 1024]);
-        let acts = Arc::new(Mutex::new(0));
-        let counter = Arc::clone(&acts);
+        let hooks = Arc::new(Mutex::new(0));
+        let counter = Arc::clone(&hooks);
         disk.before_change(1, move || *counter.lock() += 1);
         disk.fail_power_before(2);
         file.write_all_at(&[2; 512], 0).unwrap();
-        assert_eq!((*acts.lock(), disk.has_power_failed()), (0, false));
+        assert_eq!((*hooks.lock(), disk.has_power_failed()), (0, false));
         file.sync_data().unwrap();
-        assert_eq!((*acts.lock(), disk.has_power_failed()), (1, false));
+        assert_eq!((*hooks.lock(), disk.has_power_failed()), (1, false));
         let failed = [
             file.write_all_at(&[3; 512], 512),
             file.sync_data(),
@@ -855,7 +865,7 @@ mod tests {
         assert_eq!(left.paths(), [PathBuf::from("/s/f")]);
         assert_eq!(content(&left), Some([[2; 512], [1; 512]].concat()));
         left.create(Path::new("/s/g")).unwrap();
-        assert_eq!(*acts.lock(), 1);
+        assert_eq!(*hooks.lock(), 1);
     }
 
     #[test]
