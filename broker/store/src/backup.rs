@@ -1,5 +1,6 @@
-//! The store's part in backups. A backup is a range of the log and a queue list; the first start of a restored store builds queues and
-//! index from them.
+//! The store's part in backup and restore. A backup is a range of the commit log and a *queue list*, which has the
+//! start offsets of the consume queues and the deleted topics. A restored store rebuilds its queues and index from them
+//! when it is first opened.
 
 use std::fmt::Write as _;
 use std::io;
@@ -15,14 +16,17 @@ use crate::store::Store;
 
 pub use crate::log_store::unfinished_restore::UNFINISHED_LOG;
 
-/// An empty file in a restored store. The broker that finds it only reads the archive, which the original may still use.
+/// A marker file in a restored store. A broker that finds it treats its archive (tiered storage) as read-only, because
+/// the original broker may still use that archive.
 pub const RESTORED: &str = "restored";
 
-/// An empty file in a restored store. The broker that finds it leaves its cluster's catalog, whose deletions would undo the restore.
+/// A marker file in a restored store. A broker that finds it leaves its cluster's catalog (the shared metadata), whose
+/// deletions would undo the restore.
 #[doc(hidden)]
 pub const LEAVE_CATALOG: &str = "leave-catalog";
 
-/// What the log from `first` on does not tell, as lines of the file `queues`: the offsets at which queues begin, and the deleted topics.
+/// The queue list for a backup that starts at log offset `first`, in the format of the file `queues`. It has what
+/// cannot be derived from the log: the offsets at which queues begin, and the deleted topics.
 pub fn catalogue(store: &Store, first: i64) -> String {
     let mut text = String::new();
     for queue in store.queues().all() {
@@ -44,17 +48,18 @@ pub fn catalogue(store: &Store, first: i64) -> String {
 
 /// The lines of a queue list for a log that ends at `end`. Without `with_queues`, only the deletions.
 pub fn catalogue_until(text: &str, end: i64, with_queues: bool) -> String {
-    let counts = |line: &&str| match line.split_once("\tdeleted\t") {
+    let is_included = |line: &&str| match line.split_once("\tdeleted\t") {
         Some((_, below)) => below.parse().is_ok_and(|below: i64| below <= end),
         None => with_queues,
     };
     text.lines()
-        .filter(counts)
+        .filter(is_included)
         .flat_map(|line| [line, "\n"])
         .collect()
 }
 
-/// Writes a new store. Until [`Restoring::finish`], its log has another name, so that no broker takes a part for the whole.
+/// Writes a restored store. Until [`Restoring::finish`], the log's folder has a temporary name, so that no broker opens
+/// an incomplete log.
 #[derive(Debug)]
 pub struct Restoring {
     root: PathBuf,
@@ -64,12 +69,12 @@ pub struct Restoring {
     last: Option<Arc<dyn DiskFile>>,
 }
 
-fn at<T>(path: &Path, result: io::Result<T>) -> Result<T, StoreError> {
+fn with_path<T>(path: &Path, result: io::Result<T>) -> Result<T, StoreError> {
     result.map_err(|error| StoreError::io(path, "write", error))
 }
 
 impl Restoring {
-    /// Begins in an empty folder, for a log that will end at `end` or before.
+    /// Starts a restore in an empty folder, for a log that starts at `first` and ends at `end` or before.
     pub fn begin(
         root: &Path,
         file_size: i64,
@@ -81,12 +86,12 @@ impl Restoring {
             bases: Vec::new(),
             last: None,
         };
-        at(
+        with_path(
             root,
             RealDisk.create_private_folder(&restoring.log_folder()),
         )?;
         restoring.write_checkpoint(first, end)?;
-        // A start that finds it reads the whole log.
+        // The file `abort` marks an unclean stop, so recovery will scan the whole log.
         replace_file(&RealDisk, &root.join("abort"), b"")?;
         Ok(restoring)
     }
@@ -100,7 +105,8 @@ impl Restoring {
         self.log_folder().join(file_name(base))
     }
 
-    /// Everything below `end` counts as durable, so a record that was damaged at the broker does not end the log.
+    /// Marks everything below `end` as flushed, so that recovery does not truncate the log at a record that was already
+    /// corrupt in the original.
     fn write_checkpoint(&self, first: i64, end: i64) -> Result<(), StoreError> {
         let content = CheckpointContent {
             flushed_offset: Some(end),
@@ -111,7 +117,7 @@ impl Restoring {
         replace_file(&RealDisk, &self.root.join("checkpoint"), &content.encode())
     }
 
-    /// Adds the next bytes of the log. They lie in one file.
+    /// Writes the next bytes of the log. They must not cross a file boundary.
     pub fn write(&mut self, offset: i64, bytes: &[u8]) -> Result<(), StoreError> {
         let (base, within) = (offset - offset % self.file_size, offset % self.file_size);
         assert!(
@@ -120,16 +126,16 @@ impl Restoring {
         );
         let path = self.path(base);
         if self.bases.last() != Some(&base) {
-            at(
+            with_path(
                 &path,
                 self.last.take().map_or(Ok(()), |file| file.sync_data()),
             )?;
-            let file = at(&path, RealDisk.create(&path))?;
-            at(&path, file.allocate(0, self.file_size as u64))?;
+            let file = with_path(&path, RealDisk.create(&path))?;
+            with_path(&path, file.allocate(0, self.file_size as u64))?;
             self.bases.push(base);
             self.last = Some(file);
         }
-        at(
+        with_path(
             &path,
             self.last
                 .as_ref()
@@ -141,24 +147,24 @@ impl Restoring {
     pub fn finish(mut self, end: i64, queue_list: &str) -> Result<(), StoreError> {
         let first = self.bases.first().copied().unwrap_or(end);
         while let Some(base) = self.bases.pop_if(|base| *base >= end) {
-            at(&self.path(base), RealDisk.remove_file(&self.path(base)))?;
+            with_path(&self.path(base), RealDisk.remove_file(&self.path(base)))?;
         }
         if let Some(&base) = self.bases.last() {
-            let cut = RealDisk.open(&self.path(base)).and_then(|file| {
+            let truncated = RealDisk.open(&self.path(base)).and_then(|file| {
                 file.set_len((end - base) as u64)?;
                 file.allocate(0, self.file_size as u64)?;
                 file.sync_data()
             });
-            at(&self.path(base), cut)?;
+            with_path(&self.path(base), truncated)?;
         }
         self.write_checkpoint(first, end)?;
         replace_file(&RealDisk, &self.root.join("queues"), queue_list.as_bytes())?;
         replace_file(&RealDisk, &self.root.join(RESTORED), b"")?;
         replace_file(&RealDisk, &self.root.join(LEAVE_CATALOG), b"")?;
-        let named = RealDisk.sync_folder(&self.log_folder()).and_then(|()| {
+        let renamed = RealDisk.sync_folder(&self.log_folder()).and_then(|()| {
             RealDisk.rename(&self.log_folder(), &self.root.join("commitlog"))?;
             RealDisk.sync_folder(&self.root)
         });
-        at(&self.root, named)
+        with_path(&self.root, renamed)
     }
 }

@@ -1,4 +1,5 @@
-//! The checkpoint file, which states what is on disk (`StoreCheckpoint` of RocketMQ 4.9.8).
+//! The checkpoint file, which tells recovery how much of the commit log, the consume queues and the key index is on
+//! disk (`StoreCheckpoint` of RocketMQ 4.9.8).
 //!
 //! | offset | bytes | content |
 //! |---|---|---|
@@ -6,16 +7,16 @@
 //! | 8 | 8 | logicsMsgTimestamp: the same for consume queues |
 //! | 16 | 8 | indexMsgTimestamp: the same for index files |
 //! | 24 | 8 | 0 |
-//! | 32 | 8 | `mqstore1`: what follows is ours; RocketMQ neither reads nor writes it |
+//! | 32 | 8 | `mqstore1`: starts mini-MQ's extension, which RocketMQ neither reads nor writes |
 //! | 40 | 8 | flushed offset: every byte of the log below it is on disk |
 //! | 48 | 8 | dispatched offset: queue entries and index of every record below it are on disk |
-//! | 56 | 24 | copy of the three times: if they differ from 0..24, another broker was at work since, and ours is void |
+//! | 56 | 24 | copy of the three times: if they differ from 0..24, RocketMQ has run since, and the extension is stale |
 //! | 80 | 4 | CRC-32 of 32..80 |
-//! | 84 | 8 | entered offset: every record below had reached its queue once, and the file `queues` lists it since |
+//! | 84 | 8 | entered offset: every record below it had a queue entry once, and its queue was listed in the file `queues` |
 //! | 92 | 4 | CRC-32 of 32..92; if it is wrong, the entered offset is the dispatched one |
 //! | 96 | 8 | log start: the broker has deleted no file of the log from here on |
 //! | 104 | 4 | CRC-32 of 96..104; if it is wrong, the log start is unknown |
-//! | 108 | 8 | confirmed offset: the broker set has confirmed the log below it |
+//! | 108 | 8 | confirmed offset: the broker set (a master and its slaves) has confirmed the log below it |
 //! | 116 | 4 | CRC-32 of 108..116; if it is wrong, the confirmed offset is 0 |
 //! | 120 | 3976 | zeros |
 //!
@@ -35,16 +36,16 @@ use crate::small_file::read_all;
 const LEN: usize = 4096;
 const LOG_START_AT: usize = 96;
 const CONFIRMED_AT: usize = 108;
-const OURS: &[u8; 8] = b"mqstore1";
+const EXTENSION_MAGIC: &[u8; 8] = b"mqstore1";
 
 /// The content of the file when it was read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CheckpointContent {
-    /// Of the log, ms; 0 if nothing is known.
+    /// Store time of the newest message that is flushed in the log, ms; 0 if nothing is known.
     pub physic_timestamp: i64,
-    /// Of the consume queues, ms.
+    /// Store time of the newest message that is flushed in the consume queues, ms.
     pub logics_timestamp: i64,
-    /// Of the index, ms.
+    /// Store time of the newest message that is flushed in the index, ms.
     pub index_timestamp: i64,
     /// The log is on disk up to here. `None` if a 4.9.8 broker wrote the file last.
     pub flushed_offset: Option<i64>,
@@ -65,27 +66,27 @@ impl CheckpointContent {
         };
         let time = |at| word(at).unwrap_or(0);
         // Whether the checksum at `end` is correct for the bytes from 32 on.
-        let sound = |end: usize| {
+        let checksum_matches = |end: usize| {
             let stated = bytes.get(end..).and_then(|rest| rest.first_chunk());
             let sum = bytes.get(32..end).map(crc32fast::hash);
             sum.is_some() && sum == stated.map(|sum| u32::from_be_bytes(*sum))
         };
-        let ours = bytes.get(32..40) == Some(OURS) && sound(80);
-        let current = ours && bytes.get(0..24) == bytes.get(56..80);
-        let offset = |at| word(at).filter(|offset| current && *offset >= 0);
+        let has_extension = bytes.get(32..40) == Some(EXTENSION_MAGIC) && checksum_matches(80);
+        let is_current = has_extension && bytes.get(0..24) == bytes.get(56..80);
+        let offset = |at| word(at).filter(|offset| is_current && *offset >= 0);
         Self {
             physic_timestamp: time(0),
             logics_timestamp: time(8),
             index_timestamp: time(16),
             flushed_offset: offset(40),
             dispatched_offset: offset(48),
-            entered_offset: offset(if sound(92) { 84 } else { 48 }),
+            entered_offset: offset(if checksum_matches(92) { 84 } else { 48 }),
         }
     }
 
-    /// Called before entries are written again for records from `from` on. If the file has our fields, records that
-    /// these entries are not on disk.
-    pub(crate) fn put_down(
+    /// Called before queue entries are rewritten for records from `from` on. If the file has the extension, records
+    /// that these entries are not on disk.
+    pub(crate) fn lower_dispatched_offset(
         &self,
         disk: &dyn Disk,
         root: &Path,
@@ -101,9 +102,10 @@ impl CheckpointContent {
         content.write(disk, root)
     }
 
-    /// Called before a damaged part of the log from `from` on is replaced. Its records have never had entries, so one whose queue is
-    /// unknown must not pass for a record of a deleted topic.
-    pub(crate) fn forget_entries(
+    /// Lowers the dispatched and the entered offset before a corrupt range of the log from `from` on is replaced. Its
+    /// records have never had queue entries, so a record whose queue is unknown must not be mistaken for one of a
+    /// deleted topic.
+    pub(crate) fn mark_never_dispatched(
         &self,
         disk: &dyn Disk,
         root: &Path,
@@ -140,22 +142,22 @@ impl CheckpointContent {
             self.flushed_offset.unwrap_or(-1),
             self.dispatched_offset.unwrap_or(-1),
         ];
-        let mut ours = OURS.to_vec();
-        ours.extend(
+        let mut extension = EXTENSION_MAGIC.to_vec();
+        extension.extend(
             offsets
                 .iter()
                 .chain(&times)
                 .flat_map(|word| word.to_be_bytes()),
         );
-        ours.extend(crc32fast::hash(&ours).to_be_bytes());
-        ours.extend(self.entered_offset.unwrap_or(-1).to_be_bytes());
-        let sum = crc32fast::hash(&ours);
+        extension.extend(crc32fast::hash(&extension).to_be_bytes());
+        extension.extend(self.entered_offset.unwrap_or(-1).to_be_bytes());
+        let sum = crc32fast::hash(&extension);
         let mut bytes = [0; LEN];
         let content = times
             .iter()
             .flat_map(|word| word.to_be_bytes())
             .chain([0; 8])
-            .chain(ours)
+            .chain(extension)
             .chain(sum.to_be_bytes());
         bytes
             .iter_mut()
@@ -177,7 +179,7 @@ fn parse_offset(bytes: &[u8], at: usize) -> Option<i64> {
     (offset >= 0 && field.starts_with(&encode_offset(offset))).then_some(offset)
 }
 
-/// All that the file says.
+/// The whole content of the file, including the fields that `CheckpointContent` lacks.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CheckpointFile {
     pub(crate) content: CheckpointContent,
@@ -212,8 +214,8 @@ impl CheckpointFile {
         }
     }
 
-    /// What the log had below `first_file`, and retention has not deleted.
-    pub(crate) fn lost_start(&self, first_file: i64) -> Option<Range<i64>> {
+    /// The range of the log below `first_file` that is missing although retention has not deleted it.
+    pub(crate) fn lost_prefix(&self, first_file: i64) -> Option<Range<i64>> {
         let lost = self.log_start?..first_file.min(self.content.flushed_offset?);
         (!lost.is_empty()).then_some(lost)
     }
@@ -354,7 +356,7 @@ impl Checkpoint {
     /// Writes and syncs the file.
     ///
     /// # Errors
-    /// The system's; the file then says less than is true, which is no harm.
+    /// Any I/O error. The file then understates what is on disk, which is safe.
     pub fn write(&self) -> Result<(), StoreError> {
         let mut written = self.written.lock();
         let bytes = self.encode();
@@ -369,10 +371,10 @@ impl Checkpoint {
         Ok(())
     }
 
-    /// As [`Checkpoint::write`], unless the file says all of it.
+    /// As [`Checkpoint::write`], unless nothing has changed since the last write.
     ///
     /// # Errors
-    /// As there.
+    /// As [`Checkpoint::write`].
     pub fn write_if_changed(&self) -> Result<(), StoreError> {
         let same = *self.written.lock() == Some(self.encode());
         if same { Ok(()) } else { self.write() }

@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// Milliseconds since 1970.
+/// A source of the time, in milliseconds since 1970.
 #[derive(Clone, Debug, Default)]
 pub enum StoreClock {
-    /// The machine's.
+    /// The system clock.
     #[default]
     System,
-    /// The value of this number.
+    /// A clock for tests, whose time is the value of this atomic.
     Manual(Arc<AtomicI64>),
 }
 

@@ -1,9 +1,9 @@
 //! The file `epochs` in the store's root folder: which masters wrote which parts of the log, and the rest of the store's
 //! replication state. A store that was never replicated has no such file; RocketMQ ignores it.
 //!
-//! An *epoch* begins whenever a master starts or is elected. It has a number and a random mark; the mark distinguishes the epochs
-//! of two brokers that used the same number. Comparing the epochs of two logs shows up to where the logs are equal
-//! ([`common_point`]).
+//! An *epoch* begins whenever a master starts or is elected. It has a number and a random nonce (`mark`), which
+//! distinguishes the epochs of two brokers that used the same number. Comparing the epochs of two logs shows up to
+//! where the logs are equal ([`common_point`]).
 //!
 //! The file is text, and always replaced as a whole. The fields of a line are separated by tabs:
 //!
@@ -15,8 +15,8 @@
 //! | `lost` | a power cut may have removed acknowledged messages from the end of the log |
 //! | `epoch` NUMBER OFFSET MARK | the epoch of the log from OFFSET to the OFFSET of the next line, or to the end |
 //! | `member` BROKERID ID | a member of the in-sync set, by `brokerId` and store; only if no name server keeps the set |
-//! | `cut` OFFSET | the next start cuts the log at OFFSET |
-//! | `shown` OFFSET | consumers have read the log at most up to OFFSET, because slaves lacked the rest |
+//! | `cut` OFFSET | the next startup truncates the log at OFFSET |
+//! | `shown` OFFSET | high watermark: consumers have read the log at most up to OFFSET, because slaves lacked the rest |
 //! | `sum` CRC | CRC-32 of all lines before, 8 hex digits |
 
 use std::fmt::Write;
@@ -34,11 +34,11 @@ use crate::io::Disk;
 use crate::offset::PhysicalOffset;
 use crate::small_file::{Sum, read_text, replace_file, reserve_room, split_sum, with_sum};
 
-/// Most epochs that are kept. A slave that was away for longer compares the bytes of both logs instead.
+/// Maximum number of epochs that are kept. A slave that was away for longer compares the bytes of both logs instead.
 pub const MOST_EPOCHS: usize = 1024;
 
-/// Room is kept for the file to grow by so many bytes, which is about twenty epochs.
-const GROWTH: usize = 1024;
+/// Disk space is reserved for the file to grow by this many bytes, which is about twenty epochs.
+const RESERVED_GROWTH_BYTES: usize = 1024;
 
 /// Written instead of a boot id with `SYNC_FLUSH`: every acknowledged message was on disk, so a power cut cost none.
 const SYNCED: &str = "synced";
@@ -62,7 +62,7 @@ pub enum Beginning {
     /// A slave was elected master at this time, ms since 1970. The time orders elections of brokers that do not know of each
     /// other.
     Promotion(i64),
-    /// The name servers elected it in the epoch with this number.
+    /// The name servers elected this broker in the epoch with this number.
     Elected(i64),
 }
 
@@ -89,9 +89,10 @@ pub struct EpochsContent {
     pub epochs: Vec<Epoch>,
     /// The in-sync set, if no name server keeps it.
     pub in_sync: Vec<Member>,
-    /// The next start cuts the log at this offset: see [`crate::LogStore::cut`].
+    /// The next startup truncates the log at this offset: see [`crate::LogStore::cut`].
     pub cut: Option<PhysicalOffset>,
-    /// Consumers have read the log at most up to this offset, although the queues contain later messages since the last start.
+    /// The high watermark. Consumers have read the log at most up to this offset, although recovery has added later
+    /// messages to the queues.
     pub shown: Option<PhysicalOffset>,
     boot: String,
 }
@@ -109,7 +110,7 @@ impl EpochsContent {
                 .promotion_time(elected_ms)
                 .saturating_mul(EPOCHS_PER_GENERATION),
             Beginning::Elected(number) => {
-                // The others follow it, whatever it lost.
+                // The elected master's log is authoritative, even if it has lost messages.
                 self.intact = true;
                 number
             }
@@ -145,7 +146,8 @@ impl EpochsContent {
         self.newest_seen = self.newest_seen.max(number);
     }
 
-    /// Notes that a start has filled the queues up to the log's `end`, while consumers have read at most up to `shown`.
+    /// Records that recovery has filled the queues up to the log's `end`, while consumers have read at most up to
+    /// `shown`.
     pub fn note_shown(&mut self, shown: PhysicalOffset, end: PhysicalOffset) {
         let shown = self.shown.map_or(shown, |before| before.min(shown));
         self.shown = Some(shown).filter(|shown| *shown < end);
@@ -166,7 +168,7 @@ impl EpochsContent {
         last.map_or(0, |epoch| epoch.number)
     }
 
-    /// Removes the epochs that begin at `end` or later: the log is cut there.
+    /// Removes the epochs that begin at `end` or later, for a log that is truncated there.
     pub fn end_at(&mut self, end: PhysicalOffset) {
         self.epochs.retain(|epoch| epoch.start < end);
     }
@@ -178,9 +180,9 @@ impl EpochsContent {
         let mut content = Self::new(0);
         for line in lines.lines() {
             let mut fields = line.split('\t');
-            let what = fields.next()?;
+            let keyword = fields.next()?;
             let mut number = || fields.next()?.parse::<i64>().ok();
-            match what {
+            match keyword {
                 "store" => content.store_id = u128::from_str_radix(fields.next()?, 16).ok()?,
                 "boot" => content.boot = fields.next()?.into(),
                 "seen" => content.newest_seen = number()?,
@@ -267,8 +269,8 @@ pub(crate) struct Epochs {
 }
 
 impl Epochs {
-    /// Reads the file, if it exists, and notes in it whether messages may have been lost since the store was last opened. `clean`:
-    /// the store was closed.
+    /// Reads the file, if it exists, and records in it whether messages may have been lost since the store was last
+    /// opened. `clean`: the last shutdown was clean.
     pub(crate) fn load(
         disk: &Arc<dyn Disk>,
         root: &Path,
@@ -296,11 +298,15 @@ impl Epochs {
             content: Mutex::new(content),
             writing: Mutex::new(()),
         };
-        epochs.note_start(clean, checkpoint)?;
+        epochs.record_startup(clean, checkpoint)?;
         Ok(epochs)
     }
 
-    fn note_start(&self, clean: bool, checkpoint: &CheckpointContent) -> Result<(), StoreError> {
+    fn record_startup(
+        &self,
+        clean: bool,
+        checkpoint: &CheckpointContent,
+    ) -> Result<(), StoreError> {
         let Some(before) = self.content() else {
             return Ok(());
         };
@@ -325,20 +331,21 @@ impl Epochs {
         self.content.lock().clone()
     }
 
-    /// See [`EpochsContent::note_shown`]. A full disk must not stop the start, so the file may get it only with the next change.
-    pub(crate) fn note_shown(
+    /// Persists the high watermark, see [`EpochsContent::note_shown`]. A full disk must not stop the startup; the value
+    /// is then kept in memory and written with the next change.
+    pub(crate) fn record_high_watermark(
         &self,
-        shown: PhysicalOffset,
+        high_watermark: PhysicalOffset,
         end: PhysicalOffset,
     ) -> Result<(), StoreError> {
-        match self.update(|content| content.note_shown(shown, end)) {
+        match self.update(|content| content.note_shown(high_watermark, end)) {
             Err(error) if error.lacks_space() => {
                 if let Some(content) = &mut *self.content.lock() {
-                    content.note_shown(shown, end);
+                    content.note_shown(high_watermark, end);
                 }
                 Ok(())
             }
-            noted => noted,
+            result => result,
         }
     }
 
@@ -353,7 +360,7 @@ impl Epochs {
         let text = new.to_text();
         replace_file(&*self.disk, &self.path, text.as_bytes())?;
         // On a full disk a slave must still follow a new master, whose next snapshot lets it delete old log files.
-        reserve_room(&*self.disk, &self.path, text.len() + GROWTH);
+        reserve_room(&*self.disk, &self.path, text.len() + RESERVED_GROWTH_BYTES);
         *self.content.lock() = Some(new);
         Ok(())
     }

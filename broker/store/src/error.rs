@@ -69,7 +69,7 @@ pub enum StoreError {
 }
 
 impl StoreError {
-    /// The queues name messages, but this folder of the log is empty.
+    /// The error for a store whose consume queues refer to messages, while this commit-log folder is empty.
     #[doc(hidden)]
     #[must_use]
     pub fn missing_log(folder: &Path) -> Self {
@@ -162,7 +162,7 @@ pub enum AppendError {
     Closed,
 }
 
-/// Why data of a master's log was not appended. The log is unchanged.
+/// Why a slave did not append data of its master's log. The local log is unchanged.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReplicaError {
     /// The log ends at another offset.
@@ -176,15 +176,15 @@ pub enum ReplicaError {
     /// The last record or end mark is incomplete.
     #[error("the record at offset {at} is cut short")]
     CutShort {
-        /// Its offset.
+        /// The record's log offset.
         at: PhysicalOffset,
     },
     /// A record with a correct head but a damaged body or damaged properties.
     #[error("the record of {size} bytes at offset {at} is damaged: {reason}")]
     Damaged {
-        /// Its offset.
+        /// The record's log offset.
         at: PhysicalOffset,
-        /// Its length.
+        /// The record's length.
         size: usize,
         /// What is wrong.
         reason: String,
@@ -203,7 +203,7 @@ pub enum ReplicaError {
          master's mappedFileSizeCommitLog and an empty store"
     )]
     FileSize {
-        /// Length of the files here.
+        /// Length of the local files.
         file_size: u64,
     },
     /// The store refuses data at present.

@@ -1,13 +1,13 @@
-//! Writes the log to disk (`CommitLog` of RocketMQ 4.9.8): in the background, or for senders that wait. One sync
-//! serves many of them.
+//! Syncs the commit log to disk (`CommitLog` of RocketMQ 4.9.8): periodically in the background, or for senders that
+//! wait. One sync serves many senders.
 //!
 //! *Failures.* A failed sync is never repeated, because the kernel may have marked the lost pages as clean. All
 //! waiting senders get the error, the store refuses messages until it is restarted, and `flushed` keeps its value.
 //!
-//! *Groups.* Senders that get their answers together tend to send again together. So after a sync, the thread waits
-//! until as many are waiting as it has just answered, but for at most half the time of a sync. Otherwise every second
-//! sync would serve only the quickest ones, and the others would wait for two. If only one sender was waiting, or
-//! there was no sync just before, the thread does not wait.
+//! *Group commit.* Senders that get their answers together tend to send again together. So after a sync, the thread
+//! waits until as many are waiting as it has just answered, but for at most half the time of a sync. Otherwise every
+//! second sync would serve only the quickest ones, and the others would wait for two. If only one sender was waiting,
+//! or there was no sync just before, the thread does not wait.
 //!
 //! *Time limits.* Another thread answers senders whose time limit is over, so they get an answer even if the sync
 //! hangs.
@@ -37,17 +37,17 @@ const PAGE: i64 = 4096;
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The thread waits for more senders for at most this fraction of the time of a sync.
-const GATHER_PART: u32 = 2;
+const GROUP_WAIT_DIVISOR: u32 = 2;
 /// For this long the thread waits without sleeping, because waking it would take as long. Then it sleeps, so that the
 /// senders can use the processor.
-const GATHER_AWAKE: Duration = Duration::from_micros(50);
+const GROUP_SPIN_TIME: Duration = Duration::from_micros(50);
 /// The thread waits for more senders for at most this long.
-const GATHER_MOST: Duration = Duration::from_micros(500);
+const MAX_GROUP_WAIT: Duration = Duration::from_micros(500);
 
 /// The result for a waiting sender.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FlushOutcome {
-    /// It is on disk.
+    /// The bytes are on disk.
     Flushed,
     /// `syncFlushTimeout` is over and the flush is still running. A crash may lose the bytes.
     TimedOut,
@@ -67,26 +67,26 @@ impl<F: FnOnce(FlushOutcome) + Send> FlushWaiter for F {
     }
 }
 
-struct Waiting {
+struct FlushRequest {
     end: i64,
     deadline: Instant,
     waiter: Box<dyn FlushWaiter>,
 }
 
 #[derive(Default)]
-struct Queue {
+struct WaitQueue {
     /// In the order of their deadlines.
-    waiting: VecDeque<Waiting>,
-    /// The thread for time limits sleeps without one, until it is notified.
+    waiting: VecDeque<FlushRequest>,
+    /// Whether the deadline thread sleeps without a timeout, so that a new request has to wake it.
     deadlines_asleep: bool,
     stop: bool,
 }
 
 /// Memory for the flush in progress, reused by the next one.
 #[derive(Default)]
-struct Round {
-    done: Vec<Waiting>,
-    left: VecDeque<Waiting>,
+struct FlushScratch {
+    done: Vec<FlushRequest>,
+    remaining: VecDeque<FlushRequest>,
 }
 
 /// What one flush has done.
@@ -103,8 +103,8 @@ struct FlushStats {
 struct Settings {
     timed: bool,
     interval: Duration,
-    thorough: Duration,
-    least_bytes: i64,
+    max_flush_delay: Duration,
+    min_bytes: i64,
     timeout: Duration,
 }
 
@@ -113,8 +113,8 @@ impl Settings {
         Self {
             timed: config.flush_commit_log_timed,
             interval: Duration::from_millis(config.flush_interval_commit_log_ms.max(1)),
-            thorough: Duration::from_millis(config.flush_commit_log_thorough_interval_ms),
-            least_bytes: i64::try_from(config.flush_commit_log_least_pages)
+            max_flush_delay: Duration::from_millis(config.flush_commit_log_thorough_interval_ms),
+            min_bytes: i64::try_from(config.flush_commit_log_least_pages)
                 .unwrap_or(0)
                 .saturating_mul(PAGE),
             timeout: Duration::from_millis(config.sync_flush_timeout_ms),
@@ -129,8 +129,8 @@ impl Settings {
 
     /// Whether to flush although no sender waits: there are enough bytes, or the next check would be too late.
     fn is_due(&self, unflushed: i64, since_last: Duration) -> bool {
-        let in_time = || since_last.saturating_add(self.interval) < self.thorough;
-        unflushed > 0 && (unflushed >= self.least_bytes || !in_time())
+        let in_time = || since_last.saturating_add(self.interval) < self.max_flush_delay;
+        unflushed > 0 && (unflushed >= self.min_bytes || !in_time())
     }
 }
 
@@ -139,21 +139,21 @@ pub(crate) struct Flusher {
     log: Arc<CommitLog>,
     gate: Arc<Gate>,
     checkpoint: Arc<Checkpoint>,
-    sync: bool,
+    is_sync_flush: bool,
     settings: RwLock<Settings>,
     /// Counts changes of the settings.
-    changes: AtomicUsize,
-    queue: Mutex<Queue>,
+    settings_version: AtomicUsize,
+    queue: Mutex<WaitQueue>,
     /// Length of the queue, readable without its lock.
-    waiting: AtomicUsize,
+    waiter_count: AtomicUsize,
     /// While the flush thread gathers senders, it is notified when this many are waiting.
-    gather: AtomicUsize,
-    gathered: Signal,
+    group_target: AtomicUsize,
+    group_complete: Signal,
     stop: AtomicBool,
     /// Notifies the thread for time limits of a new first deadline, or of the stop.
     deadlines: Condvar,
     /// Only one flush runs at a time.
-    flushing: Mutex<Round>,
+    flushing: Mutex<FlushScratch>,
 }
 
 impl fmt::Debug for Flusher {
@@ -176,13 +176,13 @@ impl Flusher {
             log,
             gate,
             checkpoint,
-            sync: config.flush_disk_type == FlushDiskType::SyncFlush,
+            is_sync_flush: config.flush_disk_type == FlushDiskType::SyncFlush,
             settings: RwLock::new(Settings::of(config)),
-            changes: AtomicUsize::new(0),
+            settings_version: AtomicUsize::new(0),
             queue: Mutex::default(),
-            waiting: AtomicUsize::new(0),
-            gather: AtomicUsize::new(usize::MAX),
-            gathered: Signal::default(),
+            waiter_count: AtomicUsize::new(0),
+            group_target: AtomicUsize::new(usize::MAX),
+            group_complete: Signal::default(),
             stop: AtomicBool::new(false),
             deadlines: Condvar::new(),
             flushing: Mutex::default(),
@@ -197,8 +197,9 @@ impl Flusher {
     pub(crate) fn reconfigure(&self, config: &StoreConfig) {
         let settings = Settings::of(config);
         *self.settings.write() = settings;
-        self.log.set_flush_on_append(self.sync || !settings.timed);
-        self.changes.fetch_add(1, Ordering::AcqRel);
+        self.log
+            .set_flush_on_append(self.is_sync_flush || !settings.timed);
+        self.settings_version.fetch_add(1, Ordering::AcqRel);
         self.log.flush_requested().notify();
         // Under the lock, so that the thread cannot start to sleep with the old settings.
         let _queue = self.queue.lock();
@@ -226,7 +227,7 @@ impl Flusher {
         self.queue.lock().stop = true;
         self.stop.store(true, Ordering::Release);
         self.log.flush_requested().notify();
-        self.gathered.notify();
+        self.group_complete.notify();
         self.deadlines.notify_all();
     }
 
@@ -256,28 +257,28 @@ impl Flusher {
             return waiter.done(outcome);
         }
         let deadline = Instant::now() + self.settings().timeout;
-        // At the end, unless the time limit has become shorter.
-        let place = queue
+        // The request belongs at the end of the queue, unless the timeout setting was lowered.
+        let index = queue
             .waiting
             .iter()
             .rposition(|waiting| waiting.deadline <= deadline)
             .map_or(0, |last| last + 1);
-        let waiting = Waiting {
+        let waiting = FlushRequest {
             end: end.get(),
             deadline,
             waiter,
         };
-        queue.waiting.insert(place, waiting);
+        queue.waiting.insert(index, waiting);
         let count = queue.waiting.len();
-        self.waiting.store(count, Ordering::Release);
-        let first = place == 0 && count > 1;
-        let call = std::mem::take(&mut queue.deadlines_asleep) || first;
+        self.waiter_count.store(count, Ordering::Release);
+        let first = index == 0 && count > 1;
+        let wake_deadline_thread = std::mem::take(&mut queue.deadlines_asleep) || first;
         drop(queue);
         self.log.flush_requested().notify();
-        if count >= self.gather.load(Ordering::Acquire) {
-            self.gathered.notify();
+        if count >= self.group_target.load(Ordering::Acquire) {
+            self.group_complete.notify();
         }
-        if call {
+        if wake_deadline_thread {
             self.deadlines.notify_one();
         }
     }
@@ -291,16 +292,17 @@ impl Flusher {
     }
 
     fn flush_and_answer(&self) -> Result<FlushStats, Arc<Refusal>> {
-        let mut round = self.flushing.lock();
+        let mut scratch = self.flushing.lock();
         let flushed = self.flush_published();
-        let answered = self.answer(flushed.as_ref().err(), &mut round);
+        let answered = self.answer(flushed.as_ref().err(), &mut scratch);
         flushed.map(|sync_time| FlushStats {
             answered,
             sync_time,
         })
     }
 
-    /// A flush of the flush thread. The monitor also sees a hung sync of another thread here, because this flush waits for it.
+    /// Flushes, and reports the sync to the monitor that detects a hung disk. The monitor also sees a hung sync of
+    /// another thread, because this flush waits for it.
     fn flush_monitored(&self) -> FlushStats {
         let bytes = u64::try_from(self.unflushed()).unwrap_or(0);
         let sync = self.log.syncs.start(time_since_boot(), bytes);
@@ -312,9 +314,10 @@ impl Flusher {
         stats
     }
 
-    /// For a store without threads. A failure shuts the gate, and the waiters hear of it.
-    pub(crate) fn flush_if_wanted(&self) {
-        if self.is_wanted() {
+    /// For a simulated store without threads. An error needs no handling here: the waiters get it, and the store
+    /// refuses further messages.
+    pub(crate) fn flush_if_needed(&self) {
+        if self.should_flush_now() {
             let _ = self.flush();
         }
     }
@@ -331,10 +334,10 @@ impl Flusher {
             return Ok(None);
         }
         let counters = &self.log.counters;
-        let begun = Instant::now();
+        let started = Instant::now();
         let bytes = u64::try_from(to - from).unwrap_or(0);
         self.sync_range(from, to)?;
-        let time = begun.elapsed();
+        let time = started.elapsed();
         let nanos = u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
         add(&counters.flushes, 1);
         add(&counters.flush_nanos, nanos);
@@ -357,23 +360,24 @@ impl Flusher {
     }
 
     /// Answers the senders whose messages are on disk, or all of them after a failure. Returns how many.
-    fn answer(&self, failure: Option<&Arc<Refusal>>, round: &mut Round) -> usize {
+    fn answer(&self, failure: Option<&Arc<Refusal>>, scratch: &mut FlushScratch) -> usize {
         let end = self.log.flushed_offset().get();
         {
             let mut queue = self.queue.lock();
             for waiting in queue.waiting.drain(..) {
                 if failure.is_some() || waiting.end <= end {
-                    round.done.push(waiting);
+                    scratch.done.push(waiting);
                 } else {
-                    round.left.push_back(waiting);
+                    scratch.remaining.push_back(waiting);
                 }
             }
-            std::mem::swap(&mut queue.waiting, &mut round.left);
-            self.waiting.store(queue.waiting.len(), Ordering::Release);
+            std::mem::swap(&mut queue.waiting, &mut scratch.remaining);
+            self.waiter_count
+                .store(queue.waiting.len(), Ordering::Release);
         }
-        let answered = round.done.len();
+        let answered = scratch.done.len();
         add(&self.log.counters.flush_waiters, answered as u64);
-        for waiting in round.done.drain(..) {
+        for waiting in scratch.done.drain(..) {
             waiting.waiter.done(match failure {
                 Some(failure) if waiting.end > end => FlushOutcome::Failed(Arc::clone(failure)),
                 _ => FlushOutcome::Flushed,
@@ -383,26 +387,27 @@ impl Flusher {
     }
 
     fn run(&self) {
-        let mut last_look = Instant::now();
-        let mut last_flush = last_look;
+        let mut last_check = Instant::now();
+        let mut last_flush = last_check;
         let mut last_checkpoint = Instant::now();
         let (mut answered, mut sync_time) = (0, Duration::ZERO);
         while !self.stop.load(Ordering::Acquire) {
-            self.gather(answered, sync_time);
+            self.wait_for_group(answered, sync_time);
             answered = 0;
-            let changes = self.changes.load(Ordering::Acquire);
+            let settings_version = self.settings_version.load(Ordering::Acquire);
             let period = self.settings().period(sync_time);
-            let left = period.saturating_sub(last_look.elapsed());
+            let left = period.saturating_sub(last_check.elapsed());
             self.log.flush_requested().wait(left, || {
-                self.is_wanted() || self.changes.load(Ordering::Acquire) != changes
+                self.should_flush_now()
+                    || self.settings_version.load(Ordering::Acquire) != settings_version
             });
-            last_look = Instant::now();
+            last_check = Instant::now();
             if self.stop.load(Ordering::Acquire) {
                 return;
             }
             let due = || (self.settings()).is_due(self.unflushed(), last_flush.elapsed());
-            if self.is_wanted() || due() {
-                last_flush = last_look;
+            if self.should_flush_now() || due() {
+                last_flush = last_check;
                 answered = self.flush_monitored().answered;
                 sync_time = last_flush.elapsed();
             }
@@ -418,37 +423,38 @@ impl Flusher {
     }
 
     /// Waits a little until as many senders are waiting as were answered after the last sync, which took `sync_time`.
-    fn gather(&self, answered: usize, sync_time: Duration) {
+    fn wait_for_group(&self, answered: usize, sync_time: Duration) {
         if answered == 0 {
             return;
         }
-        let limit = (sync_time / GATHER_PART).min(GATHER_MOST);
-        let all_here = || {
-            self.waiting.load(Ordering::Acquire) >= answered || self.stop.load(Ordering::Acquire)
+        let limit = (sync_time / GROUP_WAIT_DIVISOR).min(MAX_GROUP_WAIT);
+        let is_complete = || {
+            self.waiter_count.load(Ordering::Acquire) >= answered
+                || self.stop.load(Ordering::Acquire)
         };
-        let begun = Instant::now();
-        while begun.elapsed() < GATHER_AWAKE.min(limit) {
-            if all_here() {
+        let started = Instant::now();
+        while started.elapsed() < GROUP_SPIN_TIME.min(limit) {
+            if is_complete() {
                 return;
             }
             std::hint::spin_loop();
         }
-        self.gather.store(answered, Ordering::Release);
-        self.gathered.wait(limit, all_here);
-        self.gather.store(usize::MAX, Ordering::Release);
+        self.group_target.store(answered, Ordering::Release);
+        self.group_complete.wait(limit, is_complete);
+        self.group_target.store(usize::MAX, Ordering::Release);
     }
 
     /// Whether to flush now: a sender waits, or the settings allow no unflushed bytes.
-    fn is_wanted(&self) -> bool {
+    fn should_flush_now(&self) -> bool {
         let failed = self.gate.failure().is_some();
         let settings = self.settings();
-        let at_once = || match (self.sync, settings.timed) {
+        let at_once = || match (self.is_sync_flush, settings.timed) {
             (true, _) => self.unflushed() > 0,
             (false, true) => false,
-            (false, false) => self.unflushed() >= settings.least_bytes.max(1),
+            (false, false) => self.unflushed() >= settings.min_bytes.max(1),
         };
         self.stop.load(Ordering::Acquire)
-            || self.waiting.load(Ordering::Acquire) > 0
+            || self.waiter_count.load(Ordering::Acquire) > 0
             || (!failed && at_once())
     }
 
@@ -465,7 +471,8 @@ impl Flusher {
                 .partition_point(|waiting| waiting.deadline <= now);
             if overdue > 0 {
                 let late: Vec<_> = queue.waiting.drain(..overdue).collect();
-                self.waiting.store(queue.waiting.len(), Ordering::Release);
+                self.waiter_count
+                    .store(queue.waiting.len(), Ordering::Release);
                 drop(queue);
                 add(&self.log.counters.flush_timeouts, late.len() as u64);
                 late.into_iter()

@@ -1,5 +1,6 @@
 //! Admission control for appends: says whether the store accepts messages, and why not (`RunningFlags` of RocketMQ
-//! 4.9.8). The *gate* is open while the store accepts messages, and shut while it refuses them.
+//! 4.9.8). The *gate* is open while the store accepts messages, and *shut* while it refuses them for any reason.
+//! `closed` is one such reason: the store itself was closed.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use crate::error::{AppendError, Refusal};
 /// Open, or shut for one or more reasons. While it is open, a check is a single load.
 #[derive(Debug, Default)]
 pub struct Gate {
-    shut: AtomicBool,
+    is_refusing: AtomicBool,
     reasons: RwLock<Reasons>,
 }
 
@@ -20,23 +21,23 @@ pub struct Gate {
 struct Reasons {
     closed: bool,
     slave: Option<Arc<Refusal>>,
-    few_copies: Option<Arc<Refusal>>,
+    too_few_replicas: Option<Arc<Refusal>>,
     failure: Option<Arc<Refusal>>,
     disk_full: Option<Arc<Refusal>>,
     dispatch: Option<Arc<Refusal>>,
     disk_hung: Option<Arc<Refusal>>,
 }
 
-/// The kinds of reasons.
+/// Why the gate is shut.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Shut {
     /// A write, a sync or the dispatch has failed, or the disk hangs.
     Failure,
-    /// See [`Gate::set_slave`].
+    /// The broker is a slave.
     Slave,
-    /// See [`Gate::set_few_copies`].
+    /// Too few slaves would get a copy of a message.
     FewCopies,
-    /// See [`Gate::set_disk_full`].
+    /// A disk is above its usage limit.
     DiskFull,
 }
 
@@ -45,7 +46,7 @@ impl Reasons {
         let all = [
             (Shut::Failure, &self.failure),
             (Shut::Slave, &self.slave),
-            (Shut::FewCopies, &self.few_copies),
+            (Shut::FewCopies, &self.too_few_replicas),
             (Shut::Failure, &self.disk_hung),
             (Shut::DiskFull, &self.disk_full),
             (Shut::Failure, &self.dispatch),
@@ -108,11 +109,11 @@ impl Gate {
     /// Shuts while too few slaves would get a message; `None` opens again.
     pub fn set_few_copies(&self, refusal: Option<Refusal>) {
         let mut reasons = self.reasons.write();
-        reasons.few_copies = refusal.map(Arc::new);
+        reasons.too_few_replicas = refusal.map(Arc::new);
         self.update(&reasons);
     }
 
-    /// Shuts for good.
+    /// Shuts the gate permanently, because the store is closing.
     pub fn close(&self) {
         let mut reasons = self.reasons.write();
         reasons.closed = true;
@@ -151,7 +152,8 @@ impl Gate {
         self.reasons.read().disk_full.is_some()
     }
 
-    /// Whether the store itself is in trouble, whatever the broker's role: a failure, a full disk, or no dispatch.
+    /// Whether the store itself has a problem, whatever the broker's role: a failed write or sync, a full disk, or a
+    /// failure to fill the consume queues.
     #[doc(hidden)]
     #[must_use]
     pub fn cannot_write(&self) -> bool {
@@ -164,7 +166,7 @@ impl Gate {
     /// # Errors
     /// [`AppendError::Closed`] or [`AppendError::Refused`].
     pub fn check(&self) -> Result<(), AppendError> {
-        if !self.shut.load(Ordering::Acquire) {
+        if !self.is_refusing.load(Ordering::Acquire) {
             return Ok(());
         }
         let reasons = self.reasons.read();
@@ -176,7 +178,8 @@ impl Gate {
         })
     }
 
-    /// Whether a record of the broker's journal may be appended. Consumers must be able to commit while producers are refused.
+    /// Whether a record of the broker's journal (its own state, such as consumer offsets) may be appended. Consumers
+    /// must be able to commit while producers are refused.
     ///
     /// # Errors
     /// [`AppendError::Closed`] or [`AppendError::Refused`].
@@ -201,7 +204,7 @@ impl Gate {
     }
 
     fn update(&self, reasons: &Reasons) {
-        self.shut.store(
+        self.is_refusing.store(
             reasons.closed || reasons.first().is_some(),
             Ordering::Release,
         );

@@ -1,4 +1,5 @@
-//! For tests: the stores recorded from RocketMQ 4.9.8 (tests/golden/store), and what Java read from them.
+//! Test fixtures: stores that RocketMQ 4.9.8 wrote (tests/golden/store), each with a JSON manifest of what the Java
+//! code read from it.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

@@ -1,8 +1,9 @@
-//! Gives freed memory back to the system. It is here because no other crate of the servers may have `unsafe` code.
+//! Returns freed heap memory to the operating system. This is in the store because no other crate of the servers may
+//! have `unsafe` code.
 #![allow(unsafe_code)]
 
-/// Has glibc release the free pages between those that are in use, which it otherwise keeps for good. This may take some
-/// milliseconds. Does nothing with another C library.
+/// Asks glibc to release the free pages between those that are in use, which it otherwise never returns. This may take
+/// some milliseconds. Does nothing with another C library.
 pub fn release_free_memory() {
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
     {

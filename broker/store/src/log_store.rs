@@ -102,7 +102,7 @@ impl LogStore {
         self.preallocator.run_inline();
         // The flusher would be busy with the slow sync that the simulation has entered in the monitor.
         if !self.log.syncs.is_running() {
-            self.flusher.flush_if_wanted();
+            self.flusher.flush_if_needed();
         }
     }
 

@@ -179,7 +179,7 @@ pub fn mend(
         let place = patch.place();
         // Index and queues may have been built without these records.
         index.truncate(place.start)?;
-        Checkpoint::load(disk, root)?.forget_entries(disk, root, place.start)?;
+        Checkpoint::load(disk, root)?.mark_never_dispatched(disk, root, place.start)?;
         // A file may be lost, or recovery may have deleted it with the end of the log.
         for base in (place.start - place.start % size..place.end).step_by(size as usize) {
             if files.iter().all(|file| file.base != base)

@@ -120,7 +120,7 @@ fn recover(
     let queues_end = derived.largest_end().get();
     let lost_start = files
         .first()
-        .and_then(|first| checkpoint_file.lost_start(first.base));
+        .and_then(|first| checkpoint_file.lost_prefix(first.base));
     if cut_at.is_none() {
         refuse_missing_log(config, &files, queues_end, lost_start.is_some())?;
     }
@@ -139,7 +139,7 @@ fn recover(
     // A rewritten queue entry may point to another unit of `consumequeue_ext`. Until the next flush, a crash could leave the old
     // entry with the new unit or the reverse. So the checkpoint is lowered first: after a crash the next start writes
     // these entries again.
-    let before_rewind = |from| checkpoint.put_down(disk, root, from);
+    let before_rewind = |from| checkpoint.lower_dispatched_offset(disk, root, from);
     let scan = Scan {
         config,
         files: Arc::clone(&files),
@@ -284,7 +284,7 @@ fn start(
     let is_plain_slave =
         |before: &EpochsContent| config.role == StoreRole::Slave && before.cut.is_none();
     if epochs_before_start.as_ref().is_some_and(is_plain_slave) {
-        epochs.note_shown(shown, log.max_offset())?;
+        epochs.record_high_watermark(shown, log.max_offset())?;
     } else if epochs_before_start.is_some() {
         epochs.update(|content| {
             // The log is cut. The next start must not cut the messages that are appended from now on.

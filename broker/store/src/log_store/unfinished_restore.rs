@@ -9,7 +9,7 @@ use crate::io::Disk;
 /// The folder of the log while a store is being restored.
 pub const UNFINISHED_LOG: &str = "commitlog.unfinished";
 
-/// Refuses the store of a restore that has broken off. It would open as an empty one.
+/// Fails if a restore into `root` was interrupted. The store would otherwise open as an empty one.
 pub(super) fn check_finished(disk: &dyn Disk, root: &Path) -> Result<(), StoreError> {
     match disk.exists(&root.join(UNFINISHED_LOG)) {
         true => Err(StoreError::io(

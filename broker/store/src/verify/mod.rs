@@ -116,7 +116,7 @@ impl StoreReader {
             lost_start: layout
                 .log
                 .first()
-                .and_then(|first| checkpoint.lost_start(first.base)),
+                .and_then(|first| checkpoint.lost_prefix(first.base)),
             layout,
             delay_levels: DelayLevels::of_setting(&options.message_delay_level)?,
             checkpoint: checkpoint.content,
