@@ -9,7 +9,7 @@
 use std::net::SocketAddr;
 
 use minimq_protocol::internal::epoch::generation;
-use minimq_store::internal::{self, Aside};
+use minimq_store::internal::{self, QuarantineKind};
 use minimq_store::{Epoch, PhysicalOffset};
 
 use crate::config::BrokerRole;
@@ -81,11 +81,11 @@ impl TruncationPolicy {
 
     /// How the records truncated from `offset` on are quarantined: with a health alarm if they may have been
     /// acknowledged.
-    pub(super) fn quarantine_kind(self, offset: i64) -> Aside {
+    pub(super) fn quarantine_kind(self, offset: i64) -> QuarantineKind {
         if offset < self.acknowledged_end {
-            Aside::Stranded
+            QuarantineKind::Stranded
         } else {
-            Aside::Plain
+            QuarantineKind::Plain
         }
     }
 }
@@ -162,7 +162,7 @@ impl Replication {
         }
         if at < self.log.end() {
             let point = PhysicalOffset(record_start(&self.store, at)?);
-            internal::cut_log(&self.store, point, Aside::Plain)?;
+            internal::cut_log(&self.store, point, QuarantineKind::Plain)?;
         }
         Ok(())
     }
@@ -188,7 +188,11 @@ mod tests {
     };
 
     /// What happens to a cut below the confirmed offset, and to one at that offset. `None`: it is forbidden.
-    fn cuts(slave: SlaveState, role: Option<BrokerRole>, epoch: i64) -> [Option<Aside>; 2] {
+    fn cuts(
+        slave: SlaveState,
+        role: Option<BrokerRole>,
+        epoch: i64,
+    ) -> [Option<QuarantineKind>; 2] {
         let policy = TruncationPolicy::new(slave, role, epoch);
         [499, 500].map(|at| (!policy.forbids_truncation_at(at)).then(|| policy.quarantine_kind(at)))
     }
@@ -200,7 +204,7 @@ mod tests {
             ..ELECTED
         };
         for slave in [ELECTED, CONFIGURED, without_epochs] {
-            assert_eq!(cuts(slave, SYNC, 8), [None, Some(Aside::Plain)]);
+            assert_eq!(cuts(slave, SYNC, 8), [None, Some(QuarantineKind::Plain)]);
         }
         assert_eq!(cuts(without_epochs, SYNC, next_generation(7))[0], None);
     }
@@ -214,9 +218,12 @@ mod tests {
 
     #[test]
     fn a_chosen_loss_raises_the_alarm() {
-        let (alarm, forced) = (Some(Aside::Stranded), next_generation(7));
+        let (alarm, forced) = (Some(QuarantineKind::Stranded), next_generation(7));
         for slave in [ELECTED, CONFIGURED] {
-            assert_eq!(cuts(slave, SYNC, forced + 2), [alarm, Some(Aside::Plain)]);
+            assert_eq!(
+                cuts(slave, SYNC, forced + 2),
+                [alarm, Some(QuarantineKind::Plain)]
+            );
         }
         assert_eq!(cuts(CONFIGURED, ASYNC, 8), [alarm, alarm]);
         assert_eq!(cuts(ELECTED, ASYNC, 8), [None, alarm]);

@@ -6,7 +6,7 @@ pub use crate::counters::checks::CheckCounters;
 pub use crate::damage::list::{DamageState, DamagedPart};
 pub use crate::heap::release_free_memory;
 pub use crate::io::simulated::{disk_after_kill, disk_with_file_limit, disk_without_threads};
-pub use crate::log_store::cut::Aside;
+pub use crate::log_store::truncation::QuarantineKind;
 pub use crate::mend::{LogLosses, Patch, log_losses, lost_journal_end, mend};
 pub use crate::numbering::{continue_queues, next_offsets, next_offsets_at_end, numbered_topics};
 pub use crate::padding::{PADDING_TOPIC, begin_log_above, pad_log};
@@ -93,16 +93,16 @@ pub fn append_hole(
         .append_hole(at, bytes, log_store.damage(), state)
 }
 
-/// As [`crate::LogStore::cut`], with a choice of the copy's kind.
+/// As [`crate::LogStore::truncation`], with a choice of the copy's kind.
 ///
 /// # Errors
 /// As there.
 pub fn cut_log(
     store: &Store,
     point: PhysicalOffset,
-    aside: Aside,
+    aside: QuarantineKind,
 ) -> Result<Option<PathBuf>, StoreError> {
-    store.log_store().cut_as(point, aside)
+    store.log_store().schedule_truncation(point, aside)
 }
 
 /// Records that the broker set has confirmed the log up to `offset`, as far as this store has it. The next checkpoint saves that.
@@ -143,7 +143,7 @@ pub fn sparse_records(
 /// For how many more bytes of the log the disk had room when it was last looked at.
 #[must_use]
 pub fn room(store: &Store) -> i64 {
-    store.log_store().room()
+    store.log_store().free_log_bytes()
 }
 
 /// The log offset below which a topic's messages are hidden; 0 if none are.

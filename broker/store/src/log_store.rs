@@ -1,11 +1,13 @@
-//! The log of an open store: opening it, appending, flushing, closing. [`crate::Store`] adds queues, index and reading.
+//! The commit log of an open store: opening it, appending, flushing, closing. [`crate::Store`] adds queues, index and
+//! reading. This file also exposes the replication state, chiefly the *epochs*: the ranges of the log that each master
+//! wrote.
 //!
-//! Steps of closing: the gate is shut, the spare file is removed, the log is flushed, threads end, the checkpoint is
-//! written, `abort` is removed, the lock is released.
+//! Steps of closing: the gate (admission control) refuses appends, the preallocated next file is removed, the log is
+//! flushed, threads end, the checkpoint is written, the crash marker `abort` is removed, the lock is released.
 
-pub(crate) mod cut;
 mod findings;
 mod open;
+pub(crate) mod truncation;
 pub(crate) mod unfinished_restore;
 
 use std::any::Any;
@@ -52,7 +54,7 @@ pub struct LogStore {
     checkpoint: Arc<Checkpoint>,
     damage: Arc<DamageList>,
     epochs: Epochs,
-    /// What the file said before this start began an epoch.
+    /// The content of the file `epochs` before this startup began a new epoch.
     pub(crate) epochs_before_start: Option<EpochsContent>,
     counters: Arc<Counters>,
     report: RecoveryReport,
@@ -65,7 +67,8 @@ pub struct LogStore {
 }
 
 impl LogStore {
-    /// Opens the log after recovery. `derived` is loaded, gets the records that it lacks, and is cut at the log's end.
+    /// Recovers and opens the log. `derived` (queues and index) is loaded, gets the records that it lacks, and is
+    /// truncated to the log's end.
     ///
     /// # Errors
     /// Nothing was changed if the store is locked, or if the configuration does not fit the files.
@@ -97,10 +100,11 @@ impl LogStore {
         self.appender.set_journal_headroom(bytes);
     }
 
-    /// Does on this thread what the preallocator and the flusher would do now.
-    pub(crate) fn work_here(&self) {
+    /// Runs the pending work of preallocator and flusher on the caller's thread, for a simulated store without threads.
+    pub(crate) fn run_inline(&self) {
         self.preallocator.run_inline();
-        // The flusher would be busy with the slow sync that the simulation has entered in the monitor.
+        // The simulation models a slow sync by registering it with the monitor. A real flusher would be blocked
+        // meanwhile.
         if !self.log.syncs.is_running() {
             self.flusher.flush_if_needed();
         }
@@ -218,8 +222,8 @@ impl LogStore {
         self.flusher.flush().map_err(StoreError::Refused)
     }
 
-    /// See [`crate::internal::room`].
-    pub(crate) fn room(&self) -> i64 {
+    /// For how many more bytes of the log the disk had room at the last measurement.
+    pub(crate) fn free_log_bytes(&self) -> i64 {
         self.preallocator
             .space_limit()
             .saturating_sub(self.log.max_offset().get())
@@ -275,20 +279,20 @@ impl LogStore {
         self.epochs.update(change)
     }
 
-    /// What comes behind the log's end from now on belongs to a new epoch: this store's broker has become master. To be
-    /// called before it takes messages; each start of a master does it by itself.
+    /// Starts a new epoch at the end of the log, because this broker has become master. Must be called before the
+    /// broker accepts messages. Opening a replicated master's store does this automatically.
     ///
     /// # Errors
-    /// When it cannot be noted; then nothing has changed.
+    /// When the file `epochs` cannot be written; then nothing has changed.
     pub fn begin_epoch(&self, beginning: Beginning) -> Result<(), StoreError> {
         let log = (self.log.min_offset(), self.log.max_offset());
         self.update_epochs(|content| content.begin_next(beginning, log))
     }
 
-    /// Notes that there is an epoch with this number, so that this store never takes part in an older one as if it were new.
+    /// Records that an epoch with this number exists, so that this store never mistakes an older epoch for the newest.
     ///
     /// # Errors
-    /// When that cannot be written.
+    /// When the file `epochs` cannot be written.
     pub fn hear_of_epoch(&self, number: i64) -> Result<(), StoreError> {
         if self
             .epochs()
@@ -299,10 +303,11 @@ impl LogStore {
         self.update_epochs(|content| content.newest_seen = content.newest_seen.max(number))
     }
 
-    /// What this store tells others in replication. The first call makes the file, and the log of a master one epoch.
+    /// Returns the replication state that this store presents to other brokers. The first call creates the file
+    /// `epochs`, and on a master also a first epoch that covers the whole log.
     ///
     /// # Errors
-    /// When that cannot be written.
+    /// When the file `epochs` cannot be written.
     pub fn take_part(&self, role: StoreRole) -> Result<EpochsContent, StoreError> {
         let lacks_epoch =
             |content: &EpochsContent| role == StoreRole::Master && content.epochs.is_empty();
@@ -311,7 +316,7 @@ impl LogStore {
         }
         let log = (self.log.min_offset(), self.log.max_offset());
         self.update_epochs(|content| {
-            // Two may ask at one time.
+            // Check again under the lock: another caller may have been faster.
             if lacks_epoch(content) {
                 content.begin_next(Beginning::Start, log);
             }
@@ -319,10 +324,11 @@ impl LogStore {
         self.epochs().ok_or(StoreError::Closed)
     }
 
-    /// Consumers see all that is in the queues now: the next start has nothing to hide from them.
+    /// Clears the persisted high watermark. Called when consumers may see everything in the queues, so that the next
+    /// startup has nothing to hide from them.
     ///
     /// # Errors
-    /// When that cannot be noted.
+    /// When the file `epochs` cannot be written.
     pub fn forget_shown(&self) -> Result<(), StoreError> {
         match self.epochs().and_then(|content| content.shown) {
             Some(_) => self.update_epochs(|content| content.shown = None),
@@ -330,10 +336,11 @@ impl LogStore {
         }
     }
 
-    /// The log has all that a master has: nothing is missing any more that the loss of the page cache may have cost.
+    /// Records that the log has caught up with a master, so it no longer lacks messages that a power cut may have
+    /// removed.
     ///
     /// # Errors
-    /// When that cannot be noted.
+    /// When the file `epochs` cannot be written.
     pub fn note_intact(&self) -> Result<(), StoreError> {
         match self.epochs() {
             Some(content) if !content.intact => self.update_epochs(|content| content.intact = true),
@@ -341,22 +348,23 @@ impl LogStore {
         }
     }
 
-    /// Notes the epochs of the master whose log this one is, before any more of it is appended. None: it has none.
+    /// Persists the epochs of the master that this log copies. Must be called before more of the master's log is
+    /// appended. `epochs` is empty if the master has none.
     ///
     /// # Errors
-    /// When they cannot be written.
+    /// When the file `epochs` cannot be written.
     pub fn adopt_epochs(&self, newest_seen: i64, epochs: &[Epoch]) -> Result<(), StoreError> {
-        let known = match self.epochs() {
+        let is_unchanged = match self.epochs() {
             Some(known) => known.epochs == epochs && known.newest_seen >= newest_seen,
             None => epochs.is_empty(),
         };
-        if known {
+        if is_unchanged {
             return Ok(());
         }
         self.update_epochs(|content| content.adopt(newest_seen, epochs))
     }
 
-    /// What the store did so far.
+    /// The store's counters.
     #[must_use]
     pub fn counters(&self) -> &Arc<Counters> {
         &self.counters
@@ -403,12 +411,12 @@ impl LogStore {
 
     /// The next message of a queue gets at least this offset.
     pub fn raise_next_queue_offset(&self, topic: &str, queue_id: i32, offset: QueueOffset) {
-        self.with_queues(|queues| queues.raise(topic, queue_id, offset.get()));
+        self.with_queue_offsets(|queues| queues.raise(topic, queue_id, offset.get()));
     }
 
     /// Calls `visit` with topic, id and next offset of each queue that has messages. Nothing is appended meanwhile.
     pub fn each_queue(&self, mut visit: impl FnMut(&str, i32, i64)) {
-        self.with_queues(|queues| {
+        self.with_queue_offsets(|queues| {
             queues
                 .iter()
                 .for_each(|(topic, id, next)| visit(topic, id, next))
@@ -416,7 +424,7 @@ impl LogStore {
     }
 
     /// Calls `work` with the next offsets of all queues. Nothing is appended meanwhile.
-    pub(crate) fn with_queues<R>(&self, work: impl FnOnce(&mut QueueOffsets) -> R) -> R {
+    pub(crate) fn with_queue_offsets<R>(&self, work: impl FnOnce(&mut QueueOffsets) -> R) -> R {
         self.appender.with_queues(work)
     }
 
@@ -507,7 +515,8 @@ impl LogStore {
         }
     }
 
-    /// Waits for the end of a thread. After its panic no stop is clean, because its work may be half done.
+    /// Joins a thread. If it panicked, the shutdown will not be marked as clean, because the thread's work may be half
+    /// done.
     pub(crate) fn join(&self, thread: JoinHandle<()>) {
         if thread.join().is_err() {
             tracing::error!("a thread of the store panicked");

@@ -15,8 +15,8 @@ use crate::damage::{DamageList, DamagedRange};
 use crate::error::StoreError;
 use crate::index::Index;
 use crate::io::Disk;
-use crate::log_store::cut::Aside;
 use crate::log_store::lock;
+use crate::log_store::truncation::QuarantineKind;
 use crate::offset::PhysicalOffset;
 use crate::recovery::last_run::mark_running;
 use crate::sizes::with_sizes_of_files;
@@ -99,20 +99,20 @@ pub struct LogLosses {
 /// Looks into `cut/`.
 #[must_use]
 pub fn log_losses(store: &Store) -> LogLosses {
-    let files = store.log_store().files_put_aside();
+    let files = store.log_store().quarantined_files();
     let first = |wanted| {
         files
             .iter()
             .find_map(|(path, aside)| (*aside == wanted).then(|| path.display()))
     };
     LogLosses {
-        start: first(Aside::LostStart).map(|note| {
+        start: first(QuarantineKind::LostStart).map(|note| {
             format!(
                 "the oldest files of the log are gone, although retention has not deleted them. `mqadmin group describe` shows how many \
                  messages a group has lost, and a backup may have them. To end this alarm, remove {note}"
             )
         }),
-        end: first(Aside::Stranded).map(|copy| {
+        end: first(QuarantineKind::Stranded).map(|copy| {
             format!(
                 "the log is shorter than it was, and the messages that it has lost may have been acknowledged. What is left of them is in \
                  {copy}. Check the disk unless the power has failed, and send those again that are missing. Then remove the file"

@@ -7,7 +7,9 @@ use crate::store::Store;
 /// The topics that have had a message.
 #[must_use]
 pub fn numbered_topics(store: &Store) -> Vec<String> {
-    store.log_store().with_queues(|offsets| offsets.topics())
+    store
+        .log_store()
+        .with_queue_offsets(|offsets| offsets.topics())
 }
 
 /// Id and next offset of each queue of a topic that has had a message.
@@ -15,7 +17,7 @@ pub fn numbered_topics(store: &Store) -> Vec<String> {
 pub fn next_offsets(store: &Store, topic: &str) -> Vec<(i32, i64)> {
     store
         .log_store()
-        .with_queues(|offsets| offsets.of_topic(topic).collect())
+        .with_queue_offsets(|offsets| offsets.of_topic(topic).collect())
 }
 
 /// As [`next_offsets`], with the end that the log has at the same moment.
@@ -23,7 +25,7 @@ pub fn next_offsets(store: &Store, topic: &str) -> Vec<(i32, i64)> {
 pub fn next_offsets_at_end(store: &Store, topic: &str) -> (Vec<(i32, i64)>, PhysicalOffset) {
     store
         .log_store()
-        .with_queues(|offsets| (offsets.of_topic(topic).collect(), store.log().max_offset()))
+        .with_queue_offsets(|offsets| (offsets.of_topic(topic).collect(), store.log().max_offset()))
 }
 
 /// Lets queues go on with at least these offsets, which they had when the log ended at `at`.
@@ -32,7 +34,7 @@ pub fn continue_queues(store: &Store, topic: &str, ends: &[(i32, i64)], at: Phys
         return;
     }
     for &(queue_id, end) in ends.iter().filter(|(_, end)| *end > 0) {
-        let had_messages = store.log_store().with_queues(|offsets| {
+        let had_messages = store.log_store().with_queue_offsets(|offsets| {
             let had_messages = offsets.get(topic, queue_id) > Some(0);
             offsets.raise(topic, queue_id, end);
             had_messages

@@ -358,7 +358,7 @@ impl Store {
             return Ok(());
         }
         let recount = |offsets: &mut QueueOffsets| self.recount(topic, below, offsets);
-        let recount = || self.log_store.with_queues(recount);
+        let recount = || self.log_store.with_queue_offsets(recount);
         if !self.dispatcher.skip_deleted_topic(topic, below, recount)? {
             return Ok(());
         }
@@ -541,7 +541,7 @@ fn finish_queues(queues: &ConsumeQueues, log_store: &LogStore) -> Result<(), Sto
         .map_or(0, |hole| hole.to.get());
     let rebuilt = queues.finish_recovery(holes_end, log_store.log().max_offset().get())?;
     add(&log_store.log().check_counters.rebuilt_queues, rebuilt);
-    log_store.with_queues(|offsets| {
+    log_store.with_queue_offsets(|offsets| {
         queues
             .next_offsets(&mut |topic, queue_id, next| offsets.raise(topic, queue_id, next.get()));
     });
@@ -569,7 +569,7 @@ impl Drop for Store {
 /// # Errors
 /// When the disk fails.
 pub fn do_background_work(store: &Store, checkpoint: bool) -> Result<(), StoreError> {
-    store.log_store.work_here();
+    store.log_store.run_inline();
     store.dispatcher.run_inline();
     if let Some(indexer) = &store.indexer {
         indexer.run_inline();

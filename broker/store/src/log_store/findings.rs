@@ -1,10 +1,14 @@
-//! Keeps what a start has found, before it erases the bytes behind the end of the log.
+//! Persists the data loss that recovery has found, before the bytes after the end of the commit log are erased.
+//!
+//! A replicated store lists lost ranges for repair from another broker. A standalone store gives them up. If it has
+//! lost the start or the end of its log, it raises an *alarm*: a file in `cut/` that the health check reports.
+//! The *torn tail* is the incomplete end of the log that a crash explains.
 
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
-use super::cut::{Aside, put_aside};
+use super::truncation::{QuarantineKind, quarantine};
 use crate::commit_log::folders::LogFolders;
 use crate::commit_log::scanner::LONGEST_RECORD;
 use crate::config::StoreConfig;
@@ -17,11 +21,14 @@ use crate::recovery::scan::{Scan, Scanned};
 use crate::recovery::tail::Torn;
 
 pub(super) fn has_replicas(epochs: &Epochs) -> bool {
-    epochs.content().is_some_and(|own| !own.epochs.is_empty())
+    epochs
+        .content()
+        .is_some_and(|content| !content.epochs.is_empty())
 }
 
-/// A lone broker raises the alarm. A member of a set gets files of zeros, which are then repaired like any other damage.
-pub(super) fn note_lost_start(
+/// Handles the loss of the oldest log files. A standalone broker raises the alarm. A replicated one recreates the files
+/// with zeros, which are then repaired like any other corruption.
+pub(super) fn record_lost_start(
     disk: &dyn Disk,
     config: &StoreConfig,
     epochs: &Epochs,
@@ -33,13 +40,20 @@ pub(super) fn note_lost_start(
         "the oldest files of the log are gone, but retention has not deleted them"
     );
     if !has_replicas(epochs) {
-        let (root, nothing) = (&config.store_path_root_dir, lost.start..lost.start);
-        return put_aside(disk, root, &Arc::default(), nothing, Aside::LostStart).map(drop);
+        let (root, empty_range) = (&config.store_path_root_dir, lost.start..lost.start);
+        return quarantine(
+            disk,
+            root,
+            &Arc::default(),
+            empty_range,
+            QuarantineKind::LostStart,
+        )
+        .map(drop);
     }
     let (folders, size) = (LogFolders::of(config), config.mapped_file_size_commit_log);
     let path_of = |base| folders.path_for_new_file(disk, base, size as i64);
     for path in lost.step_by(size as usize).filter_map(path_of) {
-        // They take no room yet, because somebody may have deleted the files to free a full disk.
+        // The files are sparse, because somebody may have deleted the originals to free a full disk.
         disk.create(&path)
             .and_then(|file| file.set_len(size))
             .map_err(|error| StoreError::io(&path, "create", error))?;
@@ -47,8 +61,9 @@ pub(super) fn note_lost_start(
     Ok(())
 }
 
-/// Lists the holes, copies the records behind the end to `cut/`, and raises the alarm if the log is shorter than it may be.
-pub(super) fn note_findings(
+/// Lists the corrupt ranges, copies the records after the log's end to `cut/`, and raises the alarm if acknowledged
+/// records may be lost.
+pub(super) fn record_findings(
     disk: &dyn Disk,
     scan: &Scan<'_>,
     scanned: &Scanned,
@@ -58,36 +73,39 @@ pub(super) fn note_findings(
     let (end, remains) = (scanned.report.end.get(), scanned.remains);
     let has_replicas = has_replicas(epochs);
     let lost_end = lost_end(scan, scanned, damage);
-    let cuts_sound_tail = remains.is_tail && remains.records_end.is_some();
-    let lost_for_good = lost_end.as_ref().filter(|_| !has_replicas);
-    if let Some(lost) = lost_for_good {
+    let truncates_intact_records = remains.is_tail && remains.records_end.is_some();
+    let unrecoverable = lost_end.as_ref().filter(|_| !has_replicas);
+    if let Some(lost) = unrecoverable {
         refuse_unreadable_end(scan, lost)?;
     }
-    if (cuts_sound_tail || lost_for_good.is_some())
-        && epochs.content().is_some_and(|own| own.intact)
+    if (truncates_intact_records || unrecoverable.is_some())
+        && epochs.content().is_some_and(|content| content.intact)
     {
-        epochs.update(|own| own.intact = false)?;
+        epochs.update(|content| content.intact = false)?;
     }
 
     let root = &scan.config.store_path_root_dir;
-    let copy_as = |aside| {
-        put_aside(
+    let copy_as = |kind| {
+        quarantine(
             disk,
             root,
             &scan.files,
             end..remains.records_end.unwrap_or(end),
-            aside,
+            kind,
         )
     };
-    if lost_for_good.is_some() || cuts_sound_tail && matches!(scan.tail.torn, Torn::ZerosFrom(_)) {
-        let copy = copy_as(Aside::Stranded)?;
+    if unrecoverable.is_some()
+        || truncates_intact_records && matches!(scan.tail.torn, Torn::ZerosFrom(_))
+    {
+        let copy = copy_as(QuarantineKind::Stranded)?;
         tracing::error!(end, copy = %copy.display(), "the log is shorter than it was");
     } else if remains.records_end.is_some() {
-        match copy_as(Aside::Plain) {
+        match copy_as(QuarantineKind::Plain) {
             Ok(copy) => {
                 tracing::warn!(end, copy = %copy.display(), "the records behind the end of the log are put aside")
             }
-            // They were not flushed, so the power cut might as well have taken them. Or a member has them.
+            // The copy is optional: either the records were not flushed, so that the power cut could have lost them
+            // anyway, or another broker has them.
             Err(error) => {
                 tracing::warn!(%error, "no copy is kept of the records behind the end of the log")
             }
@@ -106,9 +124,11 @@ pub(super) fn note_findings(
     }
 }
 
-/// What the log is known to have had behind its present end, without its tail and without what a slave cuts on purpose.
+/// The range that the log is known to have had after its recovered end. Excludes the torn tail, and what a slave
+/// truncates on purpose.
 fn lost_end(scan: &Scan<'_>, scanned: &Scanned, damage: &DamageList) -> Option<Range<i64>> {
-    // RocketMQ moves the end of a log back, and leaves the records behind it.
+    // Nothing is known if RocketMQ wrote the checkpoint: it moves the end of a log back without erasing the later
+    // records.
     scan.checkpoint.flushed_offset?;
     let remains = scanned.remains;
     let seen_end = remains.records_end.filter(|_| !remains.is_tail);
@@ -121,7 +141,7 @@ fn lost_end(scan: &Scan<'_>, scanned: &Scanned, damage: &DamageList) -> Option<R
     (!lost.is_empty() && !scan.files.is_empty()).then_some(lost)
 }
 
-/// A read error may pass, whereas a cut is final.
+/// Fails if the start of the lost range cannot be read. A read error may be transient, whereas truncation is final.
 fn refuse_unreadable_end(scan: &Scan<'_>, lost: &Range<i64>) -> Result<(), StoreError> {
     let Some(file) = scan
         .files

@@ -1,5 +1,6 @@
-//! Opens a log store, in this order: take the lock; read `checkpoint`, `abort` and `epochs`; open the log files; recover; remove
-//! what follows the end of the log; sync; create `abort`; start the threads.
+//! Opens the commit log of a store, in this order: take the lock; read the files `checkpoint` (what is on disk),
+//! `abort` (present after a crash) and `epochs` (replication state); open the log files; recover; remove what follows
+//! the end of the log; sync; create `abort`; start the threads.
 
 use std::any::Any;
 use std::path::{Path, PathBuf};
@@ -8,9 +9,9 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use super::findings::{has_replicas, note_findings, note_lost_start};
+use super::findings::{has_replicas, record_findings, record_lost_start};
 use super::unfinished_restore::check_finished;
-use super::{LogStore, cut};
+use super::{LogStore, truncation};
 use crate::append::Appender;
 use crate::checkpoint::{Checkpoint, CheckpointContent, CheckpointFile};
 use crate::clock::StoreClock;
@@ -35,21 +36,21 @@ use crate::recovery::{Derived, RecoveryProgress, RecoveryReport};
 use crate::region::RegionWriter;
 
 /// The last file of the log, if it has room for messages.
-type WrittenFile = (Arc<LogFile>, RegionWriter);
+type WritableFile = (Arc<LogFile>, RegionWriter);
 
 /// The result of the recovery: a log whose end is known, with nothing after it in the last file.
 struct Recovered {
     scanned: Scanned,
     files: Vec<Arc<LogFile>>,
-    current: Option<WrittenFile>,
+    current: Option<WritableFile>,
     damage: DamageList,
     epochs: Epochs,
-    /// As it was before this start.
+    /// The checkpoint as it was before this startup.
     checkpoint: CheckpointContent,
-    /// The confirmed offset before this start.
+    /// The offset up to which the broker set (master and slaves) had confirmed the log before this startup.
     confirmed: i64,
     /// Up to this offset the queues had entries before this start, so consumers may have read the messages.
-    shown: PhysicalOffset,
+    high_watermark: PhysicalOffset,
 }
 
 /// See [`LogStore::open`].
@@ -79,7 +80,8 @@ pub(crate) fn lock(disk: &dyn Disk, root: &Path) -> Result<Box<dyn Any + Send + 
     })
 }
 
-/// Finds the end of the log, gives `derived` (queues and index) the records that it lacks, and cuts both at that end.
+/// Finds the end of the log, gives `derived` (queues and index) the records that it lacks, and truncates both at that
+/// end.
 fn recover(
     config: &StoreConfig,
     shared_disk: &Arc<dyn Disk>,
@@ -103,17 +105,19 @@ fn recover(
     let mut extended = Vec::new();
     let mut files = folders.load(shared_disk, size, &mut extended)?;
 
-    let cut_at = epochs.content().and_then(|content| content.cut);
-    if let Some(cut_at) = cut_at
-        && files.first().is_none_or(|first| cut_at.get() <= first.base)
+    let truncate_at = epochs.content().and_then(|content| content.cut);
+    if let Some(truncate_at) = truncate_at
+        && files
+            .first()
+            .is_none_or(|first| truncate_at.get() <= first.base)
     {
-        cut::empty(disk, root, &files)?;
+        truncation::wipe_store(disk, root, &files)?;
         files.clear();
         checkpoint = CheckpointContent::default();
     }
-    // If the last start was interrupted while it cut the queues, they are in the state that any crash leaves.
-    let clean = clean && cut_at.is_none();
-    if let Some(at) = cut_at {
+    // An earlier attempt at this truncation may have been interrupted, leaving the queues as after a crash.
+    let clean = clean && truncate_at.is_none();
+    if let Some(at) = truncate_at {
         derived.will_cut(at);
     }
     derived.load(clean, &checkpoint)?;
@@ -121,19 +125,19 @@ fn recover(
     let lost_start = files
         .first()
         .and_then(|first| checkpoint_file.lost_prefix(first.base));
-    if cut_at.is_none() {
+    if truncate_at.is_none() {
         refuse_missing_log(config, &files, queues_end, lost_start.is_some())?;
     }
     if let Some(lost) = lost_start {
-        note_lost_start(disk, config, &epochs, lost)?;
+        record_lost_start(disk, config, &epochs, lost)?;
         files = folders.load(shared_disk, size, &mut extended)?;
     }
     let files = Arc::new(files);
-    let entered = PhysicalOffset(checkpoint.entered_offset.unwrap_or(0));
-    let shown = derived.largest_end().max(entered);
+    let ever_dispatched = PhysicalOffset(checkpoint.entered_offset.unwrap_or(0));
+    let high_watermark = derived.largest_end().max(ever_dispatched);
     let damage = DamageList::load(shared_disk, root)?;
     if checkpoint.flushed_offset.is_none() {
-        // Another broker has used the store since, and may have written other records at the damaged places.
+        // A RocketMQ broker has used the store since, and may have written other records over the corrupt ranges.
         damage.remove(&(0..i64::MAX));
     }
     // A rewritten queue entry may point to another unit of `consumequeue_ext`. Until the next flush, a crash could leave the old
@@ -148,16 +152,16 @@ fn recover(
         tail: Tail::after(last_run, &checkpoint, queues_end, epochs.content().as_ref()),
         delay_levels,
         known_damage: damage.parts(),
-        end_at_most: cut_at.map_or(i64::MAX, PhysicalOffset::get),
+        end_at_most: truncate_at.map_or(i64::MAX, PhysicalOffset::get),
         before_rewind: &before_rewind,
     };
     let mut scanned = scan_log(&scan, &epochs, derived, progress)?;
     scanned.report.extended = extended;
 
-    note_findings(disk, &scan, &scanned, &damage, &epochs)?;
+    record_findings(disk, &scan, &scanned, &damage, &epochs)?;
 
     let end = scanned.report.end.get();
-    let (files, current) = end_log(disk, &files, end, &mut scanned.report)?;
+    let (files, current) = truncate_files(disk, &files, end, &mut scanned.report)?;
     derived.next_offsets(&mut |topic, queue_id, next| {
         scanned.queues.raise(topic, queue_id, next.get())
     });
@@ -169,11 +173,12 @@ fn recover(
         epochs,
         checkpoint,
         confirmed: checkpoint_file.confirmed,
-        shown,
+        high_watermark,
     })
 }
 
-/// A volume that is not mounted looks like an empty folder. The start would drop the queues, and number messages from 0 again.
+/// Fails if log files are missing and one of the log's folders is empty, which is how an unmounted volume looks.
+/// Recovery would otherwise drop the queues, and restart their offsets at 0.
 fn refuse_missing_log(
     config: &StoreConfig,
     files: &[Arc<LogFile>],
@@ -202,7 +207,8 @@ fn scan_log(
     progress: &mut dyn FnMut(RecoveryProgress),
 ) -> Result<Scanned, StoreError> {
     let mut scanned = scan.run(derived, progress)?;
-    // The set may go on without a deletion that this member's log has lost. If the record comes back, it deletes the topic again.
+    // The broker set may continue without a topic deletion whose record this log has lost. If replication brings the
+    // record back, it deletes the topic again.
     if has_replicas(epochs) && derived.undo_deletions(scanned.report.end, &scan.checkpoint)? {
         tracing::warn!("the log has lost the deletion of a topic: rebuilding the topic's queues");
         scanned = scan.run_all(scanned.report.durable.get(), derived, progress)?;
@@ -234,7 +240,7 @@ fn start(
         damage,
         epochs,
         checkpoint: before,
-        shown,
+        high_watermark,
         ..
     } = recovered;
     let end = scanned.report.end.get();
@@ -281,15 +287,19 @@ fn start(
     );
     mark_running(&*disk, config)?;
     let epochs_before_start = epochs.content();
-    let is_plain_slave =
+    let is_slave_without_truncation =
         |before: &EpochsContent| config.role == StoreRole::Slave && before.cut.is_none();
-    if epochs_before_start.as_ref().is_some_and(is_plain_slave) {
-        epochs.record_high_watermark(shown, log.max_offset())?;
+    if epochs_before_start
+        .as_ref()
+        .is_some_and(is_slave_without_truncation)
+    {
+        epochs.record_high_watermark(high_watermark, log.max_offset())?;
     } else if epochs_before_start.is_some() {
         epochs.update(|content| {
-            // The log is cut. The next start must not cut the messages that are appended from now on.
+            // The truncation is done. The next startup must not repeat it on the messages that are appended from now
+            // on.
             content.cut = None;
-            content.note_shown(shown, log.max_offset());
+            content.note_shown(high_watermark, log.max_offset());
             if config.role == StoreRole::Master {
                 // A new epoch: the log may have lost messages that slaves still have, and new ones will take their offsets.
                 let log = (log.min_offset(), log.max_offset());
@@ -343,7 +353,8 @@ fn open_checkpoint(
     checkpoint.raise_confirmed(recovered.confirmed.min(end));
     // An old offset after the end would make the next start take new records for flushed or confirmed.
     let is_too_high = before.flushed_offset.unwrap_or(0).max(recovered.confirmed) > end;
-    // Without `flushed_offset` the next start would know no tail, and would ignore `damaged` and `epochs`.
+    // Without `flushed_offset` the next recovery could not recognise a torn tail, and would ignore the files `damaged`
+    // and `epochs`.
     let lacks_offset = before.flushed_offset.is_none();
     if is_too_high || lacks_offset {
         checkpoint.write()?;
@@ -351,7 +362,7 @@ fn open_checkpoint(
     Ok(checkpoint)
 }
 
-/// The gate for appends. That of a slave is shut: a slave takes messages only from its master.
+/// The admission gate for appends. A slave's gate refuses producers: a slave takes messages only from its master.
 fn gate(config: &StoreConfig) -> Gate {
     let gate = Gate::default();
     if config.role == StoreRole::Slave {
@@ -366,17 +377,17 @@ fn gate(config: &StoreConfig) -> Gate {
 
 /// Makes the log end at `end`: deletes later files, fills the rest of the last file with zeros, and syncs. Returns the remaining
 /// files, and the one that the next messages go to.
-fn end_log(
+fn truncate_files(
     disk: &dyn Disk,
     files: &[Arc<LogFile>],
     end: i64,
     report: &mut RecoveryReport,
-) -> Result<(Vec<Arc<LogFile>>, Option<WrittenFile>), StoreError> {
-    let (kept, behind): (Vec<_>, Vec<_>) = files
+) -> Result<(Vec<Arc<LogFile>>, Option<WritableFile>), StoreError> {
+    let (kept, beyond_end): (Vec<_>, Vec<_>) = files
         .iter()
         .cloned()
         .partition(|file| file.base <= end && file.base < end.max(1));
-    for file in behind.iter().rev() {
+    for file in beyond_end.iter().rev() {
         disk.remove_file(&file.path)
             .map_err(|error| StoreError::io(&file.path, "remove", error))?;
         report.deleted.push(file.path.clone());
@@ -409,7 +420,7 @@ fn end_log(
             .map_err(|error| StoreError::io(&file.path, "map", error))?;
         current = region.writer().map(|writer| (Arc::clone(file), writer));
     }
-    for file in &behind {
+    for file in &beyond_end {
         let folder = file.path.parent().unwrap_or(Path::new("."));
         disk.sync_folder(folder)
             .map_err(|error| StoreError::io(folder, "sync", error))?;

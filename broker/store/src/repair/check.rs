@@ -130,7 +130,7 @@ pub fn give_up(store: &Store, part: &DamagedPart) -> Result<(), StoreError> {
             damage.set_state(part, DamageState::GivenUp)
         }
         DamageState::LostEnd => {
-            store.log_store().note_lost_end(place.start)?;
+            store.log_store().record_lost_end(place.start)?;
             damage.remove(&place);
         }
     }

@@ -1,8 +1,9 @@
-//! Cuts the end of a slave's log where it differs from the master's, and empties a store that has to copy its master from the
-//! beginning.
+//! Truncates a slave's commit log where it diverges from the master's, and empties a store that has to copy its master
+//! from the beginning.
 //!
-//! Consumers may be reading the log, so it is not cut at once. The messages after the cut are copied to a file, the file `epochs`
-//! notes the offset, and the next start cuts the log there, as it does after a power cut ([`super::open`]).
+//! Consumers may be reading the log, so it is not truncated at once. The messages after the truncation point
+//! are *quarantined* (copied to a file in `cut/`), the file `epochs` records the offset, and recovery truncates the log
+//! there when the store is next opened ([`super::open`]).
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -19,30 +20,31 @@ use crate::error::StoreError;
 use crate::io::{Disk, DiskFile};
 use crate::offset::PhysicalOffset;
 
-/// Folder for the copies of what was cut, in the store's root folder.
-const FOLDER: &str = "cut";
+/// The quarantine folder, in the store's root folder.
+const QUARANTINE_FOLDER: &str = "cut";
 /// Bytes copied at once.
 const COPY_LEN: usize = 1 << 20;
-/// Folders and files in the root folder that a start rebuilds from the log.
+/// Folders and files in the root folder that recovery rebuilds from the log.
 const DERIVED_FOLDERS: [&str; 3] = ["consumequeue", "consumequeue_ext", "index"];
 const DERIVED_FILES: [&str; 2] = ["queues", "damaged"];
 
-/// The kind of a copy in `cut/`.
+/// The kind of a file in `cut/`, which decides whether the file raises an alarm.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Aside {
-    /// Nobody was promised that its messages are kept, or another member has them.
+pub enum QuarantineKind {
+    /// No alarm: the messages were not acknowledged as durable, or another broker of the broker set has them.
     Plain,
-    /// Its messages may have been acknowledged as safe. Health names the file until an operator removes it.
+    /// The messages may have been acknowledged as durable. The health check reports the file until an operator removes
+    /// it.
     Stranded,
-    /// An empty file that stands for the lost oldest files of the log. Health names it too.
+    /// An empty marker for the loss of the log's oldest files. The health check reports it too.
     LostStart,
 }
 
-impl Aside {
+impl QuarantineKind {
     fn of_file(name: &str) -> Self {
         let mut marked = [Self::Stranded, Self::LostStart].into_iter();
         marked
-            .find(|aside| name.ends_with(aside.suffix()))
+            .find(|kind| name.ends_with(kind.suffix()))
             .unwrap_or(Self::Plain)
     }
 
@@ -56,19 +58,20 @@ impl Aside {
 }
 
 impl LogStore {
-    /// Makes the next start cut the log at `point`, which must be the beginning of a record. Copies what follows to a file, and
-    /// returns its path; `None` if nothing follows. This store takes no more messages: close it and open it again.
+    /// Makes the next recovery truncate the log at `point`, which must be the start of a record. Copies what follows to
+    /// a file, and returns its path; `None` if nothing follows. This store takes no more messages: close it and open it
+    /// again.
     ///
     /// # Errors
-    /// When the copy cannot be written, for example on a full disk. Then nothing will be cut.
+    /// When the copy cannot be written, for example on a full disk. Then nothing will be truncated.
     pub fn cut(&self, point: PhysicalOffset) -> Result<Option<PathBuf>, StoreError> {
-        self.cut_as(point, Aside::Plain)
+        self.schedule_truncation(point, QuarantineKind::Plain)
     }
 
-    pub(crate) fn cut_as(
+    pub(crate) fn schedule_truncation(
         &self,
         point: PhysicalOffset,
-        aside: Aside,
+        kind: QuarantineKind,
     ) -> Result<Option<PathBuf>, StoreError> {
         let (start, end) = (self.log().min_offset(), self.log().max_offset());
         if point >= end || start.get() < 0 {
@@ -76,10 +79,10 @@ impl LogStore {
         }
         // An error means that a preallocated file could not be removed, which does no harm.
         let _ = self.stop_appends();
-        // `point` may lie in a file that is deleted by now: then the whole log is cut.
+        // `point` may lie in a file that is deleted by now: then the whole log is discarded.
         let range = point.max(start).get()..end.get();
         let files = Arc::new(self.log().files_in(range.start, range.end));
-        let copy = put_aside(&*self.disk, &self.root, &files, range, aside)?;
+        let copy = quarantine(&*self.disk, &self.root, &files, range, kind)?;
         self.update_epochs(|content| {
             content.end_at(point);
             content.cut = Some(point);
@@ -87,14 +90,14 @@ impl LogStore {
         Ok(Some(copy))
     }
 
-    /// Raises the alarm for a lost end that no member has given back.
-    pub(crate) fn note_lost_end(&self, at: i64) -> Result<(), StoreError> {
-        put_aside(
+    /// Creates an empty alarm file for a lost end of the log that no other broker could supply.
+    pub(crate) fn record_lost_end(&self, at: i64) -> Result<(), StoreError> {
+        quarantine(
             &*self.disk,
             &self.root,
             &Arc::default(),
             at..at,
-            Aside::Stranded,
+            QuarantineKind::Stranded,
         )
         .map(drop)
     }
@@ -113,31 +116,36 @@ impl LogStore {
         })
     }
 
-    /// The files that no operator has removed yet, the oldest part of the log first.
-    pub(crate) fn files_put_aside(&self) -> BTreeMap<PathBuf, Aside> {
-        let folder = self.root.join(FOLDER);
+    /// The quarantined files that no operator has removed yet, by ascending log offset.
+    pub(crate) fn quarantined_files(&self) -> BTreeMap<PathBuf, QuarantineKind> {
+        let folder = self.root.join(QUARANTINE_FOLDER);
         let entries = self.disk.list(&folder).unwrap_or_default().into_iter();
         entries
-            .map(|entry| (folder.join(&entry.name), Aside::of_file(&entry.name)))
+            .map(|entry| {
+                (
+                    folder.join(&entry.name),
+                    QuarantineKind::of_file(&entry.name),
+                )
+            })
             .collect()
     }
 }
 
-/// Copies a range of the log to a new file.
-pub(super) fn put_aside(
+/// Copies a range of the log to a new file in `cut/`, and returns its path.
+pub(super) fn quarantine(
     disk: &dyn Disk,
     root: &Path,
     files: &Arc<Vec<Arc<LogFile>>>,
     range: Range<i64>,
-    aside: Aside,
+    kind: QuarantineKind,
 ) -> Result<PathBuf, StoreError> {
     let log = LogScanner::over_files(Arc::clone(files), range.start, VerifyBody::Skip);
-    let suffix = aside.suffix();
-    let folder = root.join(FOLDER);
+    let suffix = kind.suffix();
+    let folder = root.join(QUARANTINE_FOLDER);
     let temporary = folder.join("tmp");
     let name = format!("{:020}", range.start);
     let (mut path, mut number) = (folder.join(format!("{name}{suffix}")), 1);
-    // The log may have been cut at the same offset before.
+    // The log may have been truncated at the same offset before.
     while disk.exists(&path) {
         number += 1;
         path = folder.join(format!("{name}-{number}{suffix}"));
@@ -181,7 +189,11 @@ fn write_copy(file: &dyn DiskFile, mut log: LogScanner, range: Range<i64>) -> st
 }
 
 /// Deletes the log and everything that is rebuilt from it.
-pub(super) fn empty(disk: &dyn Disk, root: &Path, log: &[Arc<LogFile>]) -> Result<(), StoreError> {
+pub(super) fn wipe_store(
+    disk: &dyn Disk,
+    root: &Path,
+    log: &[Arc<LogFile>],
+) -> Result<(), StoreError> {
     for path in DERIVED_FOLDERS.map(|name| root.join(name)) {
         remove_tree(disk, &path).map_err(|error| StoreError::io(&path, "remove", error))?;
     }
@@ -195,8 +207,8 @@ pub(super) fn empty(disk: &dyn Disk, root: &Path, log: &[Arc<LogFile>]) -> Resul
         remove(&path)?;
     }
     log.iter().try_for_each(|file| remove(&file.path))?;
-    // Deleted last: without a checkpoint, a start ignores the cut in `epochs`. If a crash interrupts the deletion, the next start
-    // has to repeat it.
+    // The checkpoint is deleted last: without it, recovery ignores the truncation point in `epochs`, and would not
+    // repeat a deletion that a crash has interrupted.
     remove(&root.join("checkpoint"))
 }
 
