@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use minimq_store::internal::{Archive, Seam};
+use minimq_store::internal::{Archive, TieredQueue};
 use minimq_store::{Store, StoreError};
 
 use crate::base::boot_time;
@@ -41,7 +41,9 @@ impl ArchiveReads {
         queue_id: i32,
         offset: i64,
     ) -> Option<i64> {
-        let local = Seam::of(store, topic, queue_id).local_time(offset).ok()?;
+        let local = TieredQueue::of(store, topic, queue_id)
+            .local_time(offset)
+            .ok()?;
         local.or_else(|| self.estimate(topic, queue_id, offset))
     }
 
@@ -53,7 +55,7 @@ impl ArchiveReads {
         queue_id: i32,
         offset: i64,
     ) -> Result<Option<i64>, StoreError> {
-        if let Some(local) = Seam::of(store, topic, queue_id).local_time(offset)? {
+        if let Some(local) = TieredQueue::of(store, topic, queue_id).local_time(offset)? {
             return Ok(Some(local));
         }
         let estimate = self.estimate(topic, queue_id, offset);

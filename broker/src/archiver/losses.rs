@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use minimq_archive::{Description, Losses, QueueRange, Segment, TopicManifest};
-use minimq_store::internal::{Archive, Seam};
+use minimq_store::internal::{Archive, TieredQueue};
 
 use crate::archive_reads::Hole;
 use crate::base::Refusal;
@@ -145,7 +145,7 @@ impl Archiver {
     pub(super) fn local_ranges(&self, topic: &str, queues: &QueueRanges) -> QueueRanges {
         queues
             .keys()
-            .map(|id| (*id, Seam::of(&self.store, topic, *id).local()))
+            .map(|id| (*id, TieredQueue::of(&self.store, topic, *id).local()))
             .collect()
     }
 

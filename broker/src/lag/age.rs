@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use minimq_protocol::message::split_records;
-use minimq_store::internal::{Seam, store_time_at};
+use minimq_store::internal::{TieredQueue, store_time_at};
 use minimq_store::{Blocking, GetRequest, QueueOffset};
 use tokio::time::Instant;
 
@@ -66,7 +66,9 @@ fn first_matching_offset(broker: &Broker, lag: &Measurement<'_>, backlog: &Backl
     let Some(filter @ (PullFilter::Tags(_) | PullFilter::Sql(_))) = lag.filter.as_deref() else {
         return offset;
     };
-    let local = Seam::of(&broker.store, topic, queue_id).local().start..backlog.end;
+    let local = TieredQueue::of(&broker.store, topic, queue_id)
+        .local()
+        .start..backlog.end;
     let deadline = Instant::now() + SCAN_TIMEOUT;
     while local.contains(&offset) && Instant::now() < deadline {
         let request = GetRequest {

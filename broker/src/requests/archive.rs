@@ -10,7 +10,7 @@ use minimq_protocol::body::ArchiveStatus;
 use minimq_protocol::header::{
     ArchiveOrphansRequest, GetArchiveStatusRequest, RecoverExpiredRequest, VerifyArchiveRequest,
 };
-use minimq_store::internal::Seam;
+use minimq_store::internal::TieredQueue;
 use tokio::runtime::Handle;
 
 use crate::base::Refusal;
@@ -72,7 +72,7 @@ pub(super) fn status(broker: &Arc<Broker>, request: &Command, rights: &Rights) -
 fn local_first_ms(broker: &Broker, topic: &str) -> Result<Option<i64>, Refusal> {
     let mut hours_by_topic = Vec::new();
     for queue in broker.store.queues().of_topic(topic) {
-        let boundary = Seam::of(&broker.store, topic, queue.queue_id());
+        let boundary = TieredQueue::of(&broker.store, topic, queue.queue_id());
         hours_by_topic.extend(boundary.local_time(queue.min_offset())?);
     }
     Ok(hours_by_topic.into_iter().min())

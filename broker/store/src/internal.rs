@@ -10,7 +10,7 @@ pub use crate::log_store::truncation::QuarantineKind;
 pub use crate::mend::{LogLosses, Patch, log_losses, lost_journal_end, mend};
 pub use crate::numbering::{continue_queues, next_offsets, next_offsets_at_end, numbered_topics};
 pub use crate::padding::{PADDING_TOPIC, begin_log_above, pad_log};
-pub use crate::read::archived::{Archive, ArchivedRecord, Seam};
+pub use crate::read::archived::{Archive, ArchivedRecord, TieredQueue};
 pub use crate::read::cursor::QueueCursor;
 pub use crate::repair::check::{
     check_reports, deleted_log_file, find_damage, give_up, repair, salvage,
@@ -125,7 +125,7 @@ pub fn sound_records(
     store: &Store,
     places: &[(PhysicalOffset, usize)],
 ) -> Result<Vec<Option<Bytes>>, StoreError> {
-    store.reader().sound_records(places)
+    store.reader().intact_records(places)
 }
 
 /// Reads scattered records, given by ascending offset and length, without filling the block cache. A corrupt record is `None`.
@@ -213,7 +213,7 @@ pub fn disk_warning(store: &Store) -> Option<String> {
     store.cleaner().warning()
 }
 
-/// Lets the store's reader reach into an archive. Only the first call counts.
+/// Makes the store's reader fall back to this archive. Later calls have no effect.
 pub fn attach_archive(store: &Store, archive: Arc<dyn Archive>) {
     store.reader().archive.get_or_init(|| archive);
 }
@@ -225,10 +225,10 @@ pub fn is_topic_deleted(store: &Store, topic: &str, at: PhysicalOffset) -> bool 
     store.is_deleted(topic, at) && !archive.is_some_and(|archive| archive.replaces(topic, at.get()))
 }
 
-impl<'a> Seam<'a> {
-    /// Of a queue, which need not exist.
+impl<'a> TieredQueue<'a> {
+    /// Creates the view of a queue, which need not exist.
     #[must_use]
     pub fn of(store: &'a Store, topic: &'a str, queue_id: i32) -> Self {
-        store.reader().seam(topic, queue_id)
+        store.reader().tiered_queue(topic, queue_id)
     }
 }

@@ -1,4 +1,5 @@
-//! Remembers what was appended last, so that dispatch and index need not parse these records again.
+//! Caches the metadata of the records that were last appended to the commit log, so that the threads that fill the
+//! consume queues and the key index need not parse these records again.
 //!
 //! This is only a cache. Other records (older ones, those of the schedule topic) are read from the log, with the same
 //! result.
@@ -20,11 +21,11 @@ use crate::offset::{PhysicalOffset, QueueOffset};
 
 /// Number of records kept. Under load, the threads that follow the log are rarely further behind. A record takes 80
 /// bytes.
-const KEPT: usize = 16 * 1024;
+const CAPACITY: usize = 16 * 1024;
 /// Number of records copied at a time.
-const TAKEN: usize = 256;
+const COPY_BATCH: usize = 256;
 /// Number of records whose bytes are loaded into the processor's cache together.
-const PREFETCHED: usize = 16;
+const PREFETCH_BATCH: usize = 16;
 
 /// Position of a value in a record's properties.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,7 +35,7 @@ struct Span {
 }
 
 impl Span {
-    fn of(self, text: &[u8]) -> Option<&str> {
+    fn value_in(self, text: &[u8]) -> Option<&str> {
         let at = usize::from(self.at);
         let value = text.get(at..at + usize::from(self.len))?;
         std::str::from_utf8(value).ok()
@@ -43,28 +44,28 @@ impl Span {
 
 /// What queues and index need from the properties of a message.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Digest {
+pub(crate) struct PropertiesDigest {
     tags_code: i64,
     keys: Option<Span>,
     uniq_key: Option<Span>,
 }
 
-impl Digest {
+impl PropertiesDigest {
     /// Reads the properties of a message, which must be UTF-8. `None` if queues also need other data (schedule topic).
     pub(crate) fn of(topic: &str, own: &[u8], appended: &[u8]) -> Option<Self> {
         if topic == SCHEDULE_TOPIC {
             return None;
         }
-        let mut marks = DispatchProperties::default();
-        marks.extract_from(own);
-        marks.extract_from(appended);
+        let mut extracted = DispatchProperties::default();
+        extracted.extract_from(own);
+        extracted.extract_from(appended);
         let appended_at = joined_len(own, appended) - appended.len();
         let span = |value: &[u8]| {
-            let place = |text: &[u8]| {
+            let offset_in = |text: &[u8]| {
                 let at = value.as_ptr().addr().checked_sub(text.as_ptr().addr())?;
                 (at + value.len() <= text.len()).then_some(at)
             };
-            let at = place(own).or_else(|| Some(appended_at + place(appended)?))?;
+            let at = offset_in(own).or_else(|| Some(appended_at + offset_in(appended)?))?;
             Some(Span {
                 at: u16::try_from(at).ok()?,
                 len: u16::try_from(value.len()).ok()?,
@@ -74,12 +75,14 @@ impl Digest {
             None => Some(None),
             Some(value) => span(value).map(Some),
         };
-        let tags = marks.tags.and_then(|tags| std::str::from_utf8(tags).ok());
+        let tags = extracted
+            .tags
+            .and_then(|tags| std::str::from_utf8(tags).ok());
         let due = (topic == TIMER_TOPIC).then(|| stored_due_ms(Properties::from_bytes(own)));
         Some(Self {
             tags_code: due.flatten().unwrap_or_else(|| tags_code(tags)),
-            keys: span(marks.keys)?,
-            uniq_key: span(marks.uniq_key)?,
+            keys: span(extracted.keys)?,
+            uniq_key: span(extracted.uniq_key)?,
         })
     }
 }
@@ -91,20 +94,24 @@ pub(crate) struct RecentRecord {
     store_timestamp: i64,
     queue_offset: i64,
     prepared_transaction_offset: i64,
-    digest: Digest,
+    digest: PropertiesDigest,
     size: i32,
     queue_id: i32,
     sys_flag: i32,
     topic_len: u16,
     properties_len: u16,
-    /// Bytes after the properties.
-    seal_len: u16,
+    /// Length of the checksum property, which follows the other properties.
+    checksum_len: u16,
 }
 
 impl RecentRecord {
     /// For a message whose record of `size` bytes was written with these fields. `None` if it is too long for a
     /// record.
-    pub(crate) fn of(fields: &RecordFields<'_>, digest: Digest, size: usize) -> Option<Self> {
+    pub(crate) fn of(
+        fields: &RecordFields<'_>,
+        digest: PropertiesDigest,
+        size: usize,
+    ) -> Option<Self> {
         let properties = joined_len(fields.properties, fields.appended_properties);
         Some(Self {
             physical_offset: fields.physical_offset,
@@ -117,32 +124,33 @@ impl RecentRecord {
             sys_flag: fields.written_sys_flag(),
             topic_len: u16::try_from(fields.topic.len()).ok()?,
             properties_len: u16::try_from(properties).ok()?,
-            seal_len: u16::try_from(size.saturating_sub(fields.encoded_len())).ok()?,
+            checksum_len: u16::try_from(size.saturating_sub(fields.encoded_len())).ok()?,
         })
     }
 
     /// For a record that a slave has received from its master.
-    pub(crate) fn of_copy(record: &RecordRef<'_>) -> Option<Self> {
+    pub(crate) fn of_replicated(record: &RecordRef<'_>) -> Option<Self> {
         let (topic, properties) = (record.topic(), record.properties().as_bytes());
         Some(Self {
             physical_offset: record.physical_offset(),
             store_timestamp: record.store_timestamp(),
             queue_offset: record.queue_offset(),
             prepared_transaction_offset: record.prepared_transaction_offset(),
-            digest: Digest::of(topic, properties, &[])?,
+            digest: PropertiesDigest::of(topic, properties, &[])?,
             size: i32::try_from(record.size()).ok()?,
             queue_id: record.queue_id(),
             sys_flag: record.sys_flag(),
             topic_len: u16::try_from(topic.len()).ok()?,
             properties_len: u16::try_from(properties.len()).ok()?,
-            seal_len: u16::try_from(record.stored_properties().len() - properties.len()).ok()?,
+            checksum_len: u16::try_from(record.stored_properties().len() - properties.len())
+                .ok()?,
         })
     }
 
     /// Where topic and properties are in the log: the only bytes that [`RecentRecord::read`] needs.
-    pub(crate) fn tail(&self) -> Range<i64> {
+    pub(crate) fn topic_and_properties_range(&self) -> Range<i64> {
         let len = i64::from(self.topic_len) + 2 + i64::from(self.properties_len);
-        let end = self.end() - i64::from(self.seal_len);
+        let end = self.end() - i64::from(self.checksum_len);
         end - len..end
     }
 
@@ -161,12 +169,12 @@ impl RecentRecord {
         if bytes.len() != self.size() {
             return None;
         }
-        let properties_end = bytes.len().checked_sub(usize::from(self.seal_len))?;
+        let properties_end = bytes.len().checked_sub(usize::from(self.checksum_len))?;
         let properties_at = properties_end.checked_sub(usize::from(self.properties_len))?;
         let topic_end = properties_at.checked_sub(2)?;
         let topic_at = topic_end.checked_sub(usize::from(self.topic_len))?;
         let properties = bytes.get(properties_at..properties_end)?;
-        let value = |span: Option<Span>| span.and_then(|span| span.of(properties));
+        let value = |span: Option<Span>| span.and_then(|span| span.value_in(properties));
         Some(DispatchRecord {
             topic: std::str::from_utf8(bytes.get(topic_at..topic_end)?).ok()?,
             queue_id: self.queue_id,
@@ -195,7 +203,7 @@ impl Default for RecentRecords {
     /// Allocates address space for all records at once. The memory is used when they are added.
     fn default() -> Self {
         Self {
-            records: Mutex::new(VecDeque::with_capacity(KEPT)),
+            records: Mutex::new(VecDeque::with_capacity(CAPACITY)),
         }
     }
 }
@@ -205,22 +213,22 @@ impl RecentRecords {
     /// readers of the log can find them here.
     pub(crate) fn add(&self, written: &mut Vec<RecentRecord>) {
         let mut records = self.records.lock();
-        let excess = (records.len() + written.len()).saturating_sub(KEPT);
+        let excess = (records.len() + written.len()).saturating_sub(CAPACITY);
         let drained = excess.min(records.len());
         records.drain(..drained);
         records.extend(written.drain(..));
     }
 
-    /// Copies records from the offset `at` on into `into`. Returns the first offset that is known here.
+    /// Copies a batch of records from the offset `at` on into `into`. Returns the offset of the oldest cached record.
     fn copy(&self, at: i64, into: &mut Vec<RecentRecord>) -> i64 {
         let records = self.records.lock();
         let is_before = |record: &RecentRecord| record.physical_offset < at;
         // Readers are usually near the end. A binary search would miss the processor's cache at most of its steps.
-        let from = match records.iter().rev().take(TAKEN).position(is_before) {
+        let from = match records.iter().rev().take(COPY_BATCH).position(is_before) {
             Some(newer) => records.len() - newer,
             None => records.partition_point(is_before),
         };
-        into.extend(records.range(from..records.len().min(from + TAKEN)));
+        into.extend(records.range(from..records.len().min(from + COPY_BATCH)));
         records.front().map_or(at, |first| first.physical_offset)
     }
 }
@@ -228,8 +236,8 @@ impl RecentRecords {
 /// The position of a reader in the recent records.
 #[derive(Debug, Default)]
 pub(crate) struct RecentCursor {
-    taken: Vec<RecentRecord>,
-    /// Index of the next record in `taken`.
+    batch: Vec<RecentRecord>,
+    /// Index of the next record in `batch`.
     next: usize,
     /// Records below this offset were not known at the last copy.
     known_from: i64,
@@ -239,42 +247,43 @@ impl RecentCursor {
     /// Moves to the offset `at`, forwards or backwards.
     pub(crate) fn seek(&mut self, at: i64) {
         self.next = self
-            .taken
+            .batch
             .partition_point(|record| record.physical_offset < at);
         if self
-            .taken
+            .batch
             .first()
             .is_some_and(|first| first.physical_offset > at)
         {
-            self.taken.clear();
+            self.batch.clear();
         }
     }
 
-    /// The next records, once for each [`PREFETCHED`] records that were returned; otherwise none.
+    /// The records to prefetch: the next `PREFETCH_BATCH` ones, once for each such number of returned records;
+    /// otherwise none.
     pub(crate) fn upcoming(&self) -> impl Iterator<Item = &RecentRecord> {
-        let count = if self.next % PREFETCHED == 1 {
-            PREFETCHED
+        let count = if self.next % PREFETCH_BATCH == 1 {
+            PREFETCH_BATCH
         } else {
             0
         };
-        self.taken.iter().skip(self.next).take(count)
+        self.batch.iter().skip(self.next).take(count)
     }
 
     /// Returns the record at `at`, if it is known. Offsets must be passed in ascending order.
     pub(crate) fn at(&mut self, records: &RecentRecords, at: i64) -> Option<RecentRecord> {
         let passed = |record: &RecentRecord| record.physical_offset < at;
-        while self.taken.get(self.next).is_some_and(passed) {
+        while self.batch.get(self.next).is_some_and(passed) {
             self.next += 1;
         }
-        if self.next == self.taken.len() {
+        if self.next == self.batch.len() {
             if at < self.known_from {
                 return None;
             }
             self.next = 0;
-            self.taken.clear();
-            self.known_from = records.copy(at, &mut self.taken);
+            self.batch.clear();
+            self.known_from = records.copy(at, &mut self.batch);
         }
-        let found = self.taken.get(self.next).copied()?;
+        let found = self.batch.get(self.next).copied()?;
         (found.physical_offset == at).then(|| {
             self.next += 1;
             found
@@ -317,14 +326,15 @@ mod tests {
             ..*message
         };
         let bytes = fields.encode().unwrap();
-        let recent = Digest::of(fields.topic, fields.properties, fields.appended_properties)
-            .and_then(|digest| RecentRecord::of(&fields, digest, bytes.len()));
+        let recent =
+            PropertiesDigest::of(fields.topic, fields.properties, fields.appended_properties)
+                .and_then(|digest| RecentRecord::of(&fields, digest, bytes.len()));
         (bytes.into(), recent)
     }
 
     fn records(places: impl IntoIterator<Item = i64>) -> Vec<RecentRecord> {
         let message = message("T", "", "");
-        let digest = Digest::of(message.topic, b"", b"").unwrap();
+        let digest = PropertiesDigest::of(message.topic, b"", b"").unwrap();
         let record = |physical_offset| {
             let fields = RecordFields {
                 physical_offset,
@@ -353,7 +363,7 @@ mod tests {
             let record = RecordRef::parse_slice(&bytes).unwrap();
             let parsed = Some(DispatchRecord::of(&record, &levels));
             prop_assert_eq!(recent.unwrap().read(&bytes), parsed);
-            prop_assert_eq!(RecentRecord::of_copy(&record).unwrap().read(&bytes), parsed);
+            prop_assert_eq!(RecentRecord::of_replicated(&record).unwrap().read(&bytes), parsed);
         }
     }
 
@@ -392,10 +402,10 @@ mod tests {
     #[test]
     fn the_oldest_records_are_dropped_and_a_slow_cursor_finds_the_newer_ones() {
         let all = RecentRecords::default();
-        let (kept, more) = (KEPT as i64, 1_000);
+        let (kept, more) = (CAPACITY as i64, 1_000);
         all.add(&mut records((0..kept).map(|number| number * 100)));
         all.add(&mut records((kept..kept + more).map(|number| number * 100)));
-        assert_eq!(all.records.lock().len(), KEPT);
+        assert_eq!(all.records.lock().len(), CAPACITY);
         let mut cursor = RecentCursor::default();
         let found: Vec<bool> = (0..kept + more)
             .map(|number| cursor.at(&all, number * 100).is_some())

@@ -19,7 +19,7 @@ use crate::dispatch_record::DispatchRecord;
 use crate::error::StoreError;
 use crate::index::{ChainCheck, ChainStatus, Key};
 use crate::offset::PhysicalOffset;
-use crate::read::rebuild::agrees;
+use crate::read::rebuild::entry_matches_record;
 use crate::repair::check::check_log;
 use crate::small_file::read_text;
 use crate::store::Store;
@@ -193,7 +193,7 @@ impl EntryCheck<'_> {
             *offsets = offset..offset + ENTRIES_A_READ;
             *entries = queue.stored_entries(offsets.clone())?;
         }
-        if agrees(queue, &entries[(offset - offsets.start) as usize], record)?
+        if entry_matches_record(queue, &entries[(offset - offsets.start) as usize], record)?
             || store.is_deleted(record.topic, record.physical_offset)
             || record.physical_offset < store.log().min_offset()
         {

@@ -36,7 +36,7 @@ use crate::index::Index;
 use crate::io::{Disk, RealDisk};
 use crate::log_store::LogStore;
 use crate::offset::{PhysicalOffset, QueueOffset};
-use crate::read::rebuild::LIGHT_QUEUE;
+use crate::read::rebuild::LIGHT_QUEUE_PREFIX;
 use crate::read::{QueryResult, Reader};
 use crate::recovery::RecoveryProgress;
 use crate::retention::Cleaner;
@@ -552,7 +552,9 @@ fn finish_queues(queues: &ConsumeQueues, log_store: &LogStore) -> Result<(), Sto
 pub fn unused_topics(store: &Store, is_in_use: impl Fn(&str) -> bool) -> Vec<Box<str>> {
     let mut topics = store.queues.topics();
     topics.retain(|topic| {
-        !is_in_use(topic) && !KEPT_TOPICS.contains(&&**topic) && !topic.starts_with(LIGHT_QUEUE)
+        !is_in_use(topic)
+            && !KEPT_TOPICS.contains(&&**topic)
+            && !topic.starts_with(LIGHT_QUEUE_PREFIX)
     });
     topics
 }

@@ -315,7 +315,7 @@ async fn nothing_is_skipped_between_the_deletion_of_a_log_file_and_of_its_queue_
     fill(&scene.broker).await;
     scene.send(50..52).await;
     let store = scene.broker.broker.store.clone();
-    let seam = minimq_store::internal::Seam::of(&store, "T", 0);
+    let seam = minimq_store::internal::TieredQueue::of(&store, "T", 0);
     until_async("the upload", async || {
         store.log_store().flush().unwrap();
         seam.archived() == Some(0..52)

@@ -7,7 +7,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use minimq_archive::{Reader, Segment, Topic, TopicManifest};
-use minimq_store::internal::Seam;
+use minimq_store::internal::TieredQueue;
 
 use crate::archiver::losses::regained_by;
 use crate::archiver::relist::{QueueRanges, nonempty_queues, overlaps, widen_ranges};
@@ -270,7 +270,8 @@ impl Archiver {
             let mut differs =
                 plan.is_archive_ahead && queue.max_offset() > archived_end.max(queue.min_offset());
             let last_shared = queue.max_offset().min(archived_end) - 1;
-            if let Some(stored_ms) = Seam::of(&self.store, name, id).local_time(last_shared)?
+            if let Some(stored_ms) =
+                TieredQueue::of(&self.store, name, id).local_time(last_shared)?
                 && let Ok(Some(block)) = self
                     .read_with_timeout(SHORT_TIMEOUT, reader.block_from(topic, id, last_shared))
                     .await?

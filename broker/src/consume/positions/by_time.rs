@@ -1,7 +1,7 @@
 //! Finds the exact queue offset at which a store time is reached, in the archive or the local log. The store's own
 //! search returns only the nearest message, as RocketMQ 4.x does.
 
-use minimq_store::internal::Seam;
+use minimq_store::internal::TieredQueue;
 use minimq_store::{QueueOffset, StoreError};
 
 use super::Positions;
@@ -15,7 +15,7 @@ impl Positions {
         time_ms: i64,
     ) -> Result<i64, StoreError> {
         let reader = self.store.reader();
-        let boundary = Seam::of(&self.store, topic, queue_id);
+        let boundary = TieredQueue::of(&self.store, topic, queue_id);
         // Read the local start before searching the archive, because the log cleaner may move the boundary between the
         // two tiers.
         let mut low = boundary.local().start.max(0);

@@ -3,7 +3,7 @@
 
 use minimq_protocol::body::{ConsumeFromWhere, ReceivedQueue};
 use minimq_protocol::name;
-use minimq_store::internal::Seam;
+use minimq_store::internal::TieredQueue;
 use minimq_store::{Blocking, GetRequest, NoFilter, QueueOffset, StoreError};
 
 use super::Positions;
@@ -135,7 +135,7 @@ impl Positions {
     pub(crate) fn start_offset(&self, group: &str, topic: &str, queue_id: i32) -> i64 {
         self.start_at_either_end(group, topic, queue_id)
             .unwrap_or_else(|| {
-                let boundary = Seam::of(&self.store, topic, queue_id);
+                let boundary = TieredQueue::of(&self.store, topic, queue_id);
                 let found = boundary.nearest_local(self.clock.now_ms() - LOOK_BACK_MS);
                 found.unwrap_or_else(|_| boundary.local().start)
             })
@@ -184,7 +184,7 @@ impl Positions {
     /// Whether the whole queue is still in memory. A new group then starts at its first message.
     pub(crate) fn is_fully_in_memory(&self, topic: &str, queue_id: i32) -> bool {
         let reader = self.store.reader();
-        let boundary = Seam::of(&self.store, topic, queue_id);
+        let boundary = TieredQueue::of(&self.store, topic, queue_id);
         // An archived queue may begin at 0 for years.
         let begins_in_archive =
             || boundary.archived().is_some() && !matches!(boundary.local_time(0), Ok(Some(_)));

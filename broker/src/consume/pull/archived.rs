@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 
 use minimq_protocol::code::response;
 use minimq_remoting::Responder;
-use minimq_store::internal::Seam;
+use minimq_store::internal::TieredQueue;
 use minimq_store::{Blocking, ReadError};
 use tokio::time::Instant;
 
@@ -19,7 +19,7 @@ use super::read::PullRead;
 
 impl PullPlan {
     pub(super) fn needs_archive(&self, pulls: &Pulls) -> bool {
-        Seam::of(&pulls.store, &self.topic, self.queue_id).needs_archive(self.offset)
+        TieredQueue::of(&pulls.store, &self.topic, self.queue_id).needs_archive(self.offset)
     }
 
     pub(super) fn respond_from_archive(self, pulls: &Arc<Pulls>, responder: Responder) {

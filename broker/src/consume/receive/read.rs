@@ -8,7 +8,7 @@ use std::fmt;
 use std::time::Duration;
 
 use minimq_protocol::message::MessageView;
-use minimq_store::internal::Seam;
+use minimq_store::internal::TieredQueue;
 use minimq_store::{Blocking, GetRequest, GetStatus, QueueOffset, ReadError};
 use tokio::time::Instant;
 
@@ -63,7 +63,7 @@ impl GroupWorker {
         };
         let result = match get(Blocking::Refused) {
             Err(ReadError::WouldBlock)
-                if Seam::of(&self.service.store, topic, queue_id).needs_archive(offset) =>
+                if TieredQueue::of(&self.service.store, topic, queue_id).needs_archive(offset) =>
             {
                 if self.archive_loads.lock().may_wait((id, offset)) {
                     return Ok(None);

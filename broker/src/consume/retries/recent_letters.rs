@@ -11,7 +11,7 @@ use minimq_protocol::message::MessageView;
 use minimq_protocol::name;
 use minimq_protocol::properties::{Properties, name as property};
 use minimq_store::AppendResult;
-use minimq_store::internal::Seam;
+use minimq_store::internal::TieredQueue;
 
 use crate::base::{Mutex, Refusal, rank};
 use crate::log::records::{
@@ -127,7 +127,7 @@ impl LetterCache {
         // log after the position.
         let dispatched = store.dispatcher().position().get();
         // Read only local letters: storing a new one must not wait for the archive.
-        let local = Seam::of(store, topic, 0).local();
+        let local = TieredQueue::of(store, topic, 0).local();
         let unread = local.start.max(self.next)..local.end;
         let mut found = Vec::new();
         let mut bytes = 0;

@@ -15,7 +15,7 @@ use minimq_protocol::message::{MessageView, RecordRef};
 use minimq_protocol::name;
 use minimq_protocol::properties::{Properties, PropertiesBuf, name as property};
 use minimq_store::commit_log::scanner::LogScanner;
-use minimq_store::internal::{PADDING_TOPIC, Seam, append_untold_as};
+use minimq_store::internal::{PADDING_TOPIC, TieredQueue, append_untold_as};
 use minimq_store::{
     AppendError, AppendMessage, AppendOutcome, AppendResult, Appended, Author, Blocking, LogRead,
     PhysicalOffset, QueueOffset, ReadError, RoomTicket, Store, StoreError,
@@ -264,7 +264,7 @@ fn archived_message(
     queue_id: i32,
     offset: i64,
 ) -> Result<Option<MessageView>, Refusal> {
-    let record = Seam::of(store, topic, queue_id).archived_record(offset);
+    let record = TieredQueue::of(store, topic, queue_id).archived_record(offset);
     let record =
         record.map_err(|error| Refusal::error(format!("{topic} cannot be read: {error}")))?;
     Ok(record.and_then(|record| MessageView::parse(record.bytes).ok()))

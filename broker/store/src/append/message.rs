@@ -17,7 +17,7 @@ use minimq_protocol::properties::{
 use crate::damage::is_torn;
 use crate::error::AppendError;
 use crate::offset::{PhysicalOffset, QueueOffset};
-use crate::recent_records::Digest;
+use crate::recent_records::PropertiesDigest;
 
 static CHECKSUM_PROPERTY_FINDER: LazyLock<Finder<'_>> = LazyLock::new(|| Finder::new(name::SEAL));
 
@@ -92,7 +92,7 @@ pub(crate) struct PreparedMessage {
     pub(crate) cleaned_properties: Option<PropertiesBuf>,
     /// What the dispatcher needs from the properties, so that it need not parse the record. `None` if the message was
     /// refused, or if the dispatcher has to parse the record anyway (delayed messages).
-    pub(crate) digest: Option<Digest>,
+    pub(crate) digest: Option<PropertiesDigest>,
     pub(crate) refused: Option<AppendError>,
 }
 
@@ -119,7 +119,7 @@ impl AppendMessage<'_> {
                     len: len + checksum_len,
                     checksum_len,
                     body_hash: BodyHash::of(self.body),
-                    digest: Digest::of(
+                    digest: PropertiesDigest::of(
                         message.topic,
                         message.properties,
                         message.appended_properties,

@@ -172,7 +172,7 @@ impl Appender {
             let mut recent = chunk
                 .records
                 .iter()
-                .filter_map(RecentRecord::of_copy)
+                .filter_map(RecentRecord::of_replicated)
                 .collect();
             let on_written = |queues: &mut QueueOffsets, last| {
                 self.log.recent_records.add(&mut recent);

@@ -113,7 +113,7 @@ impl Checkpointer {
                 || position - checkpointed_offset >= CHECKPOINT_BYTES;
             if due {
                 (last_checkpoint, checkpointed_offset) = (Instant::now(), position);
-                self.reader.rest();
+                self.reader.release_idle_memory();
             }
             let flushed = if due {
                 self.flush_all()

@@ -160,7 +160,7 @@ impl LogTailer {
             return Ok(None);
         }
         for next in self.recent.upcoming() {
-            prefetch(self.scanner.loaded(next.tail()));
+            prefetch(self.scanner.loaded(next.topic_and_properties_range()));
         }
         let bytes = self.scanner.peek(at, recent.size())?;
         let Some(record) = recent.read(bytes) else {

@@ -1,4 +1,5 @@
-//! The seam between a queue and its older messages in an archive. The log is asked first, and the archive for what the log lacks.
+//! Reads a queue across two tiers: the local commit log, and the *archive* (object storage or a folder) that holds its
+//! older messages. The log is asked first, and the archive for what the log lacks.
 //!
 //! A failure of the archive is always an error. Any other answer would move a consumer past messages that still exist.
 
@@ -18,28 +19,29 @@ use crate::offset::QueueOffset;
 /// A message in the archive.
 #[derive(Debug)]
 pub struct ArchivedRecord {
-    /// Its offset in its queue.
+    /// The message's queue offset.
     pub offset: i64,
-    /// The offset that it had in the log.
+    /// The offset that the record had in the log.
     pub log_offset: i64,
-    /// Its store time.
+    /// The message's store time.
     pub stored_ms: i64,
     /// The record, as the log had it.
     pub bytes: Bytes,
 }
 
-/// Has the messages that the log has dropped.
+/// The storage tier that keeps messages after retention has deleted them from the log.
 pub trait Archive: Debug + Send + Sync {
-    /// The offsets that it has of a queue, perhaps with holes. Never waits.
+    /// The range of a queue's offsets in the archive, which may have gaps. Never waits.
     fn offsets(&self, topic: &str, queue_id: i32) -> Range<i64>;
 
     /// Whether a restore of the archive has replaced the topic's local messages at this log offset. Never waits.
     fn replaces(&self, topic: &str, at: i64) -> bool;
 
-    /// Shows `visit` the messages from the request's offset on. It may stop after any of them.
+    /// Calls `visit` with the messages from the request's offset on. The scan may stop after any message.
     ///
     /// # Errors
-    /// [`ReadError::WouldBlock`] if the first is not in memory and `blocking` does not allow waiting. When the archive fails.
+    /// [`ReadError::WouldBlock`] if the first message is not in memory and `blocking` does not allow waiting. When the
+    /// archive fails.
     fn scan(
         &self,
         request: &GetRequest<'_>,
@@ -58,7 +60,8 @@ pub trait Archive: Debug + Send + Sync {
         offset: i64,
     ) -> Result<Option<ArchivedRecord>, StoreError>;
 
-    /// The offset at which a queue reaches a time; `None` if all archived messages are older. May wait.
+    /// The offset of a queue's first message stored at or after a time; `None` if all archived messages are older. May
+    /// wait.
     ///
     /// # Errors
     /// When the archive fails.
@@ -70,17 +73,17 @@ pub trait Archive: Debug + Send + Sync {
     ) -> Result<Option<i64>, StoreError>;
 }
 
-/// One queue, for callers that must tell its local part from its archived part.
+/// A view of one queue that distinguishes its local part from its archived part.
 #[derive(Clone, Copy, Debug)]
-pub struct Seam<'a> {
+pub struct TieredQueue<'a> {
     reader: &'a Reader,
     topic: &'a str,
     queue_id: i32,
 }
 
 impl Reader {
-    pub(crate) fn seam<'a>(&'a self, topic: &'a str, queue_id: i32) -> Seam<'a> {
-        Seam {
+    pub(crate) fn tiered_queue<'a>(&'a self, topic: &'a str, queue_id: i32) -> TieredQueue<'a> {
+        TieredQueue {
             reader: self,
             topic,
             queue_id,
@@ -88,7 +91,7 @@ impl Reader {
     }
 }
 
-impl<'a> Seam<'a> {
+impl<'a> TieredQueue<'a> {
     /// The offsets that the archive has, if any. The log may still have some of them.
     #[must_use]
     pub fn archived(self) -> Option<Range<i64>> {
@@ -100,7 +103,7 @@ impl<'a> Seam<'a> {
         (!offsets.is_empty()).then_some(offsets)
     }
 
-    /// The offsets that the local queue has. A store without that queue has none, at the archive's end.
+    /// The offsets that the local queue has. Without a local queue, this is the empty range at the archive's end.
     #[must_use]
     pub fn local(self) -> Range<i64> {
         match self.reader.queues.get(self.topic, self.queue_id) {
@@ -114,17 +117,17 @@ impl<'a> Seam<'a> {
     /// Whether only the archive has an offset.
     #[must_use]
     pub fn needs_archive(self, offset: i64) -> bool {
-        offset < self.local().start && self.archive_with(offset).is_some()
+        offset < self.local().start && self.archive_containing(offset).is_some()
     }
 
     /// The archive, if it covers an offset.
-    pub(super) fn archive_with(self, offset: i64) -> Option<&'a dyn Archive> {
+    pub(super) fn archive_containing(self, offset: i64) -> Option<&'a dyn Archive> {
         let archive = self.reader.archive.get()?;
         self.archived()?.contains(&offset).then_some(&**archive)
     }
 
     /// The queue's first offset, given that of its local part.
-    pub(super) fn start(self, local_start: i64) -> i64 {
+    pub(super) fn min_offset(self, local_start: i64) -> i64 {
         if local_start == 0 {
             return 0;
         }
@@ -137,7 +140,7 @@ impl<'a> Seam<'a> {
     /// # Errors
     /// When the archive fails.
     pub fn archived_record(self, offset: i64) -> Result<Option<ArchivedRecord>, StoreError> {
-        match self.archive_with(offset) {
+        match self.archive_containing(offset) {
             Some(archive) => archive.record(self.topic, self.queue_id, offset),
             None => Ok(None),
         }
@@ -162,14 +165,15 @@ impl<'a> Seam<'a> {
         }
     }
 
-    pub(super) fn time(self, offset: i64) -> Result<Option<i64>, StoreError> {
+    pub(super) fn store_time(self, offset: i64) -> Result<Option<i64>, StoreError> {
         match self.local_time(offset)? {
             None => Ok(self.archived_record(offset)?.map(|record| record.stored_ms)),
             time => Ok(time),
         }
     }
 
-    /// The offset at which the queue reaches a time. `None`: that is in its local part. May wait for the archive.
+    /// The offset of the first message stored at or after a time, according to the archive. `None` if the local part
+    /// has to be searched instead. May wait for the archive.
     ///
     /// # Errors
     /// When the disk or the archive fails.
@@ -202,28 +206,29 @@ impl<'a> Seam<'a> {
         };
         let log_min = self.reader.log.min_offset().get();
         let mut time_of = |at, _| self.reader.time_at(at).ok().flatten();
-        let entry_at = |number| Ok(self.reader.entries(&queue, number..number + 1)?.pop());
+        let entry_at = |offset| Ok(self.reader.entries(&queue, offset..offset + 1)?.pop());
         Ok(queue
             .offset_by_time(time_ms, log_min, entry_at, &mut time_of)?
             .max(start))
     }
 
+    /// The offset of the message whose store time is nearest to `time_ms`, in either tier.
     pub(super) fn nearest(self, time_ms: i64) -> Result<i64, StoreError> {
-        // The log first: what the cleaner deletes during that search is then found in the archive.
+        // Search the log first: what retention deletes during that search is then found in the archive.
         let local = self.nearest_local(time_ms)?;
         let later = match self.archived_since(time_ms)? {
             Some(offset) => offset,
             None if self.needs_archive(local - 1) => local,
             None => return Ok(local),
         };
-        if later <= self.start(self.local().start) {
+        if later <= self.min_offset(self.local().start) {
             return Ok(later);
         }
-        let later_ms = self.time(later)?;
+        let later_ms = self.store_time(later)?;
         if later_ms.is_some_and(|later_ms| later_ms <= time_ms) {
             return Ok(later);
         }
-        let is_earlier_nearer = self.time(later - 1)?.is_some_and(|earlier_ms| {
+        let is_earlier_nearer = self.store_time(later - 1)?.is_some_and(|earlier_ms| {
             later_ms
                 .is_none_or(|later_ms| time_ms.abs_diff(earlier_ms) <= time_ms.abs_diff(later_ms))
         });
@@ -240,16 +245,17 @@ impl<'a> Seam<'a> {
     ) -> Result<GetResult, ReadError> {
         let offset = request.offset.get();
         let local = self.local();
-        let start = self.start(local.start);
-        // Unless the archive has more or refuses, the consumer steps over a hole. `OffsetTooSmall` would make it drop what it has fetched.
-        let after_hole = if offset < start {
+        let start = self.min_offset(local.start);
+        // If the archive returns neither a message nor an error, the consumer skips a gap. The status `OffsetTooSmall`
+        // would make it drop what it has fetched.
+        let after_gap = if offset < start {
             start
         } else {
             local.start.max(offset + 1)
         };
         let mut result = GetResult {
             status: GetStatus::NoMatchedMessage,
-            next_begin_offset: QueueOffset(after_hole),
+            next_begin_offset: QueueOffset(after_gap),
             min_offset: QueueOffset(start),
             max_offset: QueueOffset(local.end),
             count: 0,
@@ -257,7 +263,8 @@ impl<'a> Seam<'a> {
             behind_bytes: 0,
             suggest_pulling_from_slave: false,
         };
-        // Not `archive_with`: a floor that has risen since `start` was read must not look like a hole up to the local part.
+        // Not `archive_containing`: if the topic's low watermark has risen since `start` was read, that must not look
+        // like a gap up to the local part.
         let has_more = offset >= start
             && self
                 .archived()
@@ -265,22 +272,22 @@ impl<'a> Seam<'a> {
         let Some(archive) = self.reader.archive.get().filter(|_| has_more) else {
             return Ok(result);
         };
-        // The records are in memory by the time that they are counted.
+        // The limits for messages in memory apply, because the records are in memory when they are counted.
         let limits = self.reader.limits();
         let max_count = request.max_count.min(limits.memory_count);
         let max_bytes = request.max_bytes.min(limits.memory_bytes);
         let log_end = self.reader.log.max_offset().get();
-        let mut unscanned = MAX_SCANNED.max(max_count);
+        let mut scan_budget = MAX_SCANNED.max(max_count);
         archive.scan(request, blocking, &mut |record| {
             let is_full = result.count > 0
                 && (result.count >= max_count || result.bytes + record.bytes.len() > max_bytes);
-            if is_full || unscanned == 0 || record.offset >= local.end {
+            if is_full || scan_budget == 0 || record.offset >= local.end {
                 return ControlFlow::Break(());
             }
-            unscanned -= 1;
+            scan_budget -= 1;
             result.next_begin_offset = QueueOffset(record.offset + 1);
             result.behind_bytes = log_end - record.log_offset;
-            if passes(filter, &record.bytes) {
+            if passes_filter(filter, &record.bytes) {
                 result.status = GetStatus::Found;
                 result.count += 1;
                 result.bytes += record.bytes.len();
@@ -292,7 +299,7 @@ impl<'a> Seam<'a> {
     }
 }
 
-fn passes(filter: &mut dyn MessageFilter, record: &[u8]) -> bool {
+fn passes_filter(filter: &mut dyn MessageFilter, record: &[u8]) -> bool {
     if filter.matches_all() {
         return true;
     }

@@ -1,4 +1,4 @@
-//! Parts of the log in memory, and the blocks that were read from its files last.
+//! A small direct-mapped cache of the blocks that were last read from commit-log files.
 //!
 //! The records of several queues are mixed in the log. Consumers that read old messages of these queues therefore need the
 //! same blocks soon after each other, and each block is only read once.
@@ -22,9 +22,9 @@ pub(super) const BLOCK_LEN: i64 = (BUFFER_LEN - OVERLAP) as i64;
 
 /// Number of blocks that are kept: 17 MiB. Consumers of 8 queues that read as fast as they can are seldom further apart.
 /// With half as many, twice as many blocks are read.
-const KEPT: usize = 256;
+const CACHED_BLOCKS: usize = 256;
 
-/// A part of the log.
+/// Bytes of the log in memory, starting at log offset `at`.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Span {
     pub(super) at: i64,
@@ -49,44 +49,44 @@ impl Span {
     }
 }
 
-/// The blocks that were read last. While the store is open, only a repair changes what the log has at an offset.
+/// The block cache. Only a repair has to invalidate it: nothing else changes the log's bytes while the store is open.
 #[derive(Debug)]
-pub(super) struct RecentBlocks {
-    /// A block replaces the one that is [`KEPT`] blocks before it.
-    places: Box<[Mutex<Span>]>,
+pub(super) struct BlockCache {
+    /// Indexed by block number modulo `CACHED_BLOCKS`.
+    slots: Box<[Mutex<Span>]>,
     used: AtomicBool,
 }
 
-impl Default for RecentBlocks {
+impl Default for BlockCache {
     fn default() -> Self {
         Self {
-            places: (0..KEPT).map(|_| Mutex::default()).collect(),
+            slots: (0..CACHED_BLOCKS).map(|_| Mutex::default()).collect(),
             used: AtomicBool::new(false),
         }
     }
 }
 
-impl RecentBlocks {
-    fn place(&self, at: i64) -> Option<&Mutex<Span>> {
+impl BlockCache {
+    fn slot(&self, at: i64) -> Option<&Mutex<Span>> {
         let number = usize::try_from(at / BLOCK_LEN).ok()?;
-        self.places.get(number % KEPT)
+        self.slots.get(number % CACHED_BLOCKS)
     }
 
     /// The block with the `len` bytes at `at`.
     pub(super) fn find(&self, at: i64, len: usize) -> Option<Span> {
-        let block = self.place(at)?.lock();
+        let block = self.slot(at)?.lock();
         block.contains(at, len).then(|| block.clone())
     }
 
-    pub(super) fn keep(&self, block: &Span) {
-        if let Some(place) = self.place(block.at) {
-            *place.lock() = block.clone();
+    pub(super) fn insert(&self, block: &Span) {
+        if let Some(slot) = self.slot(block.at) {
+            *slot.lock() = block.clone();
             self.used.store(true, Ordering::Relaxed);
         }
     }
 
-    /// Frees all blocks if none was read since the last call. Returns whether it did.
-    pub(super) fn rest(&self) -> bool {
+    /// Frees all blocks if none was inserted since the last call. Returns whether it did.
+    pub(super) fn clear_if_idle(&self) -> bool {
         let is_idle = !self.used.swap(false, Ordering::Relaxed);
         if is_idle {
             self.clear();
@@ -95,8 +95,8 @@ impl RecentBlocks {
     }
 
     pub(super) fn clear(&self) {
-        for place in &self.places {
-            *place.lock() = Span::default();
+        for slot in &self.slots {
+            *slot.lock() = Span::default();
         }
     }
 }
@@ -114,10 +114,10 @@ mod tests {
 
     #[test]
     fn a_block_is_found_until_another_takes_its_place() {
-        let blocks = RecentBlocks::default();
+        let blocks = BlockCache::default();
         assert!(blocks.find(0, 1).is_none());
-        blocks.keep(&block(1));
-        blocks.keep(&block(2));
+        blocks.insert(&block(1));
+        blocks.insert(&block(2));
         let found = |at, len| {
             let span = blocks.find(at, len)?;
             Some(span.get(at, len).unwrap()[0])
@@ -129,19 +129,19 @@ mod tests {
             None,
             "only a part is there"
         );
-        let later = 1 + KEPT as i64;
+        let later = 1 + CACHED_BLOCKS as i64;
         assert_eq!(found(later * BLOCK_LEN, 10), None);
-        blocks.keep(&block(later));
+        blocks.insert(&block(later));
         assert_eq!(found(BLOCK_LEN, 10), None);
     }
 
     #[test]
     fn blocks_are_freed_when_none_was_read_for_a_while() {
-        let blocks = RecentBlocks::default();
-        blocks.keep(&block(1));
-        assert!(!blocks.rest());
+        let blocks = BlockCache::default();
+        blocks.insert(&block(1));
+        assert!(!blocks.clear_if_idle());
         assert!(blocks.find(BLOCK_LEN, 1).is_some());
-        assert!(blocks.rest());
+        assert!(blocks.clear_if_idle());
         assert!(blocks.find(BLOCK_LEN, 1).is_none());
     }
 }

@@ -1,11 +1,12 @@
-//! Gets messages of a queue from an offset on (`DefaultMessageStore` of RocketMQ 4.9.8): which ones, how many, and the
-//! status if there are none.
+//! Serves a pull: gets messages of a consume queue from an offset on (`DefaultMessageStore` of RocketMQ 4.9.8),
+//! applying limits and filters, or returns the status that says why there are none. Offsets that the local log no
+//! longer has are read from the archive (tiered storage). A corrupt queue entry is corrected on the way.
 
 use std::cell::RefCell;
 
 use bytes::Bytes;
 
-use super::archived::Seam;
+use super::archived::TieredQueue;
 use super::blocks::Span;
 use super::rebuild::is_record_of;
 use super::{Limits, Reader};
@@ -15,11 +16,12 @@ use crate::offset::QueueOffset;
 
 /// Maximum number of entries that one call reads, unless more messages are wanted.
 pub(super) const MAX_SCANNED: usize = 800;
-/// A call that has [`USUAL_COUNT`] messages ends when they lie in more parts of the log than this. The consumers of queues that are
-/// mixed in the log then stay near each other, and find the blocks that the others have read.
-const MOST_SPANS: usize = 16;
-/// What RocketMQ's clients ask for.
-const USUAL_COUNT: usize = 32;
+/// A call that has `TYPICAL_PULL_COUNT` messages ends when they lie in more spans (separately read parts) of the log
+/// than this. Consumers of queues that are interleaved in the log then stay near each other, and find the blocks that
+/// the others have read in the cache.
+const MAX_SPANS: usize = 16;
+/// The number of messages that RocketMQ's clients request by default.
+const TYPICAL_PULL_COUNT: usize = 32;
 
 /// What to get.
 #[derive(Debug, Clone, Copy)]
@@ -150,33 +152,33 @@ impl Reader {
         out: &mut Vec<Bytes>,
     ) -> Result<GetResult, ReadError> {
         let offset = request.offset.get();
-        let seam = self.seam(request.topic, request.queue_id);
+        let tiers = self.tiered_queue(request.topic, request.queue_id);
         let queue = queue.filter(|queue| queue.max_offset() > 0);
         let local = queue.map_or_else(
-            || seam.local(),
+            || tiers.local(),
             |queue| queue.min_offset()..queue.max_offset(),
         );
-        let min = seam.start(local.start);
+        let min = tiers.min_offset(local.start);
         let max = local.end;
         let range = (min, max);
         if max == 0 {
-            return Ok(self.nothing(request, range, GetStatus::NoMessageInQueue, 0));
+            return Ok(self.empty_result(request, range, GetStatus::NoMessageInQueue, 0));
         }
         if offset < min {
-            return Ok(self.nothing(request, range, GetStatus::OffsetTooSmall, min));
+            return Ok(self.empty_result(request, range, GetStatus::OffsetTooSmall, min));
         }
         if offset == max {
-            return Ok(self.nothing(request, range, GetStatus::OffsetOverflowOne, offset));
+            return Ok(self.empty_result(request, range, GetStatus::OffsetOverflowOne, offset));
         }
         if offset > max {
-            return Ok(self.nothing(request, range, GetStatus::OffsetOverflowBadly, max));
+            return Ok(self.empty_result(request, range, GetStatus::OffsetOverflowBadly, max));
         }
         if offset < local.start {
-            return seam.get(request, filter, blocking, out);
+            return tiers.get(request, filter, blocking, out);
         }
         let Some(queue) = queue else {
             // The queue has got its first message during this call.
-            return Ok(self.nothing(request, range, GetStatus::OffsetOverflowOne, offset));
+            return Ok(self.empty_result(request, range, GetStatus::OffsetOverflowOne, offset));
         };
         let scanned = match filter.matches_all() {
             // The entry after the last message tells how far the consumer is behind.
@@ -185,22 +187,22 @@ impl Reader {
         };
         queue.read(offset, scanned, scratch, blocking)?;
         if scratch.is_empty() {
-            if seam.archive_with(offset).is_some() {
-                return seam.get(request, filter, blocking, out);
+            if tiers.archive_containing(offset).is_some() {
+                return tiers.get(request, filter, blocking, out);
             }
             // A missing file is rebuilt like a zeroed entry.
             scratch.resize(ENTRY_LEN, 0);
         }
         let mut scan = Scan {
             reader: self,
-            seam,
-            first: offset,
+            tiers,
+            first_offset: offset,
             needs_archive: false,
             limits: self.limits(),
             queue,
             blocking,
             log_max: self.log.max_offset().get(),
-            shown: self.log.dispatch_limit().get(),
+            high_watermark: self.log.dispatch_limit().get(),
             max_count: request.max_count,
             max_bytes: request.max_bytes,
             span: Span::default(),
@@ -210,13 +212,13 @@ impl Reader {
             count: 0,
             bytes: 0,
         };
-        let passed = scan.run(scratch, filter, out)?;
-        if passed == 0 && scan.needs_archive {
-            return seam.get(request, filter, blocking, out);
+        let processed = scan.run(scratch, filter, out)?;
+        if processed == 0 && scan.needs_archive {
+            return tiers.get(request, filter, blocking, out);
         }
-        if passed == 0 {
-            // As if the queue ended here.
-            return Ok(self.nothing(request, range, GetStatus::OffsetOverflowOne, offset));
+        if processed == 0 {
+            // The first message is not visible yet, so answer as if the queue ended here.
+            return Ok(self.empty_result(request, range, GetStatus::OffsetOverflowOne, offset));
         }
         let behind_bytes = scan.last_seen.map_or(0, |at| scan.log_max - at);
         let status = match (scan.count, scan.is_removing) {
@@ -226,7 +228,7 @@ impl Reader {
         };
         Ok(GetResult {
             status,
-            next_begin_offset: QueueOffset(offset + passed as i64),
+            next_begin_offset: QueueOffset(offset + processed as i64),
             min_offset: QueueOffset(min),
             max_offset: QueueOffset(max),
             count: scan.count,
@@ -237,7 +239,7 @@ impl Reader {
     }
 
     /// The result if no entry was read.
-    fn nothing(
+    fn empty_result(
         &self,
         request: &GetRequest<'_>,
         (min, max): (i64, i64),
@@ -265,37 +267,38 @@ impl Reader {
 /// The state of one call that found entries.
 struct Scan<'a> {
     reader: &'a Reader,
-    seam: Seam<'a>,
+    tiers: TieredQueue<'a>,
     /// The queue offset of the first entry.
-    first: i64,
-    /// Whether it has stopped at a message that only the archive may have.
+    first_offset: i64,
+    /// Whether the scan has stopped at a message that only the archive may have.
     needs_archive: bool,
     limits: Limits,
     queue: &'a ConsumeQueue,
     blocking: Blocking,
     log_max: i64,
-    /// Messages from there on are not to be read yet. A start enters them into their queues all the same.
-    shown: i64,
+    /// Messages from this log offset on are not visible to consumers yet, although recovery may have added them to
+    /// their queues.
+    high_watermark: i64,
     max_count: usize,
     max_bytes: usize,
     span: Span,
     /// How often `span` has moved to another part of the log.
     spans: usize,
-    /// Whether it has met an entry whose record was just deleted.
+    /// Whether the scan has met an entry whose record was just deleted.
     is_removing: bool,
-    /// Offset of the last entry read.
+    /// Log offset in the last entry read.
     last_seen: Option<i64>,
     count: usize,
     bytes: usize,
 }
 
-/// What has come of an entry.
+/// The result of processing one queue entry.
 enum Outcome {
-    /// Its message was taken, or has not passed the filter.
+    /// The message was added to the result, or was filtered out.
     Done,
-    /// The call ends before it.
+    /// The call ends before this entry.
     Stop,
-    /// It does not lead to its record, or is doubtful.
+    /// The entry does not lead to its record, or may be corrupt.
     NoRecord,
 }
 
@@ -307,28 +310,28 @@ impl Scan<'_> {
         filter: &mut dyn MessageFilter,
         out: &mut Vec<Bytes>,
     ) -> Result<usize, ReadError> {
-        for (number, entry) in entries(bytes).enumerate() {
-            let rest = bytes.get((number + 1) * ENTRY_LEN..).unwrap_or_default();
-            let mut outcome = self.take(number, &entry, rest, filter, out)?;
+        for (index, entry) in entries(bytes).enumerate() {
+            let rest = bytes.get((index + 1) * ENTRY_LEN..).unwrap_or_default();
+            let mut outcome = self.process_entry(index, &entry, rest, filter, out)?;
             if let Outcome::NoRecord = outcome {
-                outcome = match self.take_checked(number, entry, filter, out) {
-                    // The messages before it need not wait.
-                    Err(ReadError::Store(_)) if number > 0 => Outcome::Stop,
+                outcome = match self.process_suspect_entry(index, entry, filter, out) {
+                    // Return the messages before this entry instead of failing the whole call.
+                    Err(ReadError::Store(_)) if index > 0 => Outcome::Stop,
                     outcome => outcome?,
                 };
             }
             if let Outcome::Stop = outcome {
-                return Ok(number);
+                return Ok(index);
             }
         }
         Ok(bytes.len() / ENTRY_LEN)
     }
 
-    /// Adds the message of an entry, which the entries `rest` follow, to `out`.
+    /// Adds the message of an entry to `out`. `rest` holds the encoded entries that follow.
     #[inline(always)]
-    fn take(
+    fn process_entry(
         &mut self,
-        number: usize,
+        index: usize,
         entry: &QueueEntry,
         rest: &[u8],
         filter: &mut dyn MessageFilter,
@@ -337,26 +340,30 @@ impl Scan<'_> {
         if entry.physical_end().is_none_or(|end| end > self.log_max) {
             return Ok(Outcome::NoRecord);
         }
-        if entry.physical_offset >= self.shown {
+        if entry.physical_offset >= self.high_watermark {
             return Ok(Outcome::Stop);
         }
         self.last_seen = Some(entry.physical_offset);
         if self.is_full(entry) {
             return Ok(Outcome::Stop);
         }
-        if !self.passes(entry, filter)? {
-            // Blocks do not begin where entries do, so the zeros of the next entry may begin in this one's tags code.
+        if !self.passes_filter(entry, filter)? {
+            // Disk blocks are not aligned with entries. If the next entry is zeroed, this entry's tags code may be
+            // partly zeroed too.
             return Ok(match entries(rest).next() {
                 Some(next) if !next.is_written() => Outcome::NoRecord,
                 _ => Outcome::Done,
             });
         }
         let record = match self.record(entry, rest) {
-            // The caller would read all of these again on another thread.
-            Err(ReadError::WouldBlock) if self.count >= USUAL_COUNT => return Ok(Outcome::Stop),
+            // Return what was found: after `WouldBlock`, the caller would read all these messages again on another
+            // thread.
+            Err(ReadError::WouldBlock) if self.count >= TYPICAL_PULL_COUNT => {
+                return Ok(Outcome::Stop);
+            }
             record => record?,
         };
-        let offset = self.first + number as i64;
+        let offset = self.first_offset + index as i64;
         let Some(record) = record.filter(|record| is_record_of(self.queue, offset, record)) else {
             return Ok(Outcome::NoRecord);
         };
@@ -368,55 +375,61 @@ impl Scan<'_> {
         Ok(Outcome::Done)
     }
 
-    /// For an entry that has not led to its record: corrects it and takes the message, or passes over a record that is gone.
+    /// For an entry that has not led to its record: corrects the entry and adds its message, or skips a record that is
+    /// gone.
     #[cold]
-    fn take_checked(
+    fn process_suspect_entry(
         &mut self,
-        number: usize,
+        index: usize,
         mut entry: QueueEntry,
         filter: &mut dyn MessageFilter,
         out: &mut Vec<Bytes>,
     ) -> Result<Outcome, ReadError> {
-        let offset = self.first + number as i64;
+        let offset = self.first_offset + index as i64;
         if !self.reader.is_known_absent(self.queue, offset, &entry) {
             if self.blocking == Blocking::Refused {
                 return Err(ReadError::WouldBlock);
             }
             entry = self.reader.checked_entry(self.queue, offset)?;
-            match self.take(number, &entry, &[], filter, out)? {
+            match self.process_entry(index, &entry, &[], filter, out)? {
                 Outcome::NoRecord => {}
                 outcome => return Ok(outcome),
             }
         }
-        if self.stops_for_archive(number) {
+        if self.stops_for_archive(index) {
             return Ok(Outcome::Stop);
         }
         if !entry.is_filler() {
-            self.reader.may_skip(entry.physical_offset)?;
+            self.reader.report_missing_record(entry.physical_offset)?;
             self.is_removing |= entry.physical_offset < self.reader.log.min_offset().get();
         }
         Ok(Outcome::Done)
     }
 
-    /// Called for an entry whose record the log lacks. The cleaner deletes a log file before it raises the minimums of the queues.
-    fn stops_for_archive(&mut self, number: usize) -> bool {
-        self.needs_archive = self.seam.archive_with(self.first + number as i64).is_some();
+    /// Whether the archive has the message of an entry whose record the log lacks. This occurs because retention
+    /// deletes a log file before it raises the minimum offsets of the queues.
+    fn stops_for_archive(&mut self, index: usize) -> bool {
+        self.needs_archive = self
+            .tiers
+            .archive_containing(self.first_offset + index as i64)
+            .is_some();
         self.needs_archive
     }
 
-    /// The record of an entry, which the entries `rest` follow.
+    /// Reads the record of an entry. `rest` holds the entries that follow, for read-ahead.
     fn record(&mut self, entry: &QueueEntry, rest: &[u8]) -> Result<Option<Bytes>, ReadError> {
-        let place = |entry: &QueueEntry| (entry.physical_offset, entry.size as usize);
+        let extent = |entry: &QueueEntry| (entry.physical_offset, entry.size as usize);
         let mut room = self.room(entry).saturating_sub(entry.size as usize);
         let following = entries(rest)
-            .map(|next| place(&next))
+            .map(|next| extent(&next))
             .take_while(|(_, len)| {
                 let fits = *len <= room;
                 room = room.saturating_sub(*len);
                 fits
             });
         let (reader, before) = (self.reader, self.span.at);
-        let record = reader.record_of_entry(&mut self.span, place(entry), following, self.blocking);
+        let record =
+            reader.record_of_entry(&mut self.span, extent(entry), following, self.blocking);
         self.spans += usize::from(self.span.at != before);
         record
     }
@@ -439,14 +452,14 @@ impl Scan<'_> {
     /// Whether the message would exceed a limit. The first message never does.
     fn is_full(&self, entry: &QueueEntry) -> bool {
         let (_, count) = self.limits_for(entry);
-        let is_scattered = self.count >= USUAL_COUNT && self.spans > MOST_SPANS;
+        let is_scattered = self.count >= TYPICAL_PULL_COUNT && self.spans > MAX_SPANS;
         self.count > 0
             && (self.count >= self.max_count.min(count)
                 || entry.size as usize > self.room(entry)
                 || is_scattered)
     }
 
-    fn passes(
+    fn passes_filter(
         &self,
         entry: &QueueEntry,
         filter: &mut dyn MessageFilter,

@@ -3,13 +3,13 @@
 //! | module | what |
 //! |---|---|
 //! | [`get`] | messages of a queue from an offset on, with limits and filters |
-//! | `archived` | the seam between a queue and its older messages in an archive |
+//! | `archived` | reads a queue's older messages from the archive (tiered storage) |
 //! | `record` | a record of the log, from memory or from disk |
 //! | `rebuild` | entries that are compared with their records, and rebuilt from the log if they disagree |
 //! | `sparse` | scattered records, without the blocks around them |
 //! | `cursor` | iterates over the entries of a queue |
 //! | `query` | messages by key |
-//! | `blocks` | blocks of the log that were read last |
+//! | `blocks` | a cache of recently read blocks of the log |
 //! | `pool` | buffers for bytes read from disk |
 //!
 //! Nothing here waits for the disk unless the caller allows it. [`ReadError::WouldBlock`] asks the caller to repeat the
@@ -30,7 +30,7 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use parking_lot::RwLock;
 
-use self::blocks::RecentBlocks;
+use self::blocks::BlockCache;
 use self::pool::BufferPool;
 use crate::commit_log::CommitLog;
 use crate::config::{StoreConfig, StoreRole};
@@ -46,7 +46,7 @@ pub use get::{GetRequest, GetResult, GetStatus, MessageFilter, NoFilter};
 pub use query::QueryResult;
 
 /// A consumer is far behind if more messages than this follow its offset.
-const FAR: i64 = 1024;
+const FAR_BEHIND_MESSAGES: i64 = 1024;
 
 /// Reads from a store. Shared by all readers.
 #[derive(Debug)]
@@ -57,7 +57,7 @@ pub struct Reader {
     damage: Arc<DamageList>,
     pub(crate) delay_levels: Arc<DelayLevels>,
     pool: Arc<BufferPool>,
-    blocks: RecentBlocks,
+    blocks: BlockCache,
     limits: RwLock<Limits>,
     pub(crate) archive: OnceLock<Arc<dyn archived::Archive>>,
 }
@@ -71,7 +71,8 @@ struct Limits {
     disk_count: usize,
     /// Messages that are closer to the end of the log than this count as in memory.
     memory_window: i64,
-    /// Whether to keep a wrong offset, because a slave may lack messages that its master has.
+    /// Whether a consumer's out-of-range offset stays uncorrected, because a slave may lack messages that its master
+    /// has.
     keep_wrong_offsets: bool,
     query_count: usize,
 }
@@ -109,7 +110,7 @@ impl Reader {
             damage,
             delay_levels,
             pool: Arc::default(),
-            blocks: RecentBlocks::default(),
+            blocks: BlockCache::default(),
             archive: OnceLock::new(),
         }
     }
@@ -120,14 +121,14 @@ impl Reader {
     }
 
     /// Called regularly: frees memory that was not used for some time.
-    pub(crate) fn rest(&self) {
-        if self.blocks.rest() {
+    pub(crate) fn release_idle_memory(&self) {
+        if self.blocks.clear_if_idle() {
             self.pool.clear();
         }
     }
 
     /// Lets the next readers see what a repair has written.
-    pub(crate) fn forget_blocks(&self) {
+    pub(crate) fn invalidate_block_cache(&self) {
         self.blocks.clear();
     }
 
@@ -138,18 +139,18 @@ impl Reader {
     /// The offset of the first readable message of a queue; 0 if the queue does not exist.
     #[must_use]
     pub fn min_offset(&self, topic: &str, queue_id: i32) -> QueueOffset {
-        let seam = self.seam(topic, queue_id);
-        QueueOffset(seam.start(seam.local().start))
+        let tiers = self.tiered_queue(topic, queue_id);
+        QueueOffset(tiers.min_offset(tiers.local().start))
     }
 
     /// The offset that the next message of a queue will get; 0 if the queue does not exist.
     #[must_use]
     pub fn max_offset(&self, topic: &str, queue_id: i32) -> QueueOffset {
-        QueueOffset(self.seam(topic, queue_id).local().end)
+        QueueOffset(self.tiered_queue(topic, queue_id).local().end)
     }
 
-    /// Whether the message at `offset` is old, and many follow it in its queue. Never waits for the disk, and says no if it
-    /// would have to.
+    /// Whether the message at `offset` is old, and many follow it in its queue. Never waits for the disk, and returns
+    /// false if it would have to.
     #[must_use]
     #[doc(hidden)]
     pub fn is_far_behind(&self, topic: &str, queue_id: i32, offset: QueueOffset) -> bool {
@@ -158,7 +159,7 @@ impl Reader {
             return false;
         };
         // Most consumers are near the end, and their pulls must not read the entry twice.
-        (queue.min_offset()..queue.max_offset() - FAR).contains(&offset.get())
+        (queue.min_offset()..queue.max_offset() - FAR_BEHIND_MESSAGES).contains(&offset.get())
             && queue
                 .read(offset.get(), 1, &mut entry, Blocking::Refused)
                 .is_ok()
@@ -181,7 +182,7 @@ impl Reader {
         queue_id: i32,
         timestamp: i64,
     ) -> Result<QueueOffset, StoreError> {
-        self.seam(topic, queue_id)
+        self.tiered_queue(topic, queue_id)
             .nearest(timestamp)
             .map(QueueOffset)
     }
@@ -196,7 +197,7 @@ impl Reader {
         queue_id: i32,
         offset: QueueOffset,
     ) -> Result<Option<i64>, StoreError> {
-        self.seam(topic, queue_id).time(offset.get())
+        self.tiered_queue(topic, queue_id).store_time(offset.get())
     }
 
     /// Store time of the first message of a queue, ms; `None` if it has none.
@@ -227,35 +228,36 @@ impl Reader {
         self.record_at(at.get(), blocking)
     }
 
-    /// The records that these queue entries name by offset and length, or `None`. Neighbours take one read of the disk.
+    /// Reads the records at these log offsets and lengths, with `None` for each missing record. Adjacent records share
+    /// one disk read.
     ///
     /// # Errors
     /// When the disk fails, or a damaged record waits for its repair.
     pub fn records(
         &self,
-        places: &[(PhysicalOffset, usize)],
+        extents: &[(PhysicalOffset, usize)],
     ) -> Result<Vec<Option<Bytes>>, StoreError> {
-        let records = self.sound_records(places)?;
-        for (record, (at, _)) in records.iter().zip(places) {
+        let records = self.intact_records(extents)?;
+        for (record, (at, _)) in records.iter().zip(extents) {
             if record.is_none() {
-                self.may_skip(at.get())?;
+                self.report_missing_record(at.get())?;
             }
         }
         Ok(records)
     }
 
-    /// See [`crate::internal::sound_records`].
-    pub(crate) fn sound_records(
+    /// As [`Reader::records`], but returns `None` for a corrupt record instead of failing until it is repaired.
+    pub(crate) fn intact_records(
         &self,
-        places: &[(PhysicalOffset, usize)],
+        extents: &[(PhysicalOffset, usize)],
     ) -> Result<Vec<Option<Bytes>>, StoreError> {
         let mut span = blocks::Span::default();
-        let place = |(at, len): &(PhysicalOffset, usize)| (at.get(), *len);
-        let read = |(number, first)| {
-            let following = places.iter().skip(number + 1).map(place);
-            self.record_of_entry(&mut span, place(first), following, Blocking::Allowed)
+        let extent = |(at, len): &(PhysicalOffset, usize)| (at.get(), *len);
+        let read = |(index, first)| {
+            let following = extents.iter().skip(index + 1).map(extent);
+            self.record_of_entry(&mut span, extent(first), following, Blocking::Allowed)
         };
-        let records = places.iter().enumerate().map(read);
+        let records = extents.iter().enumerate().map(read);
         records
             .collect::<Result<_, _>>()
             .map_err(ReadError::into_store_error)

@@ -1,4 +1,4 @@
-//! Buffers for bytes read from files. A buffer is reused when its last slice is dropped.
+//! A pool of buffers for bytes read from commit-log files. A buffer is reused when its last slice is dropped.
 
 use std::sync::Arc;
 
@@ -10,15 +10,15 @@ use parking_lot::Mutex;
 pub(super) const BUFFER_LEN: usize = 68 * 1024;
 
 /// Maximum number of buffers kept.
-const KEPT: usize = 64;
+const MAX_FREE_BUFFERS: usize = 64;
 
 /// Memory for bytes of a file.
 enum Buffer {
-    /// Pages from the system. Unlike an allocator's memory they go back to it as soon as they are freed. They also start at the
-    /// start of a page: some AMD processors copy from there four times slower to a place up to 16 bytes behind the start of
-    /// one, and that is where an allocator puts large buffers.
+    /// An anonymous mapping. Unlike allocator memory, it returns to the system as soon as it is freed. It is also
+    /// page-aligned: some AMD processors copy four times slower from a page boundary to an address up to 16 bytes past
+    /// a page boundary, which is where allocators put large buffers.
     Pages(MmapMut),
-    /// Longer than [`BUFFER_LEN`], or the system gives no pages.
+    /// Used for a buffer longer than [`BUFFER_LEN`], or if the mapping fails.
     Heap(Vec<u8>),
 }
 
@@ -67,14 +67,14 @@ impl Drop for Pooled {
     fn drop(&mut self) {
         let buffer = std::mem::replace(&mut self.buffer, Buffer::Heap(Vec::new()));
         if let Buffer::Pages(pages) = buffer {
-            self.pool.give_back(pages);
+            self.pool.recycle(pages);
         }
     }
 }
 
 impl BufferPool {
     /// Lets `fill` write to a buffer of `len` bytes and return how many it has written.
-    pub(super) fn filled<E>(
+    pub(super) fn fill_buffer<E>(
         self: &Arc<Self>,
         len: usize,
         fill: impl FnOnce(&mut [u8]) -> Result<usize, E>,
@@ -93,9 +93,9 @@ impl BufferPool {
         Ok(Bytes::from_owner(pooled))
     }
 
-    fn give_back(&self, pages: MmapMut) {
+    fn recycle(&self, pages: MmapMut) {
         let mut free = self.free.lock();
-        if free.len() < KEPT {
+        if free.len() < MAX_FREE_BUFFERS {
             free.push(pages);
         }
     }
@@ -114,7 +114,7 @@ mod tests {
     fn a_buffer_is_reused_after_all_its_slices_are_dropped() {
         let pool = Arc::<BufferPool>::default();
         let fill = |byte: u8, len| {
-            pool.filled(len, |b| {
+            pool.fill_buffer(len, |b| {
                 Ok::<_, ()>({
                     b.fill(byte);
                     b.len()

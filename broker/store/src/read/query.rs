@@ -11,7 +11,7 @@ use crate::consume_queue::{Blocking, ReadError};
 use crate::error::StoreError;
 
 /// If only deleted records were found, the search continues further back in time, up to this many times in all.
-const ROUNDS: usize = 3;
+const MAX_ROUNDS: usize = 3;
 
 /// Result of a query.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -22,7 +22,7 @@ pub struct QueryResult {
     pub physical_offsets: Vec<i64>,
     /// Store time of the newest record in the index; 0 if nothing was found.
     pub index_last_update_timestamp: i64,
-    /// Its offset in the log.
+    /// Log offset of the newest record in the index.
     pub index_last_update_physical_offset: i64,
 }
 
@@ -43,7 +43,7 @@ impl Reader {
         self.query_unlimited(topic, key, max.min(self.limits().query_count), begin, end)
     }
 
-    /// See [`crate::internal::offsets_with_key`].
+    /// The log offsets of the newest `max` records of a topic that may have a key, newest first. Reads only the index.
     pub(crate) fn offsets_with_key(
         &self,
         topic: &str,
@@ -59,7 +59,7 @@ impl Reader {
     /// As [`Reader::query`], whatever `maxMsgsNumBatch` is.
     ///
     /// # Errors
-    /// As there.
+    /// When the disk fails.
     pub fn query_unlimited(
         &self,
         topic: &str,
@@ -70,7 +70,7 @@ impl Reader {
     ) -> Result<QueryResult, StoreError> {
         let mut result = QueryResult::default();
         let mut end = end;
-        for _ in 0..ROUNDS {
+        for _ in 0..MAX_ROUNDS {
             let mut found = self.index.query(topic, key, max, begin, end)?;
             if found.physical_offsets.is_empty() {
                 break;
@@ -85,8 +85,9 @@ impl Reader {
                     .record_at(*at, Blocking::Allowed)
                     .map_err(ReadError::into_store_error)?
                 else {
-                    // This has the log checked there. A search does not wait for the repair, since its index entry may be wrong.
-                    let _ = self.may_skip(*at);
+                    // Report the offset, so that the log is checked there. The query does not wait for a repair, since
+                    // the index entry may be what is wrong.
+                    let _ = self.report_missing_record(*at);
                     continue;
                 };
                 if n == 0 {

@@ -1,5 +1,8 @@
-//! Queues are caches of the log. An entry counts only if it leads to a record with its topic, queue and offset. Otherwise the log is
-//! read between the nearest entries that do, and those in between are written again. Whoever meets a damaged entry does this at once.
+//! Validates consume-queue entries against the commit log, and rebuilds corrupt ones as soon as a reader meets them.
+//!
+//! An entry is valid only if it leads to a record with its topic, queue and offset. Otherwise the log is scanned
+//! between the nearest valid entries (the *anchors*), and the entries in between are rewritten. A *filler* is an entry
+//! without a message.
 
 use std::io;
 use std::ops::Range;
@@ -26,24 +29,26 @@ use crate::error::StoreError;
 use crate::log_check::check_records;
 use crate::offset::PhysicalOffset;
 
-/// Names of RocketMQ's light queues start with this. Their entries name records of other topics.
-pub(crate) const LIGHT_QUEUE: &str = "%LMQ%";
+/// The name prefix of RocketMQ's light message queues (LMQ). Their entries refer to records of other topics.
+pub(crate) const LIGHT_QUEUE_PREFIX: &str = "%LMQ%";
 
 /// How long a reader waits while another one rebuilds entries of its queue.
 const REBUILD_TIMEOUT: Duration = Duration::from_millis(500);
-/// Entries that are read at once in the search for a sound one.
-const SEARCHED_ENTRIES: usize = 256;
-/// After so many bytes of the log, the search checks whether it has passed the wanted records.
-const SEARCHED_BYTES: i64 = 16 << 20;
+/// Entries that are read at once in the search for an anchor.
+const ENTRIES_PER_READ: usize = 256;
+/// The log is scanned in steps of this many bytes. After each step, the scan ends if it has passed the requested queue
+/// offsets.
+const SCAN_STEP_BYTES: i64 = 16 << 20;
 
-/// Whether a record has this queue's topic and id, and this offset. Every message that is served passes here, so it parses no more.
+/// Whether a record has this queue's topic and id, and this offset. This runs for every served message, so it parses
+/// only these fields.
 #[inline]
 pub(super) fn is_record_of(queue: &ConsumeQueue, offset: i64, record: &[u8]) -> bool {
     let stated_offset = record.get(QUEUE_OFFSET_AT..).and_then(<[u8]>::first_chunk);
     (stated_offset == Some(&offset.to_be_bytes())
         && read_i32(record, QUEUE_ID_AT) == Some(queue.queue_id())
         && topic_of(record) == Some(queue.topic().as_bytes()))
-        || queue.topic().starts_with(LIGHT_QUEUE)
+        || queue.topic().starts_with(LIGHT_QUEUE_PREFIX)
 }
 
 #[inline]
@@ -69,8 +74,8 @@ fn entry_of(record: &DispatchRecord<'_>) -> QueueEntry {
     }
 }
 
-/// Whether an entry of `queue` has the place, the size and the tags code of a record.
-pub(crate) fn agrees(
+/// Whether an entry of `queue` has the log offset, the size and the tags code of a record.
+pub(crate) fn entry_matches_record(
     queue: &ConsumeQueue,
     entry: &QueueEntry,
     record: &DispatchRecord<'_>,
@@ -84,7 +89,8 @@ pub(crate) fn agrees(
             record.accepts_tags_code(unit.tags_code)
                 && unit.store_timestamp == record.store_timestamp
         }
-        // Extensions may have been switched off. Without its unit a message passes every filter, but a delay would be over.
+        // The entry points to an extension unit that is missing, perhaps because extensions were switched off. That is
+        // harmless, since the message then passes every filter, except for a delayed message, which would seem due.
         None if is_address(entry.tags_code) => record.topic != SCHEDULE_TOPIC,
         None => record.accepts_tags_code(entry.tags_code),
     })
@@ -97,7 +103,8 @@ struct Anchor {
 }
 
 impl Reader {
-    /// How many entries were corrected since the start. When this changes, what was learned from entries may be wrong.
+    /// How many entries were corrected since the store was opened. When this changes, data that a caller derived from
+    /// entries may be stale.
     #[must_use]
     #[doc(hidden)]
     pub fn corrected_entries(&self) -> u64 {
@@ -107,7 +114,8 @@ impl Reader {
             .load(Ordering::Acquire)
     }
 
-    /// One entry for each of these offsets: filler, or a place in the log. Reads the log only for those that cannot be right.
+    /// One entry for each of these offsets. Only implausible entries (unwritten, out of order, or beyond the log's end)
+    /// are checked against the log.
     ///
     /// # Errors
     /// As [`Reader::checked_entry`].
@@ -131,10 +139,10 @@ impl Reader {
         let log_end = self.log.max_offset().get();
         let checked = |offset| {
             let entry = entry_at(offset);
-            let is_possible = entry.physical_end().is_some_and(|end| end <= log_end)
+            let is_plausible = entry.physical_end().is_some_and(|end| end <= log_end)
                 && !entry_at(offset - 1).is_out_of_order_with(&entry)
                 && !entry.is_out_of_order_with(&entry_at(offset + 1));
-            match is_possible || entry.is_filler() {
+            match is_plausible || entry.is_filler() {
                 true => Ok(entry),
                 false => self.checked_entry(queue, offset),
             }
@@ -154,14 +162,15 @@ impl Reader {
     ) -> Result<QueueEntry, StoreError> {
         if let Some(entry) = queue.entry(offset)?
             && (self.is_known_absent(queue, offset, &entry)
-                || self.is_right(queue, offset, &entry)?)
+                || self.is_entry_valid(queue, offset, &entry)?)
         {
             return Ok(entry);
         }
         self.rebuild(queue, offset)
     }
 
-    /// The record at an offset of a queue, for a caller that has `found` one or none at the place in its entry. `None` if it is lost.
+    /// The record at an offset of a queue. `found` is what the caller has read at the entry's log offset; if that is
+    /// not the right record, the entry is corrected first. `None` if the record is lost.
     ///
     /// # Errors
     /// As [`Reader::checked_entry`], and while a damaged record waits for its repair.
@@ -172,16 +181,16 @@ impl Reader {
         offset: i64,
         found: Option<Bytes>,
     ) -> Result<Option<Bytes>, StoreError> {
-        let is_wanted = |record: &Bytes| is_record_of(queue, offset, record);
-        if let Some(record) = found.filter(is_wanted) {
+        let is_expected = |record: &Bytes| is_record_of(queue, offset, record);
+        if let Some(record) = found.filter(is_expected) {
             return Ok(Some(record));
         }
         let entry = self.checked_entry(queue, offset)?;
         if entry.is_filler() {
             return Ok(None);
         }
-        let place = (PhysicalOffset(entry.physical_offset), entry.size as usize);
-        Ok(self.records(&[place])?.pop().flatten().filter(is_wanted))
+        let extent = (PhysicalOffset(entry.physical_offset), entry.size as usize);
+        Ok(self.records(&[extent])?.pop().flatten().filter(is_expected))
     }
 
     /// Whether the entry of a timed or delayed message may have this due time.
@@ -193,7 +202,7 @@ impl Reader {
         })
     }
 
-    /// Whether it is no fault of an entry that it leads to no record.
+    /// Whether an entry is expected to have no record: it is filler, lies in a known corrupt range, or has expired.
     pub(super) fn is_known_absent(
         &self,
         queue: &ConsumeQueue,
@@ -211,13 +220,13 @@ impl Reader {
     }
 
     /// Whether an entry agrees with its record, or with the head of a damaged one.
-    fn is_right(
+    fn is_entry_valid(
         &self,
         queue: &ConsumeQueue,
         offset: i64,
         entry: &QueueEntry,
     ) -> Result<bool, StoreError> {
-        if let Some(record) = self.sound_record_of(entry) {
+        if let Some(record) = self.intact_record_of(entry) {
             return Ok(self.entry_by_record(queue, offset, entry, &record)? == Some(*entry));
         }
         let at = entry.physical_offset;
@@ -225,14 +234,15 @@ impl Reader {
         Ok(head.is_ok_and(|head| claimed_len(&head.bytes, at) == Some(entry.size as usize)))
     }
 
-    /// A read error is left to the search of the log, which lists it as damage.
-    fn sound_record_of(&self, entry: &QueueEntry) -> Option<Bytes> {
+    /// The intact record that an entry points to. A read error gives `None`; the scan of the log then lists the range
+    /// as corrupt.
+    fn intact_record_of(&self, entry: &QueueEntry) -> Option<Bytes> {
         entry.physical_end()?;
         self.record_at(entry.physical_offset, Blocking::Allowed)
             .ok()?
     }
 
-    /// What an entry should be, if the record at its place is its own.
+    /// The correct entry for `record`. `None` if the record does not belong to this queue offset.
     fn entry_by_record(
         &self,
         queue: &ConsumeQueue,
@@ -245,93 +255,94 @@ impl Reader {
             return Ok(None);
         };
         let record = DispatchRecord::of(&parsed, &self.delay_levels);
-        Ok(Some(if agrees(queue, entry, &record)? {
+        Ok(Some(if entry_matches_record(queue, entry, &record)? {
             *entry
         } else {
             entry_of(&record)
         }))
     }
 
-    /// Makes the entry at an offset agree with the log, and also its damaged neighbours in the same file. Returns it.
+    /// Makes the entry at an offset agree with the log, and also its corrupt neighbours in the same file. Returns the
+    /// entry.
     pub(crate) fn rebuild(
         &self,
         queue: &ConsumeQueue,
         offset: i64,
     ) -> Result<QueueEntry, StoreError> {
         let generation = queue.generation();
-        let kept = queue.stored_min()..queue.max_offset();
-        if !kept.contains(&offset) {
+        let retained = queue.stored_min()..queue.max_offset();
+        if !retained.contains(&offset) {
             return Ok(QueueEntry::FILLER);
         }
-        let Some(_alone) = queue.rebuilding.try_lock_for(REBUILD_TIMEOUT) else {
+        let Some(_guard) = queue.rebuilding.try_lock_for(REBUILD_TIMEOUT) else {
             let reason =
                 io::Error::other("damaged entries are being rebuilt from the log. Try again");
             return Err(StoreError::io(queue.topic(), "read the queue", reason));
         };
         if let Some(entry) = queue.entry(offset)?
-            && let Some(record) = self.sound_record_of(&entry)
-            && let Some(right) = self.entry_by_record(queue, offset, &entry, &record)?
+            && let Some(record) = self.intact_record_of(&entry)
+            && let Some(corrected) = self.entry_by_record(queue, offset, &entry, &record)?
         {
-            self.correct(queue, generation, offset, &[entry], &[right])?;
-            return Ok(right);
+            self.write_corrections(queue, generation, offset, &[entry], &[corrected])?;
+            return Ok(corrected);
         }
         let file_start = offset - offset % queue.entries_per_file();
-        let file_end = kept.end.min(file_start + queue.entries_per_file());
-        let before = self.last_anchor(queue, kept.start..offset)?;
+        let file_end = retained.end.min(file_start + queue.entries_per_file());
+        let before = self.last_anchor(queue, retained.start..offset)?;
         let after = self.first_anchor(queue, offset + 1..file_end)?;
         let offsets = (before.offset + 1).max(file_start)..after.offset;
-        let stretch = before.physical..after.physical;
-        let found = self.find_entries(queue, &offsets, stretch.clone())?;
+        let log_range = before.physical..after.physical;
+        let found = self.find_entries(queue, &offsets, log_range.clone())?;
 
-        let awaited = self.awaited_damage(&stretch);
+        let pending_repair = self.pending_repair_in(&log_range);
         let stored = queue.stored_entries(offsets.clone())?;
-        let mut right = stored.clone();
-        let mut wanted = Ok(QueueEntry::FILLER);
-        for ((number, entry), found) in offsets.clone().zip(&mut right).zip(found) {
-            // A copy may have repaired its record since the search.
+        let mut corrected = stored.clone();
+        let mut result = Ok(QueueEntry::FILLER);
+        for ((number, entry), found) in offsets.clone().zip(&mut corrected).zip(found) {
+            // A repair may have restored the entry's record since the scan.
             let is_kept = || {
                 self.is_known_absent(queue, number, entry)
                     || self.anchor(queue, number, entry).is_some()
             };
-            // Filler would hide a record that a copy brings back.
+            // No filler while a repair is pending: it would hide a record that the repair brings back.
             let known = found
                 .or_else(|| is_kept().then_some(*entry))
-                .or(awaited.is_none().then_some(QueueEntry::FILLER));
+                .or(pending_repair.is_none().then_some(QueueEntry::FILLER));
             *entry = known.unwrap_or(*entry);
             if number == offset {
-                wanted = match (known, awaited) {
+                result = match (known, pending_repair) {
                     (None, Some(at)) => self.damage.report(at).map(|()| QueueEntry::FILLER),
                     _ => Ok(*entry),
                 };
             }
         }
-        self.correct(queue, generation, offsets.start, &stored, &right)?;
-        wanted
+        self.write_corrections(queue, generation, offsets.start, &stored, &corrected)?;
+        result
     }
 
-    /// The start of a part in this stretch of the log that waits for a copy.
-    fn awaited_damage(&self, stretch: &Range<i64>) -> Option<i64> {
+    /// The start of a corrupt part in this range of the log that waits for a copy from another broker.
+    fn pending_repair_in(&self, log_range: &Range<i64>) -> Option<i64> {
         let parts = self.damage.undecided().into_iter();
-        let mut places = parts
+        let mut ranges = parts
             .filter(|part| part.state == DamageState::Waiting)
             .map(|part| part.log_range());
         Some(
-            places
-                .find(|place| place.start < stretch.end && stretch.start < place.end)?
+            ranges
+                .find(|range| range.start < log_range.end && log_range.start < range.end)?
                 .start,
         )
     }
 
     fn anchor(&self, queue: &ConsumeQueue, offset: i64, entry: &QueueEntry) -> Option<Anchor> {
-        let (physical, record) = (entry.physical_offset, self.sound_record_of(entry)?);
-        let right = self.entry_by_record(queue, offset, entry, &record).ok()??;
-        (right == *entry).then_some(Anchor { offset, physical })
+        let (physical, record) = (entry.physical_offset, self.intact_record_of(entry)?);
+        let corrected = self.entry_by_record(queue, offset, entry, &record).ok()??;
+        (corrected == *entry).then_some(Anchor { offset, physical })
     }
 
-    /// The last one among these offsets, or else the start of the log.
+    /// The last valid entry among these offsets, or else the start of the log.
     fn last_anchor(&self, queue: &ConsumeQueue, offsets: Range<i64>) -> Result<Anchor, StoreError> {
-        for last in offsets.clone().rev().step_by(SEARCHED_ENTRIES) {
-            let block = offsets.start.max(last + 1 - SEARCHED_ENTRIES as i64)..last + 1;
+        for last in offsets.clone().rev().step_by(ENTRIES_PER_READ) {
+            let block = offsets.start.max(last + 1 - ENTRIES_PER_READ as i64)..last + 1;
             let entries = queue.stored_entries(block.clone())?;
             let mut numbered = block.rev().zip(entries.iter().rev());
             if let Some(anchor) =
@@ -346,7 +357,7 @@ impl Reader {
         })
     }
 
-    /// The first one among these offsets of one file, or else the end of the queue's last record.
+    /// The first valid entry among these offsets of one file, or else the end of the queue's last record.
     fn first_anchor(
         &self,
         queue: &ConsumeQueue,
@@ -360,18 +371,22 @@ impl Reader {
         }))
     }
 
-    /// Reads a stretch of the log. Returns for each of these offsets the entry of its record, if that is there.
+    /// Scans a range of the log. Returns for each of these queue offsets the entry of its record, if the record was
+    /// found.
     fn find_entries(
         &self,
         queue: &ConsumeQueue,
         offsets: &Range<i64>,
-        stretch: Range<i64>,
+        log_range: Range<i64>,
     ) -> Result<Vec<Option<QueueEntry>>, StoreError> {
         let mut found = vec![None; (offsets.end - offsets.start) as usize];
-        let (mut at, end) = (stretch.start, stretch.end.min(self.log.max_offset().get()));
+        let (mut at, end) = (
+            log_range.start,
+            log_range.end.min(self.log.max_offset().get()),
+        );
         let mut last_offset = -1;
         while at < end && last_offset < offsets.end {
-            let piece = at..end.min(at + SEARCHED_BYTES);
+            let piece = at..end.min(at + SCAN_STEP_BYTES);
             at = check_records(
                 &self.log,
                 &self.damage,
@@ -389,7 +404,8 @@ impl Reader {
                             .is_deleted(record.topic, record.physical_offset.get() + 1)
                     {
                         last_offset = record.queue_offset.get();
-                        // RocketMQ lists no deletions: a queue that begins again is the only sign of one.
+                        // RocketMQ records no topic deletions: the only sign of one is a queue that restarts at
+                        // offset 0.
                         if last_offset == 0 {
                             found.fill(None);
                         }
@@ -405,20 +421,20 @@ impl Reader {
     }
 
     /// Replaces the `stored` entries from `first` on.
-    fn correct(
+    fn write_corrections(
         &self,
         queue: &ConsumeQueue,
         generation: u64,
         first: i64,
         stored: &[QueueEntry],
-        right: &[QueueEntry],
+        corrected: &[QueueEntry],
     ) -> Result<(), StoreError> {
         let wrong = stored
             .iter()
-            .zip(right)
-            .filter(|(stored, right)| stored != right)
+            .zip(corrected)
+            .filter(|(stored, corrected)| stored != corrected)
             .count();
-        if wrong > 0 && queue.replace(first, right, generation)? {
+        if wrong > 0 && queue.replace(first, corrected, generation)? {
             add(&self.log.check_counters.corrected_entries, wrong as u64);
             tracing::warn!(
                 topic = queue.topic(),

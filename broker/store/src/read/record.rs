@@ -1,5 +1,5 @@
-//! Reads a record of the log, from memory or from disk. Checks that a record with the expected offset starts there,
-//! because entries of queues and index may be wrong.
+//! Reads a record of the commit log: from the memory mapping if it is recent (*hot*), otherwise from the file. Checks
+//! that a record with the expected offset starts there, because entries of queues and index may be wrong.
 
 use bytes::Bytes;
 use minimq_protocol::message::{
@@ -18,17 +18,17 @@ use crate::offset::PhysicalOffset;
 use crate::prefetch::prefetch;
 
 /// Bytes to read where the length of a record is unknown: few records are longer.
-const USUAL_LEN: usize = 4096;
+const TYPICAL_RECORD_LEN: usize = 4096;
 
 /// Records that follow each other for this many bytes are worth a read of their own: one more system call costs as much as
 /// copying them.
 const LONG_RUN: usize = 16 * 1024;
 
 /// The offset of a record in the log, and its length.
-pub(super) type Place = (i64, usize);
+pub(super) type RecordExtent = (i64, usize);
 
 /// The length of a record and of those that follow it without a gap, as far as they fit into a buffer.
-fn run_len((at, mut run): Place, following: impl Iterator<Item = Place>) -> usize {
+fn run_len((at, mut run): RecordExtent, following: impl Iterator<Item = RecordExtent>) -> usize {
     for (next, len) in following {
         if next != at + run as i64 || run.saturating_add(len) > BUFFER_LEN {
             break;
@@ -45,17 +45,19 @@ pub(super) fn claimed_len(head: &[u8], at: i64) -> Option<usize> {
             .first_chunk()
             .map(|b| i32::from_be_bytes(*b))
     };
-    let own = head
+    let stated_offset = head
         .get(PHYSICAL_OFFSET_AT..)?
         .first_chunk()
         .map(|b| i64::from_be_bytes(*b));
     let len = usize::try_from(int(TOTAL_SIZE_AT)?).ok()?;
-    (matches!(int(MAGIC_AT)?, MAGIC_V1 | MAGIC_V2) && own == Some(at) && len >= MIN_RECORD_LEN)
+    (matches!(int(MAGIC_AT)?, MAGIC_V1 | MAGIC_V2)
+        && stated_offset == Some(at)
+        && len >= MIN_RECORD_LEN)
         .then_some(len)
 }
 
 /// Checks a record. Recovery only checks the end of the log, but disks can lose data anywhere.
-fn is_whole(bytes: &[u8], at: i64) -> bool {
+fn is_intact(bytes: &[u8], at: i64) -> bool {
     match corruption_reason(bytes, at) {
         None => true,
         Some(reason) => {
@@ -81,7 +83,7 @@ impl Reader {
     }
 
     fn read_file(&self, at: i64, len: usize, blocking: Blocking) -> Result<Bytes, ReadError> {
-        self.pool.filled(len, |buffer| {
+        self.pool.fill_buffer(len, |buffer| {
             let read =
                 self.log
                     .read_cold(PhysicalOffset(at), buffer, blocking == Blocking::Allowed)?;
@@ -93,8 +95,8 @@ impl Reader {
     /// are few, and the next one is in the same block, the whole block is read and kept instead.
     fn span_in_queue(
         &self,
-        (at, len): Place,
-        following: impl Iterator<Item = Place>,
+        (at, len): RecordExtent,
+        following: impl Iterator<Item = RecordExtent>,
         blocking: Blocking,
     ) -> Result<Span, ReadError> {
         if self.log.is_hot(PhysicalOffset(at)) {
@@ -105,7 +107,8 @@ impl Reader {
         }
         let mut following = following.peekable();
         let start = at - at % BLOCK_LEN;
-        let in_block = |(at, len): &Place| *at >= start && *len as i64 <= start + BLOCK_LEN - at;
+        let in_block =
+            |(at, len): &RecordExtent| *at >= start && *len as i64 <= start + BLOCK_LEN - at;
         let shares_block = in_block(&(at, len)) && following.peek().is_some_and(in_block);
         let run = run_len((at, len), following);
         let read = if run >= LONG_RUN || !shares_block {
@@ -115,13 +118,13 @@ impl Reader {
             let next_file = self.log.next_file_start(PhysicalOffset(at)).get();
             let start = start.max(next_file - self.log.file_size());
             let block = self.span_at(start, BUFFER_LEN, blocking);
-            block.inspect(|block| self.blocks.keep(block))
+            block.inspect(|block| self.blocks.insert(block))
         };
         match read {
             Ok(_) | Err(ReadError::WouldBlock) => read,
             // The disk has lost a part of these bytes, but perhaps not this record.
             Err(_) => match self.span_at(at, len, blocking) {
-                alone @ (Ok(_) | Err(ReadError::WouldBlock)) => alone,
+                single @ (Ok(_) | Err(ReadError::WouldBlock)) => single,
                 Err(unreadable) => {
                     self.damage.report(at)?;
                     Err(unreadable)
@@ -130,20 +133,23 @@ impl Reader {
         }
     }
 
-    /// Returns the record at `place`, according to a queue entry; `None` if there is none or it is damaged. The caller will ask
-    /// for those at `following` next.
+    /// Returns the record with the offset and length that a queue entry states; `None` if there is none or it is
+    /// corrupt. `span` keeps the last bytes read between calls. `following` lists the records that the caller will read
+    /// next, for read-ahead.
     pub(super) fn record_of_entry(
         &self,
         span: &mut Span,
-        (at, len): Place,
-        following: impl Iterator<Item = Place>,
+        (at, len): RecordExtent,
+        following: impl Iterator<Item = RecordExtent>,
         blocking: Blocking,
     ) -> Result<Option<Bytes>, ReadError> {
         let hot = self.log.is_hot(PhysicalOffset(at));
         let needs_check = match self.damage.state_at(PhysicalOffset(at)) {
-            // A checksum costs little beside a read of the file, or beside replication.
+            // Verify records from files, and all records of a replicated store: the checksum is cheap compared with
+            // either.
             None => !hot || self.damage.readers_wait_for_repair(),
-            // A read error may have passed, or only the disk has lost what the page cache still has.
+            // Try a record that awaits repair: a read error may have been transient, or the page cache may still have
+            // intact bytes.
             Some(DamageState::Waiting) => true,
             Some(_) => return Ok(None),
         };
@@ -157,26 +163,27 @@ impl Reader {
             *span = self.span_in_queue((at, len), following, blocking)?;
         }
         let bytes = span.get(at, len).unwrap_or_default();
-        prefetch(bytes.get(..USUAL_LEN).unwrap_or(&bytes));
+        prefetch(bytes.get(..TYPICAL_RECORD_LEN).unwrap_or(&bytes));
         if claimed_len(&bytes, at) != Some(len) {
             return Ok(None);
         }
-        if !needs_check || is_whole(&bytes, at) {
+        if !needs_check || is_intact(&bytes, at) {
             return Ok(Some(bytes));
         }
         if !hot {
             return Ok(None);
         }
-        // On some file systems the mapping is a private copy, which no repair reaches.
+        // Read the file too: on some file systems the mapping is a private copy, which does not show a repair.
         let bytes = self.read_file(at, len, blocking)?;
         Ok(corruption_reason(&bytes, at).is_none().then_some(bytes))
     }
 
-    /// Called if [`Reader::record_of_entry`] has found no record. Fails while another member of the set may have it.
-    pub(super) fn may_skip(&self, at: i64) -> Result<(), StoreError> {
-        let place = PhysicalOffset(at);
-        let is_in_log = self.log.file_at(at).is_some() && place < self.log.max_offset();
-        if !is_in_log || self.damage.contains(place) {
+    /// Called if [`Reader::record_of_entry`] has found no record. Reports the offset for a check, and fails while
+    /// another broker of the broker set may have a copy. `Ok` means that the record may be skipped.
+    pub(super) fn report_missing_record(&self, at: i64) -> Result<(), StoreError> {
+        let offset = PhysicalOffset(at);
+        let is_in_log = self.log.file_at(at).is_some() && offset < self.log.max_offset();
+        if !is_in_log || self.damage.contains(offset) {
             return Ok(());
         }
         self.damage.report(at)
@@ -191,7 +198,7 @@ impl Reader {
         if at < 0 || at < self.log.min_offset().get() || self.damage.contains(PhysicalOffset(at)) {
             return Ok(None);
         }
-        let mut span = self.span_at(at, USUAL_LEN, blocking)?;
+        let mut span = self.span_at(at, TYPICAL_RECORD_LEN, blocking)?;
         let Some(len) = claimed_len(&span.bytes, at) else {
             return Ok(None);
         };
@@ -203,7 +210,7 @@ impl Reader {
             span = self.span_at(at, len, blocking)?;
         }
         let bytes = span.get(at, len).unwrap_or_default();
-        Ok(is_whole(&bytes, at).then_some(bytes))
+        Ok(is_intact(&bytes, at).then_some(bytes))
     }
 
     /// Store time of the record at `at`; `None` if there is none. Only reads its head.

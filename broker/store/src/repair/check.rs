@@ -70,7 +70,7 @@ pub fn check_reports(store: &Store) -> Result<(), StoreError> {
         checked = check_log(store, from..at + 1, ReadFrom::Cache, &mut |_| Ok(()))?;
     }
     // The reader may have kept a block that it read just before a repair.
-    store.reader().forget_blocks();
+    store.reader().invalidate_block_cache();
     Ok(())
 }
 
@@ -94,7 +94,7 @@ pub fn repair(store: &Store, part: &DamagedPart, patch: &Patch) -> Result<(), St
     let place = patch.place();
     let files = store.log().files_in(place.start, place.end);
     patch.write_to(&files)?;
-    store.reader().forget_blocks();
+    store.reader().invalidate_block_cache();
     if part.state == DamageState::Waiting {
         let mut search = Search::new(&for_reading(&files, ReadFrom::Disk));
         if search.break_of_chain(place.clone())?.is_some() {
