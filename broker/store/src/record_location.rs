@@ -5,8 +5,8 @@ use crate::offset::PhysicalOffset;
 /// Position of a record according to a queue entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RecordPlace {
-    /// Its first byte.
+    /// The record's log offset.
     pub at: PhysicalOffset,
-    /// Its length.
+    /// The record's length.
     pub size: i32,
 }

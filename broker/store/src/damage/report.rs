@@ -31,7 +31,7 @@ pub struct RecoveryReport {
     pub elapsed: Duration,
 }
 
-/// What was cut off the end of the log.
+/// What recovery truncated from the end of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cut {
     /// The new end of the log.

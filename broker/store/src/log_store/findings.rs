@@ -17,8 +17,8 @@ use crate::damage::list::DamageState;
 use crate::epochs::Epochs;
 use crate::error::StoreError;
 use crate::io::Disk;
-use crate::recovery::scan::{Scan, Scanned};
-use crate::recovery::tail::Torn;
+use crate::recovery::scan::{Scan, ScanResult};
+use crate::recovery::tail::TornWrites;
 
 pub(super) fn has_replicas(epochs: &Epochs) -> bool {
     epochs
@@ -66,14 +66,14 @@ pub(super) fn record_lost_start(
 pub(super) fn record_findings(
     disk: &dyn Disk,
     scan: &Scan<'_>,
-    scanned: &Scanned,
+    scanned: &ScanResult,
     damage: &DamageList,
     epochs: &Epochs,
 ) -> Result<(), StoreError> {
-    let (end, remains) = (scanned.report.end.get(), scanned.remains);
+    let (end, remains) = (scanned.report.end.get(), scanned.trailing);
     let has_replicas = has_replicas(epochs);
     let lost_end = lost_end(scan, scanned, damage);
-    let truncates_intact_records = remains.is_tail && remains.records_end.is_some();
+    let truncates_intact_records = remains.is_torn_tail && remains.records_end.is_some();
     let unrecoverable = lost_end.as_ref().filter(|_| !has_replicas);
     if let Some(lost) = unrecoverable {
         refuse_unreadable_end(scan, lost)?;
@@ -95,7 +95,7 @@ pub(super) fn record_findings(
         )
     };
     if unrecoverable.is_some()
-        || truncates_intact_records && matches!(scan.tail.torn, Torn::ZerosFrom(_))
+        || truncates_intact_records && matches!(scan.tail.torn, TornWrites::ZerosFrom(_))
     {
         let copy = copy_as(QuarantineKind::Stranded)?;
         tracing::error!(end, copy = %copy.display(), "the log is shorter than it was");
@@ -126,18 +126,18 @@ pub(super) fn record_findings(
 
 /// The range that the log is known to have had after its recovered end. Excludes the torn tail, and what a slave
 /// truncates on purpose.
-fn lost_end(scan: &Scan<'_>, scanned: &Scanned, damage: &DamageList) -> Option<Range<i64>> {
+fn lost_end(scan: &Scan<'_>, scanned: &ScanResult, damage: &DamageList) -> Option<Range<i64>> {
     // Nothing is known if RocketMQ wrote the checkpoint: it moves the end of a log back without erasing the later
     // records.
     scan.checkpoint.flushed_offset?;
-    let remains = scanned.remains;
-    let seen_end = remains.records_end.filter(|_| !remains.is_tail);
+    let remains = scanned.trailing;
+    let seen_end = remains.records_end.filter(|_| !remains.is_torn_tail);
     let listed_end = damage.undecided().last().map(|part| part.log_range().end);
     let former_end = scan
         .tail
         .safe_offset
         .max(seen_end.max(listed_end).unwrap_or(0));
-    let lost = scanned.report.end.get()..former_end.min(scan.end_at_most);
+    let lost = scanned.report.end.get()..former_end.min(scan.max_end);
     (!lost.is_empty() && !scan.files.is_empty()).then_some(lost)
 }
 

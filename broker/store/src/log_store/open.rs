@@ -29,9 +29,9 @@ use crate::flush::Flusher;
 use crate::gate::Gate;
 use crate::io::Disk;
 use crate::offset::PhysicalOffset;
-use crate::recovery::last_run::{LastRun, Stop, mark_running};
-use crate::recovery::scan::{Scan, Scanned};
-use crate::recovery::tail::Tail;
+use crate::recovery::last_run::{LastRun, StopKind, mark_running};
+use crate::recovery::scan::{Scan, ScanResult};
+use crate::recovery::tail::TailRule;
 use crate::recovery::{Derived, RecoveryProgress, RecoveryReport};
 use crate::region::RegionWriter;
 
@@ -40,7 +40,7 @@ type WritableFile = (Arc<LogFile>, RegionWriter);
 
 /// The result of the recovery: a log whose end is known, with nothing after it in the last file.
 struct Recovered {
-    scanned: Scanned,
+    scanned: ScanResult,
     files: Vec<Arc<LogFile>>,
     current: Option<WritableFile>,
     damage: DamageList,
@@ -96,7 +96,7 @@ fn recover(
             .map_err(|error| StoreError::io(folder, "create folder", error))?;
     }
     let last_run = LastRun::read(disk, config);
-    let clean = last_run.stop == Stop::Clean;
+    let clean = last_run.stop == StopKind::Clean;
     let checkpoint_file = CheckpointFile::read(disk, root)?;
     let mut checkpoint = checkpoint_file.content;
     let sync_flush = config.flush_disk_type == FlushDiskType::SyncFlush;
@@ -149,10 +149,10 @@ fn recover(
         files: Arc::clone(&files),
         checkpoint,
         clean,
-        tail: Tail::after(last_run, &checkpoint, queues_end, epochs.content().as_ref()),
+        tail: TailRule::after(last_run, &checkpoint, queues_end, epochs.content().as_ref()),
         delay_levels,
         known_damage: damage.parts(),
-        end_at_most: truncate_at.map_or(i64::MAX, PhysicalOffset::get),
+        max_end: truncate_at.map_or(i64::MAX, PhysicalOffset::get),
         before_rewind: &before_rewind,
     };
     let mut scanned = scan_log(&scan, &epochs, derived, progress)?;
@@ -205,7 +205,7 @@ fn scan_log(
     epochs: &Epochs,
     derived: &mut dyn Derived,
     progress: &mut dyn FnMut(RecoveryProgress),
-) -> Result<Scanned, StoreError> {
+) -> Result<ScanResult, StoreError> {
     let mut scanned = scan.run(derived, progress)?;
     // The broker set may continue without a topic deletion whose record this log has lost. If replication brings the
     // record back, it deletes the topic again.

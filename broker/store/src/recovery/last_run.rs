@@ -1,4 +1,5 @@
-//! The file `abort`. A clean stop removes it. Otherwise it tells the next start what the crash can have done to the log.
+//! The file `abort`, which exists while the store is open. A clean shutdown removes it. If recovery finds the file, its
+//! content shows what kind of crash happened, and so which writes to the commit log may be lost.
 //!
 //! Its one line has `flushDiskType` and the machine's boot id, separated by a tab. RocketMQ and earlier releases ignore the content.
 
@@ -12,45 +13,46 @@ const SYNC_FLUSH: &str = "SYNC_FLUSH";
 
 /// How the last run has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Stop {
+pub(crate) enum StopKind {
     Clean,
-    /// The machine has kept running, and with it the page cache.
+    /// Only the process died. The machine kept running, so the page cache survived.
     Kill,
-    /// The machine has started anew.
+    /// The machine has rebooted, so unflushed pages may be lost.
     PowerCut,
-    /// One of the two.
+    /// A crash of unknown kind: `Kill` or `PowerCut`.
     Crash,
 }
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LastRun {
-    pub(crate) stop: Stop,
+    pub(crate) stop: StopKind,
     pub(crate) had_sync_flush: bool,
 }
 
 impl LastRun {
     pub(crate) fn read(disk: &dyn Disk, config: &StoreConfig) -> Self {
-        let untold = |stop| Self {
+        let with_configured_flush = |stop| Self {
             stop,
             had_sync_flush: config.flush_disk_type == FlushDiskType::SyncFlush,
         };
         match read_text(disk, &config.store_path_root_dir.join(FILE)) {
-            Ok(None) => untold(Stop::Clean),
-            Ok(Some(text)) => Self::parse(&text, &disk.boot_id()).unwrap_or(untold(Stop::Crash)),
-            Err(_) => untold(Stop::Crash),
+            Ok(None) => with_configured_flush(StopKind::Clean),
+            Ok(Some(text)) => Self::parse(&text, &disk.boot_id())
+                .unwrap_or(with_configured_flush(StopKind::Crash)),
+            Err(_) => with_configured_flush(StopKind::Crash),
         }
     }
 
-    fn parse(text: &str, present_boot: &str) -> Option<Self> {
+    fn parse(text: &str, current_boot: &str) -> Option<Self> {
         let (line, Sum::Right) = split_sum(text) else {
             return None;
         };
         let (flush, boot) = line.lines().next()?.split_once('\t')?;
         let stop = match boot {
             // Only Linux has boot ids.
-            "" => Stop::Crash,
-            _ if boot == present_boot => Stop::Kill,
-            _ => Stop::PowerCut,
+            "" => StopKind::Crash,
+            _ if boot == current_boot => StopKind::Kill,
+            _ => StopKind::PowerCut,
         };
         Some(Self {
             stop,
@@ -59,7 +61,7 @@ impl LastRun {
     }
 }
 
-/// Creates the file.
+/// Creates the file `abort` for this run.
 pub(crate) fn mark_running(disk: &dyn Disk, config: &StoreConfig) -> Result<(), StoreError> {
     let root = &config.store_path_root_dir;
     let path = root.join(FILE);
@@ -75,7 +77,7 @@ pub(crate) fn mark_running(disk: &dyn Disk, config: &StoreConfig) -> Result<(), 
         .set_len(0)
         .and_then(|()| file.write_all_at(text.as_bytes(), 0))
         .and_then(|()| file.sync_data());
-    // A full disk must not stop the start. The next one then knows only that there was a crash.
+    // A full disk must not stop the startup. The next recovery then knows only that there was a crash.
     if let Err(error) = written {
         tracing::warn!(%error, path = %path.display(), "the file stays empty");
     }

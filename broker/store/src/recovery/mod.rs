@@ -1,17 +1,22 @@
-//! Decides after a stop which parts of the log are valid, and what is cut off its end (`CommitLog` of RocketMQ 4.9.8).
+//! Recovery: decides at startup which parts of the commit log are valid, and where the log is truncated (`CommitLog` of
+//! RocketMQ 4.9.8).
 //!
-//! The log is the only source of truth. A start reads it from 64 MiB before the offset up to which the checkpoint says that log and
-//! queues are on disk, but not from before the last three files unless that offset lies there. Without our checkpoint, or with
-//! known damage, it reads at least those three files. Recovery finds:
+//! The log is the only source of truth. The checkpoint states an offset up to which log and queues are on disk, and the
+//! scan starts 64 MiB before it. The scan does not start before the last three files, unless that offset lies there.
+//! Without a checkpoint written by mini-MQ, or with known corruption, it reads at least those three files. Recovery
+//! finds:
 //!
-//! * A sound record at the offset that it states: it is kept.
-//! * Damage that the crash explains (the module `tail`): the log ends here, and the records behind it are moved to `cut/`.
-//! * Other damage, with a sound record behind it: a *hole*. It is never served, and is reported. The scan goes on at the damaged
-//!   record's stated end or, below the *durable offset*, at the next real record that a search finds.
-//! * Other damage with nothing behind it: the log ends here. If it is known to have been longer, it has a *lost end*.
+//! * An intact record at the offset that it states: it is kept.
+//! * A *torn tail*, corruption that the crash explains (see `tail`): the log ends here, and later records are moved to
+//!   `cut/`.
+//! * Other corruption, followed by an intact record: a *hole*. It is never served, and is reported. The scan continues
+//!   at the
+//!   corrupt record's stated end or, below the *durable offset*, at the next real record that a search finds.
+//! * Other corruption with nothing after it: the log ends here. If it is known to have been longer, it has a *lost
+//!   end*.
 //!
-//! A part in which no record was found once stays without records (the file `damaged`). If there are whole records in
-//! it nevertheless, their numbers have been given to other messages since.
+//! A range in which no record was found is listed in the file `damaged`, and later scans skip it. Even if it has intact
+//! records then, their queue offsets have been given to other messages since.
 //!
 //! *The durable offset* is the largest of three values:
 //!
@@ -21,9 +26,9 @@
 //! * The start of the last file whose first record is whole, because files are filled one after the other. This
 //!   includes what the checkpoint's time can prove: records that were stored before it are on disk.
 //!
-//! Stale records can be left after the end of the log if another broker moved the end back. They also state the right
-//! offset. They are recognised by time and number: a stale record was stored before the record in front of it, *and*
-//! its queue offset was used already.
+//! Stale records can be left after the end of the log if a RocketMQ broker moved the end back. They also state the
+//! right offset. A record is recognised as stale if it was stored before the preceding record, *and* its queue offset
+//! was used already.
 
 pub(crate) mod last_run;
 pub(crate) mod scan;
@@ -76,7 +81,7 @@ impl RecoveryProgress {
 /// Data that is derived from the log, namely consume queues and index, as seen by recovery. It is loaded and recovered
 /// first. Then the log is scanned, and the derived data is corrected to agree with it.
 pub trait Derived {
-    /// Called before [`Derived::load`] if this start cuts the log of a slave.
+    /// Called before [`Derived::load`] if this recovery truncates a slave's log to match its master's.
     fn will_cut(&mut self, _at: PhysicalOffset) {}
 
     /// Loads the data from disk. The store is locked by now. `clean` says whether the last stop was clean.
@@ -135,8 +140,8 @@ pub trait Derived {
     /// When it cannot be written.
     fn accept(&mut self, record: &DispatchRecord<'_>) -> Result<(), StoreError>;
 
-    /// Undoes the deletions of topics whose records end behind `end`. Returns whether there were any. All records must then be
-    /// passed to [`Derived::accept`] again.
+    /// Undoes the topic deletions whose journal records end after `end`. Returns whether there were any. All records
+    /// must then be passed to [`Derived::accept`] again.
     ///
     /// # Errors
     /// When the queues of these topics cannot be removed.

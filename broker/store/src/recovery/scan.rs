@@ -1,4 +1,9 @@
-//! Scans the log after a stop and finds its end.
+//! The recovery scan: reads the commit log at startup, finds its end and its corrupt ranges, and passes the records to
+//! the *derived* data (consume queues and index).
+//!
+//! Corruption is first a *suspect*. If an intact record follows, it is a hole in the log; otherwise the log ends there.
+//! The log also ends at a *torn tail*, which is corruption that the last crash explains. The *durable* offset is how
+//! far the log is known to have been on disk.
 
 mod suspects;
 
@@ -7,8 +12,8 @@ use std::time::Instant;
 
 use minimq_protocol::message::{RecordRef, VerifyBody};
 
-use self::suspects::{Suspect, confirm};
-use super::tail::Tail;
+use self::suspects::{Suspect, confirm_holes};
+use super::tail::TailRule;
 use super::{Cut, Derived, RecoveryProgress, RecoveryReport};
 use crate::append::queue_offsets::{QueueOffsets, has_queue_offset};
 use crate::checkpoint::CheckpointContent;
@@ -23,9 +28,10 @@ use crate::dispatch_record::DispatchRecord;
 use crate::error::StoreError;
 use crate::offset::PhysicalOffset;
 
-/// The last files of the log, which are scanned unless the checkpoint vouches for them.
+/// This many files at the end of the log are scanned, unless the checkpoint shows that they are on disk.
 const LAST_FILES: usize = 3;
-/// Of what the checkpoint vouches for, a start reads this much. Readers and the scrub check the rest.
+/// This many bytes before the checkpointed offset are scanned anyway. Readers and the background scrub check older
+/// data.
 const RECHECKED_BYTES: i64 = 64 << 20;
 /// The queues are searched for the start of a record in this many bytes.
 const RECORD_SEARCH_BYTES: i64 = 8 << 20;
@@ -33,11 +39,11 @@ const RECORD_SEARCH_BYTES: i64 = 8 << 20;
 const CHECKPOINT_MARGIN_MS: i64 = 3_000;
 /// Progress is reported once per this many bytes.
 const PROGRESS_BYTES: i64 = 16 << 20;
-/// Why a log ends at [`Scan::end_at_most`].
-const CUT_HERE: &str = "from here on it differs from its master's log";
+/// The reason that is reported if the log ends at `Scan::max_end`.
+const DIVERGED_REASON: &str = "from here on it differs from its master's log";
 
 /// Result of the scan.
-pub(crate) struct Scanned {
+pub(crate) struct ScanResult {
     pub(crate) report: RecoveryReport,
     /// Next queue offsets according to the records.
     pub(crate) queues: QueueOffsets,
@@ -45,15 +51,15 @@ pub(crate) struct Scanned {
     pub(crate) last_store_timestamp: i64,
     /// Records from here on were passed to [`Derived::accept`].
     pub(crate) dispatched_from: i64,
-    pub(crate) remains: Remains,
+    pub(crate) trailing: TrailingData,
 }
 
-/// What lies behind the end of the log.
+/// The data after the recovered end of the log.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Remains {
-    /// Whether it begins with damage that the crash explains.
-    pub(crate) is_tail: bool,
-    /// The end of its last record that was written completely, if it has one.
+pub(crate) struct TrailingData {
+    /// Whether the data begins with corruption that the crash explains.
+    pub(crate) is_torn_tail: bool,
+    /// The end of the last completely written record in the data, if there is one.
     pub(crate) records_end: Option<i64>,
 }
 
@@ -63,12 +69,12 @@ pub(crate) struct Scan<'a> {
     pub(crate) files: Arc<Vec<Arc<LogFile>>>,
     pub(crate) checkpoint: CheckpointContent,
     pub(crate) clean: bool,
-    pub(crate) tail: Tail,
+    pub(crate) tail: TailRule,
     pub(crate) delay_levels: &'a DelayLevels,
     /// Damage that was found by earlier scans.
     pub(crate) known_damage: Vec<DamagedPart>,
     /// The log ends here at the latest, even if valid records follow.
-    pub(crate) end_at_most: i64,
+    pub(crate) max_end: i64,
     /// Called before queue entries are written again for records from an offset on.
     pub(crate) before_rewind: &'a dyn Fn(i64) -> Result<(), StoreError>,
 }
@@ -79,10 +85,10 @@ impl Scan<'_> {
         &self,
         derived: &mut dyn Derived,
         progress: &mut dyn FnMut(RecoveryProgress),
-    ) -> Result<Scanned, StoreError> {
-        let begun = Instant::now();
+    ) -> Result<ScanResult, StoreError> {
+        let started = Instant::now();
         let Some(min) = self.files.first().map(|file| file.base) else {
-            return Ok(Scanned {
+            return Ok(ScanResult {
                 report: RecoveryReport {
                     clean: self.clean,
                     ..RecoveryReport::default()
@@ -90,17 +96,17 @@ impl Scan<'_> {
                 queues: QueueOffsets::default(),
                 last_store_timestamp: 0,
                 dispatched_from: 0,
-                remains: Remains::default(),
+                trailing: TrailingData::default(),
             });
         };
         let needed = derived.needed_from(PhysicalOffset(min)).get().max(min);
-        let durable = self.durable(derived);
-        match self.pass(needed, durable, derived, progress, begun)? {
+        let durable = self.durable_offset(derived);
+        match self.scan_once(needed, durable, derived, progress, started)? {
             Some(scanned) => Ok(scanned),
-            // For example, because the folder of a queue was lost.
+            // The queues lack older records, for example because the folder of a queue was lost.
             None => {
                 tracing::warn!("consume queues lack records of the log: all of them are rebuilt");
-                self.pass(min, durable, derived, progress, begun)?
+                self.scan_once(min, durable, derived, progress, started)?
                     .map_or_else(|| unreachable_pass(self), Ok)
             }
         }
@@ -112,9 +118,9 @@ impl Scan<'_> {
         durable: i64,
         derived: &mut dyn Derived,
         progress: &mut dyn FnMut(RecoveryProgress),
-    ) -> Result<Scanned, StoreError> {
+    ) -> Result<ScanResult, StoreError> {
         let min = self.files.first().map_or(0, |file| file.base);
-        self.pass(min, durable, derived, progress, Instant::now())?
+        self.scan_once(min, durable, derived, progress, Instant::now())?
             .map_or_else(|| unreachable_pass(self), Ok)
     }
 
@@ -127,16 +133,16 @@ impl Scan<'_> {
             .any(|(topic, queue_id, next)| next > known.get(topic, queue_id).unwrap_or(0))
     }
 
-    /// Scans the log once and passes records from `needed` on to `derived`. Returns `None` if it lacks earlier ones
-    /// too.
-    fn pass(
+    /// Scans the log once and passes records from `needed` on to `derived`. Returns `None` if `derived` lacks earlier
+    /// records too.
+    fn scan_once(
         &self,
         needed: i64,
         durable: i64,
         derived: &mut dyn Derived,
         progress: &mut dyn FnMut(RecoveryProgress),
-        begun: Instant,
-    ) -> Result<Option<Scanned>, StoreError> {
+        started: Instant,
+    ) -> Result<Option<ScanResult>, StoreError> {
         let first_file = self.first_file(needed);
         let start = self
             .recheck_from(needed, first_file, derived)
@@ -170,25 +176,25 @@ impl Scan<'_> {
             records: 0,
             last_store_timestamp: 0,
             end: start,
-            reported: start,
-            has_met_tail: false,
+            progress_reported_at: start,
+            found_torn_tail: false,
         };
-        let Some(reason) = pass.walk(start, progress, begun)? else {
+        let Some(reason) = pass.walk(start, progress, started)? else {
             return Ok(None);
         };
         let end = pass
             .suspects
             .first()
             .map_or(pass.end, |suspect| suspect.range.from.get());
-        let anything_behind = !pass.suspects.is_empty() || pass.anything_at(end)?;
-        let remains = Remains {
-            is_tail: pass.has_met_tail,
-            records_end: match anything_behind && reason != CUT_HERE {
+        let has_trailing_data = !pass.suspects.is_empty() || pass.has_data_after(end)?;
+        let trailing = TrailingData {
+            is_torn_tail: pass.found_torn_tail,
+            records_end: match has_trailing_data && reason != DIVERGED_REASON {
                 true => pass.end_of_complete_records(end)?,
                 false => None,
             },
         };
-        let cut = anything_behind.then(|| Cut {
+        let cut = has_trailing_data.then(|| Cut {
             at: PhysicalOffset(end),
             records: pass
                 .suspects
@@ -201,9 +207,9 @@ impl Scan<'_> {
             scanned: (end - start).max(0) as u64,
             total: (end - start).max(0) as u64,
             records: pass.records,
-            elapsed: begun.elapsed(),
+            elapsed: started.elapsed(),
         });
-        Ok(Some(Scanned {
+        Ok(Some(ScanResult {
             report: RecoveryReport {
                 clean: self.clean,
                 scanned_from: PhysicalOffset(start),
@@ -212,30 +218,31 @@ impl Scan<'_> {
                 records: pass.records,
                 damaged: pass.damaged,
                 cut,
-                elapsed: begun.elapsed(),
+                elapsed: started.elapsed(),
                 ..RecoveryReport::default()
             },
             queues: pass.queues,
             last_store_timestamp: pass.last_store_timestamp,
             dispatched_from: dispatch_from,
-            remains,
+            trailing,
         }))
     }
 
-    /// A record well behind `first_file`, before which log and queues are complete and on disk.
+    /// A later starting point than `first_file`: the offset of a record before which log and queues are complete and on
+    /// disk.
     fn recheck_from(&self, needed: i64, first_file: i64, derived: &dyn Derived) -> Option<i64> {
         let on_disk = self
             .checkpoint
             .flushed_offset?
             .min(self.checkpoint.dispatched_offset?);
-        let from = on_disk.min(needed).min(self.end_at_most) - RECHECKED_BYTES;
+        let from = on_disk.min(needed).min(self.max_end) - RECHECKED_BYTES;
         // Only a scan can tell whether listed damage is still there.
         if from <= first_file || !self.known_damage.is_empty() {
             return None;
         }
         let searched = PhysicalOffset(from)..PhysicalOffset(from + RECORD_SEARCH_BYTES);
         let at = derived.record_starts(searched).ok()?.first()?.at.get();
-        // The entry may be damaged.
+        // The queue entry may be corrupt, so verify that a record starts there.
         self.store_timestamp_at(at).map(|_| at)
     }
 
@@ -249,7 +256,7 @@ impl Scan<'_> {
             .files
             .get(first)
             .map_or(0, |file| file.base)
-            .min(self.file_start(needed.min(self.end_at_most - 1)));
+            .min(self.file_start(needed.min(self.max_end - 1)));
         if !self.clean {
             start = start.min(
                 match (
@@ -264,8 +271,8 @@ impl Scan<'_> {
         start
     }
 
-    /// The range without records around `at` that an earlier scan found. Whole records in it are ignored, because their
-    /// numbers have been given to other messages since.
+    /// The range without records around `at` that an earlier scan found. Intact records in it are ignored, because
+    /// their queue offsets have been given to other messages since.
     fn range_without_records(&self, at: i64, end_of_files: i64) -> Option<&DamagedRange> {
         let holes = self
             .known_damage
@@ -279,7 +286,8 @@ impl Scan<'_> {
         })
     }
 
-    /// A record without a seal and without properties looks whole if a power cut has taken only its last bytes.
+    /// Detects a torn record that has no properties, not even a checksum. It looks intact if a power cut has zeroed
+    /// only the end of its topic.
     fn has_torn_topic(&self, record: &RecordRef<'_>) -> bool {
         let is_unflushed = |flushed| record.physical_offset() + record.size() as i64 > flushed;
         !self.clean
@@ -343,23 +351,24 @@ impl Scan<'_> {
             .map_or(0, |file| file.base)
     }
 
-    /// The durable offset; see the module `recovery`.
-    fn durable(&self, derived: &dyn Derived) -> i64 {
+    /// The largest of: the checkpoint's flushed offset, the end of the last record with a queue entry, and the start of
+    /// the last file whose first record is intact. At most `max_end`.
+    fn durable_offset(&self, derived: &dyn Derived) -> i64 {
         let flushed = self.checkpoint.flushed_offset.unwrap_or(0);
-        let begun = self
+        let last_used_file = self
             .files
             .iter()
             .rev()
             .find(|file| self.store_timestamp_at(file.base).is_some());
         flushed
             .max(derived.largest_end().get())
-            .max(begun.map_or(0, |file| file.base))
-            .min(self.end_at_most)
+            .max(last_used_file.map_or(0, |file| file.base))
+            .min(self.max_end)
     }
 }
 
 /// A scan from the start of the log cannot lack earlier records.
-fn unreachable_pass(scan: &Scan<'_>) -> Result<Scanned, StoreError> {
+fn unreachable_pass(scan: &Scan<'_>) -> Result<ScanResult, StoreError> {
     let path = scan
         .files
         .first()
@@ -371,6 +380,7 @@ fn unreachable_pass(scan: &Scan<'_>) -> Result<Scanned, StoreError> {
     })
 }
 
+/// The state of one pass over the log.
 struct Pass<'a, 'd> {
     scan: &'a Scan<'a>,
     derived: &'d mut dyn Derived,
@@ -389,17 +399,17 @@ struct Pass<'a, 'd> {
     last_store_timestamp: i64,
     /// End of the last whole record, or of its file if an end mark follows.
     end: i64,
-    reported: i64,
-    has_met_tail: bool,
+    progress_reported_at: i64,
+    found_torn_tail: bool,
 }
 
-/// Result of reading one place.
-enum Next {
-    Go,
+/// Result of reading at one offset.
+enum ReadOutcome {
+    Continue,
     /// The queues lack a record.
-    Lacking,
+    MissingInQueues,
     /// There is no record here. Contains the reason.
-    Broken(String),
+    NoRecord(String),
     /// A damaged record with a valid head.
     Suspect(Suspect),
 }
@@ -410,12 +420,12 @@ impl Pass<'_, '_> {
         &mut self,
         start: i64,
         progress: &mut dyn FnMut(RecoveryProgress),
-        begun: Instant,
+        started: Instant,
     ) -> Result<Option<String>, StoreError> {
         loop {
             let at = self.scanner.position();
-            if at >= self.scan.end_at_most {
-                return Ok(Some(CUT_HERE.into()));
+            if at >= self.scan.max_end {
+                return Ok(Some(DIVERGED_REASON.into()));
             }
             if let Some(range) = self.scan.range_without_records(at, self.end_of_files) {
                 // A range that starts before the scan is already in the list.
@@ -426,35 +436,37 @@ impl Pass<'_, '_> {
                 self.scanner.seek(range.to.get());
                 continue;
             }
-            if at - self.reported >= PROGRESS_BYTES {
-                self.reported = at;
+            if at - self.progress_reported_at >= PROGRESS_BYTES {
+                self.progress_reported_at = at;
                 progress(RecoveryProgress {
                     scanned: (at - start) as u64,
                     total: (self.end_of_files - start) as u64,
                     records: self.records,
-                    elapsed: begun.elapsed(),
+                    elapsed: started.elapsed(),
                 });
             }
-            match self.look()? {
-                Next::Go if self.scanner.position() == at => {
+            match self.read_next()? {
+                ReadOutcome::Continue if self.scanner.position() == at => {
                     let missing =
                         Suspect::without_record(at, at, "a file of the log is missing".into());
-                    if self.begins_tail(&missing)? || !self.search_on(missing)? {
+                    if self.starts_torn_tail(&missing)? || !self.resync(missing)? {
                         return Ok(Some("end of the last file".into()));
                     }
                 }
-                Next::Go => {}
-                Next::Lacking => return Ok(None),
-                Next::Suspect(suspect) => {
+                ReadOutcome::Continue => {}
+                ReadOutcome::MissingInQueues => return Ok(None),
+                ReadOutcome::Suspect(suspect) => {
                     let reason = suspect.range.reason.clone();
-                    if self.begins_tail(&suspect)? || !self.pass_over(suspect.clone())? {
+                    if self.starts_torn_tail(&suspect)?
+                        || !self.skip_corrupt_record(suspect.clone())?
+                    {
                         self.suspects.push(suspect);
                         return Ok(Some(reason));
                     }
                 }
-                Next::Broken(reason) => {
+                ReadOutcome::NoRecord(reason) => {
                     let damage = Suspect::without_record(at, at, reason.clone());
-                    if self.begins_tail(&damage)? || !self.search_on(damage)? {
+                    if self.starts_torn_tail(&damage)? || !self.resync(damage)? {
                         return Ok(Some(reason));
                     }
                 }
@@ -463,41 +475,43 @@ impl Pass<'_, '_> {
     }
 
     /// Reads the record at the present position.
-    fn look(&mut self) -> Result<Next, StoreError> {
+    fn read_next(&mut self) -> Result<ReadOutcome, StoreError> {
         let at = self.scanner.position();
         match self.scanner.step(self.end_of_files)? {
-            Step::CaughtUp => Ok(Next::Go),
+            Step::CaughtUp => Ok(ReadOutcome::Continue),
             Step::EndOfFile => {
-                // Slaves have copied the end mark. Without it this log would be shorter than theirs, and could continue
-                // in another way.
-                if self.scanner.position() <= self.scan.end_at_most {
+                // Keep the end mark, which slaves have copied. Without it this log would be shorter than theirs, and
+                // could diverge.
+                if self.scanner.position() <= self.scan.max_end {
                     self.end = self.scanner.position();
                 }
-                Ok(Next::Go)
+                Ok(ReadOutcome::Continue)
             }
             Step::Record(record) => {
                 if is_stale(&record, &self.queues, self.last_store_timestamp) {
                     self.scanner.seek(at);
-                    return Ok(Next::Broken(
+                    return Ok(ReadOutcome::NoRecord(
                         "a stale record, older than the one before it".into(),
                     ));
                 }
-                if at + record.size() as i64 > self.scan.end_at_most {
+                if at + record.size() as i64 > self.scan.max_end {
                     self.scanner.seek(at);
-                    return Ok(Next::Broken(CUT_HERE.into()));
+                    return Ok(ReadOutcome::NoRecord(DIVERGED_REASON.into()));
                 }
                 if self.scan.has_torn_topic(&record) {
                     let end = at + record.size() as i64;
                     let reason = "the end of its topic was never written".into();
-                    return Ok(Next::Suspect(Suspect::without_record(at, end, reason)));
+                    return Ok(ReadOutcome::Suspect(Suspect::without_record(
+                        at, end, reason,
+                    )));
                 }
                 self.derived.see(&record)?;
                 let deleted = self.derived.is_deleted(&record);
                 let dispatch = at >= self.dispatch_from;
-                if !dispatch && !deleted && lacks(&self.known, &record) {
-                    return Ok(Next::Lacking);
+                if !dispatch && !deleted && is_missing_in_queues(&self.known, &record) {
+                    return Ok(ReadOutcome::MissingInQueues);
                 }
-                confirm(
+                confirm_holes(
                     &mut self.suspects,
                     &mut self.damaged,
                     &mut self.queues,
@@ -514,7 +528,7 @@ impl Pass<'_, '_> {
                 self.last_store_timestamp = record.store_timestamp();
                 self.end = at + record.size() as i64;
                 self.records += 1;
-                Ok(Next::Go)
+                Ok(ReadOutcome::Continue)
             }
             Step::Damaged {
                 size,
@@ -524,29 +538,30 @@ impl Pass<'_, '_> {
                 let mut suspect = Suspect::without_record(at, at + size as i64, reason);
                 suspect.range.record = record.as_ref().map(DamagedRecord::of);
                 suspect.bytes = self.scanner.peek(at, size)?.to_vec();
-                Ok(Next::Suspect(suspect))
+                Ok(ReadOutcome::Suspect(suspect))
             }
             Step::Nothing { reason, size } => {
                 let stated_end = size.map(|size| at + size as i64);
                 Ok(match self.end_despite_damaged_head(at)?.or(stated_end) {
-                    Some(end) => Next::Suspect(Suspect::without_record(at, end, reason)),
-                    None => Next::Broken(reason),
+                    Some(end) => ReadOutcome::Suspect(Suspect::without_record(at, end, reason)),
+                    None => ReadOutcome::NoRecord(reason),
                 })
             }
         }
     }
 }
 
-/// Whether a record is a stale one; see the module `recovery`.
+/// Whether a record is left over from before an earlier truncation: it is older than its predecessor, and its queue
+/// offset is already used.
 fn is_stale(record: &RecordRef<'_>, queues: &QueueOffsets, last_store_timestamp: i64) -> bool {
-    let given = queues.get(record.topic(), record.queue_id()).unwrap_or(0);
+    let next_offset = queues.get(record.topic(), record.queue_id()).unwrap_or(0);
     record.store_timestamp() < last_store_timestamp
         && has_queue_offset(record.sys_flag())
-        && record.queue_offset() < given
+        && record.queue_offset() < next_offset
 }
 
 /// Whether the queues lack a record that they should have had before this start.
-fn lacks(known: &QueueOffsets, record: &RecordRef<'_>) -> bool {
+fn is_missing_in_queues(known: &QueueOffsets, record: &RecordRef<'_>) -> bool {
     has_queue_offset(record.sys_flag())
         && known.get(record.topic(), record.queue_id()).unwrap_or(0) <= record.queue_offset()
 }

@@ -1,39 +1,42 @@
-//! The one rule that tells the log's *tail*, which a crash has left incomplete, from damage to what was stored.
+//! The rule by which recovery distinguishes a *torn tail*, the end of the commit log that a crash has left incomplete,
+//! from a *hole*, which is corruption of data that was stored.
 //!
-//! The log ends where its tail begins, even if sound records follow. Keeping them would do harm: they may say that a delayed message
-//! or a transaction is done whose copy was never written, and a slave would not notice the hole.
+//! The log is truncated where its torn tail begins, even if intact records follow. Keeping them would do harm: they may
+//! mark a delayed message or a transaction as done although its delivered copy was never written, and a slave would not
+//! notice the gap.
 
-use super::last_run::{LastRun, Stop};
+use super::last_run::{LastRun, StopKind};
 use crate::checkpoint::CheckpointContent;
 use crate::epochs::EpochsContent;
 
-/// Which damage can be the work of the last crash.
+/// Which corruption the last crash can have caused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Torn {
-    /// Only the last write. So damage with a sound record behind it is a hole.
+pub(crate) enum TornWrites {
+    /// Only the last write can be torn. So corruption that an intact record follows is a hole.
     LastWrite,
-    /// Any from this offset on: the disk has got only some of the pages that were not flushed.
+    /// Any corruption from this offset on: only some of the unflushed pages reached the disk.
     AnyFrom(i64),
-    /// The same, but only damage with a sector of zeros, because these records may have been flushed and acknowledged after all.
-    /// Cutting sound ones raises the alarm.
+    /// As `AnyFrom`, but only corruption that includes a sector of zeros, because these records may have been flushed
+    /// and acknowledged after all. Truncating intact records then raises a health alarm.
     ZerosFrom(i64),
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Tail {
-    /// The crash has taken nothing below this offset. A log that ends before it has lost its end.
+pub(crate) struct TailRule {
+    /// The crash has lost nothing below this offset. A log that ends earlier has lost data for another reason.
     pub(crate) safe_offset: i64,
-    pub(crate) torn: Torn,
+    pub(crate) torn: TornWrites,
 }
 
-impl Tail {
-    /// Without a valid checkpoint, all damage before a sound record is a hole.
+impl TailRule {
+    /// Without a valid checkpoint, all corruption before an intact record is a hole.
     pub(crate) const UNKNOWN: Self = Self {
         safe_offset: 0,
-        torn: Torn::LastWrite,
+        torn: TornWrites::LastWrite,
     };
 
-    /// `queues_end` is the end of the last record with a queue entry. The checkpoint lags by about a second.
+    /// The rule for the way in which the last run ended. `queues_end` is the end of the last record with a queue entry;
+    /// it helps because the checkpoint lags by about a second. `epochs` is `None` for a store that is not replicated.
     pub(crate) fn after(
         run: LastRun,
         checkpoint: &CheckpointContent,
@@ -45,16 +48,19 @@ impl Tail {
             return Self::UNKNOWN;
         };
         let queued = flushed.max(queues_end);
-        let is_intact_member = epochs.map(|epochs| epochs.intact);
-        match (run.stop, is_intact_member) {
-            (Stop::Clean, _) => tail(flushed, Torn::LastWrite),
+        let is_intact_replica = epochs.map(|epochs| epochs.intact);
+        match (run.stop, is_intact_replica) {
+            (StopKind::Clean, _) => tail(flushed, TornWrites::LastWrite),
             // Only flushed records get queue entries.
-            _ if run.had_sync_flush => tail(queued, Torn::ZerosFrom(queued)),
-            (Stop::PowerCut, _) | (_, Some(false)) => tail(flushed, Torn::AnyFrom(flushed)),
-            (_, Some(true)) => tail(queued, Torn::LastWrite),
-            // A volume can lose its unflushed pages without a reboot, and a lone broker has nobody to fill such holes.
-            (Stop::Kill, None) => tail(queued, Torn::ZerosFrom(flushed)),
-            (Stop::Crash, None) => tail(flushed, Torn::ZerosFrom(flushed)),
+            _ if run.had_sync_flush => tail(queued, TornWrites::ZerosFrom(queued)),
+            (StopKind::PowerCut, _) | (_, Some(false)) => {
+                tail(flushed, TornWrites::AnyFrom(flushed))
+            }
+            (_, Some(true)) => tail(queued, TornWrites::LastWrite),
+            // A volume can lose its unflushed pages without a reboot, and a standalone broker has no replica to repair
+            // such holes from.
+            (StopKind::Kill, None) => tail(queued, TornWrites::ZerosFrom(flushed)),
+            (StopKind::Crash, None) => tail(flushed, TornWrites::ZerosFrom(flushed)),
         }
     }
 }

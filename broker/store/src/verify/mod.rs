@@ -43,7 +43,7 @@ use crate::error::StoreError;
 use crate::io::is_in_use;
 use crate::offset::{PhysicalOffset, QueueOffset};
 use crate::recovery::scan::Scan;
-use crate::recovery::tail::Tail;
+use crate::recovery::tail::TailRule;
 use crate::recovery::{Derived, RecordPlace, RecoveryProgress, RecoveryReport};
 
 /// Receives a record and returns whether to continue.
@@ -297,7 +297,7 @@ impl StoreReader {
             checkpoint: self.checkpoint,
             clean: self.clean,
             delay_levels: &self.delay_levels,
-            end_at_most: i64::MAX,
+            max_end: i64::MAX,
             known_damage: match self.checkpoint.flushed_offset {
                 Some(_) => {
                     let bytes = std::fs::read(self.root.join(DAMAGED)).unwrap_or_default();
@@ -311,7 +311,7 @@ impl StoreReader {
                 None => Vec::new(),
             },
             // A report names all damage, also behind the place at which a start would end the log.
-            tail: Tail::UNKNOWN,
+            tail: TailRule::UNKNOWN,
             before_rewind: &|_| Ok(()),
         };
         Ok(scan.run(walk, progress)?.report)

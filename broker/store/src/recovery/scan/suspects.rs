@@ -1,4 +1,8 @@
-//! What the scan does at damage: whether the log ends there, where it goes on, and what lies behind its end.
+//! How the recovery scan handles corruption in the commit log: whether the log ends there, where the scan resumes, and
+//! what lies after the log's end.
+//!
+//! A *torn tail* is corruption that the last crash explains. `durable` is the offset up to which the log is known to
+//! have been on disk. `SEAL` is the checksum property at the end of a record.
 
 use std::ops::Range;
 
@@ -16,10 +20,10 @@ use crate::dispatch_record::DispatchRecord;
 use crate::error::StoreError;
 use crate::offset::PhysicalOffset;
 use crate::recovery::Derived;
-use crate::recovery::tail::Torn;
+use crate::recovery::tail::TornWrites;
 
-/// Bytes after the end that are searched to find out whether something was cut.
-const CUT_LOOK: i64 = 4 << 20;
+/// This many bytes after the log's end are searched to find out whether truncation discards any data.
+const TRAILING_SEARCH_BYTES: i64 = 4 << 20;
 
 /// A part that is probably damaged. It is reported once a whole record follows it.
 #[derive(Clone)]
@@ -30,7 +34,7 @@ pub(super) struct Suspect {
 }
 
 impl Suspect {
-    /// Whether it is a record whose last byte was written.
+    /// Whether the suspect is a record whose last byte was written.
     fn is_complete(&self) -> bool {
         self.bytes.last().is_some_and(|byte| *byte != 0)
     }
@@ -50,7 +54,7 @@ impl Pass<'_, '_> {
         let size = read_i32(self.scanner.peek(at, BLANK_LEN)?, TOTAL_SIZE_AT).unwrap_or(0);
         let magic = read_i32(self.scanner.peek(at, BLANK_LEN)?, MAGIC_AT);
         if matches!(magic, Some(MAGIC_V1 | MAGIC_V2))
-            && let Some(end) = self.end_of_next_seal(at)?
+            && let Some(end) = self.end_of_next_checksum(at)?
         {
             let mut corrected = self.scanner.peek(at, (end - at) as usize)?.to_vec();
             corrected.splice(..size_of::<i32>(), ((end - at) as i32).to_be_bytes());
@@ -63,15 +67,15 @@ impl Pass<'_, '_> {
     }
 
     /// Whether the last crash explains this damage.
-    pub(super) fn begins_tail(&mut self, damage: &Suspect) -> Result<bool, StoreError> {
+    pub(super) fn starts_torn_tail(&mut self, damage: &Suspect) -> Result<bool, StoreError> {
         let at = damage.range.from.get();
         let is_torn = match self.scan.tail.torn {
-            Torn::LastWrite => false,
-            Torn::AnyFrom(start) => at >= start,
-            Torn::ZerosFrom(start) => at >= start && self.has_sector_of_zeros(damage)?,
+            TornWrites::LastWrite => false,
+            TornWrites::AnyFrom(start) => at >= start,
+            TornWrites::ZerosFrom(start) => at >= start && self.has_sector_of_zeros(damage)?,
         };
-        // If other damage comes directly before, the log ends at that.
-        self.has_met_tail = is_torn && self.suspects.is_empty();
+        // If other corruption comes directly before, the log ends there instead, and not at a torn tail.
+        self.found_torn_tail = is_torn && self.suspects.is_empty();
         Ok(is_torn)
     }
 
@@ -83,8 +87,9 @@ impl Pass<'_, '_> {
         while at < to.min(base + file_size) {
             let len = SECTOR - (at - base) as usize % SECTOR;
             // A record begins with its size, whose first bytes are zero even if they were written.
-            let is_in_right_size = len < size_of::<i32>() && !damage.bytes.is_empty();
-            if !is_in_right_size && self.scanner.peek(at, len)?.iter().all(|byte| *byte == 0) {
+            let is_in_valid_size_field = len < size_of::<i32>() && !damage.bytes.is_empty();
+            if !is_in_valid_size_field && self.scanner.peek(at, len)?.iter().all(|byte| *byte == 0)
+            {
                 return Ok(true);
             }
             at += len as i64;
@@ -92,26 +97,27 @@ impl Pass<'_, '_> {
         Ok(false)
     }
 
-    /// Where the record at `at` ends, if its lengths do not tell. The seal is written last, so that record was complete.
-    fn end_of_next_seal(&mut self, at: i64) -> Result<Option<i64>, StoreError> {
+    /// The end of the next checksum property, which locates the end of a record whose length fields are corrupt. The
+    /// checksum is written last, so that record was complete.
+    fn end_of_next_checksum(&mut self, at: i64) -> Result<Option<i64>, StoreError> {
         let bytes = self.scanner.peek(at, LONGEST_RECORD)?;
         let len = memchr::memmem::find(bytes, name::SEAL.as_bytes()).map(|start| start + SEAL_LEN);
         let is_complete = |len: &usize| bytes.get(len - 1) == Some(&PAIR_SEPARATOR);
         Ok(len.filter(is_complete).map(|len| at + len as i64))
     }
 
-    /// Moves the scanner behind a damaged record that states its size. Returns false if the log ends at it.
-    pub(super) fn pass_over(&mut self, damage: Suspect) -> Result<bool, StoreError> {
+    /// Moves the scanner past a corrupt record that states its size. Returns false if the log ends at that record.
+    pub(super) fn skip_corrupt_record(&mut self, damage: Suspect) -> Result<bool, StoreError> {
         if let Ok(record) = RecordRef::parse_slice(&damage.bytes)
             && damage.is_complete()
         {
             self.derived.see_damaged(&record);
         }
         let Range { start, end } = damage.range.log_range();
-        // If its lengths do not add up, its size may be wrong and still lead to a record.
+        // If the record's length fields do not add up, its size may be wrong and still point to another record.
         let is_size_doubtful = damage.bytes.is_empty() && start < self.durable;
         if is_size_doubtful || !self.may_begin_at(end, start)? {
-            return self.search_on(damage);
+            return self.resync(damage);
         }
         self.scanner.seek(end);
         self.suspects.push(damage);
@@ -132,21 +138,23 @@ impl Pass<'_, '_> {
                 .and_then(|rest| rest.first_chunk())
                 .map(|word| i32::from_be_bytes(*word))
         };
-        let own = head
+        let stated_offset = head
             .get(PHYSICAL_OFFSET_AT..)
             .and_then(|rest| rest.first_chunk())
-            .map(|own| i64::from_be_bytes(*own));
+            .map(|stated_offset| i64::from_be_bytes(*stated_offset));
         Ok(match (word(TOTAL_SIZE_AT), word(MAGIC_AT)) {
             (Some(size), Some(MAGIC_BLANK)) => i64::from(size) == file_end - at,
             (Some(size), Some(MAGIC_V1 | MAGIC_V2)) => {
-                own == Some(at) && size >= MIN_RECORD_LEN as i32 && at + i64::from(size) <= file_end
+                stated_offset == Some(at)
+                    && size >= MIN_RECORD_LEN as i32
+                    && at + i64::from(size) <= file_end
             }
             _ => false,
         })
     }
 
     /// After damage, moves the scanner to the next whole record. Returns false if the log ends here.
-    pub(super) fn search_on(&mut self, mut damage: Suspect) -> Result<bool, StoreError> {
+    pub(super) fn resync(&mut self, mut damage: Suspect) -> Result<bool, StoreError> {
         let at = damage.range.from.get();
         if at >= self.durable {
             return Ok(false);
@@ -166,18 +174,18 @@ impl Pass<'_, '_> {
         Ok(true)
     }
 
-    /// The end of the last record from the damage at `from` on that was written completely. An imitation in a body may count: it
-    /// only causes a copy or an alarm.
+    /// The end of the last completely written record at or after the corruption at `from`. Bytes in a message body that
+    /// only look like a record may count: the result only decides on a quarantine copy or an alarm.
     pub(super) fn end_of_complete_records(&mut self, from: i64) -> Result<Option<i64>, StoreError> {
         // `maxMessageSize` may have been higher when the records were written.
-        let longest_gap = CUT_LOOK + LONGEST_RECORD as i64;
+        let max_gap = TRAILING_SEARCH_BYTES + LONGEST_RECORD as i64;
         let (queues, last_stored) = (&self.queues, self.last_store_timestamp);
         let is_current = |record: &RecordRef<'_>| !is_stale(record, queues, last_stored);
         let (mut at, mut end) = (from + 1, None);
-        while let Some(record) = self.search.next_record(at..at + longest_gap, is_current)? {
+        while let Some(record) = self.search.next_record(at..at + max_gap, is_current)? {
             (at, end) = (record.end, Some(record.end));
         }
-        if end.is_some() || self.has_met_tail {
+        if end.is_some() || self.found_torn_tail {
             return Ok(end);
         }
         match self
@@ -186,12 +194,12 @@ impl Pass<'_, '_> {
             .filter(|first| !first.bytes.is_empty())
         {
             Some(damaged) => Ok(damaged.is_complete().then_some(damaged.range.to.get())),
-            None => self.end_of_next_seal(from),
+            None => self.end_of_next_checksum(from),
         }
     }
 
     /// Whether there is anything but zeros after the end. Searches only a few megabytes.
-    pub(super) fn anything_at(&mut self, end: i64) -> Result<bool, StoreError> {
+    pub(super) fn has_data_after(&mut self, end: i64) -> Result<bool, StoreError> {
         let is_blank = |head: &[u8]| {
             head.get(MAGIC_AT..).and_then(|rest| rest.first_chunk())
                 == Some(&MAGIC_BLANK.to_be_bytes())
@@ -207,7 +215,7 @@ impl Pass<'_, '_> {
                 .any(|byte| *byte != 0));
         }
         let mut at = end;
-        while at < end + CUT_LOOK {
+        while at < end + TRAILING_SEARCH_BYTES {
             let bytes = self.scanner.peek(at, 1 << 16)?;
             if bytes.iter().any(|byte| *byte != 0) {
                 return Ok(true);
@@ -221,8 +229,9 @@ impl Pass<'_, '_> {
     }
 }
 
-/// Called when a whole record was found: the damaged parts before it are in the middle of the log.
-pub(super) fn confirm(
+/// Called when an intact record was found: the suspects before it are holes in the middle of the log. Moves them to
+/// `damaged`, and keeps their queue offsets in use.
+pub(super) fn confirm_holes(
     suspects: &mut Vec<Suspect>,
     damaged: &mut Vec<DamagedRange>,
     queues: &mut QueueOffsets,
