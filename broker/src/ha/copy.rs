@@ -541,7 +541,7 @@ impl<'b> CopySession<'b> {
                     appended => return appended,
                 },
             };
-            match internal::sound_len(&self.partial, at.get(), log.file_size()) {
+            match internal::intact_len(&self.partial, at.get(), log.file_size()) {
                 0 => self.corrupt_range = Some(self.corrupt_range_at(at.get(), fault).await?),
                 intact_len => {
                     self.append_until(at.get() + intact_len as i64, None)

@@ -170,7 +170,7 @@ async fn read_log_or_zeros(
         let end = log
             .max_offset()
             .min(log.next_file_start(PhysicalOffset(at)));
-        let bytes = internal::salvage(&log, at..end.get().min(at + max_len))?;
+        let bytes = internal::read_or_zeros(&log, at..end.get().min(at + max_len))?;
         Ok((at >= log.min_offset().get()).then_some(bytes))
     })
     .await

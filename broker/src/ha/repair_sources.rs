@@ -11,7 +11,7 @@ use futures_util::future::join_all;
 use minimq_protocol::code::response;
 use minimq_protocol::header::LONGEST_LOG_READ;
 use minimq_store::internal::{
-    DamageState, DamagedPart, Patch, first_sound_run, next_sound_record, sound_len,
+    DamageState, DamagedPart, Patch, first_intact_run, intact_len, next_intact_record,
 };
 use minimq_store::{Store, StoreError};
 
@@ -49,7 +49,7 @@ pub(crate) struct IntactCopy {
 
 impl std::fmt::Display for IntactCopy {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Range { start, end } = self.patch.place();
+        let Range { start, end } = self.patch.log_range();
         write!(
             formatter,
             "the log was damaged from offset {start} to {end}: "
@@ -248,7 +248,7 @@ impl<'a> RepairSources<'a> {
         }
         let bytes = self.read(address, start..end).await?;
         let log = self.store.log();
-        let Some(mut run) = may_block(|| first_sound_run(&bytes, start, log.file_size())) else {
+        let Some(mut run) = may_block(|| first_intact_run(&bytes, start, log.file_size())) else {
             return Ok(None);
         };
         // At the end of the log, keep leading corrupt bytes: recovery can skip a corrupt record, but not an unwritten
@@ -274,7 +274,7 @@ impl<'a> RepairSources<'a> {
         // the bytes before it instead.
         let log = self.store.log();
         let record_after =
-            |distance| may_block(|| next_sound_record(log, part.end + distance)).ok();
+            |distance| may_block(|| next_intact_record(log, part.end + distance)).ok();
         let probes: Vec<i64> = if part.end < log.max_offset().get() {
             PROBE_DISTANCES
                 .into_iter()
@@ -318,7 +318,7 @@ fn first_chunk(part: &Range<i64>) -> Range<i64> {
 /// The intact records at the start of `part` in the local log. Blocks on disk I/O.
 pub(crate) fn local_intact_copy(store: &Store, part: &Range<i64>) -> Option<IntactCopy> {
     let mut bytes = read_local(store, first_chunk(part)).ok()??;
-    bytes.truncate(sound_len(&bytes, part.start, store.log().file_size()));
+    bytes.truncate(intact_len(&bytes, part.start, store.log().file_size()));
     (!bytes.is_empty()).then_some(IntactCopy {
         patch: Patch {
             at: part.start,

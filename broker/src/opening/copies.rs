@@ -31,7 +31,7 @@ impl Opener<'_> {
             members.copy_of(&range).await
         };
         let mut copy = Handle::current().block_on(search)?;
-        let len @ 1.. = internal::sound_len(&copy.patch.bytes, at, log.file_size()) else {
+        let len @ 1.. = internal::intact_len(&copy.patch.bytes, at, log.file_size()) else {
             return None;
         };
         copy.patch.bytes.truncate(len);

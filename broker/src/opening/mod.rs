@@ -110,7 +110,7 @@ impl Opener<'_> {
 
     fn reopen_with(&mut self, opened: Opened, patches: &[Patch]) -> Result<Opened, StartError> {
         opened.close()?;
-        internal::mend(&self.store_config, &self.environment.disk, patches)?;
+        internal::apply_patches(&self.store_config, &self.environment.disk, patches)?;
         self.open_once()
     }
 

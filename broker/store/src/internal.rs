@@ -1,19 +1,19 @@
 //! What the broker and `mqadmin` need of the store. No promise covers it.
 
-pub use crate::commit_log::sound::{first_sound_run, next_sound_record, sound_len};
+pub use crate::commit_log::resync::{first_intact_run, intact_len, next_intact_record};
 pub use crate::consume_queue::usage::QueueUsage;
 pub use crate::counters::checks::CheckCounters;
 pub use crate::damage::list::{DamageState, DamagedPart};
 pub use crate::heap::release_free_memory;
 pub use crate::io::simulated::{disk_after_kill, disk_with_file_limit, disk_without_threads};
 pub use crate::log_store::truncation::QuarantineKind;
-pub use crate::mend::{LogLosses, Patch, log_losses, lost_journal_end, mend};
 pub use crate::numbering::{continue_queues, next_offsets, next_offsets_at_end, numbered_topics};
 pub use crate::padding::{PADDING_TOPIC, begin_log_above, pad_log};
+pub use crate::patch::{LogLosses, Patch, apply_patches, log_losses, lost_journal_end};
 pub use crate::read::archived::{Archive, ArchivedRecord, TieredQueue};
 pub use crate::read::cursor::QueueCursor;
 pub use crate::repair::check::{
-    check_reports, deleted_log_file, find_damage, give_up, repair, salvage,
+    check_reports, deleted_log_file, find_damage, give_up, read_or_zeros, repair,
 };
 pub use crate::repair::end::{DoubtfulEnd, undo_unused_epoch};
 pub use crate::retention::cleaner::FileAges;

@@ -15,7 +15,7 @@
 //! | `verify` | reads a store without changing it, for tools |
 //! | `scrub` | checks the whole log slowly, and compares queues and index with it |
 //! | `repair` | damage that waits for a copy from another member of the broker set |
-//! | `mend` | writes sound bytes over a damaged part |
+//! | `patch` | writes sound bytes over a damaged part |
 //! | `backup` | describes a store for a backup, and writes a restored store |
 //! | `numbering` | the next offsets of queues, for the journal |
 //! | **Store** | |
@@ -100,11 +100,11 @@ pub mod io;
 mod log_check;
 #[doc(hidden)]
 pub mod log_store;
-mod mend;
 mod numbering;
 #[doc(hidden)]
 pub mod offset;
 mod padding;
+mod patch;
 mod prefetch;
 #[doc(hidden)]
 pub mod read;

@@ -7,16 +7,16 @@ use minimq_protocol::message::{RecordRef, VerifyBody};
 
 use crate::commit_log::CommitLog;
 use crate::commit_log::file::{LogFile, ReadFrom};
+use crate::commit_log::resync::RecordSearch;
 use crate::commit_log::scanner::{LogScanner, Step};
-use crate::commit_log::sound::Search;
 use crate::consume_queue::ConsumeQueues;
 use crate::damage::list::DamageState;
 use crate::damage::{DamageList, DamagedRange, DamagedRecord};
 use crate::error::StoreError;
 use crate::offset::PhysicalOffset;
 
-/// Checks the records that begin in a range, whose start must be that of a record. Calls `visit` for the sound ones, and lists the
-/// damage. Returns the start of the first record that it has not checked.
+/// Checks the records that begin in a range, whose start must be that of a record. Calls `visit` for the intact ones,
+/// and lists the corrupt parts. Returns the start of the first record that was not checked.
 pub(crate) fn check_records(
     log: &CommitLog,
     damage: &DamageList,
@@ -52,7 +52,7 @@ pub(crate) fn check_records(
         let queued_in = |range| queues.record_starts(&range);
         let to = match size {
             Some(size) => at + size as i64,
-            None => Search::new(&files)
+            None => RecordSearch::new(&files)
                 .end_of_hole(at, end, |_| true, queued_in)?
                 .unwrap_or(end),
         };
@@ -62,7 +62,8 @@ pub(crate) fn check_records(
             ..DamagedRange::without_record(at..to, reason)
         };
         damage.add(found, DamageState::Waiting);
-        // The list ends the new part where an older one begins, so the check has to go on behind that.
+        // The list may have shortened the new part to where an older one begins. Return to `at`, so that the loop skips
+        // each part as listed.
         scanner.seek(at);
     }
     Ok(scanner.position())

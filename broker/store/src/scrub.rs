@@ -1,7 +1,8 @@
-//! Checks the whole log piece by piece, again and again, and compares queues and index with it. So damage is found while another broker
-//! still has a copy, and also where no reader would notice it: in a tag hash, a due time or the index.
+//! The background scrub: repeatedly checks the whole commit log in small steps, and compares the consume queues and the
+//! key index with it. So corruption is found while another broker still has a copy, and also where no reader would
+//! notice it: in a tag hash, a due time or the index.
 //!
-//! The log is read past the page cache, which would hide damage on the disk until the next reboot.
+//! Reads of the log bypass the page cache, which would hide corruption on the disk until the next reboot.
 //!
 //! Not here: the pace, which the broker sets.
 
@@ -25,21 +26,21 @@ use crate::small_file::read_text;
 use crate::store::Store;
 
 /// Entries of a queue that are read at once.
-const ENTRIES_A_READ: i64 = 128;
+const ENTRIES_PER_READ: i64 = 128;
 
 /// One pass over the log, up to where it ended when the pass began. Its methods wait for the disk.
 #[derive(Debug)]
 pub struct ScrubPass {
-    /// What is not checked yet. A record begins at its start.
-    rest: Range<i64>,
-    /// Index files whose records are checked, and whose chains are next.
+    /// The range of the log that is not checked yet. It starts at a record boundary.
+    remaining: Range<i64>,
+    /// Pending checks of the hash chains of index files whose records the pass has covered.
     chain_checks: Vec<ChainCheck>,
-    /// A disk that keeps nothing must not have the index built again for each piece.
+    /// The index is rebuilt at most once in a pass. On a disk that loses writes, each step would otherwise rebuild it.
     has_rebuilt_index: bool,
 }
 
 impl ScrubPass {
-    /// Goes on where a stop has interrupted the last pass, or else begins at the start of the log.
+    /// Resumes the pass that a shutdown has interrupted, or else starts at the beginning of the log.
     #[must_use]
     pub fn begin(store: &Store) -> Self {
         let log = store.log();
@@ -50,35 +51,35 @@ impl ScrubPass {
                 .get();
         let start = match saved_position(store).filter(|at| whole.contains(at)) {
             _ if whole.start < 0 => whole.end,
-            Some(at) if begins_message(store, at) => at,
-            // The log may have been cut and written again.
+            Some(at) if is_record_start(store, at) => at,
+            // The log may have been truncated and rewritten, so resume at the start of the file.
             Some(at) => at - at % log.file_size(),
             None => whole.start,
         };
         Self {
-            rest: start..whole.end,
+            remaining: start..whole.end,
             chain_checks: Vec::new(),
             has_rebuilt_index: false,
         }
     }
 
-    /// The bytes of the log that it has still to check.
+    /// The bytes of the log that the pass has yet to check.
     #[must_use]
     pub fn remaining_bytes(&self) -> i64 {
-        (self.rest.end - self.rest.start).max(0)
+        (self.remaining.end - self.remaining.start).max(0)
     }
 
-    /// Whether it has checked everything.
+    /// Whether the pass has checked everything.
     #[must_use]
     pub fn is_finished(&self) -> bool {
-        self.rest.is_empty() && self.chain_checks.is_empty()
+        self.remaining.is_empty() && self.chain_checks.is_empty()
     }
 
-    /// Checks about so many bytes, and returns how many they were. Damage in the log is listed, entries are corrected, and a damaged
-    /// index is built again.
+    /// Checks about `bytes` bytes, and returns the actual number. Corruption in the log is listed for repair, queue
+    /// entries are corrected, and a corrupt index is rebuilt.
     ///
     /// # Errors
-    /// When a queue or the index cannot be checked or corrected. The next call goes on behind that.
+    /// When a queue or the index cannot be checked or corrected. The next call continues after the failed step.
     pub fn advance(&mut self, store: &Store, bytes: u64) -> Result<u64, StoreError> {
         let checked = match self.chain_checks.is_empty() {
             true => self.check_records(store, bytes),
@@ -92,8 +93,8 @@ impl ScrubPass {
     }
 
     fn check_records(&mut self, store: &Store, bytes: u64) -> Result<u64, StoreError> {
-        let from = self.rest.start.max(store.log().min_offset().get());
-        let until = self.rest.end.min(from.saturating_add_unsigned(bytes));
+        let from = self.remaining.start.max(store.log().min_offset().get());
+        let until = self.remaining.end.min(from.saturating_add_unsigned(bytes));
         let indexer = store.indexer().filter(|_| !self.has_rebuilt_index);
         let indexed = indexer.map(|indexer| indexer.position());
         let (mut entries, mut keys) = (
@@ -104,7 +105,7 @@ impl ScrubPass {
             Vec::new(),
         );
         let mut corrected = Ok(());
-        self.rest.start = check_log(store, from..until, ReadFrom::Disk, &mut |record| {
+        self.remaining.start = check_log(store, from..until, ReadFrom::Disk, &mut |record| {
             let record = DispatchRecord::of(record, &store.reader().delay_levels);
             if Some(record.physical_offset) < indexed {
                 Key::collect(&record, &mut keys);
@@ -114,10 +115,10 @@ impl ScrubPass {
             }
             Ok(())
         })?;
-        let checked = self.rest.start.abs_diff(from);
+        let checked = self.remaining.start.abs_diff(from);
         add(&store.log().check_counters.scrubbed_bytes, checked);
-        let next = (!self.rest.is_empty()).then_some(self.rest.start);
-        // Without the note, a restart only repeats a part of the work.
+        let next = (!self.remaining.is_empty()).then_some(self.remaining.start);
+        // If the position is not saved, a restart only repeats a part of the work.
         let _ = save_position(store, next);
         if let Some(indexer) = indexer {
             self.chain_checks = indexer
@@ -160,7 +161,7 @@ impl ScrubPass {
 /// Compares records with their entries.
 struct EntryCheck<'a> {
     store: &'a Store,
-    /// By the address of the queue.
+    /// Cached entries, keyed by the queue's memory address.
     blocks: BTreeMap<*const ConsumeQueue, Block>,
 }
 
@@ -190,7 +191,7 @@ impl EntryCheck<'_> {
             entries: Vec::new(),
         });
         if !offsets.contains(&offset) {
-            *offsets = offset..offset + ENTRIES_A_READ;
+            *offsets = offset..offset + ENTRIES_PER_READ;
             *entries = queue.stored_entries(offsets.clone())?;
         }
         if entry_matches_record(queue, &entries[(offset - offsets.start) as usize], record)?
@@ -205,8 +206,9 @@ impl EntryCheck<'_> {
     }
 }
 
-/// Whether a record begins at `at`. Only its queue entry shows that it is no imitation in a body.
-fn begins_message(store: &Store, at: i64) -> bool {
+/// Whether a record begins at `at`. Its queue entry must confirm that, because bytes in a message body can look like a
+/// record.
+fn is_record_start(store: &Store, at: i64) -> bool {
     let entry = || {
         let bytes = store
             .reader()
@@ -219,7 +221,7 @@ fn begins_message(store: &Store, at: i64) -> bool {
     entry().is_some_and(|entry| entry.physical_offset == at)
 }
 
-/// The file `scrub` exists during a pass, and has the log offset that it has reached.
+/// The file `scrub` exists during a pass, and holds the log offset that the pass has reached.
 fn position_path(store: &Store) -> PathBuf {
     store.queues().folder().with_file_name("scrub")
 }
@@ -232,7 +234,8 @@ fn saved_position(store: &Store) -> Option<i64> {
         .ok()
 }
 
-/// Does not sync, which would delay the flushes of the log. Any content is safe.
+/// Does not sync, which would delay the flushes of the log. A torn write is harmless, because the position is validated
+/// when it is read.
 fn save_position(store: &Store, position: Option<i64>) -> std::io::Result<()> {
     let (disk, path) = (&store.log().disk, position_path(store));
     match position {

@@ -28,7 +28,7 @@ use crate::delay_level::DelayLevels;
 use crate::dispatch::checkpointer::Checkpointer;
 use crate::dispatch::derived::DerivedData;
 use crate::dispatch::indexer::Indexer;
-use crate::dispatch::last_stop::LastStop;
+use crate::dispatch::last_stop::PreRecoveryState;
 use crate::dispatch::{DispatchListener, Dispatcher, FilterBits};
 use crate::error::StoreError;
 use crate::flush::FlushWaiter;
@@ -76,7 +76,7 @@ pub struct Store {
     checkpointer: Arc<Checkpointer>,
     cleaner: Arc<Cleaner>,
     reader: Arc<Reader>,
-    last_stop: LastStop,
+    last_stop: PreRecoveryState,
     /// Only one deletion of topics runs at a time.
     deletion: Mutex<()>,
     threads: Mutex<Vec<JoinHandle<()>>>,
@@ -488,7 +488,7 @@ impl Store {
     }
 
     /// What the files said before this start.
-    pub(crate) fn last_stop(&self) -> &LastStop {
+    pub(crate) fn last_stop(&self) -> &PreRecoveryState {
         &self.last_stop
     }
 

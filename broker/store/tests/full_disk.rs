@@ -12,7 +12,8 @@ use std::time::Duration;
 
 use minimq_protocol::message::MessageView;
 use minimq_store::internal::{
-    Patch, ScrubPass, disk_after_kill, disk_without_threads, do_background_work, repair, salvage,
+    Patch, ScrubPass, disk_after_kill, disk_without_threads, do_background_work, read_or_zeros,
+    repair,
 };
 use minimq_store::io::{Disk, Operation, RealDisk, SimulatedDisk};
 use minimq_store::{AppendError, AppendResult, LogRead, Refusal, Store, StoreClock, StoreConfig};
@@ -280,7 +281,7 @@ fn the_scrub_finds_damage_that_the_page_cache_hides_and_the_cache_repairs_it() {
     assert_eq!(part.log_range(), at..record.end().get());
     assert_eq!(bodies(&store, "T", 0), [BODY]);
 
-    let bytes = salvage(store.log(), part.log_range()).unwrap();
+    let bytes = read_or_zeros(store.log(), part.log_range()).unwrap();
     repair(&store, part, &Patch { at, bytes }).unwrap();
     assert!(damage.undecided().is_empty() && on_device().is_some());
     store.close().unwrap();

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use minimq_store::internal::{
-    disk_with_file_limit, disk_without_threads, do_background_work, find_damage, salvage,
+    disk_with_file_limit, disk_without_threads, do_background_work, find_damage, read_or_zeros,
 };
 use minimq_store::io::{Disk, Operation, SimulatedDisk};
 use minimq_store::verify::{ReaderOptions, StoreReader};
@@ -127,7 +127,7 @@ fn a_file_that_cannot_be_opened_does_not_count_as_damaged() {
     assert!(
         log.clone()
             .step_by(4096)
-            .any(|at| salvage(store.log(), at..at + 1).is_err())
+            .any(|at| read_or_zeros(store.log(), at..at + 1).is_err())
     );
     drop(taken);
     find_damage(&store, log).unwrap();

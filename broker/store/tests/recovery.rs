@@ -735,6 +735,6 @@ fn a_mended_hole_gives_back_a_queue_that_began_in_it() {
         bytes: whole[hole..].to_vec().into(),
     };
     let shared: Arc<dyn Disk> = Arc::new(disk.clone());
-    internal::mend(&config, &shared, &[patch]).unwrap();
+    internal::apply_patches(&config, &shared, &[patch]).unwrap();
     assert_eq!(bodies(&open(&disk), "New", 0), ["in the hole"]);
 }

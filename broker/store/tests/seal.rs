@@ -8,7 +8,7 @@ use minimq_protocol::name::{
     SCHEDULE_TOPIC, TIMER_TOPIC, TRANS_CHECK_MAX_TIME_TOPIC, TRANS_HALF_TOPIC,
 };
 use minimq_protocol::properties::{MAX_PROPERTIES_LEN, check_user_property};
-use minimq_store::internal::sound_len;
+use minimq_store::internal::intact_len;
 use minimq_store::{AppendMessage, LogRead, StoreConfig};
 
 use crate::support::store::simulated;
@@ -38,7 +38,7 @@ fn stored(message: AppendMessage<'_>) -> MessageView {
 }
 
 fn is_sound(record: &[u8]) -> bool {
-    sound_len(record, 0, FILE_SIZE as i64) == record.len()
+    intact_len(record, 0, FILE_SIZE as i64) == record.len()
 }
 
 /// Whether it ends with the seal that RocketMQ 5 would write.

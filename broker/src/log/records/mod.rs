@@ -112,7 +112,7 @@ pub(crate) fn read_bytes(store: &Store, range: Range<i64>) -> Result<Option<Byte
 
 /// Parses the bytes that [`read_bytes`] has found at offset `at`. `None` if the record is corrupt.
 pub(crate) fn parse_intact_record(store: &Store, at: i64, bytes: Bytes) -> Option<MessageView> {
-    let is_intact = minimq_store::internal::sound_len(&bytes, at, store.log().file_size()) > 0;
+    let is_intact = minimq_store::internal::intact_len(&bytes, at, store.log().file_size()) > 0;
     MessageView::parse(bytes).ok().filter(|_| is_intact)
 }
 

@@ -7,7 +7,7 @@
 //! | `descriptor` | whether that file is open |
 //! | `folders` | which folder holds which file; reading them in |
 //! | [`scanner`] | records one after the other, for dispatch and recovery |
-//! | `sound` | finds the sound records beside damage |
+//! | `resync` | finds the sound records beside damage |
 //! | `preallocator` | files and pages made ready before they are needed |
 //!
 //! Three offsets describe the log: `min` (the first byte) ≤ `flushed` (on disk up to here) ≤ `published` (readable up
@@ -19,8 +19,8 @@ pub(crate) mod descriptor;
 pub(crate) mod file;
 pub(crate) mod folders;
 pub(crate) mod preallocator;
+pub(crate) mod resync;
 pub mod scanner;
-pub(crate) mod sound;
 
 use std::io;
 use std::path::PathBuf;

@@ -9,7 +9,7 @@ use minimq_protocol::message::RecordRef;
 use minimq_protocol::name::JOURNAL_TOPIC;
 
 use super::dispatcher::{RecentQueues, add_to_queue};
-use super::last_stop::LastStop;
+use super::last_stop::PreRecoveryState;
 use crate::checkpoint::CheckpointContent;
 use crate::consume_queue::{ConsumeQueues, Deletions, WhenFull};
 use crate::dispatch_record::DispatchRecord;
@@ -30,7 +30,7 @@ pub struct DerivedData<'a> {
     log_min: i64,
     /// Whether this recovery truncates the log on request, as a slave does to match its master.
     is_truncating: bool,
-    pub(crate) last_stop: LastStop,
+    pub(crate) last_stop: PreRecoveryState,
 }
 
 impl<'a> DerivedData<'a> {
@@ -44,7 +44,7 @@ impl<'a> DerivedData<'a> {
             complete_below: 0,
             log_min: 0,
             is_truncating: false,
-            last_stop: LastStop::default(),
+            last_stop: PreRecoveryState::default(),
         }
     }
 
@@ -83,7 +83,7 @@ impl Derived for DerivedData<'_> {
         }
         // This must come after corrupt queues were dropped above: their last entry could refer to a record that never
         // existed.
-        self.last_stop = LastStop {
+        self.last_stop = PreRecoveryState {
             flushed: checkpoint.flushed_offset.unwrap_or(0),
             journal_end: self.journal_end()?.filter(|_| !self.is_truncating),
             unreadable: None,
@@ -92,14 +92,14 @@ impl Derived for DerivedData<'_> {
     }
 
     fn see(&mut self, record: &RecordRef<'_>) -> Result<(), StoreError> {
-        self.last_stop.see(record, true);
+        self.last_stop.observe(record, true);
         Ok(())
     }
 
     fn see_damaged(&mut self, record: &RecordRef<'_>) {
         // What a slave truncates is not lost: it copies that range again.
         if !self.is_truncating {
-            self.last_stop.see(record, false);
+            self.last_stop.observe(record, false);
         }
     }
 

@@ -6,12 +6,12 @@ use std::ops::Range;
 use minimq_protocol::message::RecordRef;
 use minimq_protocol::name::JOURNAL_TOPIC;
 
-/// The `preparedTransactionOffset` of the journal's records. It tells them even if their topic is damaged.
-const JOURNAL_MARK: i64 = -1;
+/// The `preparedTransactionOffset` of the journal's records. It identifies them even if their topic is corrupt.
+const JOURNAL_MARKER: i64 = -1;
 
-/// What the files said before a start recovered them.
+/// The state in which recovery found the log and the journal.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct LastStop {
+pub(crate) struct PreRecoveryState {
     /// The log was on disk up to here.
     pub(crate) flushed: i64,
     /// The last record in the journal's queue.
@@ -20,11 +20,11 @@ pub(crate) struct LastStop {
     pub(crate) unreadable: Option<Range<i64>>,
 }
 
-impl LastStop {
-    /// Recovery has found a record.
-    pub(crate) fn see(&mut self, record: &RecordRef<'_>, is_whole: bool) {
-        let is_marked = record.prepared_transaction_offset() == JOURNAL_MARK;
-        if is_marked && (!is_whole || record.topic() != JOURNAL_TOPIC) {
+impl PreRecoveryState {
+    /// Called for each record that recovery finds. Remembers the record if it is a corrupt journal record.
+    pub(crate) fn observe(&mut self, record: &RecordRef<'_>, is_intact: bool) {
+        let is_marked = record.prepared_transaction_offset() == JOURNAL_MARKER;
+        if is_marked && (!is_intact || record.topic() != JOURNAL_TOPIC) {
             let at = record.physical_offset();
             self.unreadable = Some(at..at + record.size() as i64);
         }

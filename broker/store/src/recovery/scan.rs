@@ -18,8 +18,8 @@ use super::{Cut, Derived, RecoveryProgress, RecoveryReport};
 use crate::append::queue_offsets::{QueueOffsets, has_queue_offset};
 use crate::checkpoint::CheckpointContent;
 use crate::commit_log::file::LogFile;
+use crate::commit_log::resync::RecordSearch;
 use crate::commit_log::scanner::{LogScanner, Step};
-use crate::commit_log::sound::Search;
 use crate::config::StoreConfig;
 use crate::damage::list::{DamageState, DamagedPart};
 use crate::damage::{DamagedRange, DamagedRecord};
@@ -165,7 +165,7 @@ impl Scan<'_> {
             scan: self,
             derived,
             scanner: LogScanner::over_files(Arc::clone(&self.files), start, verify),
-            search: Search::new(&self.files),
+            search: RecordSearch::new(&self.files),
             end_of_files: self.files.last().map_or(0, |file| file.end()),
             dispatch_from,
             durable,
@@ -385,7 +385,7 @@ struct Pass<'a, 'd> {
     scan: &'a Scan<'a>,
     derived: &'d mut dyn Derived,
     scanner: LogScanner,
-    search: Search,
+    search: RecordSearch,
     end_of_files: i64,
     dispatch_from: i64,
     durable: i64,

@@ -1,4 +1,6 @@
-//! Damage in the log of an open store. A start checks only the last files, and a disk can lose data at any time.
+//! Finds and repairs corruption in the commit log of an open store. Recovery checks only the last files, and a disk can
+//! lose data at any time. Corrupt ranges (*parts*) are added to the store's `DamageList`. The broker then fetches
+//! intact bytes from another member of its broker set (a master and its slaves), or gives the part up.
 
 use std::ops::Range;
 use std::path::Path;
@@ -9,12 +11,12 @@ use minimq_protocol::message::RecordRef;
 
 use crate::commit_log::CommitLog;
 use crate::commit_log::file::ReadFrom;
+use crate::commit_log::resync::RecordSearch;
 use crate::commit_log::scanner::LONGEST_RECORD;
-use crate::commit_log::sound::Search;
 use crate::damage::list::{DamageState, DamagedPart};
 use crate::error::StoreError;
 use crate::log_check::{check_records, for_reading};
-use crate::mend::Patch;
+use crate::patch::Patch;
 use crate::store::Store;
 
 /// Runs [`check_records`] on the log of `store`.
@@ -34,21 +36,22 @@ pub(crate) fn check_log(
     )
 }
 
-/// Lists the damage in a range that may begin anywhere.
+/// Lists the corrupt parts in a range that need not start at a record boundary.
 ///
 /// # Errors
 /// When a queue cannot be read.
 pub fn find_damage(store: &Store, range: Range<i64>) -> Result<(), StoreError> {
     let log = store.log();
     let range = range.start..range.end.min(log.max_offset().get());
-    // Only a scan from the start of the file is certain to meet the real records. But that may be long, so it needs a suspicion.
+    // Only a scan from the start of the file is certain to find the real record boundaries. That may take long, so skip
+    // it if a quick check near the range finds only intact records.
     let file_start = range.start - range.start % log.file_size();
     let near = range.start - LONGEST_RECORD as i64;
     if near > file_start {
-        let mut search = Search::new(&Arc::new(log.files_in(near, range.end)));
+        let mut search = RecordSearch::new(&Arc::new(log.files_in(near, range.end)));
         if let Some(first) = search.next_record(near..range.start + 1, |_| true)?
             && range.end <= file_start + log.file_size()
-            && search.break_of_chain(first.start..range.end)?.is_none()
+            && search.find_chain_break(first.start..range.end)?.is_none()
         {
             return Ok(());
         }
@@ -59,7 +62,7 @@ pub fn find_damage(store: &Store, range: Range<i64>) -> Result<(), StoreError> {
     .map(drop)
 }
 
-/// Checks the log where readers have found no sound record.
+/// Checks the log at the offsets where readers have found no intact record.
 ///
 /// # Errors
 /// When a queue cannot be read.
@@ -69,7 +72,7 @@ pub fn check_reports(store: &Store) -> Result<(), StoreError> {
         let from = checked.max(at - at % store.log().file_size());
         checked = check_log(store, from..at + 1, ReadFrom::Cache, &mut |_| Ok(()))?;
     }
-    // The reader may have kept a block that it read just before a repair.
+    // A reader may have cached a block that it read just before a repair.
     store.reader().invalidate_block_cache();
     Ok(())
 }
@@ -78,7 +81,7 @@ pub fn check_reports(store: &Store) -> Result<(), StoreError> {
 ///
 /// # Errors
 /// When the file cannot be opened.
-pub fn salvage(log: &CommitLog, range: Range<i64>) -> Result<Bytes, StoreError> {
+pub fn read_or_zeros(log: &CommitLog, range: Range<i64>) -> Result<Bytes, StoreError> {
     let mut bytes = vec![0; (range.end - range.start) as usize];
     if let Some(file) = log.file_at(range.start) {
         file.read_or_zeros(range.start, &mut bytes)?;
@@ -86,21 +89,22 @@ pub fn salvage(log: &CommitLog, range: Range<i64>) -> Result<Bytes, StoreError> 
     Ok(bytes.into())
 }
 
-/// Writes sound records over a damaged part, or over a stretch of it. A part that a start has found stays listed for the next start.
+/// Writes intact records over all or some of a corrupt part. A part that recovery found stays listed until the store is
+/// reopened.
 ///
 /// # Errors
 /// When the disk fails.
 pub fn repair(store: &Store, part: &DamagedPart, patch: &Patch) -> Result<(), StoreError> {
-    let place = patch.place();
-    let files = store.log().files_in(place.start, place.end);
+    let log_range = patch.log_range();
+    let files = store.log().files_in(log_range.start, log_range.end);
     patch.write_to(&files)?;
     store.reader().invalidate_block_cache();
     if part.state == DamageState::Waiting {
-        let mut search = Search::new(&for_reading(&files, ReadFrom::Disk));
-        if search.break_of_chain(place.clone())?.is_some() {
+        let mut search = RecordSearch::new(&for_reading(&files, ReadFrom::Disk));
+        if search.find_chain_break(log_range.clone())?.is_some() {
             let reason = format!(
                 "a copy was written at offset {}, but cannot be read back: check the disk",
-                place.start
+                log_range.start
             );
             return Err(StoreError::io(
                 "the log",
@@ -108,21 +112,21 @@ pub fn repair(store: &Store, part: &DamagedPart, patch: &Patch) -> Result<(), St
                 std::io::Error::other(reason),
             ));
         }
-        store.log_store().damage().remove(&place);
+        store.log_store().damage().remove(&log_range);
     }
     Ok(())
 }
 
-/// Goes on without a damaged part.
+/// Abandons the repair of a corrupt part, so that consumers skip its messages.
 ///
 /// # Errors
-/// When that cannot be noted.
+/// When the decision cannot be written to disk.
 pub fn give_up(store: &Store, part: &DamagedPart) -> Result<(), StoreError> {
-    let (damage, place) = (store.log_store().damage(), part.log_range());
+    let (damage, log_range) = (store.log_store().damage(), part.log_range());
     tracing::error!(
         "the log is damaged from offset {} to {}, and no other broker has sent a sound copy: consumers skip the messages there",
-        place.start,
-        place.end
+        log_range.start,
+        log_range.end
     );
     match part.state {
         DamageState::Waiting | DamageState::Skipped => damage.set_state(part, DamageState::Skipped),
@@ -130,14 +134,15 @@ pub fn give_up(store: &Store, part: &DamagedPart) -> Result<(), StoreError> {
             damage.set_state(part, DamageState::GivenUp)
         }
         DamageState::LostEnd => {
-            store.log_store().record_lost_end(place.start)?;
-            damage.remove(&place);
+            store.log_store().record_lost_end(log_range.start)?;
+            damage.remove(&log_range);
         }
     }
     damage.save()
 }
 
-/// What an operator has to know if somebody has deleted a file of the open log. The store reads and writes it while it has it open.
+/// A warning for the operator if somebody has deleted a file of the open log. The store can use that file only while it
+/// keeps it open.
 #[must_use]
 pub fn deleted_log_file(store: &Store) -> Option<String> {
     let log = store.log();
@@ -146,7 +151,7 @@ pub fn deleted_log_file(store: &Store) -> Option<String> {
         .file_list()
         .into_iter()
         .rfind(|(path, ..)| is_missing(path))?;
-    // The cleaner deletes the oldest file just before it takes it off the list.
+    // Retention deletes the oldest file just before it removes the file from the list, which needs no warning.
     let has_expired = start.get() < store.log_store().checkpoint().log_start();
     (!has_expired).then(|| {
         format!(

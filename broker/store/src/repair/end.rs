@@ -1,21 +1,24 @@
-//! What a start needs to put back the end of a replicated log.
+//! Helps a restarted broker restore the end of its commit log from another member of its broker set (a master and its
+//! slaves). An *epoch* is a range of the log that one master wrote; replicas compare epochs to find where their logs
+//! diverge.
 
 use crate::config::StoreRole;
 use crate::error::StoreError;
 use crate::store::Store;
 
-/// An end of the log behind which a member may have acknowledged records. Damage to the last ones can look like an incomplete write,
-/// or leave no trace at all.
+/// A recovered end of the log after which another member may hold acknowledged records. Corruption of the last records
+/// can look like an incomplete write, or leave no trace at all.
 #[derive(Clone, Copy, Debug)]
 pub struct DoubtfulEnd {
-    /// Its log offset.
+    /// The log offset of the recovered end.
     pub at: i64,
-    /// The number of the epoch in which those records were written.
+    /// The number of the epoch to which any lost records belong.
     pub epoch: i64,
 }
 
 impl DoubtfulEnd {
-    /// The end that recovery has found, if it is doubtful, unless the store is known to lack messages anyway.
+    /// Returns the end that recovery has found, if records may be missing after it. `None` also if the store is already
+    /// known to lack messages.
     #[must_use]
     pub fn of(store: &Store, role: StoreRole) -> Option<Self> {
         let log_store = store.log_store();
@@ -25,13 +28,13 @@ impl DoubtfulEnd {
         let epoch = epochs.last_epoch(report.end.plus(1));
         let damage = log_store.damage();
         let lacks_messages = !epochs.intact || damage.lost_end().is_some();
-        let is_possible = match &report.cut {
-            // A cut that replication has asked for is no incomplete write.
+        let may_have_lost_records = match &report.cut {
+            // A truncation that replication has requested is not a sign of an incomplete write.
             Some(_) => epochs.cut.is_none(),
             // A slave gets the rest from its master anyway.
             None => role == StoreRole::Master && !report.clean,
         };
-        (is_possible && epoch > 0 && !lacks_messages).then_some(Self { at, epoch })
+        (may_have_lost_records && epoch > 0 && !lacks_messages).then_some(Self { at, epoch })
     }
 }
 
@@ -47,7 +50,7 @@ pub fn undo_unused_epoch(store: &Store) -> Result<(), StoreError> {
     let is_unused = store.log().max_offset() == log_store.report().end;
     match &log_store.epochs_before_start {
         Some(before) if is_unused => {
-            log_store.update_epochs(|own| own.epochs.clone_from(&before.epochs))
+            log_store.update_epochs(|content| content.epochs.clone_from(&before.epochs))
         }
         _ => Ok(()),
     }

@@ -1,4 +1,5 @@
-//! Finds damage and repairs it. The broker fetches the sound bytes from another member of its set.
+//! Finds corruption in the commit log and repairs it. The broker fetches the intact bytes from another member of its
+//! broker set (a master and its slaves).
 //!
 //! | module | what |
 //! |---|---|

@@ -4,7 +4,7 @@
 use std::ops::Range;
 
 use minimq_protocol::message::PHYSICAL_OFFSET_AT;
-use minimq_store::internal::sound_len;
+use minimq_store::internal::intact_len;
 use serde_json::{Value, json};
 
 /// Length of a record's header up to and including the field with its own commit log offset.
@@ -69,7 +69,7 @@ impl RecordChecker {
     /// consumed, or 0 if it needs more input.
     fn check_prefix(&mut self, bytes: &[u8]) -> usize {
         let offset = self.unchecked.start;
-        if let len @ 1.. = sound_len(bytes, offset, self.file_size) {
+        if let len @ 1.. = intact_len(bytes, offset, self.file_size) {
             self.position = Position::AtRecordStart;
             return len;
         }

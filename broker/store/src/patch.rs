@@ -1,4 +1,8 @@
-//! What a start has found out about damage in the journal, and writing sound bytes over a damaged part of the log.
+//! Reports what the commit log has lost, and patches it with intact records from another broker.
+//!
+//! The *journal* is the topic in which the broker keeps its own state. A lost journal record is normally noticed
+//! because a later one points to it. For the last record that is impossible, so this file detects its loss from what
+//! recovery has seen.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -22,10 +26,10 @@ use crate::recovery::last_run::mark_running;
 use crate::sizes::with_sizes_of_files;
 use crate::store::Store;
 
-/// So many bytes of a damaged part are searched for the journal's topic.
-const SEARCHED: i64 = 16 << 20;
+/// At most this many bytes of a corrupt range are searched for the journal's topic name.
+const MAX_SEARCH_BYTES: i64 = 16 << 20;
 
-/// The place of the last record of the journal that was on disk and is now damaged or cut off. No later record points to it.
+/// The log range of the journal's last record, if that record was on disk and is now corrupt or truncated.
 #[must_use]
 pub fn lost_journal_end(store: &Store) -> Option<Range<i64>> {
     let (before, report) = (store.last_stop(), store.log_store().report());
@@ -33,83 +37,85 @@ pub fn lost_journal_end(store: &Store) -> Option<Range<i64>> {
         .queues()
         .get(JOURNAL_TOPIC, 0)
         .map_or(0, |queue| queue.physical_end());
-    // After a crash, a log that ends in zeros has lost what the disk never got.
-    let is_loss =
-        |place: &Range<i64>| report.clean || report.cut.is_some() || place.end <= report.end.get();
-    let unqueued = before
+    // After a crash, a log that just ends in zeros lacks only what never reached the disk. That is not counted as a
+    // loss.
+    let is_loss = |log_range: &Range<i64>| {
+        report.clean || report.cut.is_some() || log_range.end <= report.end.get()
+    };
+    let dropped_from_queue = before
         .journal_end
         .clone()
-        .filter(|place| is_loss(place) && place.end > queue_end);
-    let cut = report
+        .filter(|log_range| is_loss(log_range) && log_range.end > queue_end);
+    let truncated = report
         .cut
         .iter()
         .flat_map(|cut| &cut.records)
-        .filter_map(place_in_journal);
-    let once_on_disk = cut
-        .chain(unqueued)
-        .filter(|place| place.end <= before.flushed);
+        .filter_map(journal_record_range);
+    let once_on_disk = truncated
+        .chain(dropped_from_queue)
+        .filter(|log_range| log_range.end <= before.flushed);
     // A damaged record keeps its entry, so the queue may end with it.
-    let is_last = |place: &Range<i64>| {
-        place.end >= queue_end && place.start >= store.log().min_offset().get()
+    let is_last = |log_range: &Range<i64>| {
+        log_range.end >= queue_end && log_range.start >= store.log().min_offset().get()
     };
     let damaged = store.log_store().damage().ranges();
     let damaged = damaged
         .iter()
         .map(DamagedRange::log_range)
-        .filter(|place| is_last(place) && names_journal(store, place));
+        .filter(|log_range| is_last(log_range) && contains_journal_topic(store, log_range));
     once_on_disk
         .chain(before.unreadable.clone())
         .filter(is_last)
         .chain(damaged)
-        .max_by_key(|place| place.start)
+        .max_by_key(|log_range| log_range.start)
 }
 
 /// Whether a damaged part has a record of the journal, even if its head cannot be read.
-fn names_journal(store: &Store, place: &Range<i64>) -> bool {
-    let searched = place.start..place.end.min(place.start + SEARCHED);
+fn contains_journal_topic(store: &Store, log_range: &Range<i64>) -> bool {
+    let searched = log_range.start..log_range.end.min(log_range.start + MAX_SEARCH_BYTES);
     read(store, &searched)
         .is_some_and(|bytes| memchr::memmem::find(&bytes, JOURNAL_TOPIC.as_bytes()).is_some())
 }
 
 /// The bytes of a part of the log, as far as they are in one file.
-fn read(store: &Store, place: &Range<i64>) -> Option<Bytes> {
+fn read(store: &Store, log_range: &Range<i64>) -> Option<Bytes> {
     let log = store.log();
-    let from = PhysicalOffset(place.start);
-    let len = place.end.min(log.next_file_start(from).get()) - place.start;
+    let from = PhysicalOffset(log_range.start);
+    let len = log_range.end.min(log.next_file_start(from).get()) - log_range.start;
     match log.read(from, len as usize, true) {
         Ok(LogRead::Found(bytes)) => Some(bytes),
         _ => None,
     }
 }
 
-fn place_in_journal(range: &DamagedRange) -> Option<Range<i64>> {
+fn journal_record_range(range: &DamagedRange) -> Option<Range<i64>> {
     let record = range.record.as_ref()?;
     (record.topic == JOURNAL_TOPIC).then(|| range.log_range())
 }
 
-/// What an operator has to know while files in `cut/` say that the log has lost records.
+/// Warnings for the operator, while files in the quarantine folder `cut/` show that the log has lost records.
 #[derive(Debug)]
 pub struct LogLosses {
-    /// Its oldest files are gone.
+    /// Set if the log's oldest files are gone.
     pub start: Option<String>,
-    /// Its last records are gone, and may have been acknowledged.
+    /// Set if the log's last records are gone, and may have been acknowledged.
     pub end: Option<String>,
 }
 
-/// Looks into `cut/`.
+/// Builds the warnings from the files in `cut/`.
 #[must_use]
 pub fn log_losses(store: &Store) -> LogLosses {
     let files = store.log_store().quarantined_files();
-    let first = |wanted| {
+    let first = |requested| {
         files
             .iter()
-            .find_map(|(path, aside)| (*aside == wanted).then(|| path.display()))
+            .find_map(|(path, kind)| (*kind == requested).then(|| path.display()))
     };
     LogLosses {
-        start: first(QuarantineKind::LostStart).map(|note| {
+        start: first(QuarantineKind::LostStart).map(|marker| {
             format!(
                 "the oldest files of the log are gone, although retention has not deleted them. `mqadmin group describe` shows how many \
-                 messages a group has lost, and a backup may have them. To end this alarm, remove {note}"
+                 messages a group has lost, and a backup may have them. To end this alarm, remove {marker}"
             )
         }),
         end: first(QuarantineKind::Stranded).map(|copy| {
@@ -131,16 +137,16 @@ pub struct Patch {
 }
 
 impl Patch {
-    /// The part of the log that it replaces.
+    /// The range of the log that the patch replaces.
     #[must_use]
-    pub fn place(&self) -> Range<i64> {
+    pub fn log_range(&self) -> Range<i64> {
         self.at..self.at + self.bytes.len() as i64
     }
 
-    /// Writes to each of these files what belongs there, and syncs it.
+    /// Writes the overlapping part of the patch to each of these files, and syncs it.
     pub(crate) fn write_to(&self, files: &[Arc<LogFile>]) -> Result<(), StoreError> {
         for file in files {
-            let (from, to) = (self.at.max(file.base), self.place().end.min(file.end()));
+            let (from, to) = (self.at.max(file.base), self.log_range().end.min(file.end()));
             if from >= to {
                 continue;
             }
@@ -159,7 +165,7 @@ impl Patch {
 ///
 /// # Errors
 /// When the store is open, or the disk fails.
-pub fn mend(
+pub fn apply_patches(
     config: &StoreConfig,
     shared_disk: &Arc<dyn Disk>,
     patches: &[Patch],
@@ -176,12 +182,13 @@ pub fn mend(
     let index = Index::new(config, Arc::clone(shared_disk));
     index.load(false, Checkpoint::load(disk, root)?.index_timestamp)?;
     for patch in patches {
-        let place = patch.place();
+        let log_range = patch.log_range();
         // Index and queues may have been built without these records.
-        index.truncate(place.start)?;
-        Checkpoint::load(disk, root)?.mark_never_dispatched(disk, root, place.start)?;
+        index.truncate(log_range.start)?;
+        Checkpoint::load(disk, root)?.mark_never_dispatched(disk, root, log_range.start)?;
         // A file may be lost, or recovery may have deleted it with the end of the log.
-        for base in (place.start - place.start % size..place.end).step_by(size as usize) {
+        for base in (log_range.start - log_range.start % size..log_range.end).step_by(size as usize)
+        {
             if files.iter().all(|file| file.base != base)
                 && let Some(path) = log_folders.path_for_new_file(disk, base, size)
             {
@@ -189,7 +196,7 @@ pub fn mend(
             }
         }
         patch.write_to(&files)?;
-        damage.remove(&place);
+        damage.remove(&log_range);
         damage.save()?;
     }
     Ok(())
