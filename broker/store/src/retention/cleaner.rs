@@ -1,5 +1,5 @@
-//! The thread that deletes old files (`DefaultMessageStore` of RocketMQ 4.9.8). It also shuts the gate for messages
-//! when a disk is too full, and opens it again.
+//! The retention thread, which deletes old files in periodic rounds (`DefaultMessageStore` of RocketMQ 4.9.8). It also
+//! makes the store's admission gate refuse messages while a disk is too full.
 //!
 //! A log file is deleted even while it is read; readers keep its bytes available. Then the queue and index files are
 //! deleted that only refer to deleted log files.
@@ -29,15 +29,15 @@ use crate::offset::PhysicalOffset;
 use crate::signal::Signal;
 
 /// Maximum number of log files deleted in one round.
-const FILES_A_ROUND: usize = 10;
+const MAX_FILES_PER_ROUND: usize = 10;
 /// Number of rounds that delete expired files after [`Cleaner::clean_now`].
 const MANUAL_ROUNDS: u32 = 20;
 /// Time before the first round.
-const FIRST_ROUND: Duration = Duration::from_secs(60);
+const FIRST_ROUND_DELAY: Duration = Duration::from_secs(60);
 /// Interval between checks of the disks.
-const DISK_CHECK: Duration = Duration::from_secs(10);
+const DISK_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// Interval while messages are refused, so that they are soon accepted again when there is space.
-const FULL_CHECK: Duration = Duration::from_millis(500);
+const FULL_DISK_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Result of a round.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -53,7 +53,8 @@ pub struct CleanReport {
 /// Decides the age of log files in place of the store's clock, which may be wrong.
 #[doc(hidden)]
 pub trait FileAges: Send + Sync {
-    /// The age of the file with these log offsets and this time of its last write. `None`: it is not known now.
+    /// The age of the file that covers these log offsets and was last written at `modified_ms`. `None` if the age is
+    /// not known at present.
     fn age_ms(&self, offsets: Range<i64>, modified_ms: i64) -> Option<i64>;
 }
 
@@ -72,19 +73,19 @@ pub struct Cleaner {
     settings: RwLock<Settings>,
     /// Whether the settings were changed since the thread last read them.
     changed: AtomicBool,
-    manual: AtomicU32,
+    manual_rounds_left: AtomicU32,
     /// The log from this offset on is not deleted.
     kept_from: AtomicI64,
-    /// Whether a file was due, but had to be kept.
+    /// Whether `kept_from` has prevented the deletion of a file.
     is_held_back: AtomicBool,
-    /// The last round would have deleted the log below this offset.
-    wanted: AtomicI64,
+    /// Without `kept_from`, the last round would have deleted the log below this offset.
+    deletable_below: AtomicI64,
     /// Start of the log when queues and index were last cleaned.
     cleaned_to: Mutex<i64>,
-    /// What the last check has found to warn of.
+    /// The disk-usage warning of the last check, if any.
     warning: Mutex<Option<String>>,
     stop: AtomicBool,
-    woken: Signal,
+    wakeup: Signal,
 }
 
 /// Settings that can change at run time.
@@ -92,8 +93,8 @@ pub struct Cleaner {
 struct Settings {
     watermarks: Watermarks,
     delete_when: Vec<u8>,
-    reserved_ms: i64,
-    forcibly: bool,
+    retention_ms: i64,
+    may_delete_early: bool,
     interval: Duration,
     file_pause: Duration,
     queue_pause: Duration,
@@ -105,8 +106,8 @@ impl Settings {
         Self {
             watermarks: Watermarks::of(config),
             delete_when: config.delete_when.clone(),
-            reserved_ms: hours.saturating_mul(3_600_000),
-            forcibly: config.clean_file_forcibly_enable,
+            retention_ms: hours.saturating_mul(3_600_000),
+            may_delete_early: config.clean_file_forcibly_enable,
             interval: Duration::from_millis(config.clean_resource_interval_ms.max(1)),
             file_pause: Duration::from_millis(config.delete_commit_log_files_interval_ms),
             queue_pause: Duration::from_millis(config.delete_consume_queue_files_interval_ms),
@@ -136,13 +137,13 @@ impl Cleaner {
             root: config.store_path_root_dir.clone(),
             settings: RwLock::new(Settings::of(config)),
             changed: AtomicBool::new(false),
-            manual: AtomicU32::new(0),
+            manual_rounds_left: AtomicU32::new(0),
             kept_from: AtomicI64::new(i64::MAX),
             is_held_back: AtomicBool::new(false),
-            wanted: AtomicI64::new(0),
+            deletable_below: AtomicI64::new(0),
             warning: Mutex::default(),
             stop: AtomicBool::new(false),
-            woken: Signal::default(),
+            wakeup: Signal::default(),
         }
     }
 
@@ -151,14 +152,14 @@ impl Cleaner {
     pub(crate) fn reconfigure(&self, config: &StoreConfig) {
         *self.settings.write() = Settings::of(config);
         self.changed.store(true, Ordering::Release);
-        self.woken.notify();
+        self.wakeup.notify();
     }
 
     fn settings(&self) -> Settings {
         self.settings.read().clone()
     }
 
-    /// From now on, only `ages` lets a file expire.
+    /// From now on, `ages` decides the age of files instead of the store's clock.
     #[doc(hidden)]
     pub fn set_ages(&self, ages: Weak<dyn FileAges>) {
         *self.ages.write() = Some(ages);
@@ -166,7 +167,8 @@ impl Cleaner {
 
     /// Deletes expired files in the next rounds, at any hour. Done at the command of an administrator.
     pub fn clean_now(&self) {
-        self.manual.store(MANUAL_ROUNDS, Ordering::Release);
+        self.manual_rounds_left
+            .store(MANUAL_ROUNDS, Ordering::Release);
     }
 
     /// Keeps the log from this offset on, however old it is and however full the disk. `None`: any file may be deleted.
@@ -186,26 +188,26 @@ impl Cleaner {
     /// The offset below which the log would have been deleted but for [`Cleaner::keep_from`].
     #[must_use]
     pub fn wants_to_delete(&self) -> PhysicalOffset {
-        PhysicalOffset(self.wanted.load(Ordering::Acquire))
+        PhysicalOffset(self.deletable_below.load(Ordering::Acquire))
     }
 
     pub(crate) fn stop(&self) {
         self.stop.store(true, Ordering::Release);
-        self.woken.notify();
+        self.wakeup.notify();
     }
 
     /// Waits. Returns whether the thread must end.
     fn pause(&self, time: Duration) -> bool {
-        self.woken.wait(time, || self.stop.load(Ordering::Acquire))
+        self.wakeup.wait(time, || self.stop.load(Ordering::Acquire))
     }
 
     /// The loop of the thread.
     pub(crate) fn run(&self) {
-        let mut until_round = FIRST_ROUND;
+        let mut until_round = FIRST_ROUND_DELAY;
         let mut until_check = Duration::ZERO;
         loop {
-            let nap = until_round.min(until_check);
-            self.woken.wait(nap, || {
+            let wait_time = until_round.min(until_check);
+            self.wakeup.wait(wait_time, || {
                 self.stop.load(Ordering::Acquire) || self.changed.load(Ordering::Acquire)
             });
             if self.stop.load(Ordering::Acquire) {
@@ -215,15 +217,15 @@ impl Cleaner {
                 until_round = until_round.min(self.settings().interval);
                 until_check = Duration::ZERO;
             } else {
-                until_round -= nap;
-                until_check -= nap;
+                until_round -= wait_time;
+                until_check -= wait_time;
             }
             if until_check.is_zero() {
                 self.check_disks();
                 until_check = if self.gate.is_disk_full() {
-                    FULL_CHECK
+                    FULL_DISK_CHECK_INTERVAL
                 } else {
-                    DISK_CHECK
+                    DISK_CHECK_INTERVAL
                 };
             }
             if until_round.is_zero() {
@@ -233,10 +235,14 @@ impl Cleaner {
         }
     }
 
-    /// Checks the disks, and shuts or opens the gate for messages.
+    /// Checks the disks, and makes the gate refuse or accept messages accordingly.
     pub fn check_disks(&self) -> Verdict {
         let (settings, disks) = (self.settings(), self.disk_use());
-        self.note_warning(settings.watermarks.warning(disks, settings.forcibly));
+        self.set_warning(
+            settings
+                .watermarks
+                .warning(disks, settings.may_delete_early),
+        );
         let verdict = settings.watermarks.judge(disks);
         let was_full = self.gate.is_disk_full();
         let refusal = verdict.refuse.map(|full| self.refusal(full));
@@ -251,7 +257,7 @@ impl Cleaner {
         verdict
     }
 
-    fn note_warning(&self, warning: Option<String>) {
+    fn set_warning(&self, warning: Option<String>) {
         let mut last = self.warning.lock();
         if let (None, Some(warning)) = (&*last, &warning) {
             tracing::warn!("{warning}");
@@ -290,11 +296,11 @@ impl Cleaner {
         }
     }
 
-    /// See [`crate::internal::room_below_watermark`].
+    /// By how many bytes the log can grow until messages are refused, or deleted before they expire.
     pub(crate) fn room_below_watermark(&self) -> Option<u64> {
         let settings = self.settings();
-        let limit = if settings.forcibly {
-            settings.watermarks.deletes_early()
+        let limit = if settings.may_delete_early {
+            settings.watermarks.early_deletion_threshold()
         } else {
             settings.watermarks.refuse
         };
@@ -317,14 +323,14 @@ impl Cleaner {
             .ok()
     }
 
-    /// How many log files have to go, whatever their age. It is computed in advance, because the space of a deleted file is free
-    /// only when its last reader has finished.
+    /// How many log files have to be deleted, whatever their age. This is computed in advance, because the space of a
+    /// deleted file is free only when its last reader has finished.
     fn files_above_limit(&self) -> usize {
         let settings = self.settings();
-        if !settings.forcibly {
+        if !settings.may_delete_early {
             return 0;
         }
-        let limit = settings.watermarks.deletes_early();
+        let limit = settings.watermarks.early_deletion_threshold();
         let disks = self.log_space().into_iter().chain(self.queue_space());
         let bytes = disks.map(|space| bytes_above(space, limit)).max();
         bytes.unwrap_or(0).div_ceil(self.log.file_size() as u64) as usize
@@ -334,17 +340,17 @@ impl Cleaner {
     pub fn round(&self) -> CleanReport {
         let verdict = self.check_disks();
         let mut report = CleanReport::default();
-        if verdict.space || self.is_time() || self.takes_manual() {
+        if verdict.space || self.is_deletion_hour() || self.take_manual_round() {
             report.log_files = self.delete_log_files(self.files_above_limit());
         }
-        if let Err(error) = self.follow_log(&mut report) {
+        if let Err(error) = self.clean_queues_and_index(&mut report) {
             tracing::error!(%error, "old queue or index files cannot be deleted");
         }
         report
     }
 
     /// Whether the local hour is one of `deleteWhen`.
-    fn is_time(&self) -> bool {
+    fn is_deletion_hour(&self) -> bool {
         let now = Timestamp::from_millisecond(self.clock.now_ms()).unwrap_or_default();
         let hour = now.to_zoned(self.zone.clone()).hour();
         self.settings()
@@ -353,32 +359,36 @@ impl Cleaner {
             .any(|h| i8::try_from(*h) == Ok(hour))
     }
 
-    fn takes_manual(&self) -> bool {
-        self.manual
+    fn take_manual_round(&self) -> bool {
+        self.manual_rounds_left
             .fetch_update(Ordering::AcqRel, Ordering::Acquire, |n| n.checked_sub(1))
             .is_ok()
     }
 
-    /// Deletes the oldest log files that are expired. The first `forced` files go at any age.
+    /// Deletes the oldest log files that are expired, and the first `forced` files at any age. Returns how many were
+    /// deleted.
     fn delete_log_files(&self, forced: usize) -> usize {
         let mut deleted = 0;
-        while deleted < FILES_A_ROUND {
+        while deleted < MAX_FILES_PER_ROUND {
             let is_expired = self.is_expired(self.log.min_offset());
             if deleted >= forced && !is_expired {
                 break;
             }
-            let second = self.log.next_file_start(self.log.min_offset());
-            if second.get() > self.kept_from.load(Ordering::Acquire) {
-                let is_last = second > self.log.max_offset();
+            let second_file_start = self.log.next_file_start(self.log.min_offset());
+            if second_file_start.get() > self.kept_from.load(Ordering::Acquire) {
+                let is_last = second_file_start > self.log.max_offset();
                 self.is_held_back.store(!is_last, Ordering::Release);
-                let mut wanted = self.log.min_offset();
-                for file in deleted..FILES_A_ROUND {
-                    let next = self.log.next_file_start(wanted);
-                    if next <= self.log.max_offset() && (file < forced || self.is_expired(wanted)) {
-                        wanted = next;
+                let mut deletable_below = self.log.min_offset();
+                for file in deleted..MAX_FILES_PER_ROUND {
+                    let next = self.log.next_file_start(deletable_below);
+                    if next <= self.log.max_offset()
+                        && (file < forced || self.is_expired(deletable_below))
+                    {
+                        deletable_below = next;
                     }
                 }
-                self.wanted.store(wanted.get(), Ordering::Release);
+                self.deletable_below
+                    .store(deletable_below.get(), Ordering::Release);
                 break;
             }
             match self.log.delete_oldest_file() {
@@ -397,7 +407,7 @@ impl Cleaner {
                     break;
                 }
             }
-            if deleted < FILES_A_ROUND && self.pause(self.settings().file_pause) {
+            if deleted < MAX_FILES_PER_ROUND && self.pause(self.settings().file_pause) {
                 break;
             }
         }
@@ -405,12 +415,13 @@ impl Cleaner {
     }
 
     fn is_expired(&self, file: PhysicalOffset) -> bool {
-        // A file from the future had a wrong clock. It is at least as old as the next one.
+        // A file with a negative age was written under a wrong clock. It is at least as old as the next file, so use
+        // that age.
         std::iter::successors(Some(file), |file| Some(self.log.next_file_start(*file)))
             .take_while(|file| *file < self.log.max_offset())
             .map_while(|file| self.age_ms(file))
             .find(|age_ms| *age_ms >= 0)
-            .is_some_and(|age_ms| age_ms >= self.settings().reserved_ms)
+            .is_some_and(|age_ms| age_ms >= self.settings().retention_ms)
     }
 
     fn age_ms(&self, file: PhysicalOffset) -> Option<i64> {
@@ -425,22 +436,22 @@ impl Cleaner {
     }
 
     /// Deletes the parts of queues and index that refer to deleted log files.
-    fn follow_log(&self, report: &mut CleanReport) -> Result<(), StoreError> {
+    fn clean_queues_and_index(&self, report: &mut CleanReport) -> Result<(), StoreError> {
         let log_min = self.log.min_offset().get();
         let mut cleaned_to = self.cleaned_to.lock();
         if log_min <= *cleaned_to {
             return Ok(());
         }
         self.queues.prune_deletions(log_min);
-        let mut checked = Instant::now();
+        let mut last_disk_check = Instant::now();
         for queue in self.queues.all() {
             let deleted = queue.clean(log_min)?;
             report.queue_files += deleted;
             if deleted > 0 && self.pause(self.settings().queue_pause) {
                 return Ok(());
             }
-            if checked.elapsed() >= DISK_CHECK {
-                checked = Instant::now();
+            if last_disk_check.elapsed() >= DISK_CHECK_INTERVAL {
+                last_disk_check = Instant::now();
                 self.check_disks();
             }
         }

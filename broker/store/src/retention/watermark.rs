@@ -1,10 +1,11 @@
-//! Decides what to do at which disk usage (`DefaultMessageStore` of RocketMQ 4.9.8). No I/O.
+//! The disk-usage thresholds of retention (`DefaultMessageStore` of RocketMQ 4.9.8): decides when to delete expired
+//! commit-log files, when to delete unexpired ones, and when to refuse messages. No I/O.
 
 use crate::config::StoreConfig;
 
-/// The warning comes so many percentage points before a threshold.
+/// The warning starts this many percentage points below a threshold.
 const WARNING_MARGIN: u64 = 10;
-/// No usage is above this threshold.
+/// A threshold that can never be exceeded.
 const NO_LIMIT: u64 = 100;
 
 /// Used part of the disks in percent; `None` if a folder does not exist.
@@ -17,7 +18,7 @@ pub struct DiskUse {
 }
 
 impl DiskUse {
-    /// The fuller of the two.
+    /// The usage of the fuller disk.
     pub(super) fn highest(self) -> Option<u64> {
         self.log.max(self.queues)
     }
@@ -65,17 +66,17 @@ impl Watermarks {
         }
     }
 
-    /// The usage above which files go before their time, if `cleanFileForciblyEnable` allows that.
-    pub(super) fn deletes_early(&self) -> u64 {
+    /// The usage above which unexpired files are deleted, if `cleanFileForciblyEnable` allows that.
+    pub(super) fn early_deletion_threshold(&self) -> u64 {
         self.force.min(self.refuse)
     }
 
-    /// What will happen if a disk that is near a threshold goes on filling.
+    /// A warning for the operator if a disk is near or above a threshold, with the consequence of exceeding it.
     pub(super) fn warning(&self, disks: DiskUse, may_delete_early: bool) -> Option<String> {
         let percent = disks.highest()?;
         let (limit, consequence) = if may_delete_early {
             (
-                self.deletes_early(),
+                self.early_deletion_threshold(),
                 "the oldest messages are deleted, even unread ones (cleanFileForciblyEnable)",
             )
         } else {
@@ -94,8 +95,9 @@ impl Watermarks {
     /// Decides what must be done.
     #[must_use]
     pub fn judge(&self, disks: DiskUse) -> Verdict {
-        let above = |percent: Option<u64>, mark: u64| percent.is_some_and(|p| p > mark);
-        let any_above = |mark: u64| above(disks.log, mark) || above(disks.queues, mark);
+        let above = |percent: Option<u64>, threshold: u64| percent.is_some_and(|p| p > threshold);
+        let any_above =
+            |threshold: u64| above(disks.log, threshold) || above(disks.queues, threshold);
         // If a folder is missing, its usage is unknown. 4.9.8 deletes expired files then.
         let missing = disks.log.is_none() || disks.queues.is_none();
         let refuse = match disks {
@@ -110,7 +112,7 @@ impl Watermarks {
         };
         Verdict {
             space: missing || any_above(self.reclaim),
-            immediately: any_above(self.deletes_early()),
+            immediately: any_above(self.early_deletion_threshold()),
             refuse,
         }
     }
