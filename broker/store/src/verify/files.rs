@@ -1,4 +1,5 @@
-//! Finds the files of a store and their sizes, and reads them.
+//! Lists the files of a store (commit log, consume queues, their extensions, key index) for read-only verification, and
+//! infers the size settings from the files, so that no configuration is needed.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -99,7 +100,7 @@ impl Layout {
                 "mappedFileSizeConsumeQueueExt",
             ),
         ] {
-            check(files, size, key, &mut short)?;
+            check_sizes(files, size, key, &mut short)?;
         }
         let size = sizes.commit_log_file.unwrap_or(0);
         let log = log_files
@@ -129,7 +130,7 @@ impl Layout {
 }
 
 /// Refuses files that are too long or start at a wrong offset, and lists those that are too short.
-fn check(
+fn check_sizes(
     files: &Files,
     size: Option<u64>,
     key: &'static str,

@@ -1,4 +1,5 @@
-//! Compares the index with the records of the log. Both have the same order.
+//! Compares the key index with the records of the commit log, for the read-only verification of a store. Index entries
+//! are in log order, so one merging pass finds missing keys and dangling entries.
 
 use std::collections::VecDeque;
 use std::path::PathBuf;
@@ -13,11 +14,12 @@ use crate::index::{IndexEntries, NumberedEntry};
 use crate::offset::PhysicalOffset;
 
 /// Bytes read at a time.
-const BLOCK: usize = 64 * 1024;
+const MAX_READ_BYTES: usize = 64 * 1024;
 
 #[derive(Debug)]
 pub(super) struct IndexCheck {
     files: VecDeque<PathBuf>,
+    /// The numbers of slots and entries in a file. If they are unknown, the index is not checked.
     sizes: Option<(u32, u32)>,
     /// Slots are only up to date after a clean stop.
     check_slots: bool,
@@ -25,7 +27,8 @@ pub(super) struct IndexCheck {
     current: Option<IndexEntries>,
     /// The first entry that was not assigned to a record yet.
     next: Option<NumberedEntry>,
-    began: bool,
+    /// Whether the log has reached the first indexed record. Earlier records are not expected in the index.
+    has_started: bool,
     counts: IndexCounts,
 }
 
@@ -38,7 +41,7 @@ impl IndexCheck {
             log_min,
             current: None,
             next: None,
-            began: false,
+            has_started: false,
             counts: IndexCounts {
                 files: layout.index.len() as u64,
                 ..IndexCounts::default()
@@ -58,8 +61,9 @@ impl IndexCheck {
         };
         loop {
             if let Some(current) = &mut self.current {
-                let read =
-                    |path: &std::path::Path, at, len: usize| read_at(path, at, len.min(BLOCK));
+                let read = |path: &std::path::Path, at, len: usize| {
+                    read_at(path, at, len.min(MAX_READ_BYTES))
+                };
                 self.next = current.next(&read)?;
                 if self.next.is_some() {
                     return Ok(());
@@ -81,20 +85,20 @@ impl IndexCheck {
     }
 
     /// Called if the next entry does not belong to any record of the log.
-    fn dangling(&mut self, findings: &mut Findings) -> Result<(), StoreError> {
-        if let (Some(place), Some(current)) = (&self.next, &self.current)
-            && place.physical >= self.log_min
+    fn skip_dangling_entry(&mut self, findings: &mut Findings) -> Result<(), StoreError> {
+        if let (Some(entry), Some(current)) = (&self.next, &self.current)
+            && entry.physical >= self.log_min
         {
             findings.add(Finding::KeyDangling {
                 path: current.path().to_owned(),
-                number: place.number,
-                at: PhysicalOffset(place.physical),
+                number: entry.number,
+                at: PhysicalOffset(entry.physical),
             });
         }
         self.advance(findings)
     }
 
-    pub(super) fn record(
+    pub(super) fn check_record(
         &mut self,
         record: &DispatchRecord<'_>,
         findings: &mut Findings,
@@ -103,28 +107,31 @@ impl IndexCheck {
             return Ok(());
         }
         let at = record.physical_offset.get();
-        while self.next.as_ref().is_some_and(|place| place.physical < at) {
-            self.dangling(findings)?;
+        while self.next.as_ref().is_some_and(|entry| entry.physical < at) {
+            self.skip_dangling_entry(findings)?;
         }
-        let mut wanted: Vec<(i32, &str)> = record
+        let mut expected: Vec<(i32, &str)> = record
             .index_keys()
             .map(|key| (index_key_hash(record.topic, key), key))
             .collect();
-        while let Some(place) = self.next.as_ref().filter(|place| place.physical == at) {
-            self.began = true;
-            match wanted.iter().position(|(hash, _)| *hash == place.key_hash) {
+        while let Some(entry) = self.next.as_ref().filter(|entry| entry.physical == at) {
+            self.has_started = true;
+            match expected
+                .iter()
+                .position(|(hash, _)| *hash == entry.key_hash)
+            {
                 Some(found) => {
-                    wanted.remove(found);
+                    expected.remove(found);
                     self.counts.matched += 1;
                     self.advance(findings)?;
                 }
-                None => self.dangling(findings)?,
+                None => self.skip_dangling_entry(findings)?,
             }
         }
         if self.next.is_none() {
-            self.counts.behind += wanted.len() as u64;
-        } else if self.began {
-            for (_, key) in wanted {
+            self.counts.behind += expected.len() as u64;
+        } else if self.has_started {
+            for (_, key) in expected {
                 findings.add(Finding::KeyMissing {
                     at: record.physical_offset,
                     key: format!("{}#{key}", record.topic),
@@ -137,7 +144,7 @@ impl IndexCheck {
     /// Called after the last record. The remaining entries refer to records after the end of the log.
     pub(super) fn finish(&mut self, findings: &mut Findings) -> Result<(), StoreError> {
         while self.next.is_some() {
-            self.dangling(findings)?;
+            self.skip_dangling_entry(findings)?;
         }
         Ok(())
     }

@@ -1,9 +1,9 @@
 //! Reads a store without changing it, for tools. A broker must not have it open, unless the caller allows it.
 //!
 //! [`StoreReader::open`] determines the sizes of the files from their names and lengths, so no configuration is needed.
-//! [`StoreReader::for_each_record`] returns every whole record. [`StoreReader::verify`] checks every record of the log,
-//! compares queues and index with it, and reports what the next start of a broker would cut, mark as damaged or create
-//! again.
+//! [`StoreReader::for_each_record`] returns every intact record. [`StoreReader::verify`] checks every record of the
+//! log, compares queues and index with it, and reports what a broker's next recovery would truncate, mark as corrupt or
+//! rebuild.
 //!
 //! Nothing is written: files are opened for reading only, and the `lock` file is only queried.
 //!
@@ -49,9 +49,9 @@ use crate::recovery::{Derived, RecordPlace, RecoveryProgress, RecoveryReport};
 /// Receives a record and returns whether to continue.
 pub type Visit<'a> = dyn FnMut(&RecordRef<'_>) -> ControlFlow<()> + 'a;
 
-type Show<'a> = dyn FnMut(&RecordRef<'_>) + 'a;
+type RecordObserver<'a> = dyn FnMut(&RecordRef<'_>) + 'a;
 
-/// What the files do not show.
+/// Options for reading a store, including settings that cannot be inferred from its files.
 #[derive(Clone, Debug)]
 pub struct ReaderOptions {
     /// Read the store although a broker has it open. Its end changes meanwhile and seems to be damaged.
@@ -89,7 +89,7 @@ pub struct StoreReader {
     /// The oldest files of the log, if they are gone although retention has not deleted them.
     lost_start: Option<Range<i64>>,
     clean: bool,
-    most_findings: usize,
+    max_findings: usize,
 }
 
 impl StoreReader {
@@ -109,7 +109,8 @@ impl StoreReader {
             return Err(StoreError::Locked { path: lock });
         }
         let layout = Layout::of(root, options)?;
-        // After the list of files, because a running broker writes the checkpoint before it deletes one.
+        // Read the checkpoint after listing the files, because a running broker writes the checkpoint before it deletes
+        // a file.
         let checkpoint =
             CheckpointFile::parse(&std::fs::read(root.join("checkpoint")).unwrap_or_default());
         Ok(Self {
@@ -120,10 +121,10 @@ impl StoreReader {
             layout,
             delay_levels: DelayLevels::of_setting(&options.message_delay_level)?,
             checkpoint: checkpoint.content,
-            // A running broker has this file too, and will remove it.
+            // `abort` marks a crash, except while a broker is running.
             clean: in_use || !root.join("abort").exists(),
             root: root.to_owned(),
-            most_findings: options.most_findings,
+            max_findings: options.most_findings,
         })
     }
 
@@ -148,14 +149,14 @@ impl StoreReader {
     /// Path, start and end offset of each file of the commit log.
     #[must_use]
     pub fn log_files(&self) -> Vec<(PathBuf, PhysicalOffset, PhysicalOffset)> {
-        let place = |file: &Arc<LogFile>| {
+        let describe = |file: &Arc<LogFile>| {
             (
                 file.path.clone(),
                 PhysicalOffset(file.base),
                 PhysicalOffset(file.end()),
             )
         };
-        self.layout.log.iter().map(place).collect()
+        self.layout.log.iter().map(describe).collect()
     }
 
     /// Calls `visit` for every whole record of the log in order, until it breaks. The report contains what is damaged
@@ -169,9 +170,9 @@ impl StoreReader {
         progress: &mut dyn FnMut(RecoveryProgress),
     ) -> Result<Option<RecoveryReport>, StoreError> {
         let mut queues = QueueCheck::new(&self.layout, self.log_min())?;
-        let mut walk = Walk {
+        let mut verifier = Verifier {
             visit: Some(&mut visit),
-            show: None,
+            observe: None,
             deletions: Deletions::default(),
             delay_levels: &self.delay_levels,
             queues: &mut queues,
@@ -179,8 +180,8 @@ impl StoreReader {
             findings: Findings::new(0),
             stopped: false,
         };
-        match self.scan(&mut walk, progress) {
-            Err(_) if walk.stopped => Ok(None),
+        match self.scan(&mut verifier, progress) {
+            Err(_) if verifier.stopped => Ok(None),
             result => result.map(Some),
         }
     }
@@ -199,38 +200,38 @@ impl StoreReader {
     fn check(
         &self,
         progress: &mut dyn FnMut(RecoveryProgress),
-        show: &mut dyn FnMut(&RecordRef<'_>),
+        observe: &mut dyn FnMut(&RecordRef<'_>),
     ) -> Result<VerifyReport, StoreError> {
         let log_min = self.log_min();
         let mut queues = QueueCheck::new(&self.layout, log_min)?;
         let mut index = IndexCheck::new(&self.layout, log_min, self.clean)?;
-        let mut walk = Walk {
+        let mut verifier = Verifier {
             visit: None,
-            show: Some(&mut |record| show(record)),
+            observe: Some(&mut |record| observe(record)),
             deletions: self.deletions(&queues),
             delay_levels: &self.delay_levels,
             queues: &mut queues,
             index: Some(&mut index),
-            findings: Findings::new(self.most_findings),
+            findings: Findings::new(self.max_findings),
             stopped: false,
         };
-        // The checkpoint names a place in a file that is gone: that is no trace of a crash.
+        // A crash cannot explain a checkpoint that points into a missing file.
         let files_end = self.layout.log.last().map_or(0, |file| file.end());
         let has_all_files = self
             .checkpoint
             .flushed_offset
             .is_none_or(|flushed| flushed <= files_end);
-        walk.findings.rebuilt_from = (!self.clean && has_all_files)
+        verifier.findings.rebuilt_from = (!self.clean && has_all_files)
             .then(|| self.checkpoint.dispatched_offset.unwrap_or(log_min));
         for (path, len, expected) in &self.layout.short {
-            walk.findings.add(Finding::ShortFile {
+            verifier.findings.add(Finding::ShortFile {
                 path: path.clone(),
                 len: *len,
                 expected: *expected,
             });
         }
-        let log = self.scan(&mut walk, progress)?;
-        let mut findings = walk.findings;
+        let log = self.scan(&mut verifier, progress)?;
+        let mut findings = verifier.findings;
         findings.rebuilt_from = findings.rebuilt_from.map(|from| from.min(log.end.get()));
         if let Some(lost) = self.lost_start.clone() {
             let reason = "the oldest files are gone, but retention has not deleted them";
@@ -286,7 +287,7 @@ impl StoreReader {
 
     fn scan(
         &self,
-        walk: &mut Walk<'_>,
+        verifier: &mut Verifier<'_>,
         progress: &mut dyn FnMut(RecoveryProgress),
     ) -> Result<RecoveryReport, StoreError> {
         let mut config = StoreConfig::new(&self.root);
@@ -310,30 +311,31 @@ impl StoreReader {
                 }
                 None => Vec::new(),
             },
-            // A report names all damage, also behind the place at which a start would end the log.
+            // Report all corruption, even after the offset at which recovery would truncate the log.
             tail: TailRule::UNKNOWN,
             before_rewind: &|_| Ok(()),
         };
-        Ok(scan.run(walk, progress)?.report)
+        Ok(scan.run(verifier, progress)?.report)
     }
 }
 
-/// As [`StoreReader::verify`], and calls `show` with every record that was written completely, in log order.
+/// As [`StoreReader::verify`], and calls `observe` with every record that was written completely, in log order.
 ///
 /// # Errors
 /// When files cannot be read.
-pub fn verify_and_show(
+pub fn verify_with_observer(
     reader: &StoreReader,
     progress: &mut dyn FnMut(RecoveryProgress),
-    show: &mut dyn FnMut(&RecordRef<'_>),
+    observe: &mut dyn FnMut(&RecordRef<'_>),
 ) -> Result<VerifyReport, StoreError> {
-    reader.check(progress, show)
+    reader.check(progress, observe)
 }
 
-/// Compares queues and index with each record.
-struct Walk<'a> {
+/// Stands in for queues and index in the recovery scan. Instead of writing entries, it compares them with each record,
+/// or only passes the records to `visit`.
+struct Verifier<'a> {
     visit: Option<&'a mut Visit<'a>>,
-    show: Option<&'a mut Show<'a>>,
+    observe: Option<&'a mut RecordObserver<'a>>,
     deletions: Deletions,
     delay_levels: &'a DelayLevels,
     queues: &'a mut QueueCheck,
@@ -342,16 +344,16 @@ struct Walk<'a> {
     stopped: bool,
 }
 
-impl Walk<'_> {
-    fn index(&mut self, record: &DispatchRecord<'_>) -> Result<(), StoreError> {
+impl Verifier<'_> {
+    fn check_index(&mut self, record: &DispatchRecord<'_>) -> Result<(), StoreError> {
         match &mut self.index {
-            Some(index) => index.record(record, &mut self.findings),
+            Some(index) => index.check_record(record, &mut self.findings),
             None => Ok(()),
         }
     }
 }
 
-impl Derived for Walk<'_> {
+impl Derived for Verifier<'_> {
     fn largest_end(&self) -> PhysicalOffset {
         PhysicalOffset(self.queues.largest_end())
     }
@@ -369,21 +371,21 @@ impl Derived for Walk<'_> {
     }
 
     fn see_damaged(&mut self, record: &RecordRef<'_>) {
-        if let Some(show) = &mut self.show {
-            show(record);
+        if let Some(observe) = &mut self.observe {
+            observe(record);
         }
     }
 
     fn see(&mut self, record: &RecordRef<'_>) -> Result<(), StoreError> {
-        if let Some(show) = &mut self.show {
-            show(record);
+        if let Some(observe) = &mut self.observe {
+            observe(record);
         }
         let Some(visit) = &mut self.visit else {
-            // No queue has an entry for it, but the index keeps its keys.
+            // A record of a deleted topic should have no queue entry, but the index keeps its keys.
             if self.deletions.is_deleted(record) {
                 let record = DispatchRecord::of(record, self.delay_levels);
-                self.queues.deleted(&record)?;
-                self.index(&record)?;
+                self.queues.check_deleted_record(&record)?;
+                self.check_index(&record)?;
             }
             return Ok(());
         };
@@ -407,9 +409,9 @@ impl Derived for Walk<'_> {
             return Ok(());
         }
         if record.is_consumable() {
-            self.queues.record(record, &mut self.findings)?;
+            self.queues.check_record(record, &mut self.findings)?;
         }
-        self.index(record)
+        self.check_index(record)
     }
 
     fn truncate(&mut self, _end: PhysicalOffset) -> Result<(), StoreError> {

@@ -1,5 +1,6 @@
-//! Compares consume queues with the records of the log. Both are read in the order of the log, so only a position in
-//! each queue and a block of its entries are kept in memory.
+//! Compares consume queues with the records of the commit log, for the read-only verification of a store. Both are read
+//! in the order of the log, so only a position in each queue and a block of its entries are kept in memory. An entry's
+//! `number` is its queue offset; a *filler* is an entry without a message.
 
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
@@ -16,7 +17,7 @@ use crate::offset::PhysicalOffset;
 use crate::recovery::RecordPlace;
 
 /// Number of entries read at a time.
-const BLOCK: i64 = 256;
+const ENTRIES_PER_READ: i64 = 256;
 /// Length of an extension unit up to its bit map: length, tags code, store time.
 const UNIT_HEAD: usize = 18;
 
@@ -42,15 +43,16 @@ struct Queue {
     end: i64,
     /// Number of the next entry to compare.
     next: i64,
+    /// The entries that were read last, with the number of the first one.
     block: (i64, Vec<QueueEntry>),
-    /// Entries that refer to a later record than the one that was read, with the expected entry. They are correct if
-    /// the queue was started again later. Only the first ones are kept, but all are counted.
+    /// Entries that refer to a later record than the one that was read: number, actual entry, expected entry. They are
+    /// correct if the queue's offsets restarted later. Only the first ones are kept, but all are counted.
     newer: Vec<(i64, QueueEntry, QueueEntry)>,
     newer_total: u64,
 }
 
 /// Maximum length of `newer`.
-const MOST_NEWER: usize = 1_000;
+const MAX_NEWER: usize = 1_000;
 
 impl QueueCheck {
     pub(super) fn new(layout: &Layout, log_min: i64) -> Result<Self, StoreError> {
@@ -111,36 +113,36 @@ impl QueueCheck {
         &self,
         range: &Range<PhysicalOffset>,
     ) -> Result<Vec<RecordPlace>, StoreError> {
-        let mut places = Vec::new();
+        let mut locations = Vec::new();
         for queue in self.all() {
             let mut at = queue.first_at_or_after(range.start.get())?;
             'queue: while at < queue.end {
-                let block = queue.read(at, (at + BLOCK).min(queue.end))?;
+                let block = queue.read(at, (at + ENTRIES_PER_READ).min(queue.end))?;
                 if block.is_empty() {
                     break;
                 }
                 at += block.len() as i64;
                 for entry in block.iter().filter(|e| is_message(e)) {
-                    let place = PhysicalOffset(entry.physical_offset);
-                    if place >= range.end {
+                    let log_offset = PhysicalOffset(entry.physical_offset);
+                    if log_offset >= range.end {
                         break 'queue;
                     }
-                    if range.contains(&place) {
-                        places.push(RecordPlace {
-                            at: place,
+                    if range.contains(&log_offset) {
+                        locations.push(RecordPlace {
+                            at: log_offset,
                             size: entry.size,
                         });
                     }
                 }
             }
         }
-        places.sort_unstable();
-        places.dedup();
-        Ok(places)
+        locations.sort_unstable();
+        locations.dedup();
+        Ok(locations)
     }
 
     /// Compares the entry of a record. Also checks the entries before it that belong to no record.
-    pub(super) fn record(
+    pub(super) fn check_record(
         &mut self,
         record: &DispatchRecord<'_>,
         findings: &mut Findings,
@@ -157,7 +159,7 @@ impl QueueCheck {
             return Ok(());
         };
         if number < queue.first {
-            // Its file was deleted, or it belonged to a deleted topic of the same name.
+            // The entry's file was deleted, or the record belongs to a deleted topic of the same name.
             self.counts.superseded += 1;
             return Ok(());
         }
@@ -190,7 +192,7 @@ impl QueueCheck {
             Some(entry) if is_message(&entry) => {
                 if entry.physical_offset > at {
                     queue.newer_total += 1;
-                    if queue.newer.len() < MOST_NEWER {
+                    if queue.newer.len() < MAX_NEWER {
                         queue.newer.push((number, entry, expected));
                     }
                 } else if (entry.physical_offset, entry.size) == (at, record.size)
@@ -216,7 +218,10 @@ impl QueueCheck {
     }
 
     /// Checks whether a queue still has the entry of a message whose topic was deleted.
-    pub(super) fn deleted(&mut self, record: &DispatchRecord<'_>) -> Result<(), StoreError> {
+    pub(super) fn check_deleted_record(
+        &mut self,
+        record: &DispatchRecord<'_>,
+    ) -> Result<(), StoreError> {
         let (number, at) = (record.queue_offset.get(), record.physical_offset.get());
         self.counts.superseded += u64::from(record.is_consumable());
         let queues = self.queues.get_mut(record.topic);
@@ -325,13 +330,13 @@ impl Queue {
     /// Returns an entry, if it was written.
     fn entry(&mut self, number: i64) -> Result<Option<QueueEntry>, StoreError> {
         let (from, block) = &self.block;
-        let known = usize::try_from(number - from)
+        let cached = usize::try_from(number - from)
             .ok()
             .and_then(|at| block.get(at).copied());
-        let entry = match known {
+        let entry = match cached {
             Some(entry) => Some(entry),
             None => {
-                self.block = (number, self.read(number, number + BLOCK)?);
+                self.block = (number, self.read(number, number + ENTRIES_PER_READ)?);
                 self.block.1.first().copied()
             }
         };
@@ -344,19 +349,19 @@ impl Queue {
         Ok(last.map_or(self.first, |(number, _)| number + 1))
     }
 
-    /// The last `wanted` entry below `below`, with its number.
+    /// The last entry below `below` that satisfies `predicate`, with its number.
     fn last(
         &self,
         below: i64,
-        wanted: impl Fn(&QueueEntry) -> bool,
+        predicate: impl Fn(&QueueEntry) -> bool,
     ) -> Result<Option<(i64, QueueEntry)>, StoreError> {
         for (start, ..) in self.files.iter().rev() {
             let first = start / ENTRY_LEN as i64;
             let mut to = below.min(first + self.file_len / ENTRY_LEN as i64);
             while to > first {
-                let from = (to - BLOCK).max(first);
+                let from = (to - ENTRIES_PER_READ).max(first);
                 let block = (from..).zip(self.read(from, to)?);
-                if let Some(last) = block.filter(|(_, entry)| wanted(entry)).last() {
+                if let Some(last) = block.filter(|(_, entry)| predicate(entry)).last() {
                     return Ok(Some(last));
                 }
                 to = from;
@@ -370,7 +375,7 @@ impl Queue {
         let (mut low, mut high) = (self.first, self.end);
         while low < high {
             let middle = low + (high - low) / 2;
-            let block = self.read(middle, (middle + BLOCK).min(high))?;
+            let block = self.read(middle, (middle + ENTRIES_PER_READ).min(high))?;
             match block.iter().position(is_message) {
                 Some(at) if block[at].physical_offset < physical => low = middle + at as i64 + 1,
                 _ => high = middle,

@@ -1,4 +1,5 @@
-//! The result of checking a store.
+//! The report of a store's read-only verification: the problems found in the commit log, the consume queues and the key
+//! index, and whether a broker's next recovery would fix them.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -13,9 +14,9 @@ use crate::recovery::{Cut, RecoveryReport};
 /// A problem in a store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Finding {
-    /// A damaged part of the log. The next start marks it, and it is never served.
+    /// A corrupt range of the log. The next recovery lists it, and it is never served.
     Damaged(DamagedRange),
-    /// The log ends here, but there is data after its end. The next start cuts it.
+    /// The log ends here, but there is data after its end. The next recovery truncates it.
     Cut(Cut),
     /// A file that is too short. Its missing end counts as zeros.
     ShortFile {
@@ -46,7 +47,7 @@ pub enum Finding {
     EntryMissing {
         /// Topic and queue.
         queue: (String, i32),
-        /// Its number.
+        /// The entry's queue offset.
         number: i64,
         /// Offset of its record.
         at: PhysicalOffset,
@@ -55,18 +56,18 @@ pub enum Finding {
     EntryWrong {
         /// Topic and queue.
         queue: (String, i32),
-        /// Its number.
+        /// The entry's queue offset.
         number: i64,
         /// The entry in the queue.
         entry: QueueEntry,
         /// The expected entry.
         expected: QueueEntry,
     },
-    /// An entry refers to a place where the log has no such message.
+    /// An entry refers to a log offset where there is no such message.
     EntryDangling {
         /// Topic and queue.
         queue: (String, i32),
-        /// Its number.
+        /// The entry's queue offset.
         number: i64,
         /// The entry.
         entry: QueueEntry,
@@ -104,8 +105,9 @@ pub enum Finding {
 }
 
 impl Finding {
-    /// Whether a recovery that writes queues and index again from this offset on mends it, and no whole message is lost by that.
-    fn is_mended(&self, from: i64) -> bool {
+    /// Whether a recovery that rewrites queues and index from log offset `from` on fixes this problem without losing an
+    /// intact message.
+    fn is_fixed_by_recovery(&self, from: i64) -> bool {
         match self {
             Self::Damaged(_) | Self::ShortFile { .. } => false,
             Self::Cut(_)
@@ -126,7 +128,7 @@ impl Finding {
 
 impl fmt::Display for Finding {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let end_of = |entry: &QueueEntry| (entry.physical_offset, entry.size, entry.tags_code);
+        let fields_of = |entry: &QueueEntry| (entry.physical_offset, entry.size, entry.tags_code);
         match self {
             Self::Damaged(range) => {
                 write!(
@@ -187,8 +189,8 @@ impl fmt::Display for Finding {
             } => write!(
                 out,
                 "queue: {topic}/{id} entry {number} says (offset, size, tags code) {:?}, the message has {:?}",
-                end_of(entry),
-                end_of(expected)
+                fields_of(entry),
+                fields_of(expected)
             ),
             Self::EntryDangling {
                 queue: (topic, id),
@@ -228,18 +230,19 @@ pub struct Findings {
     pub list: Vec<Finding>,
     /// The number of all findings.
     pub total: u64,
-    most: usize,
+    max_listed: usize,
     /// After an unclean stop: the offset from which the next start writes queues and index again.
     pub(super) rebuilt_from: Option<i64>,
-    /// The number of findings that this recovery mends, and the first of the others.
-    mended: u64,
+    /// The number of findings that the next recovery fixes.
+    recoverable: u64,
+    /// The first findings that recovery does not fix.
     damage: Vec<Finding>,
 }
 
 impl Findings {
-    pub(super) fn new(most: usize) -> Self {
+    pub(super) fn new(max_listed: usize) -> Self {
         Self {
-            most,
+            max_listed,
             ..Self::default()
         }
     }
@@ -248,21 +251,21 @@ impl Findings {
         self.total += 1;
         if self
             .rebuilt_from
-            .is_some_and(|from| finding.is_mended(from))
+            .is_some_and(|from| finding.is_fixed_by_recovery(from))
         {
-            self.mended += 1;
-        } else if self.damage.len() < self.most {
+            self.recoverable += 1;
+        } else if self.damage.len() < self.max_listed {
             self.damage.push(finding.clone());
         }
-        if self.list.len() < self.most {
+        if self.list.len() < self.max_listed {
             self.list.push(finding);
         }
     }
 
-    /// The first findings that are more than the usual traces of a crash, or of a copy of a running store, and their number.
+    /// The first findings that neither a crash nor copying a running store explains, and their total number.
     #[must_use]
     pub fn damage(&self) -> (&[Finding], u64) {
-        (&self.damage, self.total - self.mended)
+        (&self.damage, self.total - self.recoverable)
     }
 }
 

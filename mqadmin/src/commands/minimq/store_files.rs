@@ -9,7 +9,7 @@ use indicatif::ProgressBar;
 use minimq_broker::internal::JournalCheck;
 use minimq_protocol::message::RecordRef;
 use minimq_protocol::name::JOURNAL_TOPIC;
-use minimq_store::internal::verify_and_show;
+use minimq_store::internal::verify_with_observer;
 use minimq_store::verify::{ReaderOptions, StoreReader};
 use minimq_store::{RecoveryProgress, StoreError};
 use serde_json::{Value, json};
@@ -133,7 +133,7 @@ fn verify(store: &Store) -> Outcome {
     let reader = open(store)?;
     let bar = byte_progress_bar();
     let mut journal = JournalCheck::new(Path::new(&store.dir)).map_err(store_failure)?;
-    let report = verify_and_show(
+    let report = verify_with_observer(
         &reader,
         &mut |progress| advance(&bar, progress),
         &mut |record| journal.see(record),
