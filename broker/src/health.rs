@@ -179,7 +179,7 @@ impl Broker {
                 None => refused(NotReady, &error),
             };
         }
-        if let Some(why) = minimq_store::internal::lack_of_room(&self.store) {
+        if let Some(why) = minimq_store::internal::no_space_reason(&self.store) {
             return refused(NotReady, &why);
         }
         let permission = config.broker.broker_permission;

@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use minimq_archive::{Block, Entry, Reader, ReaderStats, Segment, SpillSpace, Storage, Topic};
-use minimq_store::internal::{Archive, ArchivedRecord, room};
+use minimq_store::internal::{Archive, ArchivedRecord, free_log_bytes};
 use minimq_store::{Blocking, GetRequest, ReadError, Store, StoreError};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -65,7 +65,7 @@ impl ArchiveReads {
         let free_bytes = move || {
             store
                 .upgrade()
-                .map_or(0, |store| room(&store).max(0) as u64)
+                .map_or(0, |store| free_log_bytes(&store).max(0) as u64)
         };
         let space = SpillSpace {
             folder: config.store.store_path_root_dir.clone(),

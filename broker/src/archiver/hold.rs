@@ -261,7 +261,7 @@ impl Archiver {
         let below = log.next_file_start(log.min_offset()).get();
         let is_full = || {
             self.store.cleaner().check_disks().immediately
-                || internal::lack_of_room(&self.store).is_some()
+                || internal::no_space_reason(&self.store).is_some()
         };
         if self.problem().is_none() || self.log.wants_to_delete() < Some(below) || !is_full() {
             return Ok(0);

@@ -13,7 +13,7 @@ use minimq_protocol::internal::catalog::sets::{CatalogMembership, Join, SetSetti
 use minimq_protocol::internal::catalog::setting::{Kind, Setting};
 use minimq_store::StoreError;
 use minimq_store::backup::LEAVE_CATALOG;
-use minimq_store::internal::numbered_topics;
+use minimq_store::internal::topics_with_offsets;
 
 use crate::base::{Refusal, may_block};
 use crate::log::PendingChange;
@@ -136,7 +136,7 @@ impl Catalog {
     }
 
     fn has_had_messages(&self) -> bool {
-        let topics = numbered_topics(&self.store);
+        let topics = topics_with_offsets(&self.store);
         topics
             .iter()
             .any(|topic| self.metadata.check_name(topic).is_ok())

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use minimq_store::consume_queue::ConsumeQueue;
-use minimq_store::internal::sound_records;
+use minimq_store::internal::intact_records;
 use minimq_store::{PhysicalOffset, Store, StoreError};
 
 /// Entries that are read from a queue at once.
@@ -89,7 +89,7 @@ impl NewestFirst {
             .rev()
             .map(|(location, _)| (location.log_offset, location.len))
             .collect();
-        let found = sound_records(store, &locations)?.into_iter().rev();
+        let found = intact_records(store, &locations)?.into_iter().rev();
         let records = found.zip(chunk).filter_map(|(found, (location, index))| {
             let record = store.reader().checked_record(
                 &self.cursors[index].queue,

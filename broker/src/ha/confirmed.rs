@@ -162,7 +162,7 @@ impl Replication {
         }
         if at < self.log.end() {
             let point = PhysicalOffset(record_start(&self.store, at)?);
-            internal::cut_log(&self.store, point, QuarantineKind::Plain)?;
+            internal::schedule_log_truncation(&self.store, point, QuarantineKind::Plain)?;
         }
         Ok(())
     }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use minimq_store::commit_log::scanner::{LogScanner, Step};
-use minimq_store::internal::cut_log;
+use minimq_store::internal::schedule_log_truncation;
 use minimq_store::{PhysicalOffset, Store};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -81,7 +81,8 @@ impl Replication {
             users.mark_unconfirmed_from(at);
         }
         let quarantine_kind = policy.quarantine_kind(point);
-        let quarantine_path = cut_log(&self.store, PhysicalOffset(point), quarantine_kind)?;
+        let quarantine_path =
+            schedule_log_truncation(&self.store, PhysicalOffset(point), quarantine_kind)?;
         let quarantine_path = quarantine_path.unwrap_or_default();
         tracing::warn!(
             "the log of this slave differs from its master's from offset {point} on: the master has lost these messages. \

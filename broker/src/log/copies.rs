@@ -51,7 +51,7 @@ impl Log {
             DiskAllowance::AboveLimit | DiskAllowance::Reserve => Author::Timer,
         };
         // Only the holder of the writer appends copies, so no other append gets the reserve.
-        internal::lend_reserve(&self.store, allowance == DiskAllowance::Reserve);
+        internal::set_timer_may_use_reserve(&self.store, allowance == DiskAllowance::Reserve);
         let outcomes = append(&self.store, author, copies);
         for (copy, stored) in copies.iter().zip(&outcomes) {
             let Ok(stored) = stored else { continue };

@@ -128,7 +128,7 @@ impl Log {
     /// whole log file's worth of the reserved space, so the snapshot has to move before that.
     fn will_soon_block_retention(&self, writer: &Writer<'_, StoreLog>) -> bool {
         let log = self.store.log();
-        internal::room(&self.store) < LOW_SPACE_FILES * log.file_size()
+        internal::free_log_bytes(&self.store) < LOW_SPACE_FILES * log.file_size()
             && writer.has_snapshot_below(log.next_file_start(log.min_offset()).get())
     }
 

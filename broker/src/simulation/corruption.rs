@@ -145,7 +145,7 @@ impl RecordAtRisk {
 
         let mut deletions = store.queues().deleted_topics().into_iter();
         let is_deleted = deletions.any(|(topic, below)| *topic == *self.topic && self.at < below);
-        if is_deleted || self.at < internal::floor(store, &self.topic) {
+        if is_deleted || self.at < internal::low_watermark(store, &self.topic) {
             return true;
         }
         let request = GetRequest {

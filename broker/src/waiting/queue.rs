@@ -13,7 +13,7 @@ use minimq_protocol::properties::name as property;
 use minimq_protocol::timer::{added, stored_due_ms};
 use minimq_store::consume_queue::ConsumeQueue;
 use minimq_store::consume_queue::QueueEntry;
-use minimq_store::internal::sound_records;
+use minimq_store::internal::intact_records;
 use minimq_store::{Blocking, PhysicalOffset, ReadError, Store, StoreError};
 
 use crate::log::is_topic_deleted;
@@ -110,7 +110,7 @@ impl<'s> WaitQueue<'s> {
         let locations: Vec<_> = locations
             .map(|timer| (PhysicalOffset(timer.log_offset), timer.size as usize))
             .collect();
-        let mut records = sound_records(self.store, &locations)?.into_iter();
+        let mut records = intact_records(self.store, &locations)?.into_iter();
         let message = |timer: &Timer| {
             let found = (timer.size > 0).then(|| records.next()?).flatten();
             let record = self.checked_record(timer, found)?;

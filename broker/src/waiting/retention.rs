@@ -115,7 +115,7 @@ impl Waiting {
         // With a reserve of two files or more, sends would stop before the disk is full enough to trigger the cleaner.
         let bytes =
             (move_bytes + reserve.snapshot_len.load(Ordering::Relaxed)).min(file_size * 7 / 4);
-        internal::reserve(&self.store, bytes as usize);
+        internal::set_reserved_bytes(&self.store, bytes as usize);
     }
 
     /// Waiting messages below this log offset are to be moved. `None`: no file is to be deleted.

@@ -32,7 +32,9 @@ use crate::checkpoint::CheckpointContent;
 use crate::error::StoreError;
 use crate::io::Disk;
 use crate::offset::PhysicalOffset;
-use crate::small_file::{Sum, read_text, replace_file, reserve_room, split_sum, with_sum};
+use crate::small_file::{
+    ChecksumStatus, read_text, replace_file, reserve_room, split_checksum, with_checksum,
+};
 
 /// Maximum number of epochs that are kept. A slave that was away for longer compares the bytes of both logs instead.
 pub const MOST_EPOCHS: usize = 1024;
@@ -174,7 +176,7 @@ impl EpochsContent {
     }
 
     fn parse(text: &str) -> Option<Self> {
-        let (lines, Sum::Right) = split_sum(text) else {
+        let (lines, ChecksumStatus::Valid) = split_checksum(text) else {
             return None;
         };
         let mut content = Self::new(0);
@@ -232,7 +234,7 @@ impl EpochsContent {
         if let Some(shown) = self.shown {
             line(format_args!("shown\t{shown}"));
         }
-        with_sum(&text)
+        with_checksum(&text)
     }
 
     /// The content for a store that is replicated for the first time.

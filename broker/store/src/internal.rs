@@ -1,4 +1,5 @@
-//! What the broker and `mqadmin` need of the store. No promise covers it.
+//! Functions and types of the store that only the broker and `mqadmin` use. They are not part of the stable API, and
+//! may change in any release.
 
 pub use crate::commit_log::resync::{first_intact_run, intact_len, next_intact_record};
 pub use crate::consume_queue::usage::QueueUsage;
@@ -7,7 +8,9 @@ pub use crate::damage::list::{DamageState, DamagedPart};
 pub use crate::heap::release_free_memory;
 pub use crate::io::simulated::{disk_after_kill, disk_with_file_limit, disk_without_threads};
 pub use crate::log_store::truncation::QuarantineKind;
-pub use crate::numbering::{continue_queues, next_offsets, next_offsets_at_end, numbered_topics};
+pub use crate::numbering::{
+    next_offsets, next_offsets_at_end, restore_next_offsets, topics_with_offsets,
+};
 pub use crate::padding::{PADDING_TOPIC, begin_log_above, pad_log};
 pub use crate::patch::{LogLosses, Patch, apply_patches, log_losses, lost_journal_end};
 pub use crate::read::archived::{Archive, ArchivedRecord, TieredQueue};
@@ -46,7 +49,7 @@ pub fn sync_monitor(store: &Store) -> &SyncMonitor {
     &store.log().syncs
 }
 
-/// For a store without threads: answers all that wait for a flush as if `syncFlushTimeout` were over.
+/// For a simulated store without threads: answers all senders that wait for a flush as if `syncFlushTimeout` were over.
 pub fn time_out_flush_waiters(store: &Store) {
     store.log_store().time_out_flush_waiters();
 }
@@ -65,7 +68,7 @@ pub fn all_counters(store: &Store) -> Vec<(&'static str, u64)> {
 }
 
 /// Appends without waking the threads that follow the log. The caller must then call [`Store::dispatch_appended`].
-pub fn append_untold_as(
+pub fn append_without_notify(
     store: &Store,
     author: Author<'_>,
     messages: &[AppendMessage<'_>],
@@ -77,7 +80,8 @@ pub fn append_untold_as(
         .append(author, messages, outcomes, Notify::ByCaller)
 }
 
-/// Appends bytes of one file that are damaged in the master's log too, and lists them before a reader can see them.
+/// On a slave, appends bytes of one file that are corrupt in the master's log too, and lists them as corrupt before a
+/// reader can see them.
 ///
 /// # Errors
 /// As [`crate::LogStore::append_records`].
@@ -93,19 +97,21 @@ pub fn append_hole(
         .append_hole(at, bytes, log_store.damage(), state)
 }
 
-/// As [`crate::LogStore::truncation`], with a choice of the copy's kind.
+/// Makes the next recovery truncate the log at `point`, as [`crate::LogStore::truncation`] does. `kind` decides whether the
+/// quarantined copy of the discarded records raises an alarm.
 ///
 /// # Errors
-/// As there.
-pub fn cut_log(
+/// When the copy or the file `epochs` cannot be written.
+pub fn schedule_log_truncation(
     store: &Store,
     point: PhysicalOffset,
-    aside: QuarantineKind,
+    kind: QuarantineKind,
 ) -> Result<Option<PathBuf>, StoreError> {
-    store.log_store().schedule_truncation(point, aside)
+    store.log_store().schedule_truncation(point, kind)
 }
 
-/// Records that the broker set has confirmed the log up to `offset`, as far as this store has it. The next checkpoint saves that.
+/// Records that the broker set (master and slaves) has confirmed the log up to `offset`, capped at the local end. The
+/// next checkpoint persists the value.
 pub fn raise_confirmed(store: &Store, offset: i64) {
     let offset = offset.min(store.log().max_offset().get());
     store.log_store().checkpoint().raise_confirmed(offset);
@@ -117,15 +123,16 @@ pub fn confirmed(store: &Store) -> i64 {
     store.log_store().checkpoint().confirmed()
 }
 
-/// As [`crate::read::Reader::records`], for a caller that cannot wait for the repair of a damaged record.
+/// As [`crate::read::Reader::records`], but returns `None` for a corrupt record instead of failing until it is
+/// repaired.
 ///
 /// # Errors
 /// When the disk fails.
-pub fn sound_records(
+pub fn intact_records(
     store: &Store,
-    places: &[(PhysicalOffset, usize)],
+    extents: &[(PhysicalOffset, usize)],
 ) -> Result<Vec<Option<Bytes>>, StoreError> {
-    store.reader().intact_records(places)
+    store.reader().intact_records(extents)
 }
 
 /// Reads scattered records, given by ascending offset and length, without filling the block cache. A corrupt record is `None`.
@@ -140,43 +147,47 @@ pub fn sparse_records(
     store.reader().sparse_records(locations)
 }
 
-/// For how many more bytes of the log the disk had room when it was last looked at.
+/// For how many more bytes of the log the disk had room at the last measurement.
 #[must_use]
-pub fn room(store: &Store) -> i64 {
+pub fn free_log_bytes(store: &Store) -> i64 {
     store.log_store().free_log_bytes()
 }
 
 /// The log offset below which a topic's messages are hidden; 0 if none are.
 #[must_use]
-pub fn floor(store: &Store, topic: &str) -> i64 {
+pub fn low_watermark(store: &Store, topic: &str) -> i64 {
     store.queues().low_watermark(topic)
 }
 
-/// Lets a topic's queues begin at a log offset, until the store is closed. 0 forgets the floor of a deleted topic.
+/// Hides a topic's messages below a log offset, until the store is closed. 0 forgets the low watermark of a deleted
+/// topic.
 ///
 /// # Errors
 /// When a queue cannot be read.
-pub fn set_floor(store: &Store, topic: &str, floor: i64) -> Result<(), StoreError> {
-    store.queues().set_low_watermark(topic, floor)
+pub fn set_low_watermark(store: &Store, topic: &str, log_offset: i64) -> Result<(), StoreError> {
+    store.queues().set_low_watermark(topic, log_offset)
 }
 
-/// Why the log cannot grow by a producer's message, if it cannot. That can happen below the disk's watermark, since a log file is large.
+/// Why the log has no space for a producer's message; `None` if it has. Space can run out below the disk-usage limit,
+/// since a log file is large.
 #[must_use]
-pub fn lack_of_room(store: &Store) -> Option<String> {
+pub fn no_space_reason(store: &Store) -> Option<String> {
     Some(store.log_store().appender().no_space_refusal()?.to_string())
 }
 
-/// Keeps this many more bytes of the disk for the journal and for moves of waiting messages, which free the oldest file.
-pub fn reserve(store: &Store, bytes: usize) {
+/// Withholds this many further bytes of the disk from producers: for the journal (the broker's own state), and for
+/// copying pending messages out of the oldest file, so that the file can be deleted.
+pub fn set_reserved_bytes(store: &Store, bytes: usize) {
     store.log_store().appender().set_reserved_bytes(bytes);
 }
 
-/// Says whether the next appends of [`crate::Author::Timer`] are such moves, and may use the reserve.
-pub fn lend_reserve(store: &Store, lends: bool) {
+/// Sets whether the next appends of [`crate::Author::Timer`] may use the reserved bytes, because they free the oldest
+/// file.
+pub fn set_timer_may_use_reserve(store: &Store, allowed: bool) {
     store
         .log_store()
         .appender()
-        .set_timer_may_use_reserve(lends);
+        .set_timer_may_use_reserve(allowed);
 }
 
 /// The log offsets of the newest `max` records of a topic that may have a key, the newest first. Reads the index only.
@@ -207,7 +218,7 @@ pub fn room_below_watermark(store: &Store) -> Option<u64> {
     store.cleaner().room_below_watermark()
 }
 
-/// Says so if a disk was near one of its limits at the last check.
+/// A warning for the operator if a disk was near one of its usage limits at the last check.
 #[must_use]
 pub fn disk_warning(store: &Store) -> Option<String> {
     store.cleaner().warning()

@@ -17,7 +17,7 @@
 //! | `repair` | damage that waits for a copy from another member of the broker set |
 //! | `patch` | writes sound bytes over a damaged part |
 //! | `backup` | describes a store for a backup, and writes a restored store |
-//! | `numbering` | the next offsets of queues, for the journal |
+//! | `numbering` | saves and restores the next offsets of queues, for snapshots of the broker's state |
 //! | **Store** | |
 //! | `store` | the whole store: log, queues, index and their threads |
 //! | **Services** | |
@@ -27,7 +27,7 @@
 //! | `log_check` | verifies the checksums of a range of the open log |
 //! | **Log** | |
 //! | `log_store` | the log of an open store: opening, appending, flushing, closing |
-//! | `recovery` | finds the valid part of the log after a stop, and cuts the rest |
+//! | `recovery` | finds the valid part of the log at startup, and truncates the rest |
 //! | `epochs` | the replication state of a store |
 //! | `flush` | syncs the log to disk |
 //! | `append` | appends messages to the log |

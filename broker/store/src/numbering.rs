@@ -1,12 +1,13 @@
-//! The next offsets of queues, as the journal's snapshots record them. A replica that has copied no message of a queue has no other
-//! way to learn where that queue goes on.
+//! Reads and restores the next offsets of consume queues, for the snapshots in the journal (the broker's own state,
+//! replicated as records in the commit log). A replica that has copied no message of a queue has no other way to learn
+//! that queue's next offset.
 
 use crate::offset::PhysicalOffset;
 use crate::store::Store;
 
 /// The topics that have had a message.
 #[must_use]
-pub fn numbered_topics(store: &Store) -> Vec<String> {
+pub fn topics_with_offsets(store: &Store) -> Vec<String> {
     store
         .log_store()
         .with_queue_offsets(|offsets| offsets.topics())
@@ -28,8 +29,9 @@ pub fn next_offsets_at_end(store: &Store, topic: &str) -> (Vec<(i32, i64)>, Phys
         .with_queue_offsets(|offsets| (offsets.of_topic(topic).collect(), store.log().max_offset()))
 }
 
-/// Lets queues go on with at least these offsets, which they had when the log ended at `at`.
-pub fn continue_queues(store: &Store, topic: &str, ends: &[(i32, i64)], at: PhysicalOffset) {
+/// Raises the next offsets of a topic's queues to `ends`: the queue ids and next offsets as of log offset `at`. Does
+/// nothing if the topic was deleted since.
+pub fn restore_next_offsets(store: &Store, topic: &str, ends: &[(i32, i64)], at: PhysicalOffset) {
     if store.is_deleted(topic, at) {
         return;
     }
@@ -39,7 +41,7 @@ pub fn continue_queues(store: &Store, topic: &str, ends: &[(i32, i64)], at: Phys
             offsets.raise(topic, queue_id, end);
             had_messages
         });
-        // Otherwise the queue gets its offsets from its messages, which may not be dispatched yet.
+        // A queue with messages gets its offsets from them, even if they are not dispatched yet.
         if !had_messages {
             store.queues().get_or_create(topic, queue_id).begin_at(end);
         }

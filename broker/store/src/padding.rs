@@ -1,4 +1,5 @@
-//! Moves the end of the log past the offsets that an archive has used, so that no two messages share an id.
+//! Advances the end of the commit log past the log offsets that messages in the archive (tiered storage) have used. A
+//! message id contains its log offset, so reusing an offset would give two messages the same id.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -16,10 +17,10 @@ use crate::store::Store;
 /// The topic of the records that only take up room.
 pub const PADDING_TOPIC: &str = "rmq_sys_PADDING";
 const MAX_BODY: i64 = 1 << 20;
-/// More than a record without a body takes.
-const MAX_HEAD: usize = 256;
+/// An upper bound for the length of a padding record without a body.
+const MAX_EMPTY_RECORD_LEN: usize = 256;
 
-/// As a rolled-back message, it enters neither a queue nor the index.
+/// A padding message. It is flagged as rolled back, so it gets neither a queue entry nor an index entry.
 fn padding(body: &[u8]) -> AppendMessage<'_> {
     let no_host = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
     AppendMessage {
@@ -39,7 +40,7 @@ fn padding(body: &[u8]) -> AppendMessage<'_> {
     }
 }
 
-fn failed(error: impl std::fmt::Display) -> StoreError {
+fn extend_error(error: impl std::fmt::Display) -> StoreError {
     StoreError::io(
         "the commit log",
         "extend",
@@ -57,14 +58,18 @@ pub fn begin_log_above(store: &Store, offset: i64, now_ms: i64) -> Result<(), St
     let mut fields = message.fields(0);
     fields.physical_offset = start.get();
     fields.store_timestamp = now_ms;
-    let mut record = [0; MAX_HEAD];
+    let mut record = [0; MAX_EMPTY_RECORD_LEN];
     let len = fields
-        .encode_sealed_into(&mut record, fields.seal_len(MAX_HEAD), BodyHash::default())
-        .map_err(failed)?;
+        .encode_sealed_into(
+            &mut record,
+            fields.seal_len(MAX_EMPTY_RECORD_LEN),
+            BodyHash::default(),
+        )
+        .map_err(extend_error)?;
     while let Appended::Waiting(ticket) = store
         .log_store()
         .append_records(start, &record[..len])
-        .map_err(failed)?
+        .map_err(extend_error)?
     {
         store
             .log_store()
@@ -85,7 +90,7 @@ pub fn pad_log(store: &Store, end: i64) -> Result<(), StoreError> {
         store
             .log_store()
             .append_blocking_as(Author::Timer, &[message], &mut outcomes);
-        outcomes.pop().transpose().map_err(failed)?;
+        outcomes.pop().transpose().map_err(extend_error)?;
     }
     Ok(())
 }

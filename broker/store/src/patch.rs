@@ -32,7 +32,7 @@ const MAX_SEARCH_BYTES: i64 = 16 << 20;
 /// The log range of the journal's last record, if that record was on disk and is now corrupt or truncated.
 #[must_use]
 pub fn lost_journal_end(store: &Store) -> Option<Range<i64>> {
-    let (before, report) = (store.last_stop(), store.log_store().report());
+    let (before, report) = (store.pre_recovery(), store.log_store().report());
     let queue_end = store
         .queues()
         .get(JOURNAL_TOPIC, 0)

@@ -12,8 +12,9 @@
 //! way. There a region is a private copy of its file, and its writer also writes to the file with system calls before
 //! it publishes ([`RegionWriter::save`]).
 //!
-//! The one exception is the repair of a damaged record, which no new reader gets from a region any more. It writes the
-//! bytes that were published, after the disk has lost them.
+//! The one exception to "published bytes never change" is the repair of a corrupt record. A repair writes the
+//! originally published bytes to the file after the disk has lost them, and by then no new reader gets that record from
+//! a region.
 //!
 //! Not here: which file is mapped when (`commit_log`), and what is written (`append`).
 #![allow(unsafe_code)]
@@ -59,7 +60,7 @@ pub enum Populate {
 }
 
 /// Writes bytes at an offset of the file of which a region is a copy.
-pub(crate) type Save = Box<dyn Fn(&[u8], usize) -> io::Result<()> + Send + Sync>;
+pub(crate) type WriteBack = Box<dyn Fn(&[u8], usize) -> io::Result<()> + Send + Sync>;
 
 /// A file in memory. Bytes below [`Region::published`] can be read.
 pub struct Region {
@@ -70,8 +71,9 @@ pub struct Region {
     has_writer: AtomicBool,
     /// Whether the memory is a copy of the file, and not the file itself.
     is_copy: bool,
-    /// What the next writer of a copy takes. It keeps the file open, so a full region does not get it back.
-    save: parking_lot::Mutex<Option<Save>>,
+    /// The write-back function of a copy, stored here while there is no writer. It keeps the file open, so it is
+    /// dropped once the region is full.
+    save: parking_lot::Mutex<Option<WriteBack>>,
 }
 
 // SAFETY: `base` points into `memory`, which is Send and Sync. `published` decides who may access it (see the module).
@@ -88,12 +90,12 @@ impl Region {
     pub(crate) fn of_copy(
         memory: Box<dyn RegionMemory>,
         published: usize,
-        save: Save,
+        save: WriteBack,
     ) -> Arc<Self> {
         Self::with(memory, published, Some(save))
     }
 
-    fn with(memory: Box<dyn RegionMemory>, published: usize, save: Option<Save>) -> Arc<Self> {
+    fn with(memory: Box<dyn RegionMemory>, published: usize, save: Option<WriteBack>) -> Arc<Self> {
         let (base, len) = (memory.base(), memory.len());
         Arc::new(Self {
             memory,
@@ -142,9 +144,9 @@ impl Region {
     }
 
     /// As [`Region::slice`], without an allocation.
-    pub(crate) fn span(self: &Arc<Self>, range: Range<usize>) -> Option<Published> {
+    pub(crate) fn span(self: &Arc<Self>, range: Range<usize>) -> Option<PublishedBytes> {
         self.bytes(range.clone())?;
-        Some(Published {
+        Some(PublishedBytes {
             region: Arc::clone(self),
             range,
         })
@@ -153,7 +155,8 @@ impl Region {
     /// Prepares pages.
     ///
     /// # Errors
-    /// The system's. A full or broken disk is an error here; a write to the memory would end the process with a signal.
+    /// Any I/O error. A full or broken disk is an error here; a write to the memory would end the process with a
+    /// signal.
     pub fn populate(&self, range: Range<usize>, how: Populate) -> io::Result<()> {
         let end = range.end.min(self.len);
         if range.start >= end {
@@ -176,7 +179,7 @@ impl Region {
     /// a little longer.
     ///
     /// # Errors
-    /// The system's, if pages could not be mapped now. They are mapped when they are read.
+    /// If the pages could not be mapped now. They are then mapped when they are read.
     pub fn map_for_reading(&self, range: Range<usize>) -> io::Result<()> {
         if range.len() < rustix::param::page_size() {
             // There is no whole page, for example after a single small message.
@@ -221,12 +224,12 @@ impl fmt::Debug for Region {
 
 /// Published bytes of a region. They keep the region alive. [`Bytes`] can be created from them.
 #[derive(Debug)]
-pub(crate) struct Published {
+pub(crate) struct PublishedBytes {
     region: Arc<Region>,
     range: Range<usize>,
 }
 
-impl AsRef<[u8]> for Published {
+impl AsRef<[u8]> for PublishedBytes {
     fn as_ref(&self) -> &[u8] {
         self.region.bytes(self.range.clone()).unwrap_or_default()
     }
@@ -237,7 +240,7 @@ pub struct RegionWriter {
     region: Arc<Region>,
     /// Number of written bytes, published or not.
     written: usize,
-    save: Option<Save>,
+    save: Option<WriteBack>,
 }
 
 impl fmt::Debug for RegionWriter {
@@ -297,7 +300,7 @@ impl RegionWriter {
     /// [`RegionWriter::publish`].
     ///
     /// # Errors
-    /// The system's, for example if the disk is full.
+    /// Any I/O error, for example if the disk is full.
     pub fn save(&self) -> io::Result<()> {
         let Some(save) = &self.save else {
             return Ok(());

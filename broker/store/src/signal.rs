@@ -34,16 +34,16 @@ impl Signal {
         tasks.into_iter().for_each(Waker::wake);
     }
 
-    /// Waits until `condition` is true, for at most `limit`. Returns its last value.
-    pub fn wait(&self, limit: Duration, mut condition: impl FnMut() -> bool) -> bool {
+    /// Waits until `condition` is true, for at most `timeout`. Returns the condition's last value.
+    pub fn wait(&self, timeout: Duration, mut condition: impl FnMut() -> bool) -> bool {
         if condition() {
             return true;
         }
-        let deadline = Instant::now() + limit;
+        let deadline = Instant::now() + timeout;
         let mut guard = self.tasks.lock();
         self.sleepers.fetch_add(1, Ordering::Relaxed);
         fence(Ordering::SeqCst);
-        let held = loop {
+        let is_met = loop {
             if condition() {
                 break true;
             }
@@ -52,7 +52,7 @@ impl Signal {
             }
         };
         self.sleepers.fetch_sub(1, Ordering::Relaxed);
-        held
+        is_met
     }
 
     /// For tasks: returns whether `condition` is true. If not, `waker` is woken when it may have become true.

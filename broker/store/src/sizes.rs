@@ -16,44 +16,44 @@ pub(crate) fn with_sizes_of_files(
     disk: &dyn Disk,
 ) -> Result<StoreConfig, StoreError> {
     let root = &config.store_path_root_dir;
-    let mut fitting = config.clone();
-    fitting.mapped_file_size_commit_log = log_file_size(config, disk)?;
-    fitting.mapped_file_size_consume_queue = queue_file_size(
+    let mut effective = config.clone();
+    effective.mapped_file_size_commit_log = log_file_size(config, disk)?;
+    effective.mapped_file_size_consume_queue = queue_file_size(
         disk,
         &root.join("consumequeue"),
         config.consume_queue_file_size(),
     )?;
-    fitting.mapped_file_size_consume_queue_ext = queue_file_size(
+    effective.mapped_file_size_consume_queue_ext = queue_file_size(
         disk,
         &root.join("consumequeue_ext"),
         config.mapped_file_size_consume_queue_ext,
     )?;
-    (fitting.max_hash_slot_num, fitting.max_index_num) = index_sizes(config, disk)?;
+    (effective.max_hash_slot_num, effective.max_index_num) = index_sizes(config, disk)?;
     for (key, configured, found) in [
         (
             "mappedFileSizeCommitLog",
             config.mapped_file_size_commit_log,
-            fitting.mapped_file_size_commit_log,
+            effective.mapped_file_size_commit_log,
         ),
         (
             "mappedFileSizeConsumeQueue",
             config.consume_queue_file_size(),
-            fitting.mapped_file_size_consume_queue,
+            effective.mapped_file_size_consume_queue,
         ),
         (
             "mappedFileSizeConsumeQueueExt",
             config.mapped_file_size_consume_queue_ext,
-            fitting.mapped_file_size_consume_queue_ext,
+            effective.mapped_file_size_consume_queue_ext,
         ),
         (
             "maxHashSlotNum",
             config.max_hash_slot_num.into(),
-            fitting.max_hash_slot_num.into(),
+            effective.max_hash_slot_num.into(),
         ),
         (
             "maxIndexNum",
             config.max_index_num.into(),
-            fitting.max_index_num.into(),
+            effective.max_index_num.into(),
         ),
     ] {
         if configured != found {
@@ -63,7 +63,7 @@ pub(crate) fn with_sizes_of_files(
             );
         }
     }
-    Ok(fitting)
+    Ok(effective)
 }
 
 /// Entries of a folder, sorted by name; none if the folder does not exist.
@@ -84,7 +84,8 @@ fn log_files(config: &StoreConfig, disk: &dyn Disk) -> Result<Vec<(i64, u64)>, S
     Ok(files)
 }
 
-/// The length of the log's files, if a start with this configuration would take all of them for too short and extend them.
+/// The length of the longest log file, if recovery with this configuration would consider all files too short and
+/// extend them.
 ///
 /// # Errors
 /// When a folder cannot be listed.
@@ -97,17 +98,18 @@ pub fn shorter_log_files(config: &StoreConfig, disk: &dyn Disk) -> Result<Option
     Ok(longest.filter(|longest| (1..size).contains(longest)))
 }
 
-/// A crash can leave a file that is too short, so a size is accepted if every file can have it.
+/// The configured size, unless only the length of the longest file fits the existing files. A crash can leave a file
+/// that is too short, so a size fits if no file is longer and all start at multiples of it.
 fn log_file_size(config: &StoreConfig, disk: &dyn Disk) -> Result<u64, StoreError> {
     let files = log_files(config, disk)?;
-    let can_be = |size: u64| {
+    let fits_all_files = |size: u64| {
         let fits =
             |(base, len): &(i64, u64)| *len <= size && base.unsigned_abs().is_multiple_of(size);
         files.iter().all(fits)
     };
     let longest = files.iter().map(|(_, len)| *len).max().unwrap_or(0);
     let configured = config.mapped_file_size_commit_log;
-    Ok(if can_be(configured) || !can_be(longest) {
+    Ok(if fits_all_files(configured) || !fits_all_files(longest) {
         configured
     } else {
         longest

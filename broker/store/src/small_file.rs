@@ -1,4 +1,5 @@
-//! The small files in the store's root folder, which are read and replaced as a whole.
+//! Reads and atomically replaces the small metadata files in the store's root folder. The text files among them end
+//! with a checksum line: `sum`, a tab, and the CRC-32 of the preceding lines.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -8,32 +9,32 @@ use minimq_common::system::lacks_space;
 use crate::error::StoreError;
 use crate::io::{Disk, DiskFile};
 
-/// What the last line of a text file, `sum` and a CRC-32, says about the lines before it.
+/// The result of verifying a file's checksum line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Sum {
-    Right,
-    Wrong,
+pub(crate) enum ChecksumStatus {
+    Valid,
+    Mismatch,
     /// An earlier release or a person has written the file.
     Missing,
 }
 
-/// Adds the line `sum`.
-pub(crate) fn with_sum(lines: &str) -> String {
+/// Appends the checksum line.
+pub(crate) fn with_checksum(lines: &str) -> String {
     format!("{lines}sum\t{:08x}\n", crc32fast::hash(lines.as_bytes()))
 }
 
-/// Takes the line `sum` off a text, and checks it.
-pub(crate) fn split_sum(text: &str) -> (&str, Sum) {
+/// Splits the checksum line off a text, and verifies it. Returns the other lines and the result.
+pub(crate) fn split_checksum(text: &str) -> (&str, ChecksumStatus) {
     let last_line_at = text.trim_end().rfind('\n').map_or(0, |at| at + 1);
     let (lines, last_line) = text.split_at(last_line_at);
     // In the file `queues`, a line with more fields belongs to a topic that is called `sum`.
     let stated = last_line.trim_end().strip_prefix("sum\t");
     let Some(stated) = stated.filter(|stated| !stated.contains('\t')) else {
-        return (text, Sum::Missing);
+        return (text, ChecksumStatus::Missing);
     };
     match u32::from_str_radix(stated, 16) == Ok(crc32fast::hash(lines.as_bytes())) {
-        true => (lines, Sum::Right),
-        false => (lines, Sum::Wrong),
+        true => (lines, ChecksumStatus::Valid),
+        false => (lines, ChecksumStatus::Mismatch),
     }
 }
 
@@ -62,7 +63,7 @@ pub(crate) fn replace_file(disk: &dyn Disk, path: &Path, content: &[u8]) -> Resu
     let folder = path.parent().unwrap_or(Path::new("."));
     let replace = || {
         let file = disk.create(&temporary)?;
-        // In this order, the write uses the blocks of `reserve_room`.
+        // Write before truncating, so that the write uses the blocks that `reserve_room` has allocated.
         file.write_all_at(content, 0)?;
         file.set_len(content.len() as u64)?;
         file.sync_data()?;
@@ -80,7 +81,7 @@ pub(crate) fn replace_file(disk: &dyn Disk, path: &Path, content: &[u8]) -> Resu
     .map_err(|error| StoreError::io(path, "replace", error))
 }
 
-/// Keeps room for the next [`replace_file`] with up to `len` bytes, if the disk has that room now.
+/// Preallocates `len` bytes for the next [`replace_file`], so that it succeeds on a full disk. Best effort.
 pub(crate) fn reserve_room(disk: &dyn Disk, path: &Path, len: usize) {
     let temporary = disk.create(&temporary_of(path));
     let _ = temporary.and_then(|file| file.allocate(0, len as u64));

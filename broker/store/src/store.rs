@@ -1,4 +1,4 @@
-//! The whole store: log, queues, index, their threads, and reading.
+//! The whole message store: the commit log, the consume queues, the key index, their threads, and reading.
 //!
 //! Steps of opening: [`LogStore::open`] recovers log, queues and index; then the threads start. Steps of closing: no
 //! more messages are accepted, the log is flushed, dispatcher and indexer catch up and end, queues and index are
@@ -44,10 +44,10 @@ use crate::sizes::with_sizes_of_files;
 
 /// When closing, the store waits this long for the queues, and then for the index, to catch up with the log. The next
 /// start adds what is missing.
-const CATCH_UP: Duration = Duration::from_secs(5);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A query by key waits this long until the index has all messages that were dispatched before it.
-const INDEX_LAG: Duration = Duration::from_millis(500);
+const INDEX_WAIT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Topics whose queues are never deleted as unused, although no topic table contains them.
 const KEPT_TOPICS: [&str; 5] = [
@@ -58,8 +58,9 @@ const KEPT_TOPICS: [&str; 5] = [
     name::JOURNAL_TOPIC,
 ];
 
-/// Topics in which messages wait for other topics. Such a message counts when its topic is deleted.
-const WAITING_TOPICS: [&str; 4] = [
+/// System topics that hold messages destined for other topics. If they have any, a deletion is recorded even for a
+/// topic without messages of its own.
+const STAGING_TOPICS: [&str; 4] = [
     name::TIMER_TOPIC,
     name::SCHEDULE_TOPIC,
     name::TRANS_HALF_TOPIC,
@@ -76,7 +77,7 @@ pub struct Store {
     checkpointer: Arc<Checkpointer>,
     cleaner: Arc<Cleaner>,
     reader: Arc<Reader>,
-    last_stop: PreRecoveryState,
+    pre_recovery: PreRecoveryState,
     /// Only one deletion of topics runs at a time.
     deletion: Mutex<()>,
     threads: Mutex<Vec<JoinHandle<()>>>,
@@ -86,7 +87,8 @@ impl Store {
     /// Opens the store that lies under `config.store_path_root_dir`, or makes a new one there.
     ///
     /// # Errors
-    /// [`StoreError::Locked`] if another process has it; otherwise what stands in the way.
+    /// [`StoreError::Locked`] if another process has the store open. Other errors if the configuration is invalid or
+    /// recovery fails.
     pub fn open(
         config: &StoreConfig,
         progress: impl FnMut(RecoveryProgress),
@@ -94,10 +96,10 @@ impl Store {
         Self::open_on(config, Arc::new(RealDisk), StoreClock::System, progress)
     }
 
-    /// As [`Store::open`], on another disk and by another clock.
+    /// As [`Store::open`], with the given disk and clock.
     ///
     /// # Errors
-    /// As there.
+    /// As [`Store::open`].
     pub fn open_on(
         config: &StoreConfig,
         disk: Arc<dyn Disk>,
@@ -110,14 +112,14 @@ impl Store {
         let index = Arc::new(Index::new(config, Arc::clone(&disk)));
         let mut derived = DerivedData::new(&queues, &index);
         let log_store = LogStore::open(config, disk, clock.clone(), &mut derived, progress)?;
-        let last_stop = derived.last_stop;
+        let pre_recovery = derived.pre_recovery;
         let log = Arc::clone(log_store.log());
         // A log without files starts where it ends.
         let log_min = match log.min_offset().get() {
             min @ 0.. => min,
             _ => log.max_offset().get(),
         };
-        finish_queues(&queues, &log_store)?;
+        finish_queue_recovery(&queues, &log_store)?;
         queues.raise_min(log_min)?;
         let (damage, gate) = (Arc::clone(log_store.damage()), Arc::clone(log_store.gate()));
         // The setting was checked when the log was opened.
@@ -172,7 +174,7 @@ impl Store {
             checkpointer: Arc::new(checkpointer),
             cleaner: Arc::new(cleaner),
             reader,
-            last_stop,
+            pre_recovery,
             deletion: Mutex::default(),
             threads: Mutex::default(),
         };
@@ -229,19 +231,19 @@ impl Store {
         &self.reader
     }
 
-    /// Fills the queues. Says how far it is, and whether it can continue.
+    /// The dispatcher, which fills the consume queues from the log.
     #[must_use]
     pub fn dispatcher(&self) -> &Arc<Dispatcher> {
         &self.dispatcher
     }
 
-    /// Fills the index; `None` with `messageIndexEnable=false`.
+    /// The indexer, which fills the key index; `None` with `messageIndexEnable=false`.
     #[must_use]
     pub fn indexer(&self) -> Option<&Arc<Indexer>> {
         self.indexer.as_ref()
     }
 
-    /// Deletes old files.
+    /// The cleaner, which deletes old files.
     #[must_use]
     pub fn cleaner(&self) -> &Arc<Cleaner> {
         &self.cleaner
@@ -267,8 +269,8 @@ impl Store {
             .append_as(Author::Producer, messages, outcomes)
     }
 
-    /// Call it after [`LogStore::append_untold`]. Dispatches what was appended on this thread if it is little
-    /// ([`Dispatcher::dispatch_here`]). Otherwise notifies the threads that do it.
+    /// Must be called after [`LogStore::append_untold`], which notifies no thread. Dispatches the new records on this
+    /// thread if they are few ([`Dispatcher::dispatch_here`]). Otherwise wakes the dispatch thread.
     pub fn dispatch_appended(&self) {
         self.log().notify_flusher();
         self.dispatcher.dispatch_here();
@@ -315,7 +317,7 @@ impl Store {
         end: i64,
     ) -> Result<QueryResult, StoreError> {
         if let Some(indexer) = &self.indexer {
-            indexer.wait_for(self.dispatcher.position(), INDEX_LAG);
+            indexer.wait_for(self.dispatcher.position(), INDEX_WAIT_TIMEOUT);
         }
         self.reader.query(topic, key, max, begin, end)
     }
@@ -347,8 +349,8 @@ impl Store {
         self.queues.is_deleted(topic, at.get() + 1)
     }
 
-    /// Deletes the messages that a topic has below `below`, the end of the journal record that deletes it. Later messages stay, so
-    /// a slave or a start may call this late, and more than once.
+    /// Deletes the messages that a topic has below `below`, the end of the log record in which the broker journaled the
+    /// deletion. Later messages stay, so a slave or a replay at startup may call this late, and more than once.
     ///
     /// # Errors
     /// When the disk fails.
@@ -357,7 +359,8 @@ impl Store {
         if below <= self.log().min_offset() || self.queues.is_deleted(topic, below.get()) {
             return Ok(());
         }
-        let recount = |offsets: &mut QueueOffsets| self.recount(topic, below, offsets);
+        let recount =
+            |offsets: &mut QueueOffsets| self.recompute_next_offsets(topic, below, offsets);
         let recount = || self.log_store.with_queue_offsets(recount);
         if !self.dispatcher.skip_deleted_topic(topic, below, recount)? {
             return Ok(());
@@ -367,8 +370,9 @@ impl Store {
         self.queues.delete_below(topic, below.get())
     }
 
-    /// Sets the next offsets of a topic by its messages from `below` on. Returns whether it has any messages at all.
-    fn recount(
+    /// Recomputes the next offsets of a topic from its messages at or after `below`. Returns whether the topic may have
+    /// any messages at all, including in `STAGING_TOPICS`.
+    fn recompute_next_offsets(
         &self,
         topic: &str,
         below: PhysicalOffset,
@@ -376,7 +380,7 @@ impl Store {
     ) -> Result<bool, StoreError> {
         let queues = self.queues.of_topic(topic);
         let is_used = |topic: &&str| !self.queues.of_topic(topic).is_empty();
-        let mut has_messages = !queues.is_empty() || WAITING_TOPICS.iter().any(is_used);
+        let mut has_messages = !queues.is_empty() || STAGING_TOPICS.iter().any(is_used);
         let mut later = QueueOffsets::default();
         for queue in queues
             .iter()
@@ -388,7 +392,7 @@ impl Store {
         let mut undispatched =
             LogScanner::over(Arc::clone(log), dispatched.max(log.min_offset()).get());
         undispatched.each(log.max_offset().get(), |record| {
-            has_messages |= WAITING_TOPICS.contains(&record.topic());
+            has_messages |= STAGING_TOPICS.contains(&record.topic());
             if record.topic() == topic {
                 has_messages = true;
                 if record.physical_offset() >= below.get() {
@@ -417,9 +421,11 @@ impl Store {
         // place after a power cut.
         self.log_store.flush()?;
         // Otherwise, messages that are still to be dispatched would create the queue again.
-        let all = below.iter().max().copied().unwrap_or(PhysicalOffset(0));
-        self.dispatcher
-            .wait_for(all.min(self.log().dispatch_limit()), CATCH_UP);
+        let last_deletion = below.iter().max().copied().unwrap_or(PhysicalOffset(0));
+        self.dispatcher.wait_for(
+            last_deletion.min(self.log().dispatch_limit()),
+            CATCH_UP_TIMEOUT,
+        );
         let below = below.iter().map(|offset| offset.get());
         let topics: Vec<_> = topics.iter().copied().zip(below).collect();
         self.queues.delete_topics(&topics)
@@ -432,14 +438,14 @@ impl Store {
         let from = self.log().flushed_offset();
         // Otherwise a topic whose messages are not dispatched yet would have no queues.
         self.dispatcher
-            .wait_for(from.min(self.log().dispatch_limit()), CATCH_UP);
+            .wait_for(from.min(self.log().dispatch_limit()), CATCH_UP_TIMEOUT);
         if !self.queues.begin_deletion(topics, from.get()) {
             return Ok(());
         }
         // At a start, the list of queues is only valid if the checkpoint says that queues were flushed since it was
         // created.
-        let noted = self.checkpointer.flush_all();
-        noted.inspect_err(|_| self.queues.cancel_deletion(topics))
+        let persisted = self.checkpointer.flush_all();
+        persisted.inspect_err(|_| self.queues.cancel_deletion(topics))
     }
 
     /// Deletes the queues of all topics except those in `in_use` and those that the store itself needs. Returns the
@@ -459,8 +465,8 @@ impl Store {
         Ok(unused)
     }
 
-    /// Deletes the files of queues whose messages are all deleted from the log. Their offsets go on. Only done at the
-    /// command of an administrator. Returns topic and queue id of each.
+    /// Deletes the files of queues whose messages are all deleted from the log. The queues keep their next offsets.
+    /// Only done at the command of an administrator. Returns topic and queue id of each.
     ///
     /// # Errors
     /// When the disk fails.
@@ -487,9 +493,9 @@ impl Store {
         Ok(deleted)
     }
 
-    /// What the files said before this start.
-    pub(crate) fn last_stop(&self) -> &PreRecoveryState {
-        &self.last_stop
+    /// The state in which recovery found the log and the journal.
+    pub(crate) fn pre_recovery(&self) -> &PreRecoveryState {
+        &self.pre_recovery
     }
 
     /// Writes queues and index to disk, and then the checkpoint. A thread also does this regularly.
@@ -509,9 +515,9 @@ impl Store {
         let _ = self.log_store.stop_appends();
         let flushed = self.log_store.flush();
         self.dispatcher
-            .wait_for(self.log().dispatch_limit(), CATCH_UP);
+            .wait_for(self.log().dispatch_limit(), CATCH_UP_TIMEOUT);
         if let Some(indexer) = &self.indexer {
-            indexer.wait_for(self.dispatcher.position(), CATCH_UP);
+            indexer.wait_for(self.dispatcher.position(), CATCH_UP_TIMEOUT);
         }
         self.stop_threads();
         flushed?;
@@ -532,8 +538,8 @@ impl Store {
     }
 }
 
-/// Keeps new messages from taking the offsets of those in the holes that recovery has found.
-fn finish_queues(queues: &ConsumeQueues, log_store: &LogStore) -> Result<(), StoreError> {
+/// Keeps new messages from reusing the queue offsets of messages in the corrupt ranges that recovery has found.
+fn finish_queue_recovery(queues: &ConsumeQueues, log_store: &LogStore) -> Result<(), StoreError> {
     let holes_end = log_store
         .damage()
         .ranges()
@@ -565,8 +571,8 @@ impl Drop for Store {
     }
 }
 
-/// For a store without threads: does what they would do now. With `checkpoint`, it also writes log, queues and index to the disk.
-/// Nothing is deleted: see [`Cleaner::round`].
+/// For a simulated store without threads: runs the pending work of the background threads. With `checkpoint`, it also
+/// writes log, queues and index to the disk. Nothing is deleted: see [`Cleaner::round`].
 ///
 /// # Errors
 /// When the disk fails.

@@ -1,4 +1,5 @@
-//! Measures the syncs of the log: how long the running ones have waited, and how long the last ones took.
+//! Measures the fsyncs of the commit log, so that the broker can detect a slow or hung disk: how long running syncs are
+//! overdue, and how long recent ones took.
 //!
 //! Reading the results never waits for the disk. All times are monotonic, and come from the caller.
 
@@ -8,10 +9,10 @@ use std::time::Duration;
 use minimq_protocol::internal::sickness::SyncTimes;
 use parking_lot::Mutex;
 
-/// A sync counts as waiting only after the time that its bytes need on a disk that writes 10 MB/s.
+/// A sync is overdue only after the time that its bytes need on a disk that writes 10 MB/s.
 const NANOS_PER_BYTE: u64 = 100;
 /// Syncs that start within this time are summed up together, since there may be thousands a second.
-const BUCKET: Duration = Duration::from_millis(250);
+const BUCKET_WIDTH: Duration = Duration::from_millis(250);
 /// [`SyncTimes`] cover at least this time and this number of syncs, so that a short stall does not decide them.
 const MIN_WINDOW: Duration = Duration::from_secs(3);
 const MIN_SYNCS: u32 = 3;
@@ -39,30 +40,30 @@ struct Bucket {
     min: Duration,
 }
 
-/// A sync that has started. It runs until this is given to [`SyncMonitor::finish`].
+/// A token for a sync in flight. The sync counts as running until the token is passed to [`SyncMonitor::finish`].
 #[derive(Debug)]
 #[must_use]
 pub struct RunningSync {
-    /// When it started.
+    /// When the sync started.
     pub start: Duration,
     due: Duration,
 }
 
 impl SyncMonitor {
-    /// A sync of so many bytes starts.
+    /// Records the start of a sync of `bytes` bytes.
     pub fn start(&self, now: Duration, bytes: u64) -> RunningSync {
         let due = now + Duration::from_nanos(bytes.saturating_mul(NANOS_PER_BYTE));
         self.0.lock().running.push(due);
         RunningSync { start: now, due }
     }
 
-    /// A sync of the log has ended after `time`.
+    /// Records that a sync of the log has ended after `time`.
     pub fn finish(&self, sync: RunningSync, time: Duration) {
         let (start, now) = (sync.start, sync.start + time);
         self.finish_untimed(sync);
         let buckets = &mut self.0.lock().buckets;
         match buckets.back_mut() {
-            Some(last) if start < last.start + BUCKET => {
+            Some(last) if start < last.start + BUCKET_WIDTH => {
                 last.end = now;
                 last.syncs += 1;
                 last.total += time;
@@ -81,7 +82,8 @@ impl SyncMonitor {
         }
     }
 
-    /// Other work has ended that holds up the syncs of the log while it runs, but does not show how long they take.
+    /// Ends a sync without recording its duration. For work that blocks the log's syncs, but says nothing about how
+    /// long they take.
     pub(crate) fn finish_untimed(&self, sync: RunningSync) {
         let running = &mut self.0.lock().running;
         if let Some(index) = running.iter().position(|due| *due == sync.due) {
@@ -99,7 +101,7 @@ impl SyncMonitor {
         oldest.map_or(Duration::ZERO, |due| now.saturating_sub(due))
     }
 
-    /// `None` if there were too few syncs.
+    /// The median and the minimum duration of the recent syncs. `None` if there were too few.
     pub fn times(&self, now: Duration) -> Option<SyncTimes> {
         let buckets = &self.0.lock().buckets;
         let end = buckets.back()?.end;
@@ -118,7 +120,8 @@ impl SyncMonitor {
         None
     }
 
-    /// The median of the latest syncs, however few or old they are. It is for display, and too weak for a verdict.
+    /// The median duration of the latest syncs, however few or old they are. For display only: it is too unreliable to
+    /// classify the disk.
     pub fn latest_time(&self) -> Option<Duration> {
         let buckets = &self.0.lock().buckets;
         let end = buckets.back()?.end;

@@ -111,7 +111,7 @@ impl Archiver {
     /// to make room.
     fn check_disk_space(&self, log_end: i64) -> Result<(), Refusal> {
         let needed = (log_end - self.log.end()).saturating_mul(2);
-        let room = internal::room(&self.store);
+        let room = internal::free_log_bytes(&self.store);
         if needed <= room.max(0) {
             return Ok(());
         }

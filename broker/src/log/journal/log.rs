@@ -269,7 +269,7 @@ impl JournalLog for StoreLog {
     }
 
     fn free_bytes(&self) -> i64 {
-        internal::room(&self.store)
+        internal::free_log_bytes(&self.store)
     }
 
     fn copy_scan_len(&self) -> i64 {
@@ -349,7 +349,7 @@ impl JournalLog for StoreLog {
     }
 
     fn numbered_topics(&self) -> Vec<String> {
-        let mut topics = internal::numbered_topics(&self.store);
+        let mut topics = internal::topics_with_offsets(&self.store);
         // Sort, so that equal stores have equal snapshots.
         topics.sort_unstable();
         topics
@@ -362,7 +362,7 @@ impl JournalLog for StoreLog {
     }
 
     fn continue_queues(&self, topic: &str, ends: &[(i32, i64)], at: i64) {
-        internal::continue_queues(&self.store, topic, ends, PhysicalOffset(at));
+        internal::restore_next_offsets(&self.store, topic, ends, PhysicalOffset(at));
     }
 
     fn delete_messages(&self, topic: &str, below: i64) -> Result<(), StoreError> {
@@ -370,7 +370,7 @@ impl JournalLog for StoreLog {
     }
 
     fn set_low_watermark(&self, topic: &str, below: i64) -> Result<(), StoreError> {
-        internal::set_floor(&self.store, topic, below)
+        internal::set_low_watermark(&self.store, topic, below)
     }
 
     fn deleted_messages(&self) -> Vec<(String, i64)> {

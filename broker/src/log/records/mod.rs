@@ -15,7 +15,7 @@ use minimq_protocol::message::{MessageView, RecordRef};
 use minimq_protocol::name;
 use minimq_protocol::properties::{Properties, PropertiesBuf, name as property};
 use minimq_store::commit_log::scanner::LogScanner;
-use minimq_store::internal::{PADDING_TOPIC, TieredQueue, append_untold_as};
+use minimq_store::internal::{PADDING_TOPIC, TieredQueue, append_without_notify};
 use minimq_store::{
     AppendError, AppendMessage, AppendOutcome, AppendResult, Appended, Author, Blocking, LogRead,
     PhysicalOffset, QueueOffset, ReadError, RoomTicket, Store, StoreError,
@@ -185,7 +185,7 @@ pub(crate) fn append_and_dispatch(
 ) -> AppendOutcome {
     let mut outcomes = Vec::with_capacity(1);
     if let Appended::Waiting(_) =
-        append_untold_as(store, author, std::slice::from_ref(&message), &mut outcomes)
+        append_without_notify(store, author, std::slice::from_ref(&message), &mut outcomes)
     {
         return append_one(store, author, message);
     }
@@ -241,7 +241,7 @@ pub(crate) fn message_at(store: &Store, at: i64) -> Result<Option<MessageView>, 
 
 /// Whether a message has expired or was purged, although its record is still there.
 pub(crate) fn is_below_low_watermark(store: &Store, message: &MessageView) -> bool {
-    message.physical_offset() < minimq_store::internal::floor(store, message.topic())
+    message.physical_offset() < minimq_store::internal::low_watermark(store, message.topic())
 }
 
 /// Where in the log a message of a queue is, or was before it was archived. May wait for the disk or the archive.

@@ -40,7 +40,7 @@ use crate::error::StoreError;
 use crate::io::Disk;
 use crate::offset::PhysicalOffset;
 use crate::recent_records::RecentRecords;
-use crate::region::Published;
+use crate::region::PublishedBytes;
 use crate::signal::Signal;
 use crate::sync_monitor::SyncMonitor;
 
@@ -242,7 +242,7 @@ impl CommitLog {
     }
 
     /// As [`CommitLog::hot_span`], without an allocation.
-    pub(crate) fn hot_bytes(&self, at: PhysicalOffset) -> Option<Published> {
+    pub(crate) fn hot_bytes(&self, at: PhysicalOffset) -> Option<PublishedBytes> {
         if !self.is_hot(at) {
             return None;
         }

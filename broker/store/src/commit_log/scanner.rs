@@ -16,7 +16,7 @@ use super::CommitLog;
 use super::file::LogFile;
 use crate::damage::is_torn;
 use crate::error::StoreError;
-use crate::region::Published;
+use crate::region::PublishedBytes;
 
 /// No record is longer than this.
 pub const LONGEST_RECORD: usize = 20 << 20;
@@ -83,7 +83,7 @@ struct Window {
 
 #[derive(Debug)]
 enum WindowBytes {
-    Hot(Published),
+    Hot(PublishedBytes),
     Read(Vec<u8>),
 }
 

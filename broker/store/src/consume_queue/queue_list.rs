@@ -31,7 +31,7 @@ use super::correct::{DurableExtent, QueueEnd};
 use super::queue::ConsumeQueue;
 use crate::error::StoreError;
 use crate::io::Disk;
-use crate::small_file::{Sum, read_text, replace_file, split_sum, with_sum};
+use crate::small_file::{ChecksumStatus, read_text, replace_file, split_checksum, with_checksum};
 
 /// Second field in the line of a deleted topic.
 const DELETED: &str = "deleted";
@@ -121,9 +121,9 @@ impl QueueList {
         let Some(text) = read_text(disk, &self.path)? else {
             return Ok(false);
         };
-        let (lines, sum) = split_sum(&text);
+        let (lines, sum) = split_checksum(&text);
         self.load_text(lines, &has_entries);
-        if sum == Sum::Wrong {
+        if sum == ChecksumStatus::Mismatch {
             self.corrupt_count += 1;
             let path = self.path.display();
             if has_entries(JOURNAL_TOPIC, 0) {
@@ -358,7 +358,7 @@ impl QueueList {
         let deleting = self.deleting.iter();
         lines.extend(deleting.map(|(topic, from)| format!("{topic}\t{DELETING}\t{from}\n")));
         lines.sort_unstable();
-        let text = with_sum(&lines.concat());
+        let text = with_checksum(&lines.concat());
         if self.written.as_ref() != Some(&text) {
             replace_file(disk, &self.path, text.as_bytes())?;
             self.written = Some(text);

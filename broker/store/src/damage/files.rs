@@ -15,7 +15,7 @@ use super::{DamagedRange, DamagedRecord};
 use crate::error::StoreError;
 use crate::io::Disk;
 use crate::offset::{PhysicalOffset, QueueOffset};
-use crate::small_file::{Sum, read_text, replace_file, split_sum, with_sum};
+use crate::small_file::{ChecksumStatus, read_text, replace_file, split_checksum, with_checksum};
 
 pub(crate) const DAMAGED: &str = "damaged";
 const UNREPAIRED: &str = "unrepaired";
@@ -40,16 +40,16 @@ impl DamageFiles {
     pub(super) fn read(disk: &dyn Disk, root: &Path) -> Result<Self, StoreError> {
         let text = |name| read_text(disk, &root.join(name)).map(Option::unwrap_or_default);
         let (damaged, unrepaired) = (text(DAMAGED)?, text(UNREPAIRED)?);
-        let (damaged, damaged_sum) = split_sum(&damaged);
-        let (unrepaired, unrepaired_sum) = split_sum(&unrepaired);
+        let (damaged, damaged_sum) = split_checksum(&damaged);
+        let (unrepaired, unrepaired_sum) = split_checksum(&unrepaired);
         let refusal =
             |name, reason| StoreError::io(root.join(name), "read", io::Error::other(reason));
         match (damaged_sum, unrepaired_sum) {
             // A wrong offset would hide intact records.
-            (Sum::Wrong, _) => Err(refusal(DAMAGED, WRONG_CHECKSUM)),
-            (_, Sum::Wrong) => Err(refusal(UNREPAIRED, WRONG_CHECKSUM)),
+            (ChecksumStatus::Mismatch, _) => Err(refusal(DAMAGED, WRONG_CHECKSUM)),
+            (_, ChecksumStatus::Mismatch) => Err(refusal(UNREPAIRED, WRONG_CHECKSUM)),
             // Without `unrepaired`, the ranges that wait for a copy would be treated as given up.
-            (_, Sum::Missing) if damaged.starts_with(WAITING) => {
+            (_, ChecksumStatus::Missing) if damaged.starts_with(WAITING) => {
                 Err(refusal(UNREPAIRED, INCOMPLETE))
             }
             _ => Ok(Self {
@@ -62,7 +62,7 @@ impl DamageFiles {
     /// Writes what differs from `old`.
     pub(super) fn write(&self, disk: &dyn Disk, root: &Path, old: &Self) -> Result<(), StoreError> {
         let write = |name: &str, lines: String| {
-            replace_file(disk, &root.join(name), with_sum(&lines).as_bytes())
+            replace_file(disk, &root.join(name), with_checksum(&lines).as_bytes())
         };
         // `unrepaired` is written first, because a range that is only in `damaged` counts as given up.
         if self != old {

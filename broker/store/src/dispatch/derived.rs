@@ -30,7 +30,7 @@ pub struct DerivedData<'a> {
     log_min: i64,
     /// Whether this recovery truncates the log on request, as a slave does to match its master.
     is_truncating: bool,
-    pub(crate) last_stop: PreRecoveryState,
+    pub(crate) pre_recovery: PreRecoveryState,
 }
 
 impl<'a> DerivedData<'a> {
@@ -44,7 +44,7 @@ impl<'a> DerivedData<'a> {
             complete_below: 0,
             log_min: 0,
             is_truncating: false,
-            last_stop: PreRecoveryState::default(),
+            pre_recovery: PreRecoveryState::default(),
         }
     }
 
@@ -83,7 +83,7 @@ impl Derived for DerivedData<'_> {
         }
         // This must come after corrupt queues were dropped above: their last entry could refer to a record that never
         // existed.
-        self.last_stop = PreRecoveryState {
+        self.pre_recovery = PreRecoveryState {
             flushed: checkpoint.flushed_offset.unwrap_or(0),
             journal_end: self.journal_end()?.filter(|_| !self.is_truncating),
             unreadable: None,
@@ -92,14 +92,14 @@ impl Derived for DerivedData<'_> {
     }
 
     fn see(&mut self, record: &RecordRef<'_>) -> Result<(), StoreError> {
-        self.last_stop.observe(record, true);
+        self.pre_recovery.observe(record, true);
         Ok(())
     }
 
     fn see_damaged(&mut self, record: &RecordRef<'_>) {
         // What a slave truncates is not lost: it copies that range again.
         if !self.is_truncating {
-            self.last_stop.observe(record, false);
+            self.pre_recovery.observe(record, false);
         }
     }
 

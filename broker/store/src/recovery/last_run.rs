@@ -6,7 +6,7 @@
 use crate::config::{FlushDiskType, StoreConfig};
 use crate::error::StoreError;
 use crate::io::Disk;
-use crate::small_file::{Sum, read_text, split_sum, with_sum};
+use crate::small_file::{ChecksumStatus, read_text, split_checksum, with_checksum};
 
 const FILE: &str = "abort";
 const SYNC_FLUSH: &str = "SYNC_FLUSH";
@@ -44,7 +44,7 @@ impl LastRun {
     }
 
     fn parse(text: &str, current_boot: &str) -> Option<Self> {
-        let (line, Sum::Right) = split_sum(text) else {
+        let (line, ChecksumStatus::Valid) = split_checksum(text) else {
             return None;
         };
         let (flush, boot) = line.lines().next()?.split_once('\t')?;
@@ -72,7 +72,7 @@ pub(crate) fn mark_running(disk: &dyn Disk, config: &StoreConfig) -> Result<(), 
         FlushDiskType::SyncFlush => SYNC_FLUSH,
         FlushDiskType::AsyncFlush => "ASYNC_FLUSH",
     };
-    let text = with_sum(&format!("{flush}\t{}\n", disk.boot_id()));
+    let text = with_checksum(&format!("{flush}\t{}\n", disk.boot_id()));
     let written = file
         .set_len(0)
         .and_then(|()| file.write_all_at(text.as_bytes(), 0))
