@@ -6,7 +6,7 @@ impl Console {
     /// As [`Console::start_with`], without TLS.
     ///
     /// # Errors
-    /// The reason why it did not start, in one sentence.
+    /// One sentence that says why the console did not start.
     pub fn start(name_servers: &str, port: u16) -> Result<Self, String> {
         Self::start_with(name_servers, port, Vec::new())
     }

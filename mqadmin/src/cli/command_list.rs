@@ -1,4 +1,5 @@
-//! The list of all commands, and how one is found by what a user has typed.
+//! The registry of all `mqadmin` commands, and their lookup by name. A command is either flat (one word, as in
+//! RocketMQ: `updateTopic`) or a noun with a verb (`topic alter`).
 
 use clap::Command;
 use minimq_common::similar::most_similar;
@@ -18,12 +19,12 @@ use crate::commands::rocketmq::{
 use crate::console;
 use crate::syntax::command::{CommandSpec, Run};
 
-/// Declared here because it needs the whole list.
+/// The `completion` command. It is declared here because it needs the list of all commands.
 const COMPLETION: CommandSpec = CommandSpec {
     name: "completion",
     about: "Print a script that completes commands and options in a shell",
     example: "completion bash > /etc/bash_completion.d/mqadmin",
-    danger: None,
+    confirmation: None,
     run: &Run::offline(async |_, args: &CompletionArgs| Ok(script(args, parsers()))),
 };
 
@@ -137,7 +138,7 @@ pub(crate) fn verbs(noun: &Noun) -> impl Iterator<Item = (&'static str, &'static
     })
 }
 
-/// Flat commands whose job a verb does with other options.
+/// Flat commands, each with the noun and verb that do the same job but take different options.
 const SUPERSEDED: &[(&str, &str)] = &[
     ("updateTopic", "topic alter"),
     ("updateTopicPerm", "topic alter"),
@@ -195,7 +196,7 @@ fn parsers() -> impl Iterator<Item = Command> {
     nouns.chain(all().map(CommandSpec::to_clap))
 }
 
-/// Other names of commands: those of the stock tool, and those that people are likely to try.
+/// Alternative command names: those of RocketMQ's `mqadmin`, and those that people are likely to try.
 const ALIASES: &[(&str, &str)] = &[
     ("deleteAccessConfig", "deleteAclConfig"),
     ("createTopic", "updateTopic"),
@@ -213,7 +214,7 @@ const ALIASES: &[(&str, &str)] = &[
     ("brokers", "clusterList"),
 ];
 
-/// Finds a command by its name in any case.
+/// Finds a command by its name or alias, ignoring case.
 pub(crate) fn find(name: &str) -> Option<&'static CommandSpec> {
     let name = ALIASES
         .iter()
@@ -227,25 +228,30 @@ pub(crate) fn similar(name: &str) -> Option<&'static str> {
     let aliases = ALIASES.iter().map(|(alias, _)| *alias);
     let known = || all().map(|spec| spec.name);
     let near = most_similar(name, known().chain(aliases)).and_then(find);
-    // Otherwise suggest the shortest name that contains it.
-    let part = |known: &&str| known.to_lowercase().contains(&name.to_lowercase());
-    let whole = || known().filter(part).min_by_key(|known| known.len());
+    // Without a close match, suggest the shortest command that contains the typed name.
+    let contains_name = |known: &&str| known.to_lowercase().contains(&name.to_lowercase());
+    let shortest_containing = || {
+        known()
+            .filter(contains_name)
+            .min_by_key(|known| known.len())
+    };
     near.map(|spec| spec.name)
-        .or_else(|| whole().filter(|_| name.len() > 2))
+        .or_else(|| shortest_containing().filter(|_| name.len() > 2))
 }
 
 /// The command at the start of these words, and the remaining words. `create topic` and `topic create` mean
 /// createTopic.
-pub(crate) fn called(words: &[String]) -> Option<(&'static CommandSpec, &[String])> {
+pub(crate) fn split_command(words: &[String]) -> Option<(&'static CommandSpec, &[String])> {
     let (first, rest) = words.split_first()?;
-    let of_two = rest.split_first().and_then(|(second, rest)| {
+    let two_word_match = rest.split_first().and_then(|(second, rest)| {
         let spec =
             find(&format!("{first}{second}")).or_else(|| find(&format!("{second}{first}")))?;
         Some((spec, rest))
     });
     // `export metadata` is exportMetadata, although `export` is a command too.
-    let of_one = find(first).filter(|spec| spec.name != "export" || of_two.is_none());
-    of_one.map(|spec| (spec, rest)).or(of_two)
+    let one_word_match =
+        find(first).filter(|spec| spec.name != "export" || two_word_match.is_none());
+    one_word_match.map(|spec| (spec, rest)).or(two_word_match)
 }
 
 #[cfg(test)]

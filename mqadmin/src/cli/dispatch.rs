@@ -5,10 +5,10 @@ use std::io::IsTerminal;
 use clap::Command;
 use clap::error::ErrorKind;
 
-use super::command_list::{called, verbs};
+use super::command_list::{split_command, verbs};
 use crate::commands::nouns::Noun;
 use crate::failure::Failure;
-use crate::syntax::command::{CommandSpec, Mode, is_own};
+use crate::syntax::command::{CommandSpec, Mode, is_command_specific};
 use crate::syntax::parse::parse;
 use crate::syntax::rocketmq_spellings::normalise;
 
@@ -55,7 +55,13 @@ impl Call<'_> {
         }
         let example = parser.get_after_help().cloned().unwrap_or_default();
         parser
-            .mut_args(|arg| if is_own(&arg) { arg } else { arg.hide(true) })
+            .mut_args(|arg| {
+                if is_command_specific(&arg) {
+                    arg
+                } else {
+                    arg.hide(true)
+                }
+            })
             .after_help(format!(
                 "{example}\n\n'mqadmin help options' lists the options of every command."
             ))
@@ -85,7 +91,7 @@ pub(crate) fn verb_of(noun: &Noun, word: &str) -> Option<(&'static str, &'static
 }
 
 pub(crate) fn resolve(line: &[String]) -> Option<Call<'_>> {
-    let flat = called(line).map(|(spec, words)| Call {
+    let flat = split_command(line).map(|(spec, words)| Call {
         spec,
         name: spec.name.to_owned(),
         words,

@@ -18,7 +18,9 @@ use crate::options::common_args::CommonArgs;
 use crate::options::confirmation;
 use crate::output::dry_run;
 use crate::output::report::{Form, Report, print, warn};
-use crate::syntax::command::{CommandSpec, Mode, Outcome, is_own, name_of, takes_value};
+use crate::syntax::command::{
+    CommandSpec, Mode, Outcome, is_command_specific, name_of, takes_value,
+};
 use crate::syntax::parse::parse;
 use crate::syntax::rocketmq_spellings::normalise;
 
@@ -120,7 +122,10 @@ fn perform(call: &Call<'_>, leading: &[String], is_stock_style: bool) -> Outcome
         form == Form::Text && std::io::stdout().is_terminal() && spec.name != "console";
     dialect::set_plain(is_for_person && !is_stock_style);
     let mut checked = Report::default();
-    if let Some(danger) = spec.danger.filter(|_| confirmation::is_wanted(&common)) {
+    if let Some(danger) = spec
+        .confirmation
+        .filter(|_| confirmation::is_wanted(&common))
+    {
         if !is_stock_style {
             checked = check(call, &matches)?;
         }
@@ -218,7 +223,7 @@ fn execute(
         if matches!(call.spec.run.mode(), Mode::Online | Mode::Endless(_)) {
             let clusters = cx.discover().await;
             // The list would go stale while a command waits for a confirmation, or runs without end.
-            if call.spec.danger.is_none() && matches!(call.spec.run.mode(), Mode::Online) {
+            if call.spec.confirmation.is_none() && matches!(call.spec.run.mode(), Mode::Online) {
                 cx.prefetched_clusters.replace(clusters);
             }
         }
@@ -270,7 +275,7 @@ fn confirm(
     let options: Vec<String> = call
         .parser()
         .get_arguments()
-        .filter(|option| is_own(option) && takes_value(option))
+        .filter(|option| is_command_specific(option) && takes_value(option))
         .filter_map(|option| {
             let value = matches.get_raw(option.get_id().as_str())?.next()?;
             Some(format!("{}={}", name_of(option), value.display()))
@@ -288,11 +293,11 @@ fn confirm(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::command_list::called;
+    use crate::cli::command_list::split_command;
 
     fn normal(words: &[&str]) -> Vec<String> {
         let words = Vec::from_iter(words.iter().map(|word| (*word).to_owned()));
-        called(&words).map_or(words.clone(), |(spec, rest)| {
+        split_command(&words).map_or(words.clone(), |(spec, rest)| {
             normalise(&spec.to_clap(), rest)
         })
     }
@@ -339,7 +344,7 @@ mod tests {
             for name in [short, long].into_iter().filter(|name| !name.is_empty()) {
                 let next = if has_value == "True" { "1" } else { "--yes" };
                 let line = normal(&[command, &format!("-{name}"), next]);
-                let parser = called(&line).unwrap().0.to_clap();
+                let parser = split_command(&line).unwrap().0.to_clap();
                 let name = line[1].trim_start_matches('-');
                 let option = parser.get_arguments().find(|arg| {
                     arg.get_short()

@@ -72,7 +72,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "console",
     about: "Show the cluster in a browser",
     example: "console --port 9877",
-    danger: None,
+    confirmation: None,
     run: &Run::of(run),
 }];
 

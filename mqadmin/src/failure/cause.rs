@@ -1,11 +1,13 @@
-//! Tells errors apart that share a result code. RocketMQ answers most refusals with code 1 or 16, so only the remark says what is wrong.
-//! No other module decides by the text of an error.
+//! Classifies client errors that share a result code. RocketMQ answers most refusals with code 1 or 16, so only the
+//! remark (the response's error text) says what is wrong. This is the only module that branches on the text of an
+//! error.
 
 use minimq_client::internal::WRONG_BROKER;
 use minimq_client::{CallError, Error, ErrorKind, SendError};
 use minimq_common::acl::internal::USER_REMARK;
 use minimq_protocol::code::response::{NO_PERMISSION, SYSTEM_ERROR};
 
+/// The specific reason for an error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Cause {
     ConnectionClosed,
@@ -15,11 +17,11 @@ pub(crate) enum Cause {
     AccessControlOff,
     /// Access control has refused a user of ACL 2.0.
     UserDenied,
-    /// Access control has refused another account, or a request without one.
+    /// Access control has refused an account that is not an ACL 2.0 user, or an anonymous request.
     AccountDenied,
     /// A change of users or policies is not possible. The remark names the remedy.
     UserChange,
-    /// A key can be changed only in the server's file.
+    /// The configuration key can be changed only in the server's file, not at run time.
     FixedKey,
     KeyWithoutEffect,
     UnknownKey,
@@ -28,7 +30,7 @@ pub(crate) enum Cause {
     ArchiveUnreadable,
 }
 
-/// What a server does not have.
+/// The kind of resource that a server reported as nonexistent or offline.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Item {
     Queue,
@@ -133,7 +135,7 @@ pub(crate) fn has_no_users(error: &Error) -> bool {
     matches!(AccessProblem::of(reason), Some(AccessProblem::UsersOff))
 }
 
-/// Why a server does not know who calls.
+/// Why a server could not authenticate the caller.
 pub(crate) enum AccessProblem<'r> {
     UsersOff,
     Anonymous,

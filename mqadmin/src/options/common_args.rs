@@ -1,4 +1,4 @@
-//! The options that every command has.
+//! The command-line options that every `mqadmin` command accepts.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use super::values::{WrongValue, in_seconds, within};
 use crate::failure::Failure;
 use crate::output::report::Form;
 
-/// Longest time for one request, s.
+/// Upper limit of `--timeout`, in seconds.
 const MAX_TIMEOUT_S: f64 = 3600.0;
 const MAX_PARALLEL: usize = 1024;
 
@@ -21,7 +21,7 @@ pub(crate) struct CommonArgs {
     #[arg(short, long = "namesrvAddr", value_name = "ADDRS")]
     pub(crate) name_servers: Option<String>,
     /// Form of the output
-    #[arg(long, value_name = "FORM", default_value = "text", value_parser = form())]
+    #[arg(long, value_name = "FORM", default_value = "text", value_parser = output_format_parser())]
     pub(crate) output: Form,
     /// Skips the confirmation of destructive commands
     #[arg(long)]
@@ -36,7 +36,7 @@ pub(crate) struct CommonArgs {
     #[arg(long)]
     pub(crate) tls: bool,
     /// Time for one request [default: 5s; those that brokers pass on: 15s]
-    #[arg(long, value_name = "TIME", value_parser = timeout)]
+    #[arg(long, value_name = "TIME", value_parser = parse_timeout)]
     pub(crate) timeout: Option<Duration>,
     /// Servers asked at once [default: 16]
     #[arg(long, value_name = "N", value_parser = within(1..=MAX_PARALLEL))]
@@ -64,7 +64,9 @@ pub(crate) struct CommonArgs {
 }
 
 impl CommonArgs {
-    /// A context applies only together with its name servers, so that its account never goes to others.
+    /// Loads the saved context (name servers, account and TLS settings) that `--context` names, or else the current
+    /// one. The current context is ignored if name servers are given explicitly, so that its credentials never go to
+    /// another cluster.
     pub(crate) fn load_context(&mut self) -> Result<(), Failure> {
         if let Some(name) = &self.context {
             self.saved = Some(ContextFolder::of_user()?.read(name)?);
@@ -83,14 +85,14 @@ impl CommonArgs {
     }
 }
 
-fn form() -> impl TypedValueParser<Value = Form> {
+fn output_format_parser() -> impl TypedValueParser<Value = Form> {
     PossibleValuesParser::new(["text", "json"]).map(|word| match &*word {
         "json" => Form::Json,
         _ => Form::Text,
     })
 }
 
-fn timeout(text: &str) -> Result<Duration, WrongValue> {
+fn parse_timeout(text: &str) -> Result<Duration, WrongValue> {
     match in_seconds(text) {
         Some(seconds) if seconds > 0.0 && seconds <= MAX_TIMEOUT_S => {
             Ok(Duration::from_secs_f64(seconds))

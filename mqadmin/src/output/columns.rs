@@ -1,4 +1,4 @@
-//! Tables whose columns are declared once for text and JSON.
+//! Tables in a command's output. Each column is declared once and yields both the text and the JSON form.
 
 use serde_json::{Map, Value};
 
@@ -19,7 +19,7 @@ pub(crate) struct Cell {
 }
 
 /// The same value in text and JSON. Null is shown as an empty text.
-pub(crate) fn same(value: impl Into<Value>) -> Cell {
+pub(crate) fn plain_cell(value: impl Into<Value>) -> Cell {
     let json = value.into();
     Cell {
         json,
@@ -29,7 +29,7 @@ pub(crate) fn same(value: impl Into<Value>) -> Cell {
 }
 
 /// A value whose text differs from its JSON.
-pub(crate) fn shown(value: impl Into<Value>, text: impl ToString) -> Cell {
+pub(crate) fn formatted_cell(value: impl Into<Value>, text: impl ToString) -> Cell {
     Cell {
         json: value.into(),
         text: Some(text.to_string()),
@@ -67,9 +67,9 @@ fn text_row(cells: impl Iterator<Item = Cell>) -> Row {
 }
 
 fn headings_and_rows<T>(rows: &[T], columns: &[Column<T>]) -> (Vec<&'static str>, Vec<Row>) {
-    let headed = || columns.iter().filter(|(heading, ..)| !heading.is_empty());
-    let headings = headed().map(|(heading, ..)| *heading).collect();
-    let cells = |row: &T| text_row(headed().map(|(_, _, cell)| cell(row)));
+    let visible_columns = || columns.iter().filter(|(heading, ..)| !heading.is_empty());
+    let headings = visible_columns().map(|(heading, ..)| *heading).collect();
+    let cells = |row: &T| text_row(visible_columns().map(|(_, _, cell)| cell(row)));
     (headings, rows.iter().map(cells).collect())
 }
 
@@ -91,15 +91,16 @@ impl Report {
             .with_json(json_rows(rows, columns))
     }
 
-    /// Adds a table to the text only. A narrow screen leaves out the `spare` columns.
+    /// Adds a table to the text only. The columns whose headings are in `optional_columns` may be dropped on a narrow
+    /// terminal.
     pub(crate) fn screen_columns<T>(
         self,
         rows: &[T],
         columns: &[Column<T>],
-        spare: &'static [&'static str],
+        optional_columns: &'static [&'static str],
     ) -> Self {
         let (headings, text) = headings_and_rows(rows, columns);
-        self.table(headings, text, Some(spare))
+        self.table(headings, text, Some(optional_columns))
     }
 
     /// Adds a table to the text only.
@@ -125,9 +126,9 @@ mod tests {
     fn a_cell_colours_its_row() {
         let columns: &[Column<i64>] = &[
             ("#Lag", "", |lag| {
-                same(*lag).colour_row_if(*lag > 0, Colour::Red)
+                plain_cell(*lag).colour_row_if(*lag > 0, Colour::Red)
             }),
-            ("#Group", "", |_| same("G")),
+            ("#Group", "", |_| plain_cell("G")),
         ];
         let (_, rows) = headings_and_rows(&[0, 1], columns);
         assert_eq!((rows[0].colour, rows[1].colour), (None, Some(Colour::Red)));
@@ -136,11 +137,11 @@ mod tests {
     #[test]
     fn a_column_is_in_text_and_json_or_in_one_of_them() {
         let columns: &[Column<(i64, Option<&str>)>] = &[
-            ("#Offset", "offset", |row| same(row.0)),
-            ("#Size", "", |row| same(row.0 * 2)),
-            ("", "exact", |row| same(row.0)),
-            ("#Group", "group", |row| same(row.1)),
-            ("#Ready", "ready", |row| shown(row.0 > 1, "-")),
+            ("#Offset", "offset", |row| plain_cell(row.0)),
+            ("#Size", "", |row| plain_cell(row.0 * 2)),
+            ("", "exact", |row| plain_cell(row.0)),
+            ("#Group", "group", |row| plain_cell(row.1)),
+            ("#Ready", "ready", |row| formatted_cell(row.0 > 1, "-")),
         ];
         let rows = [(1, Some("G")), (20, None)];
         let report = Report::default().columns(&rows, columns);

@@ -5,7 +5,7 @@ use minimq_client::admin::PlannedRequest;
 use minimq_protocol::code::request;
 use serde_json::{Map, Value, json};
 
-use super::columns::{same, shown};
+use super::columns::{formatted_cell, plain_cell};
 use super::report::Report;
 
 /// Longest value shown.
@@ -37,13 +37,13 @@ pub(crate) fn instead_of(report: Report, admin: &Admin, resizes: &[String]) -> R
         .columns(
             &planned,
             &[
-                ("#Addr", "addr", |one| same(&*one.addr)),
-                ("#Code", "code", |one| same(one.code)),
-                ("#Request", "name", |one| same(name(one.code))),
+                ("#Addr", "addr", |one| plain_cell(&*one.addr)),
+                ("#Code", "code", |one| plain_cell(one.code)),
+                ("#Request", "name", |one| plain_cell(name(one.code))),
                 ("#Fields", "fields", |one| {
-                    shown(fields_json(one), fields(one))
+                    formatted_cell(fields_json(one), fields(one))
                 }),
-                ("", "body", |one| same(masked_body(&one.body))),
+                ("", "body", |one| plain_cell(masked_body(&one.body))),
             ],
         )
         .wrap_json(|requests| {

@@ -10,7 +10,7 @@ use super::disk;
 use super::health::Health;
 use crate::connection::context::{Context, Place};
 use crate::failure::Failure;
-use crate::output::columns::{Cell, shown};
+use crate::output::columns::{Cell, formatted_cell};
 use crate::output::report::Colour;
 use crate::output::text;
 
@@ -112,7 +112,7 @@ impl BrokerState {
 
     /// A cell whose text is empty if the broker is away.
     pub(crate) fn measured(&self, value: impl Into<Value>, text: String) -> Cell {
-        shown(value, self.figures.as_ref().map_or("", |_| &text))
+        formatted_cell(value, self.figures.as_ref().map_or("", |_| &text))
     }
 
     pub(crate) fn rate(&self, key: &str) -> Cell {

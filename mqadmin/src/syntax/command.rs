@@ -1,4 +1,4 @@
-//! Declares a command by its name, the struct of its options and an example, and makes a parser from that.
+//! Defines an `mqadmin` command (name, options struct, example and function) and builds its clap parser.
 
 use std::any::TypeId;
 use std::marker::PhantomData;
@@ -14,19 +14,20 @@ use crate::options::common_args::CommonArgs;
 use crate::options::values::boolean;
 use crate::output::report::Report;
 
-/// The argument that collects the words which belong to no option, so that they are refused with advice.
-pub(crate) const SURPLUS: &str = "surplus";
+/// Id of the hidden argument that collects stray words, so that they can be refused with advice instead of clap's
+/// error.
+pub(crate) const STRAY_WORDS: &str = "surplus";
 
 pub(crate) type Outcome = Result<Report, Failure>;
-pub(crate) type Running<'c> = Pin<Box<dyn Future<Output = Outcome> + 'c>>;
+pub(crate) type CommandFuture<'c> = Pin<Box<dyn Future<Output = Outcome> + 'c>>;
 
-/// A command.
+/// The static definition of a command.
 pub(crate) struct CommandSpec {
     pub(crate) name: &'static str,
     pub(crate) about: &'static str,
     pub(crate) example: &'static str,
-    /// What the command destroys. On a terminal it asks before that.
-    pub(crate) danger: Option<&'static str>,
+    /// Describes what a destructive command destroys. On a terminal, the user must confirm before the command runs.
+    pub(crate) confirmation: Option<&'static str>,
     pub(crate) run: &'static dyn Handler,
 }
 
@@ -34,13 +35,14 @@ pub(crate) struct CommandSpec {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Mode {
     Online,
-    /// Asks servers until it is stopped, or until this option ends it.
+    /// Queries servers until it is interrupted. The value names the option that limits the run.
     Endless(&'static str),
     Offline,
-    /// Asks no server, but saves the account and the TLS settings.
+    /// Contacts no server, but saves the account and the TLS settings.
     SavesAccess,
 }
 
+/// A command's function `F`, which takes the options struct `A`.
 pub(crate) struct Run<A, F> {
     mode: Mode,
     function: F,
@@ -66,13 +68,13 @@ impl<A: Args, F: AsyncFn(&Context, &A) -> Outcome> Run<A, F> {
     }
 }
 
-/// A [`Run`] with any options.
+/// A [`Run`] with the type of its options erased.
 pub(crate) trait Handler {
     fn mode(&self) -> Mode;
 
-    fn declare(&self, command: Command) -> Command;
+    fn add_options(&self, command: Command) -> Command;
 
-    fn run<'c>(&'c self, cx: &'c Context, matches: &'c ArgMatches) -> Running<'c>;
+    fn run<'c>(&'c self, cx: &'c Context, matches: &'c ArgMatches) -> CommandFuture<'c>;
 }
 
 impl<A: Args, F: AsyncFn(&Context, &A) -> Outcome> Handler for Run<A, F> {
@@ -80,11 +82,11 @@ impl<A: Args, F: AsyncFn(&Context, &A) -> Outcome> Handler for Run<A, F> {
         self.mode
     }
 
-    fn declare(&self, command: Command) -> Command {
+    fn add_options(&self, command: Command) -> Command {
         A::augment_args(command)
     }
 
-    fn run<'c>(&'c self, cx: &'c Context, matches: &'c ArgMatches) -> Running<'c> {
+    fn run<'c>(&'c self, cx: &'c Context, matches: &'c ArgMatches) -> CommandFuture<'c> {
         Box::pin(async move { (self.function)(cx, &A::from_arg_matches(matches)?).await })
     }
 }
@@ -94,28 +96,30 @@ impl CommandSpec {
         self.to_clap_as(self.name)
     }
 
-    /// A parser whose help calls the command by another name, which is a noun and a verb.
+    /// Builds a parser whose help shows the command as `name`, which may be a noun and a verb such as `topic list`.
     pub(crate) fn to_clap_as(&self, name: &str) -> Command {
-        let mut own = self
+        let mut command = self
             .run
-            .declare(Command::new(self.name))
+            .add_options(Command::new(self.name))
             .mut_args(with_conventions);
         if name.contains(' ') {
-            own = own.mut_args(option_names::in_verb);
+            command = command.mut_args(option_names::in_verb);
         }
-        let takes_o = own.get_arguments().any(|arg| arg.get_short() == Some('o'));
-        let takes_words = own
+        let uses_short_o = command
+            .get_arguments()
+            .any(|arg| arg.get_short() == Some('o'));
+        let takes_words = command
             .get_positionals()
             .any(|arg| matches!(arg.get_action(), ArgAction::Append));
-        CommonArgs::augment_args(own)
+        CommonArgs::augment_args(command)
             .mut_args(|arg| match arg.get_long() {
-                Some("output") if !takes_o => arg.short('o'),
+                Some("output") if !uses_short_o => arg.short('o'),
                 _ => arg,
             })
-            .args((!takes_words).then(|| Arg::new(SURPLUS).num_args(0..).hide(true)))
+            .args((!takes_words).then(|| Arg::new(STRAY_WORDS).num_args(0..).hide(true)))
             .bin_name(format!("mqadmin {name}"))
             .about(self.about)
-            // Starts like the help of the stock tool, because scripts look for that.
+            // Starts like the help of RocketMQ's `mqadmin`, because scripts look for that text.
             .help_template("{about-with-newline}\nusage: {usage}\n\n{all-args}{after-help}")
             .after_help(format!("Example:\n  {}", self.example_as(name)))
     }
@@ -128,7 +132,7 @@ impl CommandSpec {
     }
 }
 
-/// As in the stock tool, values are trimmed and may begin with a dash, and `true` may be in any case.
+/// As in RocketMQ's `mqadmin`, values are trimmed and may begin with a dash, and `true` is case-insensitive.
 fn with_conventions(mut arg: Arg) -> Arg {
     if !takes_value(&arg) {
         return arg;
@@ -153,7 +157,7 @@ pub(crate) fn has_type<T: 'static>(arg: &Arg) -> bool {
 }
 
 /// Whether an option is not one of [`CommonArgs`].
-pub(crate) fn is_own(arg: &Arg) -> bool {
+pub(crate) fn is_command_specific(arg: &Arg) -> bool {
     arg.get_help_heading().is_none()
 }
 

@@ -7,15 +7,15 @@ use clap::builder::ValueParser;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgMatches, Command};
 
-use super::command::{SURPLUS, has_type, is_own, name_of, takes_value};
-use super::rocketmq_spellings::with_long_name;
+use super::command::{STRAY_WORDS, has_type, is_command_specific, name_of, takes_value};
+use super::rocketmq_spellings::find_long_option;
 use crate::failure::Failure;
 use crate::options::values::{FreeText, OrEmpty, WrongValue};
 
 pub(crate) fn parse(mut command: Command, words: &[String]) -> Result<ArgMatches, Failure> {
     // The values are first read as texts, so that a missing value is not reported as a wrong one.
     let untyped = command.clone().mut_args(|arg| {
-        if is_own(&arg) && takes_value(&arg) {
+        if is_command_specific(&arg) && takes_value(&arg) {
             arg.value_parser(ValueParser::string())
         } else {
             arg
@@ -27,7 +27,7 @@ pub(crate) fn parse(mut command: Command, words: &[String]) -> Result<ArgMatches
         .map_err(|error| reworded(&command, error))?;
     check_surplus(&command, &texts)?;
     for arg in command.get_arguments() {
-        if is_own(arg) && takes_value(arg) && !has_type::<FreeText>(arg) {
+        if is_command_specific(arg) && takes_value(arg) && !has_type::<FreeText>(arg) {
             check_values(&command, arg, &texts)?;
         }
     }
@@ -36,7 +36,7 @@ pub(crate) fn parse(mut command: Command, words: &[String]) -> Result<ArgMatches
 }
 
 fn check_surplus(command: &Command, texts: &ArgMatches) -> Result<(), Failure> {
-    let Ok(Some(word)) = texts.try_get_one::<String>(SURPLUS) else {
+    let Ok(Some(word)) = texts.try_get_one::<String>(STRAY_WORDS) else {
         return Ok(());
     };
     // The word may be the rest of a secret with a blank in it.
@@ -73,7 +73,7 @@ fn check_values(command: &Command, arg: &Arg, texts: &ArgMatches) -> Result<(), 
 }
 
 fn has_option(command: &Command, long: &str) -> bool {
-    with_long_name(command, long).is_some()
+    find_long_option(command, long).is_some()
 }
 
 fn as_typed(arg: &Arg) -> String {
@@ -108,13 +108,16 @@ fn is_named(arg: &Arg, error: &clap::Error) -> bool {
 
 /// The option that declares a conflict is the one without effect.
 fn conflict(command: &Command, named: &[&Arg]) -> Option<Failure> {
-    named.iter().filter(|arg| is_own(arg)).find_map(|idle| {
-        let mut others = command.get_arg_conflicts_with(idle).into_iter();
-        let other = others.find(|other| named.contains(other))?;
-        Some(Failure::Usage(format!(
-            "{} has no effect with {}: give only one of them",
-            as_typed(idle),
-            as_typed(other)
-        )))
-    })
+    named
+        .iter()
+        .filter(|arg| is_command_specific(arg))
+        .find_map(|idle| {
+            let mut others = command.get_arg_conflicts_with(idle).into_iter();
+            let other = others.find(|other| named.contains(other))?;
+            Some(Failure::Usage(format!(
+                "{} has no effect with {}: give only one of them",
+                as_typed(idle),
+                as_typed(other)
+            )))
+        })
 }

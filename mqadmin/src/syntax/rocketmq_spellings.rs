@@ -1,10 +1,11 @@
-//! Accepts what the stock tool accepts: converts `-topic X` to `--topic X`. A date and a time without quotes become one
-//! value. Other values, and all words after `--`, stay as they were typed.
+//! Rewrites a command line before clap parses it, so that the syntax of RocketMQ's own `mqadmin` is accepted:
+//! `-topic X` becomes `--topic X`. An unquoted date and time are joined into one value. Other values, and all words
+//! after `--`, stay as they were typed.
 
 use clap::{Arg, Command};
 use jiff::civil;
 
-use super::command::{has_type, is_own, takes_value};
+use super::command::{has_type, is_command_specific, takes_value};
 use crate::options::times::{self, Moment};
 
 /// Converts the words after the command's name to a whole line for its parser.
@@ -17,7 +18,7 @@ pub(crate) fn normalise(command: &Command, words: &[String]) -> Vec<String> {
             line.extend(words.cloned());
             break;
         }
-        let word = second_meaning(command, word, words.peek().map(|next| next.as_str()))
+        let word = disambiguate_short_option(command, word, words.peek().map(|next| next.as_str()))
             .unwrap_or_else(|| long_option(command, word));
         let option = last_option(command, &word);
         line.push(word);
@@ -28,16 +29,17 @@ pub(crate) fn normalise(command: &Command, words: &[String]) -> Vec<String> {
                     .next_if(|time| has_type::<Moment>(option) && are_date_and_time(value, time));
                 line.push(time.map_or_else(|| value.clone(), |time| format!("{value} {time}")));
             }
-            // The stock tool passes over this word, and scripts for it often have it.
-            Some(flag) if is_own(flag) => _ = words.next_if(|next| *next == "true"),
+            // RocketMQ's `mqadmin` ignores a `true` after a flag, and scripts written for it often have one.
+            Some(flag) if is_command_specific(flag) => _ = words.next_if(|next| *next == "true"),
             _ => {}
         }
     }
     line
 }
 
-/// Some letters mean another option in RocketMQ 5 than they do here. Their value tells which is meant.
-fn second_meaning(command: &Command, word: &str, next: Option<&str>) -> Option<String> {
+/// Some short options mean something else in RocketMQ 5 than they do here. Returns the long option to use instead of
+/// `word` if the value shows that the other meaning is intended.
+fn disambiguate_short_option(command: &Command, word: &str, next: Option<&str>) -> Option<String> {
     let (letter, attached) = word.split_at_checked(2)?;
     let attached = attached.trim_start_matches('=');
     let value = if attached.is_empty() { next? } else { attached };
@@ -55,7 +57,7 @@ fn second_meaning(command: &Command, word: &str, next: Option<&str>) -> Option<S
     })
 }
 
-pub(crate) fn with_long_name<'c>(command: &'c Command, name: &str) -> Option<&'c Arg> {
+pub(crate) fn find_long_option<'c>(command: &'c Command, name: &str) -> Option<&'c Arg> {
     command.get_arguments().find(|arg| {
         arg.get_long() == Some(name) || arg.get_all_aliases().unwrap_or_default().contains(&name)
     })
@@ -64,7 +66,7 @@ pub(crate) fn with_long_name<'c>(command: &'c Command, name: &str) -> Option<&'c
 /// The option with which a word ends. `None` if it ends with a value, as `-tOrders` does.
 fn last_option<'c>(command: &'c Command, word: &str) -> Option<&'c Arg> {
     if let Some(long) = word.strip_prefix("--") {
-        return with_long_name(command, long);
+        return find_long_option(command, long);
     }
     let mut last = None;
     for letter in word.strip_prefix('-')?.chars() {
@@ -87,13 +89,16 @@ fn long_option(command: &Command, word: &str) -> String {
     let name = word
         .strip_prefix('-')
         .and_then(|rest| rest.split('=').next());
-    match name.and_then(|name| with_long_name(command, name)) {
-        Some(option) if is_own(option) || name == Some("namesrvAddr") => format!("-{word}"),
+    match name.and_then(|name| find_long_option(command, name)) {
+        Some(option) if is_command_specific(option) || name == Some("namesrvAddr") => {
+            format!("-{word}")
+        }
         _ => word.to_owned(),
     }
 }
 
-/// Otherwise `-s 2026-12-23 13:00` would mean midnight, followed by an unknown word.
+/// Whether two words form one timestamp. Unless they are joined, `-s 2026-12-23 13:00` means midnight, followed by an
+/// unknown word.
 fn are_date_and_time(date: &str, time: &str) -> bool {
     let is_day = date.parse::<civil::Date>().is_ok() || times::days_from_today(date).is_some();
     is_day && time.contains(':') && time.parse::<civil::Time>().is_ok()

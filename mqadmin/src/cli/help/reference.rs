@@ -7,7 +7,7 @@ use clap::{Arg, ArgAction, Args, Command};
 use crate::cli::command_list::{families, verb_for, verbs};
 use crate::commands::nouns::NOUNS;
 use crate::options::common_args::CommonArgs;
-use crate::syntax::command::{CommandSpec, is_own, name_of, takes_value};
+use crate::syntax::command::{CommandSpec, is_command_specific, name_of, takes_value};
 
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/commands.md");
 const REGENERATE: &str = "MQADMIN_REFERENCE=write cargo test --workspace --lib help::reference";
@@ -80,7 +80,7 @@ fn entry(name: &str, spec: &CommandSpec) -> String {
     let parser = spec.to_clap_as(name);
     let own = parser
         .get_arguments()
-        .filter(|arg| is_own(arg) && !arg.is_hide_set());
+        .filter(|arg| is_command_specific(arg) && !arg.is_hide_set());
     let mut options = Vec::from_iter(own);
     options.sort_by_key(|arg| !arg.is_positional());
     let mut text = format!(
@@ -88,7 +88,7 @@ fn entry(name: &str, spec: &CommandSpec) -> String {
         synopsis(name, &options),
         escaped(spec.about)
     );
-    if spec.danger.is_some() {
+    if spec.confirmation.is_some() {
         text.push_str(" Asks first on a terminal.");
     }
     if let Some(verb) = verb_for(name) {

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::connection::context::Context;
 use crate::connection::target::Target;
-use crate::output::columns::{same, shown};
+use crate::output::columns::{formatted_cell, plain_cell};
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
 use crate::output::report::Report;
@@ -18,28 +18,28 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         name: "damagedRecords",
         about: "List the damaged parts of the commit log, which are never delivered",
         example: "damagedRecords -b broker-a",
-        danger: None,
+        confirmation: None,
         run: &Run::of(list_corrupt_records),
     },
     CommandSpec {
         name: "mixedSubscriptions",
         about: "List the consumers whose subscriptions differ from their group's",
         example: "mixedSubscriptions",
-        danger: None,
+        confirmation: None,
         run: &Run::of(list_mixed_subscriptions),
     },
     CommandSpec {
         name: "heldPulls",
         about: "List the pulls that wait for new messages, by queue",
         example: "heldPulls -b broker-a",
-        danger: None,
+        confirmation: None,
         run: &Run::of(list_long_polls),
     },
     CommandSpec {
         name: "queueLocks",
         about: "List the queues that are locked for ordered consumption, and by whom",
         example: "queueLocks -c DefaultCluster",
-        danger: None,
+        confirmation: None,
         run: &Run::of(list_locks),
     },
 ];
@@ -75,19 +75,23 @@ async fn list_corrupt_records(cx: &Context, args: &MastersArgs) -> Outcome {
     let report = Report::default().columns(
         &records,
         &[
-            ("#Addr", "addr", |(addr, _)| same(*addr)),
-            ("#Offset", "from", |(_, record)| same(record.from)),
-            ("", "to", |(_, record)| same(record.to)),
-            ("#Bytes", "", |(_, record)| same(record.to - record.from)),
+            ("#Addr", "addr", |(addr, _)| plain_cell(*addr)),
+            ("#Offset", "from", |(_, record)| plain_cell(record.from)),
+            ("", "to", |(_, record)| plain_cell(record.to)),
+            ("#Bytes", "", |(_, record)| {
+                plain_cell(record.to - record.from)
+            }),
             ("#Queue", "queue", |(_, record)| match &record.queue {
-                Some(q) => shown(queue_json(q), format!("{}-{}", q.topic, q.queue_id)),
-                None => shown(Value::Null, "unknown"),
+                Some(q) => formatted_cell(queue_json(q), format!("{}-{}", q.topic, q.queue_id)),
+                None => formatted_cell(Value::Null, "unknown"),
             }),
             ("#Queue Offset", "queueOffset", |(_, record)| {
                 let offset = record.queue_offset;
-                shown((offset >= 0).then_some(offset), offset)
+                formatted_cell((offset >= 0).then_some(offset), offset)
             }),
-            ("#Reason", "reason", |(_, record)| same(&*record.reason)),
+            ("#Reason", "reason", |(_, record)| {
+                plain_cell(&*record.reason)
+            }),
         ],
     );
     Ok(report.missing(missing))
@@ -109,13 +113,13 @@ async fn list_mixed_subscriptions(cx: &Context, args: &MastersArgs) -> Outcome {
     let report = Report::default().columns(
         &members,
         &[
-            ("#Addr", "addr", |(addr, _)| same(*addr)),
-            ("#Group", "group", |(_, (group, _))| same(&**group)),
+            ("#Addr", "addr", |(addr, _)| plain_cell(*addr)),
+            ("#Group", "group", |(_, (group, _))| plain_cell(&**group)),
             ("#ClientId", "clientId", |(_, (_, member))| {
-                same(&*member.client_id)
+                plain_cell(&*member.client_id)
             }),
             ("#Topics", "topics", |(_, (_, member))| {
-                shown(member.topics.clone(), member.topics.join(", "))
+                formatted_cell(member.topics.clone(), member.topics.join(", "))
             }),
         ],
     );
@@ -132,13 +136,15 @@ async fn list_long_polls(cx: &Context, args: &MastersArgs) -> Outcome {
     let report = Report::default().columns(
         &pulls,
         &[
-            ("#Addr", "addr", |(addr, _)| same(*addr)),
-            ("", "queue", |(_, polls)| same(queue_json(&polls.queue))),
-            ("#Topic", "", |(_, polls)| same(&*polls.queue.topic)),
-            ("#QID", "", |(_, polls)| same(polls.queue.queue_id)),
-            ("#Count", "count", |(_, polls)| same(polls.count)),
+            ("#Addr", "addr", |(addr, _)| plain_cell(*addr)),
+            ("", "queue", |(_, polls)| {
+                plain_cell(queue_json(&polls.queue))
+            }),
+            ("#Topic", "", |(_, polls)| plain_cell(&*polls.queue.topic)),
+            ("#QID", "", |(_, polls)| plain_cell(polls.queue.queue_id)),
+            ("#Count", "count", |(_, polls)| plain_cell(polls.count)),
             ("#Longest(ms)", "longestMs", |(_, polls)| {
-                same(polls.longest_ms)
+                plain_cell(polls.longest_ms)
             }),
         ],
     );
@@ -155,15 +161,17 @@ async fn list_locks(cx: &Context, args: &MastersArgs) -> Outcome {
     let report = Report::default().columns(
         &locks,
         &[
-            ("#Addr", "addr", |(addr, _)| same(*addr)),
-            ("", "queue", |(_, lock)| same(queue_json(&lock.queue))),
-            ("#Topic", "", |(_, lock)| same(&*lock.queue.topic)),
-            ("#QID", "", |(_, lock)| same(lock.queue.queue_id)),
-            ("#Group", "group", |(_, lock)| same(&*lock.group)),
-            ("#ClientId", "clientId", |(_, lock)| same(&*lock.client_id)),
+            ("#Addr", "addr", |(addr, _)| plain_cell(*addr)),
+            ("", "queue", |(_, lock)| plain_cell(queue_json(&lock.queue))),
+            ("#Topic", "", |(_, lock)| plain_cell(&*lock.queue.topic)),
+            ("#QID", "", |(_, lock)| plain_cell(lock.queue.queue_id)),
+            ("#Group", "group", |(_, lock)| plain_cell(&*lock.group)),
+            ("#ClientId", "clientId", |(_, lock)| {
+                plain_cell(&*lock.client_id)
+            }),
             ("#Refreshed", "refreshed", |(_, lock)| {
                 let time = lock.refreshed_timestamp;
-                shown(time, text::time_or_na(time))
+                formatted_cell(time, text::time_or_na(time))
             }),
         ],
     );

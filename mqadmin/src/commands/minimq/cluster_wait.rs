@@ -20,7 +20,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "clusterWait",
     about: "Wait until brokers have started and can do their jobs",
     example: "clusterWait --brokers 2 --timeout 120",
-    danger: None,
+    confirmation: None,
     run: &Run::of(wait),
 }];
 

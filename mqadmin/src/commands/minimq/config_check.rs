@@ -22,7 +22,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "configCheck",
     about: "Check a configuration file, or compare the settings of a running cluster",
     example: "configCheck conf/broker.conf",
-    danger: None,
+    confirmation: None,
     run: &Run::of(check),
 }];
 

@@ -32,7 +32,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "consume",
     about: "Read messages of a topic to standard output or a file",
     example: "consume Orders --each json --file orders.jsonl",
-    danger: None,
+    confirmation: None,
     run: &Run::of(consume),
 }];
 

@@ -13,7 +13,7 @@ use crate::dialect;
 use crate::failure::Failure;
 use crate::operations::dead_letters::{self, Handled, Handling};
 use crate::options::values::within;
-use crate::output::columns::{Column, same, shown};
+use crate::output::columns::{Column, formatted_cell, plain_cell};
 use crate::output::report::Report;
 use crate::output::text;
 use crate::queries::dead_letters::{DeadLetters, Letter, MOST_LISTED, Selection, counts};
@@ -28,21 +28,21 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         name: "deadLetterList",
         about: "List the dead letters that are not handled, with error and attempts",
         example: "deadLetterList -g billing --begin -2h",
-        danger: None,
+        confirmation: None,
         run: &Run::of(list),
     },
     CommandSpec {
         name: "deadLetterReplay",
         about: "Send dead letters to their group again",
         example: "deadLetterReplay -g billing --all",
-        danger: Some("delivers dead letters to the group again"),
+        confirmation: Some("delivers dead letters to the group again"),
         run: &Run::of(async |cx, args: &HandleArgs| handle(cx, args, Handling::Replay).await),
     },
     CommandSpec {
         name: "deadLetterDiscard",
         about: "Give up on dead letters, so that they no longer count",
         example: "deadLetterDiscard -g billing -k order-17",
-        danger: Some("takes dead letters off the list without delivering them"),
+        confirmation: Some("takes dead letters off the list without delivering them"),
         run: &Run::of(async |cx, args: &HandleArgs| handle(cx, args, Handling::Discard).await),
     },
 ];
@@ -84,30 +84,32 @@ pub(crate) struct ShowArgs {
 
 const COLUMNS: &[Column<Letter>] = &[
     ("#Since", "stored", |letter| {
-        shown(letter.stored_ms, text::time_or_na(letter.stored_ms))
+        formatted_cell(letter.stored_ms, text::time_or_na(letter.stored_ms))
     }),
     ("#Message ID", "id", |letter| {
-        shown(&*letter.id, text::one_line(&letter.id, usize::MAX))
+        formatted_cell(&*letter.id, text::one_line(&letter.id, usize::MAX))
     }),
     ("#Topic", "topic", |letter| {
-        shown(&*letter.topic, text::one_line(&letter.topic, usize::MAX))
+        formatted_cell(&*letter.topic, text::one_line(&letter.topic, usize::MAX))
     }),
     ("#Tags", "tags", |letter| {
         let tag = letter.tag.as_deref();
-        shown(tag, text::one_line(tag.unwrap_or_default(), usize::MAX))
+        formatted_cell(tag, text::one_line(tag.unwrap_or_default(), usize::MAX))
     }),
     ("#Keys", "keys", |letter| {
         let keys = text::one_line(&letter.keys.join(" "), usize::MAX);
-        shown(letter.keys.clone(), keys)
+        formatted_cell(letter.keys.clone(), keys)
     }),
-    ("#Attempts", "attempts", |letter| same(letter.attempts)),
+    ("#Attempts", "attempts", |letter| {
+        plain_cell(letter.attempts)
+    }),
     ("#Error", "error", |letter| {
         let error = letter.error.as_deref();
-        shown(error, text::one_line(error.unwrap_or("-"), ERROR_WIDTH))
+        formatted_cell(error, text::one_line(error.unwrap_or("-"), ERROR_WIDTH))
     }),
-    ("", "broker", |letter| same(&*letter.broker)),
-    ("", "queueOffset", |letter| same(letter.offset)),
-    ("", "offsetId", |letter| same(&*letter.offset_id)),
+    ("", "broker", |letter| plain_cell(&*letter.broker)),
+    ("", "queueOffset", |letter| plain_cell(letter.offset)),
+    ("", "offsetId", |letter| plain_cell(&*letter.offset_id)),
 ];
 
 pub(crate) async fn list(cx: &Context, args: &DeadLetterListArgs) -> Outcome {
@@ -120,8 +122,8 @@ pub(crate) async fn list(cx: &Context, args: &DeadLetterListArgs) -> Outcome {
         cx.expect_all_sets(Needs::AnyMember).await?;
         let (counts, missing) = counts(cx).await?;
         let columns: &[Column<(String, i64)>] = &[
-            ("#Group", "group", |(group, _)| same(&**group)),
-            ("#Dead Letters", "count", |(_, count)| same(*count)),
+            ("#Group", "group", |(group, _)| plain_cell(&**group)),
+            ("#Dead Letters", "count", |(_, count)| plain_cell(*count)),
         ];
         return Ok(Report::default().columns(&counts, columns).missing(missing));
     };

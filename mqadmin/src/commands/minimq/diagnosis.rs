@@ -15,7 +15,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "clusterDiagnose",
     about: "Find the problems of a cluster, each with its effect and remedy",
     example: "clusterDiagnose",
-    danger: None,
+    confirmation: None,
     run: &Run::of(diagnose),
 }];
 

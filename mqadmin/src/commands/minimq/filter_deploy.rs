@@ -22,7 +22,7 @@ use crate::dialect;
 use crate::failure::Failure;
 use crate::operations::catalog::applied::{Subject, confirm};
 use crate::options::values::WrongValue;
-use crate::output::columns::{Column, same, shown};
+use crate::output::columns::{Column, formatted_cell, plain_cell};
 use crate::output::report::{Colour, Report};
 use crate::output::text;
 use crate::queries::body_text::json_of;
@@ -38,42 +38,42 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         name: "filterDeploy",
         about: "Check a filter module, and store it as the next version of a name",
         example: "filterDeploy affordable affordable.wasm",
-        danger: None,
+        confirmation: None,
         run: &Run::of(deploy),
     },
     CommandSpec {
         name: "filterAttach",
         about: "Let a group get only the messages that a filter or an expression keeps",
         example: "filterAttach affordable -g bargain-hunters -t Orders --param limit=100 --on-error dead-letter",
-        danger: None,
+        confirmation: None,
         run: &Run::of(attach),
     },
     CommandSpec {
         name: "filterDetach",
         about: "Let a group get all messages of a topic again",
         example: "filterDetach -g bargain-hunters -t Orders",
-        danger: Some("lets the group get all messages of the topic"),
+        confirmation: Some("lets the group get all messages of the topic"),
         run: &Run::of(detach),
     },
     CommandSpec {
         name: "filterDelete",
         about: "Delete versions of a deployed filter that are not in use",
         example: "filterDelete affordable@1",
-        danger: Some("deletes the module"),
+        confirmation: Some("deletes the module"),
         run: &Run::of(delete),
     },
     CommandSpec {
         name: "filterVersions",
         about: "List the versions of deployed filters",
         example: "filterVersions",
-        danger: None,
+        confirmation: None,
         run: &Run::of(async |cx, (): &()| list_versions(cx).await),
     },
     CommandSpec {
         name: "filterAttachments",
         about: "List the groups that have a deployed filter, with its figures",
         example: "filterAttachments -g bargain-hunters",
-        danger: None,
+        confirmation: None,
         run: &Run::of(list_attachments),
     },
 ];
@@ -432,23 +432,23 @@ async fn list_versions(cx: &Context) -> Outcome {
 
 pub(crate) fn versions_table(versions: &[Version<'_>]) -> Report {
     let columns: &[Column<Version<'_>>] = &[
-        ("#Name", "name", |row| same(&*row.version.name)),
-        ("#Version", "version", |row| same(row.version.version)),
+        ("#Name", "name", |row| plain_cell(&*row.version.name)),
+        ("#Version", "version", |row| plain_cell(row.version.version)),
         ("#Deployed", "deployed", |row| {
-            shown(
+            formatted_cell(
                 row.version.deployed_timestamp,
                 text::time(row.version.deployed_timestamp),
             )
         }),
-        ("#Bytes", "size", |row| same(row.version.size)),
+        ("#Bytes", "size", |row| plain_cell(row.version.size)),
         ("#Hash", "hash", |row| {
-            shown(&*row.version.hash, format!("{:.12}", row.version.hash))
+            formatted_cell(&*row.version.hash, format!("{:.12}", row.version.hash))
         }),
         ("#Brokers", "brokers", |row| {
-            shown(row.brokers.clone(), row.brokers.join(","))
+            formatted_cell(row.brokers.clone(), row.brokers.join(","))
         }),
         ("#Used By", "usedBy", |row| {
-            shown(row.users.clone(), row.users.join(","))
+            formatted_cell(row.users.clone(), row.users.join(","))
         }),
     ];
     Report::default().columns(versions, columns)
@@ -462,34 +462,42 @@ fn notes_json(notes: &[FilterNote]) -> Vec<serde_json::Value> {
 }
 
 const ATTACHMENT_COLUMNS: &[Column<Attachment>] = &[
-    ("#Group", "group", |row| same(&*row.sums.attachment.group)),
-    ("#Topic", "topic", |row| same(&*row.sums.attachment.topic)),
-    ("#Filter", "", |row| same(row.sums.attachment.filter())),
-    ("", "name", |row| same(&*row.sums.attachment.name)),
-    ("", "version", |row| same(row.sums.attachment.version)),
-    ("#On Error", "onError", |row| {
-        same(&*row.sums.attachment.on_error)
+    ("#Group", "group", |row| {
+        plain_cell(&*row.sums.attachment.group)
     }),
-    ("#Kept", "kept", |row| same(row.sums.kept)),
-    ("#Dropped", "dropped", |row| same(row.sums.dropped)),
+    ("#Topic", "topic", |row| {
+        plain_cell(&*row.sums.attachment.topic)
+    }),
+    ("#Filter", "", |row| {
+        plain_cell(row.sums.attachment.filter())
+    }),
+    ("", "name", |row| plain_cell(&*row.sums.attachment.name)),
+    ("", "version", |row| plain_cell(row.sums.attachment.version)),
+    ("#On Error", "onError", |row| {
+        plain_cell(&*row.sums.attachment.on_error)
+    }),
+    ("#Kept", "kept", |row| plain_cell(row.sums.kept)),
+    ("#Dropped", "dropped", |row| plain_cell(row.sums.dropped)),
     ("#Failed", "failed", |row| {
-        same(row.sums.failed).colour_row_if(row.sums.failed > 0, Colour::Yellow)
+        plain_cell(row.sums.failed).colour_row_if(row.sums.failed > 0, Colour::Yellow)
     }),
     ("#Brokers", "brokers", |row| {
-        shown(row.brokers.clone(), row.brokers.join(","))
+        formatted_cell(row.brokers.clone(), row.brokers.join(","))
     }),
     ("#Parameters", "parameters", |row| {
-        shown(
+        formatted_cell(
             json!(row.sums.attachment.parameters),
             parameters_text(&row.sums.attachment),
         )
     }),
-    ("", "compiling", |row| same(row.sums.compiling)),
-    ("", "failures", |row| same(notes_json(&row.sums.failures))),
-    ("", "mismatches", |row| {
-        same(json_of(&row.sums.mismatches.kinds))
+    ("", "compiling", |row| plain_cell(row.sums.compiling)),
+    ("", "failures", |row| {
+        plain_cell(notes_json(&row.sums.failures))
     }),
-    ("", "log", |row| same(notes_json(&row.sums.log))),
+    ("", "mismatches", |row| {
+        plain_cell(json_of(&row.sums.mismatches.kinds))
+    }),
+    ("", "log", |row| plain_cell(notes_json(&row.sums.log))),
 ];
 
 /// The table, and a line for each module that is not compiled yet, each filter that has blocked a queue, and each kind of mismatch.

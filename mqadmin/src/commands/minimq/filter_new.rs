@@ -17,7 +17,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "filterNew",
     about: "Create a small project with a filter",
     example: "filterNew big-orders",
-    danger: None,
+    confirmation: None,
     run: &Run::offline(async |cx, args: &FilterNewArgs| create_project(cx, args)),
 }];
 

@@ -10,7 +10,7 @@ use serde_json::json;
 use super::wasm::{LocalFilter, read_module};
 use crate::connection::context::Context;
 use crate::failure::Failure;
-use crate::output::columns::{Column, same};
+use crate::output::columns::{Column, plain_cell};
 use crate::output::report::{Colour, Report};
 use crate::queries::body_text::json_of;
 use crate::queries::overview::{filter_servers, size};
@@ -28,14 +28,14 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         name: "filterList",
         about: "List the filters that filter servers run, with their statistics",
         example: "filterList",
-        danger: None,
+        confirmation: None,
         run: &Run::of(list),
     },
     CommandSpec {
         name: "filterPush",
         about: "Upload a filter module to the filter servers of a topic",
         example: "filterPush big-orders.wasm -t Orders -g billing",
-        danger: None,
+        confirmation: None,
         run: &Run::of(push),
     },
 ];
@@ -172,17 +172,17 @@ struct FilterRow {
 }
 
 const LIST_COLUMNS: &[Column<FilterRow>] = &[
-    ("#Filter Server", "", |row| same(&*row.addr)),
-    ("#Broker", "", |row| same(&*row.broker)),
+    ("#Filter Server", "", |row| plain_cell(&*row.addr)),
+    ("#Broker", "", |row| plain_cell(&*row.broker)),
     ("#Topic@Group", "", |row| match &row.filter {
-        Some(stats) => same(format!("{}@{}", stats.topic, stats.consumer_group)),
-        None => same("(no filter)"),
+        Some(stats) => plain_cell(format!("{}@{}", stats.topic, stats.consumer_group)),
+        None => plain_cell("(no filter)"),
     }),
     ("#Class", "", |row| {
-        same(row.filter.as_ref().map(|stats| &*stats.class_name))
+        plain_cell(row.filter.as_ref().map(|stats| &*stats.class_name))
     }),
     ("#Hash", "", |row| {
-        same(
+        plain_cell(
             row.filter
                 .as_ref()
                 .map(|stats| format!("{:.12}", stats.hash)),
@@ -190,28 +190,28 @@ const LIST_COLUMNS: &[Column<FilterRow>] = &[
     }),
     ("#State", "", |row| {
         let state = row.filter.as_ref().map(|stats| &*stats.state);
-        same(state).colour_row_if(
+        plain_cell(state).colour_row_if(
             state.is_some_and(|state| state != "active" && state != IDLE),
             Colour::Yellow,
         )
     }),
     ("#Received", "", |row| {
-        same(row.filter.as_ref().map(|stats| stats.received))
+        plain_cell(row.filter.as_ref().map(|stats| stats.received))
     }),
     ("#Matched", "", |row| {
-        same(row.filter.as_ref().map(|stats| stats.matched))
+        plain_cell(row.filter.as_ref().map(|stats| stats.matched))
     }),
     ("#Failed", "", |row| {
-        same(row.filter.as_ref().map(|stats| stats.failed))
+        plain_cell(row.filter.as_ref().map(|stats| stats.failed))
     }),
     ("#P50(us)", "", |row| {
-        same(row.filter.as_ref().map(|stats| micros(stats.p50_nanos)))
+        plain_cell(row.filter.as_ref().map(|stats| micros(stats.p50_nanos)))
     }),
     ("#P99(us)", "", |row| {
-        same(row.filter.as_ref().map(|stats| micros(stats.p99_nanos)))
+        plain_cell(row.filter.as_ref().map(|stats| micros(stats.p99_nanos)))
     }),
     ("#Memory", "", |row| {
-        same(row.filter.as_ref().map(|stats| size(stats.memory)))
+        plain_cell(row.filter.as_ref().map(|stats| size(stats.memory)))
     }),
 ];
 

@@ -33,7 +33,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "filterTest",
     about: "Run a filter module or an expression locally, on a file or on a topic",
     example: "filterTest big-orders.wasm -t Orders --max 1000",
-    danger: None,
+    confirmation: None,
     run: &Run::of(test),
 }];
 

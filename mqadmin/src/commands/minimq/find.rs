@@ -18,7 +18,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "findMessages",
     about: "Find the newest messages by time, tag, SQL expression or text in the body",
     example: "findMessages Orders --begin -2h --text \"order 17\"",
-    danger: None,
+    confirmation: None,
     run: &Run::of(async |cx, args: &FindMessagesArgs| find(cx, &args.topic, &args.scan).await),
 }];
 

@@ -33,7 +33,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "importMetadata",
     about: "Create or change the topics and groups of a file that exportMetadata wrote",
     example: "importMetadata ./export/metadata.json -c DefaultCluster",
-    danger: None,
+    confirmation: None,
     run: &Run::of(import),
 }];
 

@@ -10,7 +10,7 @@ use super::broker_internals::{MastersArgs, flatten_answers};
 use crate::commands::shared::lag_columns::lag_details;
 use crate::connection::context::Context;
 use crate::failure::Failure;
-use crate::output::columns::{Cell, Column, json_rows, same, shown};
+use crate::output::columns::{Cell, Column, formatted_cell, json_rows, plain_cell};
 use crate::output::report::{Colour, Report};
 use crate::output::text;
 use crate::queries::answers::is_foreign;
@@ -23,21 +23,21 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         name: "kvList",
         about: "List the keys and values of a namespace on the name servers",
         example: "kvList -s ORDER_TOPIC_CONFIG",
-        danger: None,
+        confirmation: None,
         run: &Run::of(keys),
     },
     CommandSpec {
         name: "groupList",
         about: "List the consumer groups; on a terminal with their members and lag",
         example: "groupList -c DefaultCluster",
-        danger: None,
+        confirmation: None,
         run: &Run::of(groups),
     },
     CommandSpec {
         name: "aclList",
         about: "List the accounts of brokers with their permissions, without secrets",
         example: "aclList -b broker-a",
-        danger: None,
+        confirmation: None,
         run: &Run::of(accounts),
     },
 ];
@@ -63,8 +63,8 @@ async fn keys(cx: &Context, args: &KvListArgs) -> Outcome {
     Ok(Report::new(json!(table)).text_columns(
         &table,
         &[
-            ("#Key", |(key, _)| same(key.as_str())),
-            ("#Value", |(_, value)| same(value.as_str())),
+            ("#Key", |(key, _)| plain_cell(key.as_str())),
+            ("#Value", |(_, value)| plain_cell(value.as_str())),
         ],
     ))
 }
@@ -73,15 +73,15 @@ async fn keys(cx: &Context, args: &KvListArgs) -> Outcome {
 async fn groups_with_lag(cx: &Context, masters: &[String]) -> Outcome {
     let (groups, missing) = lag::read(cx, masters, Scope::All).await?;
     let mut columns: Vec<Column<GroupLag>> = vec![
-        ("#Group", "", |group| same(&*group.group)),
+        ("#Group", "", |group| plain_cell(&*group.group)),
         ("#State", "", |group| {
-            same(group.state()).colour_row_if(
+            plain_cell(group.state()).colour_row_if(
                 group.is_paused || group.is_late(lag::LATE_AFTER),
                 Colour::Yellow,
             )
         }),
-        ("#Members", "", |group| same(group.members.len())),
-        ("#Lag", "", |group| same(group.total.messages)),
+        ("#Members", "", |group| plain_cell(group.members.len())),
+        ("#Lag", "", |group| plain_cell(group.total.messages)),
     ];
     columns.extend(lag_details(true));
     columns.push(("#Topics", "", |group| {
@@ -89,7 +89,7 @@ async fn groups_with_lag(cx: &Context, masters: &[String]) -> Outcome {
             .topics
             .keys()
             .filter(|topic| !topic.starts_with(RETRY_PREFIX));
-        same(text::one_line(
+        plain_cell(text::one_line(
             &Vec::from_iter(topics.map(String::as_str)).join(","),
             30,
         ))
@@ -111,18 +111,22 @@ async fn groups(cx: &Context, args: &GroupListArgs) -> Outcome {
     let report = Report::default().columns(
         &groups,
         &[
-            ("#Addr", "addr", |(addr, _)| same(*addr)),
-            ("", "config", |(_, group)| same(json_of(group))),
-            ("#Group", "", |(_, group)| same(&*group.group_name)),
-            ("#Enabled", "", |(_, group)| same(group.consume_enable)),
+            ("#Addr", "addr", |(addr, _)| plain_cell(*addr)),
+            ("", "config", |(_, group)| plain_cell(json_of(group))),
+            ("#Group", "", |(_, group)| plain_cell(&*group.group_name)),
+            ("#Enabled", "", |(_, group)| {
+                plain_cell(group.consume_enable)
+            }),
             ("#Broadcast", "", |(_, group)| {
-                same(group.consume_broadcast_enable)
+                plain_cell(group.consume_broadcast_enable)
             }),
             ("#Retry Queues", "", |(_, group)| {
-                same(group.retry_queue_nums)
+                plain_cell(group.retry_queue_nums)
             }),
-            ("#Retries", "", |(_, group)| same(group.retry_max_times)),
-            ("#Broker Id", "", |(_, group)| same(group.broker_id)),
+            ("#Retries", "", |(_, group)| {
+                plain_cell(group.retry_max_times)
+            }),
+            ("#Broker Id", "", |(_, group)| plain_cell(group.broker_id)),
         ],
     );
     Ok(report.missing(missing))
@@ -154,19 +158,19 @@ async fn accounts(cx: &Context, args: &MastersArgs) -> Outcome {
 
 /// Each row is the address of a broker and one of its accounts.
 const ACCOUNT_COLUMNS: &[Column<(String, PlainAccessConfig)>] = &[
-    ("#Addr", "", |(addr, _)| same(addr.as_str())),
+    ("#Addr", "", |(addr, _)| plain_cell(addr.as_str())),
     ("#Account", "accessKey", |(_, account)| {
-        same(account.access_key.clone())
+        plain_cell(account.access_key.clone())
     }),
-    ("#Admin", "admin", |(_, account)| same(account.admin)),
+    ("#Admin", "admin", |(_, account)| plain_cell(account.admin)),
     ("#White Address", "whiteRemoteAddress", |(_, account)| {
-        same(account.white_remote_address.clone())
+        plain_cell(account.white_remote_address.clone())
     }),
     ("#Topics", "defaultTopicPerm", |(_, account)| {
-        same(account.default_topic_perm.clone())
+        plain_cell(account.default_topic_perm.clone())
     }),
     ("#Groups", "defaultGroupPerm", |(_, account)| {
-        same(account.default_group_perm.clone())
+        plain_cell(account.default_group_perm.clone())
     }),
     ("#Topic Perms", "topicPerms", |(_, account)| {
         permissions(account.topic_perms.as_deref())
@@ -177,5 +181,5 @@ const ACCOUNT_COLUMNS: &[Column<(String, PlainAccessConfig)>] = &[
 ];
 
 fn permissions(list: Option<&[String]>) -> Cell {
-    shown(list, list.unwrap_or_default().join(","))
+    formatted_cell(list, list.unwrap_or_default().join(","))
 }

@@ -18,14 +18,14 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         name: "skipMessage",
         about: "Move a group past the one message that blocks a queue",
         example: "skipMessage -g billing -t Orders -b broker-a -i 0 --offset 17 --dead-letter",
-        danger: Some("moves the group past a message that it has not consumed"),
+        confirmation: Some("moves the group past a message that it has not consumed"),
         run: &Run::of(skip),
     },
     CommandSpec {
         name: "setQueueOffset",
         about: "Set a group's offset in one queue",
         example: "setQueueOffset -g billing -t Orders -b broker-a -i 0 --from 17 --to 20",
-        danger: Some("moves the group: messages are consumed again or skipped"),
+        confirmation: Some("moves the group: messages are consumed again or skipped"),
         run: &Run::of(set),
     },
 ];

@@ -12,7 +12,7 @@ use crate::connection::target::Target;
 use crate::failure::Failure;
 use crate::operations::catalog::applied::{Applied, Subject};
 use crate::operations::catalog::change_setting;
-use crate::output::columns::{Column, same, shown};
+use crate::output::columns::{Column, formatted_cell, plain_cell};
 use crate::output::report::Report;
 use crate::queries::quotas::{Quota, quotas_at};
 use crate::syntax::command::{CommandSpec, Outcome, Run};
@@ -22,14 +22,14 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         name: "quotaStatus",
         about: "List the quotas of topics, groups and accounts, and who is being limited",
         example: "quotaStatus",
-        danger: None,
+        confirmation: None,
         run: &Run::of(status),
     },
     CommandSpec {
         name: "updateAccountQuota",
         about: "Limit how fast an account may send and consume at each broker",
         example: "updateAccountQuota -c DefaultCluster -u orders-app -a +send.rate=1000",
-        danger: None,
+        confirmation: None,
         run: &Run::of(update_account),
     },
 ];
@@ -56,24 +56,28 @@ pub(crate) struct UpdateAccountQuotaArgs {
 
 const COLUMNS: &[Column<Quota>] = &[
     ("#Broker Name", "broker", |quota| {
-        shown(&*quota.broker, quota.place())
+        formatted_cell(&*quota.broker, quota.place())
     }),
-    ("", "addr", |quota| same(&*quota.addr)),
-    ("#Kind", "kind", |quota| same(&*quota.usage.kind)),
-    ("#Name", "name", |quota| same(&*quota.usage.name)),
-    ("#Quota", "quota", |quota| same(&*quota.usage.quota)),
-    ("#Limit/s", "limit", |quota| same(quota.usage.limit)),
+    ("", "addr", |quota| plain_cell(&*quota.addr)),
+    ("#Kind", "kind", |quota| plain_cell(&*quota.usage.kind)),
+    ("#Name", "name", |quota| plain_cell(&*quota.usage.name)),
+    ("#Quota", "quota", |quota| plain_cell(&*quota.usage.quota)),
+    ("#Limit/s", "limit", |quota| plain_cell(quota.usage.limit)),
     ("#Used/s", "rate", |quota| {
-        shown(quota.usage.rate, format!("{:.1}", quota.usage.rate))
+        formatted_cell(quota.usage.rate, format!("{:.1}", quota.usage.rate))
     }),
     ("#Limiting", "limiting", |quota| {
-        shown(
+        formatted_cell(
             quota.is_limiting(),
             if quota.is_limiting() { "yes" } else { "no" },
         )
     }),
-    ("#Limited", "limited", |quota| same(quota.usage.limited)),
-    ("#Dropped", "dropped", |quota| same(quota.usage.dropped)),
+    ("#Limited", "limited", |quota| {
+        plain_cell(quota.usage.limited)
+    }),
+    ("#Dropped", "dropped", |quota| {
+        plain_cell(quota.usage.dropped)
+    }),
 ];
 
 async fn status(cx: &Context, args: &QuotaStatusArgs) -> Outcome {

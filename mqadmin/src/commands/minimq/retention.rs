@@ -12,7 +12,7 @@ use crate::failure::Failure;
 use crate::options::times;
 use crate::options::times::Moment;
 use crate::options::values::WrongValue;
-use crate::output::columns::{Cell, Column, json_rows, same, shown};
+use crate::output::columns::{Cell, Column, formatted_cell, json_rows, plain_cell};
 use crate::output::report::{Colour, Report};
 use crate::output::text;
 use crate::queries::disk::space_after_purge;
@@ -25,28 +25,28 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         name: "purgeTopic",
         about: "Remove a topic's messages, and keep its groups and offsets",
         example: "purgeTopic -t Orders --before -7d",
-        danger: Some("removes the messages for all groups, also from the archive"),
+        confirmation: Some("removes the messages for all groups, also from the archive"),
         run: &Run::of(purge),
     },
     CommandSpec {
         name: "archiveStatus",
         about: "Show how far back topics reach, and whether the archive works",
         example: "archiveStatus -t Orders",
-        danger: None,
+        confirmation: None,
         run: &Run::of(status),
     },
     CommandSpec {
         name: "archiveVerify",
         about: "Read the archive, and list the segments that are missing or damaged",
         example: "archiveVerify -b broker-a",
-        danger: None,
+        confirmation: None,
         run: &Run::of(verify),
     },
     CommandSpec {
         name: "archiveAdopt",
         about: "Make a restored broker the owner of its archive",
         example: "archiveAdopt -b broker-a",
-        danger: Some(
+        confirmation: Some(
             "takes the archive from its present owner, lets this broker delete from it, and gives up missing segments",
         ),
         run: &Run::of(adopt),
@@ -55,21 +55,21 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         name: "archiveRecover",
         about: "Bring back a topic's expired messages that the archive still has",
         example: "archiveRecover -t Orders --keep 400d",
-        danger: None,
+        confirmation: None,
         run: &Run::of(recover),
     },
     CommandSpec {
         name: "archiveOrphans",
         about: "List the objects in the archive that a broker does not use",
         example: "archiveOrphans -b broker-a",
-        danger: None,
+        confirmation: None,
         run: &Run::of(list_orphans),
     },
     CommandSpec {
         name: "archiveClean",
         about: "Delete the objects that `archive orphans` lists",
         example: "archiveClean -b broker-a",
-        danger: Some("deletes the objects in the archive that this broker does not use"),
+        confirmation: Some("deletes the objects in the archive that this broker does not use"),
         run: &Run::of(remove_orphans),
     },
 ];
@@ -200,17 +200,19 @@ pub(crate) async fn purge(cx: &Context, args: &PurgeTopicArgs) -> Outcome {
 }
 
 fn time_cell(ms: Option<i64>) -> Cell {
-    shown(ms, ms.map_or("-".to_owned(), text::time_or_na))
+    formatted_cell(ms, ms.map_or("-".to_owned(), text::time_or_na))
 }
 
 const COLUMNS: &[Column<TopicRetention>] = &[
     ("#Topic", "topic", |retention| {
-        same(retention.topic.as_str())
+        plain_cell(retention.topic.as_str())
     }),
     ("#Keeps", "hours", |retention| {
-        shown(retention.hours, text::hours(retention.hours))
+        formatted_cell(retention.hours, text::hours(retention.hours))
     }),
-    ("", "archived", |retention| same(retention.is_archived)),
+    ("", "archived", |retention| {
+        plain_cell(retention.is_archived)
+    }),
     ("#On Disk Since", "localFirst", |retention| {
         time_cell(retention.local_first_ms)
     }),
@@ -221,25 +223,25 @@ const COLUMNS: &[Column<TopicRetention>] = &[
         time_cell(retention.archive_last_ms)
     }),
     ("#Segments", "segments", |retention| {
-        same(retention.segments)
+        plain_cell(retention.segments)
     }),
     ("", "expiredSegments", |retention| {
-        same(retention.expired_segments)
+        plain_cell(retention.expired_segments)
     }),
     ("#Archived", "messages", |retention| {
-        same(retention.messages)
+        plain_cell(retention.messages)
     }),
     ("#Size", "bytes", |retention| {
-        shown(retention.bytes, size(retention.bytes))
+        formatted_cell(retention.bytes, size(retention.bytes))
     }),
     ("#Waiting", "waitingMessages", |retention| {
-        same(retention.waiting_messages)
+        plain_cell(retention.waiting_messages)
     }),
     ("", "waitingSince", |retention| {
         time_cell(retention.waiting_since_ms)
     }),
     ("#Lost", "lostMessages", |retention| {
-        same(retention.lost_messages).colour_row_if(retention.lost_messages > 0, Colour::Red)
+        plain_cell(retention.lost_messages).colour_row_if(retention.lost_messages > 0, Colour::Red)
     }),
 ];
 

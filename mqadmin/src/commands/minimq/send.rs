@@ -40,7 +40,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "send",
     about: "Send messages from arguments, files or standard input",
     example: "send Orders first second\n  mqadmin send Orders --file orders.jsonl --each json\n  mqadmin send Trial --count 100000",
-    danger: None,
+    confirmation: None,
     run: &Run::of(send),
 }];
 

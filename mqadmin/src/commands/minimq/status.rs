@@ -14,7 +14,7 @@ use crate::connection::reachability::Needs;
 use crate::dialect;
 use crate::failure::Failure;
 use crate::options::values::{rounds, seconds, within};
-use crate::output::columns::{Cell, Column, json_rows, same, shown};
+use crate::output::columns::{Cell, Column, formatted_cell, json_rows, plain_cell};
 use crate::output::report::{Colour, Form, Report};
 use crate::output::text;
 use crate::queries::brokers::{first_rate, version};
@@ -31,14 +31,14 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         name: "status",
         about: "Show the roles, health, throughput, lag and disks on one screen",
         example: "status",
-        danger: None,
+        confirmation: None,
         run: &Run::of(status),
     },
     CommandSpec {
         name: "top",
         about: "Watch the busiest brokers and groups",
         example: "top --interval 2",
-        danger: None,
+        confirmation: None,
         run: &Run::in_mode(Mode::Endless("--times"), top),
     },
 ];
@@ -67,21 +67,23 @@ struct TopArgs {
 }
 
 pub(crate) const BROKER_COLUMNS: &[Column<BrokerState>] = &[
-    ("#Cluster", "cluster", |row| same(&*row.place.cluster)),
-    ("#Broker", "broker", |row| same(&*row.place.broker)),
-    ("", "id", |row| same(row.place.id)),
-    ("#Role", "role", |row| same(row.role())),
-    ("#Addr", "addr", |row| same(&*row.place.addr)),
+    ("#Cluster", "cluster", |row| plain_cell(&*row.place.cluster)),
+    ("#Broker", "broker", |row| plain_cell(&*row.place.broker)),
+    ("", "id", |row| plain_cell(row.place.id)),
+    ("#Role", "role", |row| plain_cell(row.role())),
+    ("#Addr", "addr", |row| plain_cell(&*row.place.addr)),
     ("#Health", "health", |row| {
-        same(row.health()).colour_row(row.colour())
+        plain_cell(row.health()).colour_row(row.colour())
     }),
-    ("", "error", |row| same(row.state.reason())),
+    ("", "error", |row| plain_cell(row.state.reason())),
     ("#Version", "version", |row| {
         let full_version = row.figures.as_ref().map(version).unwrap_or_default();
-        shown(row.figure("brokerVersionDesc"), full_version)
+        formatted_cell(row.figure("brokerVersionDesc"), full_version)
     }),
-    ("", "minimqVersion", |row| same(row.figure(MINIMQ_VERSION))),
-    ("", "uptime", |row| same(row.figure("runtime"))),
+    ("", "minimqVersion", |row| {
+        plain_cell(row.figure(MINIMQ_VERSION))
+    }),
+    ("", "uptime", |row| plain_cell(row.figure("runtime"))),
     ("#In/s", "inTps", |row| row.rate("putTps")),
     ("#Out/s", "outTps", |row| row.rate("getTransferedTps")),
     ("#Disk", "diskRatio", |row| {
@@ -92,7 +94,7 @@ pub(crate) const BROKER_COLUMNS: &[Column<BrokerState>] = &[
         row.measured(bytes, size(bytes))
     }),
     ("#Not Copied", "copyMissingBytes", |row| {
-        shown(row.missing, row.missing.map(size).unwrap_or_default())
+        formatted_cell(row.missing, row.missing.map(size).unwrap_or_default())
     }),
 ];
 
@@ -125,27 +127,27 @@ async fn most_lagging_groups(
 }
 
 const GROUP_COLUMNS: &[Column<GroupProgress>] = &[
-    ("#Group", "group", |row| same(&*row.group)),
-    ("#Members", "members", |row| same(row.clients.len())),
+    ("#Group", "group", |row| plain_cell(&*row.group)),
+    ("#Members", "members", |row| plain_cell(row.clients.len())),
     ("#Version", "", |row| match &row.newest {
-        Some(newest) => same(format!("{} {}", newest.language, newest.version)),
-        None => same("OFFLINE"),
+        Some(newest) => plain_cell(format!("{} {}", newest.language, newest.version)),
+        None => plain_cell("OFFLINE"),
     }),
     ("#Out/s", "tps", |row| {
-        shown(row.tps, format!("{:.1}", row.tps))
+        formatted_cell(row.tps, format!("{:.1}", row.tps))
     }),
     ("#Behind", "diffTotal", |row| {
-        same(row.diff).colour_row_if(row.clients.is_empty() && row.diff > 0, Colour::Yellow)
+        plain_cell(row.diff).colour_row_if(row.clients.is_empty() && row.diff > 0, Colour::Yellow)
     }),
-    ("", "topics", |row| same(json!(row.topics))),
-    ("", "queues", |row| same(json!(row.queues))),
+    ("", "topics", |row| plain_cell(json!(row.topics))),
+    ("", "queues", |row| plain_cell(json!(row.queues))),
 ];
 
 /// Adds the lag time only on a terminal, because scripts rely on the columns of piped output.
 fn group_columns() -> Vec<Column<GroupProgress>> {
     let mut columns = GROUP_COLUMNS.to_vec();
     if dialect::is_plain() {
-        columns.push(("#Lag Time", "", |group| same(group.lag.time_text())));
+        columns.push(("#Lag Time", "", |group| plain_cell(group.lag.time_text())));
     }
     columns
 }
@@ -153,48 +155,52 @@ fn group_columns() -> Vec<Column<GroupProgress>> {
 const DROPPABLE_GROUP_COLUMNS: &[&str] = &["#Version"];
 
 const NAME_SERVER_COLUMNS: &[Column<NameServer>] = &[
-    ("#Name Server", "addr", |server| same(&*server.addr)),
+    ("#Name Server", "addr", |server| plain_cell(&*server.addr)),
     ("#Health", "reached", |server| health_cell(&server.state)),
-    ("", "error", |server| same(server.state.reason())),
+    ("", "error", |server| plain_cell(server.state.reason())),
 ];
 
 const FILTER_SERVER_COLUMNS: &[Column<FilterServerState>] = &[
-    ("#Filter Server", "addr", |row| same(row.addr.as_str())),
+    ("#Filter Server", "addr", |row| {
+        plain_cell(row.addr.as_str())
+    }),
     ("#Health", "reached", |row| health_cell(&row.state)),
-    ("", "error", |row| same(row.state.reason())),
+    ("", "error", |row| plain_cell(row.state.reason())),
     ("#Broker", "", |row| {
-        same(
+        plain_cell(
             row.stats
                 .as_ref()
                 .and_then(|stats| stats.broker_name.as_deref()),
         )
     }),
     ("#Filters", "filters", |row| {
-        same(row.stats.as_ref().map(|stats| stats.filters.len()))
+        plain_cell(row.stats.as_ref().map(|stats| stats.filters.len()))
     }),
     ("#Instances", "", |row| {
-        same(row.stats.as_ref().map(|stats| stats.instances))
+        plain_cell(row.stats.as_ref().map(|stats| stats.instances))
     }),
     ("#Memory", "", |row| {
-        same(row.stats.as_ref().map(|stats| size(stats.instance_memory)))
+        plain_cell(row.stats.as_ref().map(|stats| size(stats.instance_memory)))
     }),
 ];
 
 const PROXY_COLUMNS: &[Column<ProxyState>] = &[
-    ("#Proxy", "addr", |row| same(&*row.report.addr)),
+    ("#Proxy", "addr", |row| plain_cell(&*row.report.addr)),
     ("#Health", "health", |row| {
-        same(row.health()).colour_row(row.state.colour())
+        plain_cell(row.health()).colour_row(row.state.colour())
     }),
-    ("", "error", |row| same(row.state.reason())),
-    ("#Version", "version", |row| same(&*row.report.version)),
+    ("", "error", |row| plain_cell(row.state.reason())),
+    ("#Version", "version", |row| {
+        plain_cell(&*row.report.version)
+    }),
     ("#Connections", "connections", |row| {
-        same(row.report.connections)
+        plain_cell(row.report.connections)
     }),
-    ("#Clients", "clients", |row| same(row.report.clients)),
+    ("#Clients", "clients", |row| plain_cell(row.report.clients)),
 ];
 
 fn health_cell(state: &Health) -> Cell {
-    shown(!state.is_away(), state.word()).colour_row(state.colour())
+    formatted_cell(!state.is_away(), state.word()).colour_row(state.colour())
 }
 
 async fn status(cx: &Context, args: &StatusArgs) -> Outcome {

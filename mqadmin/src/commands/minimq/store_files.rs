@@ -28,14 +28,14 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         name: "storeVerify",
         about: "Check the records, journal, queues and index of a store without changing it",
         example: "storeVerify /var/lib/minimq/store",
-        danger: None,
+        confirmation: None,
         run: &Run::offline(async |_, store: &Store| verify(store)),
     },
     CommandSpec {
         name: "storeDump",
         about: "Show the records of a store on disk in log order",
         example: "storeDump /var/lib/minimq/store -t Orders --max 100",
-        danger: None,
+        confirmation: None,
         run: &Run::offline(async |cx, args: &StoreDumpArgs| dump(cx, args)),
     },
 ];

@@ -33,7 +33,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "tail",
     about: "Print a topic's messages as they arrive, without committing offsets",
     example: "tail Orders --sql \"price > 10\"",
-    danger: None,
+    confirmation: None,
     run: &Run::in_mode(Mode::Endless("--max"), tail),
 }];
 

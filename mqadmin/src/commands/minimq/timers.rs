@@ -7,7 +7,7 @@ use serde_json::json;
 use crate::connection::context::Context;
 use crate::failure::Failure;
 use crate::options::values::within;
-use crate::output::columns::{Column, same, shown};
+use crate::output::columns::{Column, formatted_cell, plain_cell};
 use crate::output::report::Report;
 use crate::output::text;
 use crate::queries::timers::waiting;
@@ -23,14 +23,14 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         name: "timerList",
         about: "List the timed messages that wait for a topic, the next one first",
         example: "timerList -t Orders -k order-17",
-        danger: None,
+        confirmation: None,
         run: &Run::of(list),
     },
     CommandSpec {
         name: "timerRecall",
         about: "Take back timed messages, so that they are never delivered",
         example: "timerRecall -t Orders -k order-17",
-        danger: Some("keeps the messages from ever being delivered"),
+        confirmation: Some("keeps the messages from ever being delivered"),
         run: &Run::of(recall),
     },
 ];
@@ -63,27 +63,29 @@ pub(crate) struct TimerRecallArgs {
 
 const COLUMNS: &[Column<WaitingMessage>] = &[
     ("#Due", "due", |message| {
-        shown(message.due_timestamp, text::time(message.due_timestamp))
+        formatted_cell(message.due_timestamp, text::time(message.due_timestamp))
     }),
     ("#Broker", "broker", |message| {
-        same(message.broker_name.as_str())
+        plain_cell(message.broker_name.as_str())
     }),
-    ("#QID", "queueId", |message| same(message.queue_id)),
-    ("#Message ID", "id", |message| same(message.id.as_str())),
+    ("#QID", "queueId", |message| plain_cell(message.queue_id)),
+    ("#Message ID", "id", |message| {
+        plain_cell(message.id.as_str())
+    }),
     ("#OffsetID", "offsetId", |message| {
-        same(message.offset_id.as_str())
+        plain_cell(message.offset_id.as_str())
     }),
-    ("#Tags", "tags", |message| same(message.tags.as_str())),
+    ("#Tags", "tags", |message| plain_cell(message.tags.as_str())),
     ("#Keys", "keys", |message| {
-        shown(
+        formatted_cell(
             Vec::from_iter(message.keys.split_whitespace()),
             &message.keys,
         )
     }),
-    ("", "born", |message| same(message.born_timestamp)),
-    ("", "bodyLength", |message| same(message.body_length)),
+    ("", "born", |message| plain_cell(message.born_timestamp)),
+    ("", "bodyLength", |message| plain_cell(message.body_length)),
     ("", "recallHandle", |message| {
-        same(message.recall_handle.as_deref())
+        plain_cell(message.recall_handle.as_deref())
     }),
 ];
 

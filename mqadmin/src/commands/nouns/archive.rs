@@ -16,7 +16,7 @@ pub(super) const NOUN: Noun = Noun {
             name: "archive describe",
             about: "Show how far back topics reach, and whether the archive works",
             example: "archive describe Orders",
-            danger: None,
+            confirmation: None,
             run: &Run::of(async |cx, args: &DescribeArgs| status(cx, &args.flat).await),
         }),
         Verb::Alias("verify", "archiveVerify"),

@@ -23,14 +23,14 @@ pub(super) const NOUN: Noun = Noun {
             name: "broker describe",
             about: "Show a broker's settings, its set's health, and the messages left there",
             example: "broker describe broker-a",
-            danger: None,
+            confirmation: None,
             run: &Run::of(describe),
         }),
         Verb::Command(CommandSpec {
             name: "broker alter",
             about: "Change local settings of a running broker",
             example: "broker alter broker-a --set maxMessageSize=1048576",
-            danger: None,
+            confirmation: None,
             run: &Run::of(async |cx, args: &AlterArgs| {
                 broker_keys::alter_broker(cx, &args.broker.target(), &args.set).await
             }),
@@ -39,7 +39,7 @@ pub(super) const NOUN: Noun = Noun {
             name: "broker elect",
             about: "Make a slave the master of its set",
             example: "broker elect broker-a",
-            danger: Some("changes which broker takes the messages"),
+            confirmation: Some("changes which broker takes the messages"),
             run: &Run::of(async |cx, args: &ElectArgs| elect(cx, &args.flat).await),
         }),
         Verb::Alias("replicas", "haStatus"),

@@ -19,7 +19,7 @@ use crate::failure::Failure;
 use crate::operations::catalog::applied::{Applied, Subject, confirm};
 use crate::operations::shorter_time;
 use crate::options::confirmation;
-use crate::output::columns::same;
+use crate::output::columns::plain_cell;
 use crate::output::report::Report;
 use crate::queries::answers::is_foreign;
 use crate::queries::pairs;
@@ -65,9 +65,9 @@ pub(super) async fn describe(
             .columns(
                 &Vec::from_iter(origins.iter().map(row)),
                 &[
-                    ("#Key", "key", |[key, _, _]| same(&**key)),
-                    ("#Value", "value", |[_, value, _]| same(&**value)),
-                    ("#From", "from", |[_, _, origin]| same(&**origin)),
+                    ("#Key", "key", |[key, _, _]| plain_cell(&**key)),
+                    ("#Value", "value", |[_, value, _]| plain_cell(&**value)),
+                    ("#From", "from", |[_, _, origin]| plain_cell(&**origin)),
                 ],
             )
             .line("The other keys have their defaults; --all lists them.")

@@ -21,7 +21,7 @@ pub(super) const NOUN: Noun = Noun {
             name: "cluster alter",
             about: "Change settings of all brokers; with a catalog, also of later ones",
             example: "cluster alter --set maxMessageSize=1048576",
-            danger: None,
+            confirmation: None,
             run: &Run::of(alter),
         }),
         Verb::Alias("wait", "clusterWait"),

@@ -19,7 +19,7 @@ use crate::operations::catalog::applied::{Subject, confirm};
 use crate::operations::catalog::init::{Init, Origin};
 use crate::operations::catalog::join::Candidate;
 use crate::operations::catalog::merge::{CATALOG, Difference};
-use crate::output::columns::{Column, same, shown};
+use crate::output::columns::{Column, formatted_cell, plain_cell};
 use crate::output::report::{Colour, Report};
 use crate::output::text;
 use crate::queries::catalog::{SetStatus, set_statuses};
@@ -29,7 +29,7 @@ pub(super) const INIT: CommandSpec = CommandSpec {
     name: "cluster init",
     about: "Keep the settings of all sets in one catalog, or rebuild a lost one",
     example: "cluster init --prefer broker-a",
-    danger: Some(
+    confirmation: Some(
         "moves the settings into a catalog, after which the cluster cannot go back to a release before 0.1.4",
     ),
     run: &Run::of(init),
@@ -39,7 +39,7 @@ pub(super) const JOIN: CommandSpec = CommandSpec {
     name: "cluster join",
     about: "Add a set with settings of its own to the catalog",
     example: "cluster join broker-b --prefer catalog",
-    danger: None,
+    confirmation: None,
     run: &Run::of(join),
 };
 
@@ -47,7 +47,7 @@ pub(super) const STATUS: CommandSpec = CommandSpec {
     name: "cluster status",
     about: "Show the catalog's revision, and the state of each set",
     example: "cluster status",
-    danger: None,
+    confirmation: None,
     run: &Run::of(status),
 };
 
@@ -167,15 +167,15 @@ fn merge_report(
 }
 
 const SET_COLUMNS: &[Column<SetStatus>] = &[
-    ("#Set", "set", |set| same(&*set.name)),
+    ("#Set", "set", |set| plain_cell(&*set.name)),
     ("#State", "state", |set| {
-        same(set.state.map(SetState::as_str))
+        plain_cell(set.state.map(SetState::as_str))
     }),
-    ("#Standing", "standing", |set| same(set.standing())),
-    ("#Revision", "revision", |set| same(set.revision())),
+    ("#Standing", "standing", |set| plain_cell(set.standing())),
+    ("#Revision", "revision", |set| plain_cell(set.revision())),
     ("#Problems", "problems", |set| {
         let problems = set.problems();
-        shown(problems.clone(), problems.join("; "))
+        formatted_cell(problems.clone(), problems.join("; "))
             .colour_row_if(!problems.is_empty(), Colour::Red)
     }),
 ];

@@ -11,7 +11,7 @@ use crate::connection::credentials;
 use crate::connection::tls::TlsKeys;
 use crate::failure::Failure;
 use crate::options::saved_contexts::{ContextFolder, SavedContext};
-use crate::output::columns::{Column, same, shown};
+use crate::output::columns::{Column, formatted_cell, plain_cell};
 use crate::output::report::Report;
 use crate::syntax::command::{CommandSpec, Mode, Outcome, Run};
 
@@ -23,21 +23,21 @@ pub(crate) const NOUN: Noun = Noun {
             name: "context list",
             about: "List the saved contexts",
             example: "context list",
-            danger: None,
+            confirmation: None,
             run: &Run::offline(async |cx, (): &()| ready(list(cx)).await),
         }),
         Verb::Command(CommandSpec {
             name: "context describe",
             about: "Show a context without its secret",
             example: "context describe staging",
-            danger: None,
+            confirmation: None,
             run: &Run::offline(async |cx, args: &DescribeArgs| ready(describe(cx, args)).await),
         }),
         Verb::Command(CommandSpec {
             name: "context add",
             about: "Save name servers, an account and TLS settings under a name",
             example: "context add staging -n mq.example.com:9876 --credentials tools.yml --tls",
-            danger: None,
+            confirmation: None,
             run: &Run::in_mode(Mode::SavesAccess, async |cx, args: &AddArgs| {
                 ready(add(cx, args)).await
             }),
@@ -46,21 +46,21 @@ pub(crate) const NOUN: Noun = Noun {
             name: "context use",
             about: "Use a context whenever no name server is given",
             example: "context use staging",
-            danger: None,
+            confirmation: None,
             run: &Run::offline(async |cx, args: &NameArgs| ready(select(cx, args)).await),
         }),
         Verb::Command(CommandSpec {
             name: "context unset",
             about: "Stop using a context",
             example: "context unset",
-            danger: None,
+            confirmation: None,
             run: &Run::offline(async |cx, (): &()| ready(unset(cx)).await),
         }),
         Verb::Command(CommandSpec {
             name: "context delete",
             about: "Delete a saved context",
             example: "context delete staging",
-            danger: Some("deletes the context with its secret"),
+            confirmation: Some("deletes the context with its secret"),
             run: &Run::offline(async |cx, args: &NameArgs| ready(delete(cx, args)).await),
         }),
     ],
@@ -93,21 +93,21 @@ struct ContextRow {
 }
 
 const COLUMNS: &[Column<ContextRow>] = &[
-    ("#Context", "name", |row| same(&*row.saved.name)),
+    ("#Context", "name", |row| plain_cell(&*row.saved.name)),
     ("#Name Servers", "nameServers", |row| {
-        same(&*row.saved.name_servers)
+        plain_cell(&*row.saved.name_servers)
     }),
     ("#Account", "accessKey", |row| {
-        same(
+        plain_cell(
             row.saved
                 .account
                 .as_ref()
                 .map(|account| &*account.access_key),
         )
     }),
-    ("#TLS", "tls", |row| same(!row.saved.tls.is_empty())),
+    ("#TLS", "tls", |row| plain_cell(!row.saved.tls.is_empty())),
     ("#In Use", "current", |row| {
-        shown(row.is_current, if row.is_current { "*" } else { "" })
+        formatted_cell(row.is_current, if row.is_current { "*" } else { "" })
     }),
 ];
 

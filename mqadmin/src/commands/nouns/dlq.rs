@@ -14,7 +14,7 @@ pub(super) const NOUN: Noun = Noun {
             name: "dlq list",
             about: "List a group's dead letters with their errors, or count those of all groups",
             example: "dlq list billing --begin -2h",
-            danger: None,
+            confirmation: None,
             run: &Run::of(async |cx, args: &WithPositionalGroup<DeadLetterListArgs>| {
                 list(cx, &args.flat).await
             }),
@@ -23,14 +23,14 @@ pub(super) const NOUN: Noun = Noun {
             name: "dlq show",
             about: "Show dead letters with their properties and bodies",
             example: "dlq show billing -k order-17",
-            danger: None,
+            confirmation: None,
             run: &Run::of(show),
         }),
         Verb::Command(CommandSpec {
             name: "dlq replay",
             about: "Send dead letters to their group again",
             example: "dlq replay billing --all",
-            danger: Some("delivers dead letters to the group again"),
+            confirmation: Some("delivers dead letters to the group again"),
             run: &Run::of(async |cx, args: &WithPositionalGroup<HandleArgs>| {
                 handle(cx, &args.flat, Handling::Replay).await
             }),
@@ -39,7 +39,7 @@ pub(super) const NOUN: Noun = Noun {
             name: "dlq discard",
             about: "Give up on dead letters, so that they no longer count",
             example: "dlq discard billing -k order-17",
-            danger: Some("takes dead letters off the list without delivering them"),
+            confirmation: Some("takes dead letters off the list without delivering them"),
             run: &Run::of(async |cx, args: &WithPositionalGroup<HandleArgs>| {
                 handle(cx, &args.flat, Handling::Discard).await
             }),

@@ -23,7 +23,7 @@ pub(super) const NOUN: Noun = Noun {
             name: "filter describe",
             about: "Show the versions of a deployed filter, and the groups that use it",
             example: "filter describe affordable",
-            danger: None,
+            confirmation: None,
             run: &Run::of(describe),
         }),
         Verb::Alias("deploy", "filterDeploy"),

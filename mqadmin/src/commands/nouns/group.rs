@@ -19,7 +19,7 @@ use crate::operations::groups::{GroupUpdate, delete_group, retry_policy};
 use crate::operations::offsets::{Moved, Reset};
 use crate::options::times::Moment;
 use crate::options::values::{boolean, integer, within};
-use crate::output::columns::{Column, same};
+use crate::output::columns::{Column, plain_cell};
 use crate::output::report::Report;
 use crate::output::text;
 use crate::queries::by_set::{Kind, SetSettings};
@@ -37,49 +37,49 @@ pub(super) const NOUN: Noun = Noun {
             name: "group describe",
             about: "Show a consumer group's settings, members and lag",
             example: "group describe billing",
-            danger: None,
+            confirmation: None,
             run: &Run::of(describe),
         }),
         Verb::Command(CommandSpec {
             name: "group create",
             about: "Create a consumer group",
             example: "group create billing --retries 3",
-            danger: None,
+            confirmation: None,
             run: &Run::of(create),
         }),
         Verb::Command(CommandSpec {
             name: "group alter",
             about: "Change some settings of a consumer group, and keep the rest",
             example: "group alter billing --set consume.rate=2000",
-            danger: None,
+            confirmation: None,
             run: &Run::of(alter),
         }),
         Verb::Command(CommandSpec {
             name: "group delete",
             about: "Delete a consumer group with its retries and dead letters",
             example: "group delete billing",
-            danger: Some("deletes the consumer group with its retries and dead letters"),
+            confirmation: Some("deletes the consumer group with its retries and dead letters"),
             run: &Run::of(delete),
         }),
         Verb::Command(CommandSpec {
             name: "group seek",
             about: "Move a group to the start, the end or a time",
             example: "group seek billing --to -2h --topic Orders",
-            danger: Some("moves the group: messages are consumed again or skipped"),
+            confirmation: Some("moves the group: messages are consumed again or skipped"),
             run: &Run::of(seek),
         }),
         Verb::Command(CommandSpec {
             name: "group pause",
             about: "Stop delivering messages to a group; its members stay connected",
             example: "group pause billing",
-            danger: None,
+            confirmation: None,
             run: &Run::of(async |cx, args: &PauseArgs| set_consume_enabled(cx, args, false).await),
         }),
         Verb::Command(CommandSpec {
             name: "group resume",
             about: "Deliver messages to a paused group again",
             example: "group resume billing",
-            danger: None,
+            confirmation: None,
             run: &Run::of(async |cx, args: &PauseArgs| set_consume_enabled(cx, args, true).await),
         }),
         Verb::Command(group_queues::SKIP),
@@ -327,8 +327,8 @@ fn summary_line(group: &str, sets: &[SetSettings], members: &Report, lag: &Group
 fn topics_section(cx: &Context, group: &GroupLag) -> Report {
     let rows = Vec::from_iter(&group.topics);
     let mut columns: Vec<Column<(&String, &Lag)>> = vec![
-        ("#Topic", "topic", |(topic, _)| same(topic.as_str())),
-        ("#Lag", "lag", |(_, lag)| same(lag.messages)),
+        ("#Topic", "topic", |(topic, _)| plain_cell(topic.as_str())),
+        ("#Lag", "lag", |(_, lag)| plain_cell(lag.messages)),
     ];
     columns.extend(lag_details(true));
     let table = Report::default().columns(&rows, &columns);
@@ -351,9 +351,11 @@ async fn members_section(cx: &Context, group: &str) -> Outcome {
     Ok(Report::default().columns(
         &Vec::from_iter(&members.connection_set),
         &[
-            ("#Member", "clientId", |member| same(&*member.client_id)),
+            ("#Member", "clientId", |member| {
+                plain_cell(&*member.client_id)
+            }),
             ("#Language", "language", |member| {
-                same(member.language.as_deref())
+                plain_cell(member.language.as_deref())
             }),
         ],
     ))

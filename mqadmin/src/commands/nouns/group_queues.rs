@@ -10,7 +10,7 @@ pub(super) const SKIP: CommandSpec = CommandSpec {
     name: "group skip",
     about: "Move a group past the one message that blocks a queue",
     example: "group skip billing -t Orders -b broker-a --queue 0 --offset 17 --dead-letter",
-    danger: Some("moves the group past a message that it has not consumed"),
+    confirmation: Some("moves the group past a message that it has not consumed"),
     run: &Run::of(async |cx, args: &WithPositionalGroup<SkipMessageArgs>| {
         skip(cx, &args.flat).await
     }),
@@ -20,7 +20,7 @@ pub(super) const MOVE: CommandSpec = CommandSpec {
     name: "group move",
     about: "Move a group to an offset in one queue",
     example: "group move billing -t Orders -b broker-a --queue 0 --from 17 --to 20",
-    danger: Some("moves the group: messages are consumed again or skipped"),
+    confirmation: Some("moves the group: messages are consumed again or skipped"),
     run: &Run::of(async |cx, args: &WithPositionalGroup<SetQueueOffsetArgs>| {
         set(cx, &args.flat).await
     }),
@@ -30,7 +30,7 @@ pub(super) const MODE: CommandSpec = CommandSpec {
     name: "group mode",
     about: "Let a group's stock Java consumers pull, or receive single messages",
     example: "group mode billing -t Orders --mode pop",
-    danger: None,
+    confirmation: None,
     run: &Run::of(async |cx, args: &WithPositionalGroup<SetConsumeModeArgs>| {
         let target = args.flat.target.or_only_cluster(cx).await?;
         set_mode_at(cx, &args.flat, &target).await

@@ -25,7 +25,7 @@ pub(super) const NOUN: Noun = Noun {
             name: "quota set",
             about: "Limit how fast a topic, group or user may send or consume at each broker",
             example: "quota set user shop send.rate=1000 consume.rate=2000",
-            danger: None,
+            confirmation: None,
             run: &Run::of(async |cx, args: &SetArgs| {
                 change(cx, &args.owner, Changes::new(&args.limits, &[])?).await
             }),
@@ -34,7 +34,7 @@ pub(super) const NOUN: Noun = Noun {
             name: "quota unset",
             about: "Remove quotas of a topic, group or user",
             example: "quota unset topic Orders send.rate",
-            danger: None,
+            confirmation: None,
             run: &Run::of(async |cx, args: &UnsetArgs| {
                 change(cx, &args.owner, Changes::new(&[], &args.quotas)?).await
             }),

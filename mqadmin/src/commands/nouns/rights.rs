@@ -24,7 +24,7 @@ pub(super) const GRANT: CommandSpec = CommandSpec {
     name: "user grant",
     about: "Allow or deny actions to a user, and keep its other rights",
     example: "user grant shop Pub,Sub Topic:Orders Group:shop",
-    danger: None,
+    confirmation: None,
     run: &Run::of(grant),
 };
 
@@ -32,7 +32,7 @@ pub(super) const REVOKE: CommandSpec = CommandSpec {
     name: "user revoke",
     about: "Take back actions that were granted, and keep the others",
     example: "user revoke shop Pub Topic:Orders",
-    danger: Some("changes what the user may do"),
+    confirmation: Some("changes what the user may do"),
     run: &Run::of(revoke),
 };
 

@@ -17,7 +17,7 @@ use crate::operations::scaling::resize::{self, Wanted};
 use crate::operations::scaling::retire;
 use crate::operations::scaling::session::{ScalingArgs, Session};
 use crate::options::values::WrongValue;
-use crate::output::columns::{same, shown};
+use crate::output::columns::{formatted_cell, plain_cell};
 use crate::output::report::Report;
 use crate::output::text;
 use crate::syntax::command::{CommandSpec, Outcome, Run};
@@ -26,7 +26,7 @@ pub(super) const RESIZE: CommandSpec = CommandSpec {
     name: "topic resize",
     about: "Change a topic's queues or broker sets, and keep the order of its messages",
     example: "topic resize Orders --queues 8 --sets broker-a,broker-b",
-    danger: None,
+    confirmation: None,
     run: &Run::of(resize),
 };
 
@@ -34,7 +34,7 @@ pub(super) const DRAIN: CommandSpec = CommandSpec {
     name: "broker drain",
     about: "Move a set's producers to the other sets, and keep the order of messages",
     example: "broker drain broker-a",
-    danger: Some("pauses the set's ordered topics, and keeps producers away from it"),
+    confirmation: Some("pauses the set's ordered topics, and keeps producers away from it"),
     run: &Run::of(async |cx, args: &SetArgs| drain_or_resume(cx, args, Direction::Drain).await),
 };
 
@@ -42,7 +42,7 @@ pub(super) const RESUME: CommandSpec = CommandSpec {
     name: "broker resume",
     about: "Let a drained set take messages again",
     example: "broker resume broker-a",
-    danger: None,
+    confirmation: None,
     run: &Run::of(async |cx, args: &SetArgs| drain_or_resume(cx, args, Direction::Resume).await),
 };
 
@@ -50,7 +50,7 @@ pub(super) const RETIRE: CommandSpec = CommandSpec {
     name: "broker retire",
     about: "Take a drained set out of its cluster, if no message is left there",
     example: "broker retire broker-a --abandon dead-letters",
-    danger: Some("takes the set out of all routes"),
+    confirmation: Some("takes the set out of all routes"),
     run: &Run::of(retire),
 };
 
@@ -190,8 +190,10 @@ fn moves_table(moves: &[Move]) -> Report {
     let table = Report::default().columns(
         moves,
         &[
-            ("#Topic", "topic", |change| same(&*change.topic)),
-            ("#With Pause", "withPause", |change| same(change.pauses())),
+            ("#Topic", "topic", |change| plain_cell(&*change.topic)),
+            ("#With Pause", "withPause", |change| {
+                plain_cell(change.pauses())
+            }),
             ("#Write Queues", "writeQueues", |change| {
                 let counts = BTreeMap::from_iter(
                     change
@@ -201,7 +203,7 @@ fn moves_table(moves: &[Move]) -> Report {
                 );
                 let parts =
                     Vec::from_iter(counts.iter().map(|(set, count)| format!("{set}:{count}")));
-                shown(json!(counts), parts.join(" "))
+                formatted_cell(json!(counts), parts.join(" "))
             }),
         ],
     );
@@ -219,17 +221,17 @@ fn remains_table(items: &[Remainder]) -> Report {
     Report::default().columns(
         items,
         &[
-            ("#Left", "kind", |item| same(item.kind.as_str())),
+            ("#Left", "kind", |item| plain_cell(item.kind.as_str())),
             ("#Messages", "messages", |item| {
                 match item.is_count_unknown {
-                    true => shown(None::<i64>, "unknown"),
-                    false => same(item.count),
+                    true => formatted_cell(None::<i64>, "unknown"),
+                    false => plain_cell(item.count),
                 }
             }),
-            ("#Topic", "topic", |item| same(item.topic.clone())),
-            ("#Group", "group", |item| same(item.group.clone())),
+            ("#Topic", "topic", |item| plain_cell(item.topic.clone())),
+            ("#Group", "group", |item| plain_cell(item.group.clone())),
             ("#Ends", "ends", |item| {
-                shown(item.ends_ms, text::time_or_na(item.ends_ms.unwrap_or(0)))
+                formatted_cell(item.ends_ms, text::time_or_na(item.ends_ms.unwrap_or(0)))
             }),
         ],
     )

@@ -31,7 +31,7 @@ pub(super) const SEARCH: CommandSpec = CommandSpec {
     name: "topic search",
     about: "Find messages by key, id, time or content, and show their bodies",
     example: "topic search --key order-17",
-    danger: None,
+    confirmation: None,
     run: &Run::of(search),
 };
 

@@ -16,7 +16,7 @@ use crate::failure::Failure;
 use crate::operations::catalog::topics::PlacedTopic;
 use crate::options::times::{duration, whole_hours};
 use crate::options::values::{WrongValue, choice};
-use crate::output::columns::{same, shown};
+use crate::output::columns::{formatted_cell, plain_cell};
 use crate::output::report::{Colour, Report};
 use crate::queries::by_set::{Kind, SetSettings};
 use crate::queries::settings::{Settings, of_topic, value_text};
@@ -292,20 +292,20 @@ pub(super) fn table(sets: &[SetSettings]) -> Report {
         &rows,
         &[
             ("#Setting", "key", |row| {
-                same(row.key).colour_row_if(row.differs, Colour::Yellow)
+                plain_cell(row.key).colour_row_if(row.differs, Colour::Yellow)
             }),
             ("#Value", "value", |row| match row.value.as_deref() {
                 Some(value) if dialect::is_plain() => {
-                    shown(value, dialect::setting(row.key, value))
+                    formatted_cell(value, dialect::setting(row.key, value))
                 }
                 Some(hours) if row.key == RESERVE_TIME && !["-1", "0"].contains(&hours) => {
-                    shown(hours, format!("{hours}h"))
+                    formatted_cell(hours, format!("{hours}h"))
                 }
-                value => shown(value, value.unwrap_or("(not set)")),
+                value => formatted_cell(value, value.unwrap_or("(not set)")),
             }),
             ("#Brokers", "brokers", |row| {
                 let names = row.brokers.join(",");
-                shown(
+                formatted_cell(
                     row.brokers.clone(),
                     if row.differs { &names } else { "all" },
                 )

@@ -15,7 +15,7 @@ pub(super) const NOUN: Noun = Noun {
             name: "timer list",
             about: "List the timed messages that wait for a topic, the next one first",
             example: "timer list Orders --key order-17",
-            danger: None,
+            confirmation: None,
             run: &Run::of(async |cx, args: &WithPositionalTopic<TimerListArgs>| {
                 list(cx, &args.flat).await
             }),
@@ -24,7 +24,7 @@ pub(super) const NOUN: Noun = Noun {
             name: "timer recall",
             about: "Take back timed messages, so that they are never delivered",
             example: "timer recall Orders --key order-17",
-            danger: Some("keeps the messages from ever being delivered"),
+            confirmation: Some("keeps the messages from ever being delivered"),
             run: &Run::of(async |cx, args: &WithPositionalTopic<TimerRecallArgs>| {
                 recall(cx, &args.flat).await
             }),

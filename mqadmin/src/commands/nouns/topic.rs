@@ -20,7 +20,7 @@ use crate::failure::Failure;
 use crate::operations::risks::Caller;
 use crate::operations::topics::{TopicUpdate, delete_topic, permission};
 use crate::options::values::{boolean, choice, within};
-use crate::output::columns::{Column, same, shown};
+use crate::output::columns::{Column, formatted_cell, plain_cell};
 use crate::output::report::Report;
 use crate::output::text;
 use crate::queries::by_set::{Kind, SetSettings};
@@ -38,28 +38,28 @@ pub(super) const NOUN: Noun = Noun {
             name: "topic describe",
             about: "Show a topic's settings, its size on each set, and its readers' lag",
             example: "topic describe Orders",
-            danger: None,
+            confirmation: None,
             run: &Run::of(describe),
         }),
         Verb::Command(CommandSpec {
             name: "topic create",
             about: "Create a topic",
             example: "topic create Orders --queues 4 --retention 30d",
-            danger: None,
+            confirmation: None,
             run: &Run::of(async |cx, args: &CreateArgs| create(cx, &args.topic).await),
         }),
         Verb::Command(CommandSpec {
             name: "topic alter",
             about: "Change a topic's queues (partitions) or settings, and keep the rest",
             example: "topic alter Orders --set dedup.window=2m",
-            danger: None,
+            confirmation: None,
             run: &Run::of(alter),
         }),
         Verb::Command(CommandSpec {
             name: "topic delete",
             about: "Delete a topic with its messages",
             example: "topic delete Orders",
-            danger: Some("deletes the topic and all its queues"),
+            confirmation: Some("deletes the topic and all its queues"),
             run: &Run::of(delete),
         }),
         Verb::Command(scaling::RESIZE),
@@ -72,7 +72,7 @@ pub(super) const NOUN: Noun = Noun {
             name: "topic purge",
             about: "Remove a topic's messages, and keep its groups and offsets",
             example: "topic purge Orders --before -7d",
-            danger: Some("removes the messages for all groups, also from the archive"),
+            confirmation: Some("removes the messages for all groups, also from the archive"),
             run: &Run::of(async |cx, args: &PurgeArgs| purge(cx, &args.flat).await),
         }),
     ],
@@ -295,17 +295,19 @@ async fn sizes_section(cx: &Context, topic: &str, sets: &[SetSettings]) -> Repor
     let table = Report::default().missing(missing).columns(
         &rows,
         &[
-            ("#Broker", "broker", |(set, _)| same(&*set.broker)),
-            ("#Queues", "queues", |(_, total)| same(total.queues)),
-            ("#Messages", "messages", |(_, total)| same(total.messages)),
+            ("#Broker", "broker", |(set, _)| plain_cell(&*set.broker)),
+            ("#Queues", "queues", |(_, total)| plain_cell(total.queues)),
+            ("#Messages", "messages", |(_, total)| {
+                plain_cell(total.messages)
+            }),
             (on_terminal("#Size"), "estimatedBytes", |(_, total)| {
-                shown(total.bytes, total.size_text())
+                formatted_cell(total.bytes, total.size_text())
             }),
             ("", "estimatedRemovedBytes", |(_, total)| {
-                same(total.purged_bytes)
+                plain_cell(total.purged_bytes)
             }),
             ("#Last Updated", "lastUpdated", |(_, total)| {
-                shown(total.last_ms, text::time(total.last_ms))
+                formatted_cell(total.last_ms, text::time(total.last_ms))
             }),
         ],
     );
@@ -317,8 +319,8 @@ async fn sizes_section(cx: &Context, topic: &str, sets: &[SetSettings]) -> Repor
 async fn groups_section(cx: &Context, topic: &str, masters: &[String]) -> Outcome {
     let (groups, missing) = lag::read(cx, masters, Scope::Topic(topic)).await?;
     let mut columns: Vec<Column<GroupLag>> = vec![
-        ("#Group", "group", |group| same(&*group.group)),
-        ("#Lag", "lag", |group| same(group.total.messages)),
+        ("#Group", "group", |group| plain_cell(&*group.group)),
+        ("#Lag", "lag", |group| plain_cell(group.total.messages)),
     ];
     columns.extend(lag_details(cx.is_on_terminal()));
     Ok(Report::default()

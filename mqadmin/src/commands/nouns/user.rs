@@ -25,7 +25,7 @@ pub(super) const NOUN: Noun = Noun {
             name: "user describe",
             about: "Show a user's type, status and policies",
             example: "user describe billing",
-            danger: None,
+            confirmation: None,
             run: &Run::of(async |cx, args: &WithPositionalUser<GetUserArgs>| {
                 describe(cx, &args.flat).await
             }),
@@ -34,7 +34,7 @@ pub(super) const NOUN: Noun = Noun {
             name: "user create",
             about: "Create a user, which has no rights until `user grant`",
             example: "user create billing --password -",
-            danger: None,
+            confirmation: None,
             run: &Run::of(async |cx, args: &WithPositionalUser<CreateUserArgs>| {
                 create(cx, args.flat.clone()).await
             }),
@@ -43,7 +43,7 @@ pub(super) const NOUN: Noun = Noun {
             name: "user alter",
             about: "Change the password, type or status of a user",
             example: "user alter billing --status disable",
-            danger: None,
+            confirmation: None,
             run: &Run::of(async |cx, args: &WithPositionalUser<UpdateUserArgs>| {
                 alter(cx, args.flat.clone()).await
             }),
@@ -52,7 +52,7 @@ pub(super) const NOUN: Noun = Noun {
             name: "user delete",
             about: "Delete a user and its policies",
             example: "user delete billing",
-            danger: Some("deletes the user and its policies"),
+            confirmation: Some("deletes the user and its policies"),
             run: &Run::of(async |cx, args: &WithPositionalUser<DeleteUserArgs>| {
                 delete(cx, args.flat.clone()).await
             }),

@@ -13,7 +13,7 @@ use crate::connection::context::Context;
 use crate::connection::target::Target;
 use crate::failure::Failure;
 use crate::options::values::{List, OrEmpty};
-use crate::output::columns::{same, shown};
+use crate::output::columns::{formatted_cell, plain_cell};
 use crate::output::report::Report;
 use crate::queries::replication::absent_members;
 use crate::syntax::command::{CommandSpec, Outcome, Run};
@@ -23,28 +23,28 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         name: "updateAclConfig",
         about: "Create an account on brokers, or change its secret and permissions",
         example: "updateAclConfig -c DefaultCluster -a billing -s secret123 -t Orders=SUB",
-        danger: None,
+        confirmation: None,
         run: &Run::of(update),
     },
     CommandSpec {
         name: "deleteAclConfig",
         about: "Remove an account from brokers",
         example: "deleteAclConfig -c DefaultCluster -a billing",
-        danger: Some("deletes the account"),
+        confirmation: Some("deletes the account"),
         run: &Run::of(delete),
     },
     CommandSpec {
         name: "clusterAclConfigVersion",
         about: "Show which version of the access rules each broker has",
         example: "clusterAclConfigVersion -c DefaultCluster",
-        danger: None,
+        confirmation: None,
         run: &Run::of(versions),
     },
     CommandSpec {
         name: "updateGlobalWhiteAddr",
         about: "Set the addresses whose requests brokers accept without a signature",
         example: "updateGlobalWhiteAddr -c DefaultCluster -g 10.0.0.*,127.0.0.1",
-        danger: None,
+        confirmation: None,
         run: &Run::of(update_white_addresses),
     },
 ];
@@ -227,17 +227,21 @@ async fn versions(cx: &Context, target: &Target) -> Outcome {
     let report = Report::default().columns(
         &versions,
         &[
-            ("#Cluster Name", "cluster", |(acl, ..)| same(&*acl.cluster)),
-            ("#Broker Name", "broker", |(acl, ..)| {
-                same(&*acl.broker_name)
+            ("#Cluster Name", "cluster", |(acl, ..)| {
+                plain_cell(&*acl.cluster)
             }),
-            ("#Broker Addr", "addr", |(acl, ..)| same(&*acl.broker_addr)),
-            ("#AclFilePath", "file", |(_, file, _)| same(*file)),
+            ("#Broker Name", "broker", |(acl, ..)| {
+                plain_cell(&*acl.broker_name)
+            }),
+            ("#Broker Addr", "addr", |(acl, ..)| {
+                plain_cell(&*acl.broker_addr)
+            }),
+            ("#AclFilePath", "file", |(_, file, _)| plain_cell(*file)),
             ("#AclConfigVersionNum", "counter", |(.., version)| {
-                same(version.counter)
+                plain_cell(version.counter)
             }),
             ("#AclLastUpdateTime", "timestamp", |(.., version)| {
-                shown(
+                formatted_cell(
                     version.timestamp,
                     crate::output::text::time_or_na(version.timestamp),
                 )

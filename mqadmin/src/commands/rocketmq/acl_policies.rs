@@ -15,7 +15,7 @@ use crate::connection::reachability::Needs;
 use crate::connection::target::Target;
 use crate::failure::Failure;
 use crate::options::values::List;
-use crate::output::columns::{Cell, same, shown};
+use crate::output::columns::{Cell, formatted_cell, plain_cell};
 use crate::output::report::Report;
 use crate::queries::settings::policy_type;
 use crate::syntax::command::{CommandSpec, Outcome, Run};
@@ -25,42 +25,42 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         name: "createAcl",
         about: "Allow or deny actions of a user on topics, groups or the cluster",
         example: "createAcl -c DefaultCluster -s User:billing -r Topic:Orders,Group:billing -a Sub -d Allow",
-        danger: None,
+        confirmation: None,
         run: &Run::of(async |cx, args: &EntryArgs| merge_entries(cx, args, "create acl").await),
     },
     CommandSpec {
         name: "updateAcl",
         about: "Replace a user's entries for some resources",
         example: "updateAcl -c DefaultCluster -s User:billing -r Topic:Orders -a Pub,Sub -d Allow",
-        danger: None,
+        confirmation: None,
         run: &Run::of(async |cx, args: &EntryArgs| merge_entries(cx, args, "update acl").await),
     },
     CommandSpec {
         name: "deleteAcl",
         about: "Remove a user's entry for one resource, or all its entries",
         example: "deleteAcl -c DefaultCluster -s User:billing -r Topic:Orders",
-        danger: Some("deletes entries of the user's policies"),
+        confirmation: Some("deletes entries of the user's policies"),
         run: &Run::of(delete),
     },
     CommandSpec {
         name: "getAcl",
         about: "Show the policies of a user",
         example: "getAcl -c DefaultCluster -s User:billing",
-        danger: None,
+        confirmation: None,
         run: &Run::of(get),
     },
     CommandSpec {
         name: "listAcl",
         about: "List the policies of all users",
         example: "listAcl -c DefaultCluster -r Orders",
-        danger: None,
+        confirmation: None,
         run: &Run::of(list_acls),
     },
     CommandSpec {
         name: "copyAcl",
         about: "Add the policies of one broker to those of another",
         example: "copyAcl -f broker-a -t broker-b",
-        danger: None,
+        confirmation: None,
         run: &Run::of(async |cx, args: &CopyAclArgs| {
             copy_acls(cx, &args.direction, args.subjects.as_ref()).await
         }),
@@ -69,7 +69,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         name: "aclCheck",
         about: "Say whether a user may do something, and by which rule",
         example: "aclCheck billing Sub Topic:Orders",
-        danger: None,
+        confirmation: None,
         run: &Run::of(check),
     },
 ];
@@ -269,21 +269,27 @@ fn table(acls: &[(&str, AclInfo)]) -> Report {
     Report::default().columns(
         &rows,
         &[
-            ("#Subject", "subject", |row| same(row.subject)),
-            ("#PolicyType", "policyType", |row| same(row.policy_type)),
-            ("#Resource", "resource", |row| same(&*row.entry.resource)),
+            ("#Subject", "subject", |row| plain_cell(row.subject)),
+            ("#PolicyType", "policyType", |row| {
+                plain_cell(row.policy_type)
+            }),
+            ("#Resource", "resource", |row| {
+                plain_cell(&*row.entry.resource)
+            }),
             ("#Actions", "actions", |row| in_brackets(&row.entry.actions)),
             ("#SourceIp", "sourceIps", |row| {
                 in_brackets(&row.entry.source_ips)
             }),
-            ("#Decision", "decision", |row| same(&*row.entry.decision)),
-            ("#Addr", "addr", |row| same(row.addr)),
+            ("#Decision", "decision", |row| {
+                plain_cell(&*row.entry.decision)
+            }),
+            ("#Addr", "addr", |row| plain_cell(row.addr)),
         ],
     )
 }
 
 fn in_brackets(items: &[String]) -> Cell {
-    shown(items, format!("[{}]", items.join(",")))
+    formatted_cell(items, format!("[{}]", items.join(",")))
 }
 
 async fn check(cx: &Context, args: &AclCheckArgs) -> Outcome {
@@ -302,14 +308,14 @@ async fn check(cx: &Context, args: &AclCheckArgs) -> Outcome {
     let report = Report::default().columns(
         &verdicts,
         &[
-            ("#Addr", "addr", |(addr, _)| same(*addr)),
+            ("#Addr", "addr", |(addr, _)| plain_cell(*addr)),
             ("#Result", "allowed", |(_, verdict)| {
-                shown(
+                formatted_cell(
                     verdict.allowed,
                     if verdict.allowed { "allowed" } else { "denied" },
                 )
             }),
-            ("#Rule", "rule", |(_, verdict)| same(&*verdict.rule)),
+            ("#Rule", "rule", |(_, verdict)| plain_cell(&*verdict.rule)),
         ],
     );
     Ok(report.missing(missing))

@@ -19,7 +19,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "allocateMQ",
     about: "Preview how given consumers would share the queues of a topic",
     example: "allocateMQ -t Orders -i 10.0.0.1,10.0.0.2",
-    danger: None,
+    confirmation: None,
     run: &Run::of(allocate),
 }];
 

@@ -20,7 +20,7 @@ use crate::failure::Failure;
 use crate::operations::order::warn_of_write_permission;
 use crate::operations::shorter_time;
 use crate::options::values::{refuse_without, rounds, seconds};
-use crate::output::columns::{Cell, Column, same, shown};
+use crate::output::columns::{Cell, Column, formatted_cell, plain_cell};
 use crate::output::report::{Colour, Report};
 use crate::output::text;
 use crate::queries::brokers::{first_rate, version};
@@ -35,35 +35,35 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         name: "clusterList",
         about: "List the brokers of all clusters with their rates and disk use",
         example: "clusterList",
-        danger: None,
+        confirmation: None,
         run: &Run::of(list_clusters),
     },
     CommandSpec {
         name: "brokerStatus",
         about: "Show the runtime statistics of a broker, or of each one in a cluster",
         example: "brokerStatus -b 127.0.0.1:10911",
-        danger: None,
+        confirmation: None,
         run: &Run::of(status),
     },
     CommandSpec {
         name: "getBrokerConfig",
         about: "Show the settings of a broker, or of each one in a cluster",
         example: "getBrokerConfig -b 127.0.0.1:10911",
-        danger: None,
+        confirmation: None,
         run: &Run::of(get_config),
     },
     CommandSpec {
         name: "updateBrokerConfig",
         about: "Change a setting of a running broker, or of a cluster's masters",
         example: "updateBrokerConfig -b 127.0.0.1:10911 -k maxMessageSize -v 1048576",
-        danger: None,
+        confirmation: None,
         run: &Run::of(update_config),
     },
     CommandSpec {
         name: "wipeWritePerm",
         about: "Keep producers away from a broker by making its routes read-only",
         example: "wipeWritePerm -b broker-a",
-        danger: Some("keeps producers away from the broker"),
+        confirmation: Some("keeps producers away from the broker"),
         run: &Run::of(async |cx, args: &WritePermArgs| {
             change_write_permission(cx, args, false).await
         }),
@@ -72,7 +72,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         name: "addWritePerm",
         about: "Let producers use a broker again by making its routes writable",
         example: "addWritePerm -b broker-a",
-        danger: None,
+        confirmation: None,
         run: &Run::of(async |cx, args: &WritePermArgs| {
             change_write_permission(cx, args, true).await
         }),
@@ -136,13 +136,13 @@ fn rate_cell(broker: &BrokerState, key: &str, pool: &str) -> Cell {
         .map_or(0.0, |table| first_rate(table, key));
     let queue = |what: &str| broker.number(&format!("{pool}ThreadPoolQueue{what}"));
     let (size, wait) = (queue("Size"), queue("HeadWaitTimeMills"));
-    shown(rate, format!("{rate:.2}({size},{wait}ms)"))
+    formatted_cell(rate, format!("{rate:.2}({size},{wait}ms)"))
 }
 
 /// The number of messages between two readings of a counter.
 fn total_cell(broker: &BrokerState, kind: &str, from: &str, to: &str) -> Cell {
     let at = |when: &str| broker.number(&format!("msg{kind}Total{when}"));
-    same(at(to) - at(from))
+    plain_cell(at(to) - at(from))
 }
 
 /// The table of brokers. In terminal output the dispatch lag is omitted, so that the only lag shown is the replication
@@ -192,23 +192,25 @@ async fn cluster_table(cx: &Context, args: &ClusterListArgs) -> Outcome {
     let totals = |heading: &'static str| if more { heading } else { "" };
     let columns: &[Column<BrokerState>] = &[
         ("#Cluster Name", "cluster", |state| {
-            same(&*state.place.cluster)
+            plain_cell(&*state.place.cluster)
         }),
         ("#Broker Name", "broker", |state| {
-            same(&*state.place.broker).colour_row_if(state.figures.is_err(), Colour::Red)
+            plain_cell(&*state.place.broker).colour_row_if(state.figures.is_err(), Colour::Red)
         }),
-        ("", "reached", |state| same(state.figures.is_ok())),
-        (rates("#BID"), "id", |state| same(state.place.id)),
-        (rates("#Addr"), "addr", |state| same(&*state.place.addr)),
+        ("", "reached", |state| plain_cell(state.figures.is_ok())),
+        (rates("#BID"), "id", |state| plain_cell(state.place.id)),
+        (rates("#Addr"), "addr", |state| {
+            plain_cell(&*state.place.addr)
+        }),
         (rates("#Version"), "version", |state| {
             let full_version = state.figures.as_ref().map(version).unwrap_or_default();
-            shown(
+            formatted_cell(
                 state.figure("brokerVersionDesc").unwrap_or_default(),
                 full_version,
             )
         }),
         ("", "minimqVersion", |state| {
-            same(state.figure(MINIMQ_VERSION))
+            plain_cell(state.figure(MINIMQ_VERSION))
         }),
         (rates("#InTPS(LOAD)"), "inTps", |state| {
             rate_cell(state, "putTps", "send")
@@ -217,19 +219,19 @@ async fn cluster_table(cx: &Context, args: &ClusterListArgs) -> Outcome {
             rate_cell(state, "getTransferedTps", "pull")
         }),
         (rates("#PCWait(ms)"), "", |state| {
-            same(state.number("pageCacheLockTimeMills"))
+            plain_cell(state.number("pageCacheLockTimeMills"))
         }),
         (rates("#Hour"), "", |state| {
             let hours = match state.number("earliestMessageTimeStamp") {
                 ..=0 => 0.0,
                 earliest => (text::now_ms() - earliest) as f64 / 3_600_000.0,
             };
-            same(format!("{hours:.2}"))
+            plain_cell(format!("{hours:.2}"))
         }),
         (rates("#SPACE"), "diskRatio", |state| {
             let ratio = state.figure("commitLogDiskRatio");
             let ratio = ratio.and_then(|t| t.parse::<f64>().ok()).unwrap_or(0.0);
-            shown(ratio, format!("{ratio:.4}"))
+            formatted_cell(ratio, format!("{ratio:.4}"))
         }),
         (totals("#InTotalYest"), "inYesterday", |state| {
             total_cell(state, "Put", "YesterdayMorning", "TodayMorning")

@@ -12,7 +12,7 @@ use crate::connection::context::Context;
 use crate::connection::target::Target;
 use crate::dialect;
 use crate::options::values::{WrongValue, refuse_without, within};
-use crate::output::columns::{Column, same, shown};
+use crate::output::columns::{Column, formatted_cell, plain_cell};
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
 use crate::connection::reachability::Needs;
@@ -25,7 +25,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "setConsumeMode",
     about: "Let the stock Java consumers of a group pull, or receive single messages (POP)",
     example: "setConsumeMode -c DefaultCluster -t Orders -g billing -m POP",
-    danger: None,
+    confirmation: None,
     run: &Run::of(async |cx, args: &SetConsumeModeArgs| set_mode_at(cx, args, &args.target).await),
 }];
 
@@ -93,20 +93,26 @@ pub(crate) async fn set_mode_at(
 }
 
 pub(super) const COLUMNS: &[Column<ReceivedQueue>] = &[
-    ("#Topic", "topic", |received| same(&*received.queue.topic)),
-    ("#Broker Name", "broker", |received| {
-        same(&*received.queue.broker_name)
+    ("#Topic", "topic", |received| {
+        plain_cell(&*received.queue.topic)
     }),
-    ("#QID", "queueId", |received| same(received.queue.queue_id)),
-    ("#Waiting", "waiting", |received| same(received.waiting)),
+    ("#Broker Name", "broker", |received| {
+        plain_cell(&*received.queue.broker_name)
+    }),
+    ("#QID", "queueId", |received| {
+        plain_cell(received.queue.queue_id)
+    }),
+    ("#Waiting", "waiting", |received| {
+        plain_cell(received.waiting)
+    }),
     ("#In Flight", "inFlight", |received| {
-        same(received.in_flight)
+        plain_cell(received.in_flight)
     }),
     ("#Oldest Offset", "oldestOffset", |received| {
-        same(received.oldest_offset)
+        plain_cell(received.oldest_offset)
     }),
     ("#Oldest Stored", "oldestStored", |received| {
-        shown(
+        formatted_cell(
             received.oldest_timestamp,
             text::time_or_na(received.oldest_timestamp),
         )

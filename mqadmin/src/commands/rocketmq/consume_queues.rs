@@ -14,7 +14,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "queryCq",
     about: "Show a consume queue's entries, which point into the commit log",
     example: "queryCq -t Orders -q 0 -i 0 -b broker-a",
-    danger: None,
+    confirmation: None,
     run: &Run::of(entries),
 }];
 

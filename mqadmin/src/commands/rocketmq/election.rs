@@ -24,14 +24,14 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         name: "electMaster",
         about: "Promote a slave to master",
         example: "electMaster -b broker-a",
-        danger: Some("changes which broker takes the messages"),
+        confirmation: Some("changes which broker takes the messages"),
         run: &Run::of(elect),
     },
     CommandSpec {
         name: "cleanBrokerMetadata",
         about: "Remove a broker that is gone from a set whose master is elected",
         example: "cleanBrokerMetadata --brokerName broker-a -b 2",
-        danger: Some("removes a broker from its set"),
+        confirmation: Some("removes a broker from its set"),
         run: &Run::of(remove),
     },
 ];

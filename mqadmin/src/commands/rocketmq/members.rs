@@ -12,7 +12,7 @@ use serde_json::json;
 use crate::commands::shared::formats::key_lines;
 use crate::connection::context::Context;
 use crate::failure::Failure;
-use crate::output::columns::{Cell, same};
+use crate::output::columns::{Cell, plain_cell};
 use crate::output::report::{Colour, Report};
 use crate::output::text;
 use crate::queries::body_text::json_of;
@@ -24,28 +24,28 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         name: "consumerConnection",
         about: "List the connected members of a consumer group and its subscriptions",
         example: "consumerConnection -g billing",
-        danger: None,
+        confirmation: None,
         run: &Run::of(connections),
     },
     CommandSpec {
         name: "producerConnection",
         about: "List the connected members of a producer group",
         example: "producerConnection -g shop -t Orders",
-        danger: None,
+        confirmation: None,
         run: &Run::of(producer_connections),
     },
     CommandSpec {
         name: "producer",
         about: "List all producers that are connected to a broker",
         example: "producer -b 127.0.0.1:10911",
-        danger: None,
+        confirmation: None,
         run: &Run::of(producers),
     },
     CommandSpec {
         name: "consumerStatus",
         about: "Ask a group's consumers for their state, and report inconsistencies",
         example: "consumerStatus -g billing -i 127.0.0.1@4711",
-        danger: None,
+        confirmation: None,
         run: &Run::of(status),
     },
 ];
@@ -117,10 +117,10 @@ async fn connections(cx: &Context, args: &ConsumerConnectionArgs) -> Outcome {
         .text_columns(
             &members,
             &[
-                ("#ClientId", |(c, _)| same(&*c.client_id)),
-                ("#ClientAddr", |(c, _)| same(&*c.client_addr)),
-                ("#Language", |(c, _)| same(language(c))),
-                ("#Version", |(_, version)| same(&**version)),
+                ("#ClientId", |(c, _)| plain_cell(&*c.client_id)),
+                ("#ClientAddr", |(c, _)| plain_cell(&*c.client_addr)),
+                ("#Language", |(c, _)| plain_cell(language(c))),
+                ("#Version", |(_, version)| plain_cell(&**version)),
             ],
         )
         .line("")
@@ -128,8 +128,8 @@ async fn connections(cx: &Context, args: &ConsumerConnectionArgs) -> Outcome {
         .text_columns(
             found.subscription_table.values(),
             &[
-                ("#Topic", |s| same(&*s.topic)),
-                ("#SubExpression", |s| same(&*s.sub_string)),
+                ("#Topic", |s| plain_cell(&*s.topic)),
+                ("#SubExpression", |s| plain_cell(&*s.sub_string)),
             ],
         )
         .line("")
@@ -232,11 +232,11 @@ async fn status(cx: &Context, args: &ConsumerStatusArgs) -> Outcome {
             .text_columns(
                 infos.iter().enumerate(),
                 &[
-                    ("#Index", |(index, _)| same(index + 1)),
-                    ("#ClientId", |(_, (id, _))| same(**id)),
+                    ("#Index", |(index, _)| plain_cell(index + 1)),
+                    ("#ClientId", |(_, (id, _))| plain_cell(**id)),
                     ("#Version", |(_, (_, info))| {
                         let version = info.properties.get(ConsumerRunningInfo::CLIENT_VERSION);
-                        same(version.map(String::as_str))
+                        plain_cell(version.map(String::as_str))
                     }),
                 ],
             )
@@ -319,7 +319,7 @@ fn problems(infos: &BTreeMap<&str, ConsumerRunningInfo>) -> Vec<String> {
 }
 
 fn two_decimals(value: f64) -> Cell {
-    same(format!("{value:.2}"))
+    plain_cell(format!("{value:.2}"))
 }
 
 /// The running information of one member.
@@ -332,36 +332,38 @@ fn add_running_info(report: Report, info: ConsumerRunningInfo) -> Report {
         .text_columns(
             &info.subscription_set,
             &[
-                ("#Topic", |s| same(&*s.topic)),
-                ("#ClassFilter", |s| same(s.class_filter_mode)),
-                ("#SubExpression", |s| same(&*s.sub_string)),
+                ("#Topic", |s| plain_cell(&*s.topic)),
+                ("#ClassFilter", |s| plain_cell(s.class_filter_mode)),
+                ("#SubExpression", |s| plain_cell(&*s.sub_string)),
             ],
         )
         .line("#Consumer Offset#")
         .text_columns(
             &info.mq_table,
             &[
-                ("#Topic", |(queue, _)| same(&*queue.topic)),
-                ("#Broker Name", |(queue, _)| same(&*queue.broker_name)),
-                ("#QID", |(queue, _)| same(queue.queue_id)),
-                ("#Consumer Offset", |(_, state)| same(state.commit_offset)),
+                ("#Topic", |(queue, _)| plain_cell(&*queue.topic)),
+                ("#Broker Name", |(queue, _)| plain_cell(&*queue.broker_name)),
+                ("#QID", |(queue, _)| plain_cell(queue.queue_id)),
+                ("#Consumer Offset", |(_, state)| {
+                    plain_cell(state.commit_offset)
+                }),
             ],
         )
         .line("#Consumer MQ Detail#")
         .text_columns(
             &info.mq_table,
             &[
-                ("#Topic", |(queue, _)| same(&*queue.topic)),
-                ("#Broker Name", |(queue, _)| same(&*queue.broker_name)),
-                ("#QID", |(queue, _)| same(queue.queue_id)),
-                ("#Offset", |(_, state)| same(state.commit_offset)),
-                ("#Cached", |(_, state)| same(state.cached_msg_count)),
-                ("#Locked", |(_, state)| same(state.locked)),
+                ("#Topic", |(queue, _)| plain_cell(&*queue.topic)),
+                ("#Broker Name", |(queue, _)| plain_cell(&*queue.broker_name)),
+                ("#QID", |(queue, _)| plain_cell(queue.queue_id)),
+                ("#Offset", |(_, state)| plain_cell(state.commit_offset)),
+                ("#Cached", |(_, state)| plain_cell(state.cached_msg_count)),
+                ("#Locked", |(_, state)| plain_cell(state.locked)),
                 ("#Last Pull", |(_, state)| {
-                    same(text::time(state.last_pull_timestamp))
+                    plain_cell(text::time(state.last_pull_timestamp))
                 }),
                 ("#Last Consume", |(_, state)| {
-                    same(text::time(state.last_consume_timestamp))
+                    plain_cell(text::time(state.last_consume_timestamp))
                 }),
             ],
         )
@@ -369,7 +371,7 @@ fn add_running_info(report: Report, info: ConsumerRunningInfo) -> Report {
         .text_columns(
             &info.status_table,
             &[
-                ("#Topic", |(topic, _)| same(&***topic)),
+                ("#Topic", |(topic, _)| plain_cell(&***topic)),
                 ("#Pull RT", |(_, speed)| two_decimals(speed.pull_rt)),
                 ("#Pull TPS", |(_, speed)| two_decimals(speed.pull_tps)),
                 ("#Consume RT", |(_, speed)| two_decimals(speed.consume_rt)),
@@ -380,7 +382,7 @@ fn add_running_info(report: Report, info: ConsumerRunningInfo) -> Report {
                     two_decimals(speed.consume_failed_tps)
                 }),
                 ("#ConsumeFailedMsgsInHour", |(_, speed)| {
-                    same(speed.consume_failed_msgs)
+                    plain_cell(speed.consume_failed_msgs)
                 }),
             ],
         );

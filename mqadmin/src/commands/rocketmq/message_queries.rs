@@ -29,7 +29,7 @@ use crate::failure::cause::Cause;
 use crate::operations::dead_letters;
 use crate::options::period::{Period, TimeRange};
 use crate::options::values::{List, WrongValue, choice, integer, within};
-use crate::output::columns::same;
+use crate::output::columns::plain_cell;
 use crate::queries::body::View;
 use crate::queries::failed_delivery::{Failed, failed};
 use crate::queries::messages::BROKERS_MOST;
@@ -46,28 +46,28 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         name: "queryMsgById",
         about: "Find a message by the id that the broker or its producer gave it",
         example: "queryMsgById -i 7F00000100002A9F0000000000000000",
-        danger: None,
+        confirmation: None,
         run: &Run::of(by_id),
     },
     CommandSpec {
         name: "queryMsgByKey",
         about: "Find the messages of a topic that have a given key",
         example: "queryMsgByKey -t Orders -k order-17",
-        danger: None,
+        confirmation: None,
         run: &Run::of(by_key),
     },
     CommandSpec {
         name: "queryMsgByUniqueKey",
         about: "Find a message by the id that its producer gave it",
         example: "queryMsgByUniqueKey -t Orders -i 0A0000090DEF18B4AAC27E0F3A5C0001",
-        danger: None,
+        confirmation: None,
         run: &Run::of(by_unique_key),
     },
     CommandSpec {
         name: "queryMsgByOffset",
         about: "Show the message at a given offset of a queue",
         example: "queryMsgByOffset -t Orders -b broker-a -i 0 -o 17",
-        danger: None,
+        confirmation: None,
         run: &Run::of(by_offset),
     },
 ];
@@ -571,9 +571,9 @@ async fn by_key(cx: &Context, args: &QueryMsgByKeyArgs) -> Outcome {
     Ok(report.text_columns(
         &found,
         &[
-            ("#Message ID", |m| same(m.id())),
-            ("#QID", |m| same(m.record().queue_id())),
-            ("#Offset", |m| same(m.queue_offset())),
+            ("#Message ID", |m| plain_cell(m.id())),
+            ("#QID", |m| plain_cell(m.record().queue_id())),
+            ("#Offset", |m| plain_cell(m.queue_offset())),
         ],
     ))
 }

@@ -23,7 +23,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "startMonitoring",
     about: "Watch all consumer groups, and report those that lag or stall",
     example: "startMonitoring --interval 60 --behind 10000",
-    danger: None,
+    confirmation: None,
     run: &Run::in_mode(Mode::Endless("--times"), watch),
 }];
 

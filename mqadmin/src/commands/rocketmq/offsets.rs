@@ -16,7 +16,7 @@ use crate::operations::offsets::{Moved, Reset, ResetDone};
 use crate::operations::one_queue::Position;
 use crate::options::times::{self, Moment};
 use crate::options::values::{check_range, integer, refuse_without};
-use crate::output::columns::same;
+use crate::output::columns::plain_cell;
 use crate::output::report::Report;
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
@@ -25,21 +25,21 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         name: "resetOffsetByTime",
         about: "Move a group's offsets to a point in time, to replay or skip messages",
         example: "resetOffsetByTime -g billing -t Orders -s 2026-01-05#09:30:00:000",
-        danger: Some("moves the group: messages are consumed again or skipped"),
+        confirmation: Some("moves the group: messages are consumed again or skipped"),
         run: &Run::of(reset),
     },
     CommandSpec {
         name: "skipAccumulatedMessage",
         about: "Move a group's offsets to the end of a topic, past its backlog",
         example: "skipAccumulatedMessage -g billing -t Orders",
-        danger: Some("skips every message the group has not consumed"),
+        confirmation: Some("skips every message the group has not consumed"),
         run: &Run::of(skip),
     },
     CommandSpec {
         name: "cloneGroupOffset",
         about: "Copy a group's offsets for one topic to another group",
         example: "cloneGroupOffset -s billing -d billing-new -t Orders",
-        danger: Some("overwrites the offsets of the other group in that topic"),
+        confirmation: Some("overwrites the offsets of the other group in that topic"),
         run: &Run::of(clone_offsets),
     },
 ];
@@ -184,10 +184,12 @@ fn online_report(report: Report, mut rows: Vec<(MessageQueue, i64)>) -> Report {
         &rows,
         &[
             ("#brokerName", "broker", |(queue, _)| {
-                same(&*queue.broker_name)
+                plain_cell(&*queue.broker_name)
             }),
-            ("#queueId", "queueId", |(queue, _)| same(queue.queue_id)),
-            ("#offset", "offset", |(_, offset)| same(*offset)),
+            ("#queueId", "queueId", |(queue, _)| {
+                plain_cell(queue.queue_id)
+            }),
+            ("#offset", "offset", |(_, offset)| plain_cell(*offset)),
         ],
     );
     report.wrap_json(|queues| json!({ "online": true, "queues": queues }))
@@ -199,20 +201,22 @@ fn offline_report(report: Report, mut resets: Vec<QueueReset>) -> Report {
         &resets,
         &[
             ("#brokerName", "broker", |reset| {
-                same(&*reset.queue.broker_name)
+                plain_cell(&*reset.queue.broker_name)
             }),
-            ("#queueId", "queueId", |reset| same(reset.queue.queue_id)),
+            ("#queueId", "queueId", |reset| {
+                plain_cell(reset.queue.queue_id)
+            }),
             ("#brokerOffset", "brokerOffset", |reset| {
-                same(reset.broker_offset)
+                plain_cell(reset.broker_offset)
             }),
             ("#consumerOffset", "consumerOffset", |reset| {
-                same(reset.consumer_offset)
+                plain_cell(reset.consumer_offset)
             }),
             ("#timestampOffset", "timestampOffset", |reset| {
-                same(reset.timestamp_offset)
+                plain_cell(reset.timestamp_offset)
             }),
             ("#rollbackOffset", "rollbackOffset", |reset| {
-                same(reset.new_offset)
+                plain_cell(reset.new_offset)
             }),
         ],
     );

@@ -13,7 +13,7 @@ use crate::commands::shared::repeat::repeat;
 use crate::connection::context::Context;
 use crate::failure::Failure;
 use crate::options::values::{refuse_without, rounds, seconds, within};
-use crate::output::columns::{same, shown};
+use crate::output::columns::{formatted_cell, plain_cell};
 use crate::output::report::Report;
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
@@ -27,21 +27,21 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         name: "sendMsgStatus",
         about: "Send test messages to one broker, and show the latency of each",
         example: "sendMsgStatus -b broker-a -c 10",
-        danger: None,
+        confirmation: None,
         run: &Run::of(send_status),
     },
     CommandSpec {
         name: "checkMsgSendRT",
         about: "Send test messages to a topic's queues, and show their latency",
         example: "checkMsgSendRT -t Orders -a 10",
-        danger: None,
+        confirmation: None,
         run: &Run::of(measure_topic),
     },
     CommandSpec {
         name: "clusterRT",
         about: "Measure the average send latency of each master, round after round",
         example: "clusterRT -c DefaultCluster -a 10 --times 1",
-        danger: None,
+        confirmation: None,
         run: &Run::of(measure_cluster),
     },
 ];
@@ -207,10 +207,16 @@ async fn measure_topic(cx: &Context, args: &CheckMsgSendRtArgs) -> Outcome {
     let report = Report::default().columns(
         &sends,
         &[
-            ("#Broker Name", "broker", |(q, ..)| same(&*q.broker_name)),
-            ("#QID", "queueId", |(q, ..)| same(q.queue_id)),
-            ("#Send Result", "sent", |(_, succeeded, _)| same(*succeeded)),
-            ("#RT", "rtMs", |(.., rt)| shown(*rt, format!("{rt:.0}"))),
+            ("#Broker Name", "broker", |(q, ..)| {
+                plain_cell(&*q.broker_name)
+            }),
+            ("#QID", "queueId", |(q, ..)| plain_cell(q.queue_id)),
+            ("#Send Result", "sent", |(_, succeeded, _)| {
+                plain_cell(*succeeded)
+            }),
+            ("#RT", "rtMs", |(.., rt)| {
+                formatted_cell(*rt, format!("{rt:.0}"))
+            }),
         ],
     );
     Ok(report
@@ -267,13 +273,19 @@ async fn round(cx: &Context, args: &ClusterRtArgs) -> Outcome {
     let report = Report::default().columns(
         &rows,
         &[
-            ("#Cluster Name", "cluster", |(p, ..)| same(&*p.cluster)),
-            ("#Broker Name", "broker", |(p, ..)| same(&*p.broker)),
-            ("#RT", "rtMs", |(_, rt, ..)| shown(*rt, format!("{rt:.2}"))),
-            ("#successCount", "sent", |(_, _, succeeded, ..)| {
-                same(*succeeded)
+            ("#Cluster Name", "cluster", |(p, ..)| {
+                plain_cell(&*p.cluster)
             }),
-            ("#failCount", "failed", |(.., failed, _)| same(*failed)),
+            ("#Broker Name", "broker", |(p, ..)| plain_cell(&*p.broker)),
+            ("#RT", "rtMs", |(_, rt, ..)| {
+                formatted_cell(*rt, format!("{rt:.2}"))
+            }),
+            ("#successCount", "sent", |(_, _, succeeded, ..)| {
+                plain_cell(*succeeded)
+            }),
+            ("#failCount", "failed", |(.., failed, _)| {
+                plain_cell(*failed)
+            }),
         ],
     );
     let report = if args.print_log {

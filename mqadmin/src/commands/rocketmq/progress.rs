@@ -19,7 +19,7 @@ use crate::connection::target::Sets;
 use crate::dialect;
 use crate::failure::Failure;
 use crate::options::values::refuse_without;
-use crate::output::columns::{Column, json_rows, same, shown};
+use crate::output::columns::{Column, formatted_cell, json_rows, plain_cell};
 use crate::output::report::Report;
 use crate::output::text;
 use crate::queries::losses;
@@ -31,7 +31,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "consumerProgress",
     about: "Show the lag of all consumer groups, or of one group queue by queue",
     example: "consumerProgress -g billing",
-    danger: None,
+    confirmation: None,
     run: &Run::of(progress),
 }];
 
@@ -126,26 +126,28 @@ pub(crate) async fn progress(cx: &Context, args: &ConsumerProgressArgs) -> Outco
         })
         .collect();
     let mut columns: Vec<Column<QueueProgress<'_>>> = vec![
-        ("#Topic", "topic", |row| same(&*row.queue.topic)),
+        ("#Topic", "topic", |row| plain_cell(&*row.queue.topic)),
         ("#Broker Name", "broker", |row| {
-            same(&*row.queue.broker_name)
+            plain_cell(&*row.queue.broker_name)
         }),
-        ("#QID", "queueId", |row| same(row.queue.queue_id)),
+        ("#QID", "queueId", |row| plain_cell(row.queue.queue_id)),
         ("#Broker Offset", "brokerOffset", |row| {
-            same(row.offsets.broker_offset)
+            plain_cell(row.offsets.broker_offset)
         }),
-        ("#Consumer Offset", "consumerOffset", |row| same(row.offset)),
-        ("", "client", |row| same(row.client)),
-        ("#Diff", "diff", |row| same(row.lag)),
+        ("#Consumer Offset", "consumerOffset", |row| {
+            plain_cell(row.offset)
+        }),
+        ("", "client", |row| plain_cell(row.client)),
+        ("#Diff", "diff", |row| plain_cell(row.lag)),
         ("#LastTime", "lastTime", |row| {
             let last = row.offsets.last_timestamp;
-            shown(last, text::time_or_na(last))
+            formatted_cell(last, text::time_or_na(last))
         }),
     ];
     if shows_clients {
         // The part of the client id before the @ is the address.
         let ip: Column<QueueProgress<'_>> = ("#Client IP", "", |row| {
-            same(
+            plain_cell(
                 row.client
                     .map_or("N/A", |id| id.split('@').next().unwrap_or(id)),
             )
@@ -195,25 +197,25 @@ async fn progress_of_all(cx: &Context, args: &ConsumerProgressArgs) -> Outcome {
         (row.clients.len() as i64, row.tps, row.diff)
     });
     let mut columns: Vec<Column<GroupProgress>> = vec![
-        ("#Group", "group", |row| same(&*row.group)),
-        ("#Count", "count", |row| same(row.clients.len())),
+        ("#Group", "group", |row| plain_cell(&*row.group)),
+        ("#Count", "count", |row| plain_cell(row.clients.len())),
         ("#Version", "version", |row| {
-            same(
+            plain_cell(
                 row.newest
                     .as_ref()
                     .map_or("OFFLINE", |newest| &newest.version),
             )
         }),
-        ("#Type", "type", |row| same(row.kind())),
+        ("#Type", "type", |row| plain_cell(row.kind())),
         // The message model only applies to push consumers.
         ("#Model", "model", |row| {
             let model = row.model.filter(|_| row.kind() == "PUSH");
-            same(model.map(|model| model.to_string()))
+            plain_cell(model.map(|model| model.to_string()))
         }),
         ("#TPS", "tps", |row| {
-            shown(row.tps, format!("{:.0}", row.tps))
+            formatted_cell(row.tps, format!("{:.0}", row.tps))
         }),
-        ("#Diff Total", "diffTotal", |row| same(row.diff)),
+        ("#Diff Total", "diffTotal", |row| plain_cell(row.diff)),
     ];
     columns.extend(lag_details(false));
     Ok(Report::default()

@@ -3,7 +3,7 @@
 
 use minimq_protocol::body::{HaRuntimeInfo, ReplicasInfo};
 
-use crate::output::columns::same;
+use crate::output::columns::plain_cell;
 use crate::output::report::{Colour, Report};
 use crate::output::text;
 
@@ -67,14 +67,16 @@ pub(super) fn replicas(brokers: &[(&str, HaRuntimeInfo)]) -> Report {
     report.line("").text_columns(
         &rows,
         &[
-            ("Slave", |row| same(row.addr)),
-            ("Copies From", |row| same(row.master)),
-            ("Lag", |row| same(text::size(row.lag_bytes.max(0) as u64))),
+            ("Slave", |row| plain_cell(row.addr)),
+            ("Copies From", |row| plain_cell(row.master)),
+            ("Lag", |row| {
+                plain_cell(text::size(row.lag_bytes.max(0) as u64))
+            }),
             ("Copied/s", |row| {
-                same(text::size(row.bytes_per_second.max(0) as u64))
+                plain_cell(text::size(row.bytes_per_second.max(0) as u64))
             }),
             ("Time Left", |row| {
-                same(time_left(row.lag_bytes, row.bytes_per_second))
+                plain_cell(time_left(row.lag_bytes, row.bytes_per_second))
             }),
         ],
     )
@@ -88,23 +90,23 @@ pub(super) fn elections<'a>(sets: impl Iterator<Item = &'a ReplicasInfo>) -> Rep
     Report::default().text_columns(
         rows,
         &[
-            ("Set", |(_, member)| same(&*member.broker_name)),
-            ("Epoch", |(set, _)| same(set.master_epoch)),
-            ("ID", |(_, member)| same(member.broker_id)),
-            ("Address", |(_, member)| same(&*member.broker_address)),
+            ("Set", |(_, member)| plain_cell(&*member.broker_name)),
+            ("Epoch", |(set, _)| plain_cell(set.master_epoch)),
+            ("ID", |(_, member)| plain_cell(member.broker_id)),
+            ("Address", |(_, member)| plain_cell(&*member.broker_address)),
             ("Role", |(set, member)| {
-                same(if set.master_broker_id == Some(member.broker_id) {
+                plain_cell(if set.master_broker_id == Some(member.broker_id) {
                     "master"
                 } else {
                     "slave"
                 })
             }),
             ("Alive", |(_, member)| {
-                same(if member.alive { "yes" } else { "no" })
+                plain_cell(if member.alive { "yes" } else { "no" })
                     .colour_row_if(!member.alive, Colour::Red)
             }),
             ("In Sync", |(set, member)| {
-                same(if set.in_sync_replicas.contains(member) {
+                plain_cell(if set.in_sync_replicas.contains(member) {
                     "yes"
                 } else {
                     "no"

@@ -15,7 +15,7 @@ use crate::connection::target::Target;
 use crate::dialect;
 use crate::failure::Failure;
 use crate::options::values::{rounds, seconds};
-use crate::output::columns::same;
+use crate::output::columns::plain_cell;
 use crate::output::report::{Colour, Report};
 use crate::output::text;
 use crate::queries::answers::is_foreign;
@@ -27,7 +27,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         name: "haStatus",
         about: "Show how far slaves are behind their masters",
         example: "haStatus -b broker-a",
-        danger: None,
+        confirmation: None,
         run: &Run::of(async |cx, args: &HaStatusArgs| {
             repeat(cx, args.interval, args.times, || status(cx, args)).await
         }),
@@ -36,7 +36,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         name: "getSyncStateSet",
         about: "Show the masters and in-sync sets that the name servers have agreed on",
         example: "getSyncStateSet -b broker-a",
-        danger: None,
+        confirmation: None,
         run: &Run::of(async |cx, args: &GetSyncStateSetArgs| {
             repeat(cx, args.interval, args.times, || sync_state_sets(cx, args)).await
         }),
@@ -196,16 +196,16 @@ fn add_master(report: Report, addr: &str, info: &HaRuntimeInfo) -> Report {
     report.text_columns(
         slaves,
         &[
-            ("#SlaveAddr", |connection| same(&*connection.addr)),
+            ("#SlaveAddr", |connection| plain_cell(&*connection.addr)),
             ("#SlaveAckOffset", |connection| {
-                same(connection.slave_ack_offset)
+                plain_cell(connection.slave_ack_offset)
             }),
-            ("#Diff", |connection| same(connection.diff)),
+            ("#Diff", |connection| plain_cell(connection.diff)),
             ("#TransferSpeed(KB/s)", |connection| {
-                same(kilobytes(connection.transferred_byte_in_second))
+                plain_cell(kilobytes(connection.transferred_byte_in_second))
             }),
             ("#Status", |connection| {
-                same(if connection.in_sync {
+                plain_cell(if connection.in_sync {
                     "OK"
                 } else {
                     "Fall Behind"
@@ -213,10 +213,10 @@ fn add_master(report: Report, addr: &str, info: &HaRuntimeInfo) -> Report {
                 .colour_row_if(!connection.in_sync, Colour::Yellow)
             }),
             ("#TransferFromWhere", |connection| {
-                same(connection.transfer_from_where)
+                plain_cell(connection.transfer_from_where)
             }),
             ("#TimeLeft", |connection| {
-                same(time_left(
+                plain_cell(time_left(
                     connection.diff,
                     connection.transferred_byte_in_second,
                 ))

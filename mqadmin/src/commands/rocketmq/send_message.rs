@@ -10,7 +10,7 @@ use crate::connection::context::Context;
 use crate::failure::Failure;
 use crate::operations::sending::{Sent, TextMessage};
 use crate::options::values::{FreeText, OrEmpty, integer};
-use crate::output::columns::same;
+use crate::output::columns::plain_cell;
 use crate::output::report::Report;
 use crate::output::text;
 use crate::syntax::command::{CommandSpec, Outcome, Run};
@@ -19,7 +19,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "sendMessage",
     about: "Send one message to a topic, and show where it was stored",
     example: "sendMessage -t Orders -p hello -c TagA -k order-17",
-    danger: None,
+    confirmation: None,
     run: &Run::of(send),
 }];
 
@@ -102,10 +102,10 @@ async fn send(cx: &Context, args: &SendMessageArgs) -> Outcome {
     let report = Report::new(receipt_json(&receipt)).text_columns(
         [&receipt],
         &[
-            ("#Broker Name", |sent| same(&*sent.queue.broker_name)),
-            ("#QID", |sent| same(sent.queue.queue_id)),
-            ("#Send Result", |sent| same(status_name(sent.status))),
-            ("#MsgId", |sent| same(&*sent.id)),
+            ("#Broker Name", |sent| plain_cell(&*sent.queue.broker_name)),
+            ("#QID", |sent| plain_cell(sent.queue.queue_id)),
+            ("#Send Result", |sent| plain_cell(status_name(sent.status))),
+            ("#MsgId", |sent| plain_cell(&*sent.id)),
         ],
     );
     let untraced =

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use crate::connection::context::Context;
 use crate::connection::reachability::Needs;
 use crate::options::values::integer;
-use crate::output::columns::{same, shown};
+use crate::output::columns::{formatted_cell, plain_cell};
 use crate::output::report::Report;
 use crate::output::text;
 use crate::queries::progress::behind;
@@ -25,14 +25,14 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         name: "brokerConsumeStats",
         about: "Show the lag of every group on one broker, queue by queue",
         example: "brokerConsumeStats -b 127.0.0.1:10911 -l 100",
-        danger: None,
+        confirmation: None,
         run: &Run::of(consume_stats),
     },
     CommandSpec {
         name: "statsAll",
         about: "Show how fast each topic is written, and how fast each group reads it",
         example: "statsAll -t Orders",
-        danger: None,
+        confirmation: None,
         run: &Run::of(stats_all),
     },
 ];
@@ -85,21 +85,23 @@ async fn consume_stats(cx: &Context, args: &BrokerConsumeStatsArgs) -> Outcome {
         .columns(
             &queues,
             &[
-                ("#Topic", "topic", |(_, queue, _)| same(&*queue.topic)),
-                ("#Group", "group", |(group, ..)| same(&***group)),
+                ("#Topic", "topic", |(_, queue, _)| plain_cell(&*queue.topic)),
+                ("#Group", "group", |(group, ..)| plain_cell(&***group)),
                 ("#Broker Name", "broker", |(_, queue, _)| {
-                    same(&*queue.broker_name)
+                    plain_cell(&*queue.broker_name)
                 }),
-                ("#QID", "queueId", |(_, queue, _)| same(queue.queue_id)),
+                ("#QID", "queueId", |(_, queue, _)| {
+                    plain_cell(queue.queue_id)
+                }),
                 ("#Broker Offset", "brokerOffset", |(.., offsets)| {
-                    same(offsets.broker_offset)
+                    plain_cell(offsets.broker_offset)
                 }),
                 ("#Consumer Offset", "consumerOffset", |(.., offsets)| {
-                    same(offsets.consumer_offset)
+                    plain_cell(offsets.consumer_offset)
                 }),
-                ("#Diff", "diff", |(.., offsets)| same(behind(offsets))),
+                ("#Diff", "diff", |(.., offsets)| plain_cell(behind(offsets))),
                 ("#LastTime", "lastTime", |(.., offsets)| {
-                    shown(offsets.last_timestamp, text::time(offsets.last_timestamp))
+                    formatted_cell(offsets.last_timestamp, text::time(offsets.last_timestamp))
                 }),
             ],
         )
@@ -183,34 +185,34 @@ async fn stats_all(cx: &Context, args: &StatsAllArgs) -> Outcome {
     let report = Report::default().columns(
         &rows,
         &[
-            ("#Topic", "topic", |(topic, ..)| same(topic.as_str())),
+            ("#Topic", "topic", |(topic, ..)| plain_cell(topic.as_str())),
             ("#Consumer Group", "group", |(.., group_stats)| {
-                same(group_stats.as_ref().map(|group_stats| &*group_stats.group))
+                plain_cell(group_stats.as_ref().map(|group_stats| &*group_stats.group))
             }),
             ("#Accumulation", "accumulation", |(.., group_stats)| {
                 let diff = group_stats
                     .as_ref()
                     .map_or(Some(0), |group_stats| group_stats.diff);
-                shown(diff, diff.map_or("N/A".to_owned(), |diff| diff.to_string()))
+                formatted_cell(diff, diff.map_or("N/A".to_owned(), |diff| diff.to_string()))
             }),
             ("#InTPS", "inTps", |(_, incoming, _)| {
-                shown(incoming.tps, format!("{:.2}", incoming.tps))
+                formatted_cell(incoming.tps, format!("{:.2}", incoming.tps))
             }),
             ("#OutTPS", "outTps", |(.., group_stats)| match group_stats {
                 Some(group_stats) => {
-                    shown(group_stats.out.tps, format!("{:.2}", group_stats.out.tps))
+                    formatted_cell(group_stats.out.tps, format!("{:.2}", group_stats.out.tps))
                 }
-                None => same(Value::Null),
+                None => plain_cell(Value::Null),
             }),
             ("#InMsg24Hour", "inDay", |(_, incoming, _)| {
-                same(incoming.day)
+                plain_cell(incoming.day)
             }),
             (
                 "#OutMsg24Hour",
                 "outDay",
                 |(.., group_stats)| match group_stats {
-                    Some(group_stats) => same(group_stats.out.day),
-                    None => shown(Value::Null, "NO_CONSUMER"),
+                    Some(group_stats) => plain_cell(group_stats.out.day),
+                    None => formatted_cell(Value::Null, "NO_CONSUMER"),
                 },
             ),
         ],

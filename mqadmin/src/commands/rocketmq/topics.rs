@@ -17,7 +17,7 @@ use crate::options::values::{refuse_without, variant};
 
 use crate::connection::context::Context;
 use crate::failure::Failure;
-use crate::output::columns::{same, shown};
+use crate::output::columns::{formatted_cell, plain_cell};
 use crate::output::report::Report;
 use crate::output::text;
 use crate::queries::body_text::json_of;
@@ -30,56 +30,56 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         name: "updateTopic",
         about: "Create a topic, or change its queue counts and other settings",
         example: "updateTopic -c DefaultCluster -t Orders -r 8 -w 8",
-        danger: None,
+        confirmation: None,
         run: &Run::of(update),
     },
     CommandSpec {
         name: "deleteTopic",
         about: "Remove a topic from a cluster's masters and from the name servers",
         example: "deleteTopic -c DefaultCluster -t Orders",
-        danger: Some("deletes the topic and all its queues"),
+        confirmation: Some("deletes the topic and all its queues"),
         run: &Run::of(delete),
     },
     CommandSpec {
         name: "updateTopicPerm",
         about: "Make a topic read-only, write-only, or readable and writable",
         example: "updateTopicPerm -c DefaultCluster -t Orders -p 4",
-        danger: None,
+        confirmation: None,
         run: &Run::of(update_permission),
     },
     CommandSpec {
         name: "topicRoute",
         about: "Show which brokers serve a topic, and with how many queues",
         example: "topicRoute -t Orders -l",
-        danger: None,
+        confirmation: None,
         run: &Run::of(route),
     },
     CommandSpec {
         name: "topicStatus",
         about: "Show the minimum and maximum offset of each queue of a topic",
         example: "topicStatus -t Orders",
-        danger: None,
+        confirmation: None,
         run: &Run::of(status),
     },
     CommandSpec {
         name: "topicClusterList",
         about: "List the clusters that have a topic",
         example: "topicClusterList -t Orders",
-        danger: None,
+        confirmation: None,
         run: &Run::of(clusters),
     },
     CommandSpec {
         name: "topicList",
         about: "List the topics; on a terminal with their size and lag",
         example: "topicList --sort lag",
-        danger: None,
+        confirmation: None,
         run: &Run::of(list),
     },
     CommandSpec {
         name: "updateOrderConf",
         about: "Set, show or delete the fixed list of queues of an ordered topic",
         example: "updateOrderConf -t Orders -m put -v broker-a:4",
-        danger: None,
+        confirmation: None,
         run: &Run::of(update_order_config),
     },
 ];
@@ -370,12 +370,12 @@ async fn route(cx: &Context, args: &TopicRouteArgs) -> Outcome {
     Ok(Report::new(json).text_columns(
         rows,
         &[
-            ("#ClusterName", |row| same(row.cluster.as_deref())),
-            ("#BrokerName", |row| same(&*row.broker)),
-            ("#BrokerAddrs", |row| same(row.addresses.as_deref())),
-            ("#ReadQueue", |row| same(row.reads)),
-            ("#WriteQueue", |row| same(row.writes)),
-            ("#Perm", |row| same(row.perm)),
+            ("#ClusterName", |row| plain_cell(row.cluster.as_deref())),
+            ("#BrokerName", |row| plain_cell(&*row.broker)),
+            ("#BrokerAddrs", |row| plain_cell(row.addresses.as_deref())),
+            ("#ReadQueue", |row| plain_cell(row.reads)),
+            ("#WriteQueue", |row| plain_cell(row.writes)),
+            ("#Perm", |row| plain_cell(row.perm)),
         ],
     ))
 }
@@ -402,13 +402,19 @@ async fn status(cx: &Context, args: &TopicStatusArgs) -> Outcome {
     Ok(Report::default().columns(
         &queues,
         &[
-            ("#Broker Name", "broker", |(q, _)| same(&*q.broker_name)),
-            ("#QID", "queueId", |(q, _)| same(q.queue_id)),
-            ("#Min Offset", "minOffset", |(_, o)| same(o.min_offset)),
-            ("#Max Offset", "maxOffset", |(_, o)| same(o.max_offset)),
+            ("#Broker Name", "broker", |(q, _)| {
+                plain_cell(&*q.broker_name)
+            }),
+            ("#QID", "queueId", |(q, _)| plain_cell(q.queue_id)),
+            ("#Min Offset", "minOffset", |(_, o)| {
+                plain_cell(o.min_offset)
+            }),
+            ("#Max Offset", "maxOffset", |(_, o)| {
+                plain_cell(o.max_offset)
+            }),
             ("#Last Updated", "lastUpdated", |(_, o)| {
                 let last = o.last_update_timestamp;
-                shown(last, text::time(last))
+                formatted_cell(last, text::time(last))
             }),
         ],
     ))
@@ -492,9 +498,9 @@ async fn list(cx: &Context, args: &TopicListArgs) -> Outcome {
         .text_columns(
             rows,
             &[
-                ("#Cluster Name", |(cluster, _, _)| same(&**cluster)),
-                ("#Topic", |(_, topic, _)| same(&**topic)),
-                ("#Consumer Group", |(_, _, group)| same(&**group)),
+                ("#Cluster Name", |(cluster, _, _)| plain_cell(&**cluster)),
+                ("#Topic", |(_, topic, _)| plain_cell(&**topic)),
+                ("#Consumer Group", |(_, _, group)| plain_cell(&**group)),
             ],
         )
         .missing(missing))

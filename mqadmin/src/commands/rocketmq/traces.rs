@@ -6,7 +6,7 @@ use serde_json::json;
 use crate::connection::context::Context;
 use crate::options::period::StockPeriod;
 use crate::options::values::within;
-use crate::output::columns::same;
+use crate::output::columns::plain_cell;
 use crate::output::report::Report;
 use crate::output::text;
 use crate::queries::traces::{MAX_TRACES, TRACE_TOPIC, trace_of};
@@ -16,7 +16,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "queryMsgTraceById",
     about: "Show who sent and who consumed a traced message, and when",
     example: "queryMsgTraceById -i 0A0000090DEF18B4AAC27E0F3A5C0001",
-    danger: None,
+    confirmation: None,
     run: &Run::of(query),
 }];
 
@@ -71,12 +71,14 @@ async fn query(cx: &Context, args: &QueryMsgTraceByIdArgs) -> Outcome {
             .text_columns(
                 &trace.sends,
                 &[
-                    ("#Type", |_| same("Pub")),
-                    ("#ProducerGroup", |send| same(&*send.group)),
-                    ("#ClientHost", |send| same(&*send.client_host)),
-                    ("#SendTime", |send| same(text::time_or_na(send.time))),
-                    ("#CostTimes", |send| same(format!("{}ms", send.cost_ms))),
-                    ("#Status", |send| same(outcome(send.success))),
+                    ("#Type", |_| plain_cell("Pub")),
+                    ("#ProducerGroup", |send| plain_cell(&*send.group)),
+                    ("#ClientHost", |send| plain_cell(&*send.client_host)),
+                    ("#SendTime", |send| plain_cell(text::time_or_na(send.time))),
+                    ("#CostTimes", |send| {
+                        plain_cell(format!("{}ms", send.cost_ms))
+                    }),
+                    ("#Status", |send| plain_cell(outcome(send.success))),
                 ],
             )
             .line("");
@@ -94,17 +96,23 @@ async fn query(cx: &Context, args: &QueryMsgTraceByIdArgs) -> Outcome {
             .text_columns(
                 of_group,
                 &[
-                    ("#Type", |_| same("Sub")),
-                    ("#ConsumerGroup", |consumption| same(&*consumption.group)),
-                    ("#ClientHost", |consumption| same(&*consumption.client_host)),
+                    ("#Type", |_| plain_cell("Sub")),
+                    ("#ConsumerGroup", |consumption| {
+                        plain_cell(&*consumption.group)
+                    }),
+                    ("#ClientHost", |consumption| {
+                        plain_cell(&*consumption.client_host)
+                    }),
                     ("#ConsumerTime", |consumption| {
-                        same(text::time_or_na(consumption.time))
+                        plain_cell(text::time_or_na(consumption.time))
                     }),
                     ("#CostTimes", |consumption| match consumption.cost_ms {
-                        ..0 => same("N/A"),
-                        ms => same(format!("{ms}ms")),
+                        ..0 => plain_cell("N/A"),
+                        ms => plain_cell(format!("{ms}ms")),
                     }),
-                    ("#Status", |consumption| same(outcome(consumption.success))),
+                    ("#Status", |consumption| {
+                        plain_cell(outcome(consumption.success))
+                    }),
                 ],
             )
             .line("");

@@ -18,7 +18,7 @@ use crate::failure::cause::is_denied;
 use crate::operations::catalog::applied::{Applied, Subject};
 use crate::operations::catalog::change_setting;
 use crate::options::values::List;
-use crate::output::columns::same;
+use crate::output::columns::plain_cell;
 use crate::output::report::Report;
 use crate::queries::replication::absent_members;
 use crate::syntax::command::{CommandSpec, Outcome, Run};
@@ -28,42 +28,42 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         name: "createUser",
         about: "Create a user on brokers",
         example: "createUser -c DefaultCluster -u billing -p secret123",
-        danger: None,
+        confirmation: None,
         run: &Run::of(create),
     },
     CommandSpec {
         name: "updateUser",
         about: "Change the password, type or status of a user",
         example: "updateUser -c DefaultCluster -u billing -s disable",
-        danger: None,
+        confirmation: None,
         run: &Run::of(update),
     },
     CommandSpec {
         name: "deleteUser",
         about: "Remove a user and its policies from brokers",
         example: "deleteUser -c DefaultCluster -u billing",
-        danger: Some("deletes the user and its policies"),
+        confirmation: Some("deletes the user and its policies"),
         run: &Run::of(delete),
     },
     CommandSpec {
         name: "getUser",
         about: "Show the type and status of a user",
         example: "getUser -c DefaultCluster -u billing",
-        danger: None,
+        confirmation: None,
         run: &Run::of(get),
     },
     CommandSpec {
         name: "listUser",
         about: "List the users of brokers, without passwords",
         example: "listUser -c DefaultCluster",
-        danger: None,
+        confirmation: None,
         run: &Run::of(list_users),
     },
     CommandSpec {
         name: "copyUser",
         about: "Copy users with their passwords from one broker to another",
         example: "copyUser -f broker-a -t broker-b",
-        danger: None,
+        confirmation: None,
         run: &Run::of(async |cx, args: &CopyUserArgs| {
             copy_users(cx, &args.direction, args.usernames.as_ref()).await
         }),
@@ -278,14 +278,16 @@ fn table(users: &[(&str, UserInfo)]) -> Report {
     Report::default().columns(
         users,
         &[
-            ("#UserName", "username", |(_, user)| same(&*user.username)),
+            ("#UserName", "username", |(_, user)| {
+                plain_cell(&*user.username)
+            }),
             ("#UserType", "userType", |(_, user)| {
-                same(user.user_type.as_deref().unwrap_or_default())
+                plain_cell(user.user_type.as_deref().unwrap_or_default())
             }),
             ("#UserStatus", "userStatus", |(_, user)| {
-                same(user.user_status.as_deref().unwrap_or_default())
+                plain_cell(user.user_status.as_deref().unwrap_or_default())
             }),
-            ("#Addr", "addr", |(addr, _)| same(*addr)),
+            ("#Addr", "addr", |(addr, _)| plain_cell(*addr)),
         ],
     )
 }

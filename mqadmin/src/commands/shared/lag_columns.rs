@@ -1,7 +1,7 @@
 //! Table columns for consumer lag, shared by the commands that show it. A column is a text heading, a JSON key, and a
 //! function that makes the cell.
 
-use crate::output::columns::{Column, same, shown};
+use crate::output::columns::{Column, formatted_cell, plain_cell};
 use crate::output::report::Colour;
 use crate::queries::lag::{GroupLag, LATE_AFTER, Lag};
 use crate::queries::progress::GroupProgress;
@@ -35,17 +35,17 @@ pub(crate) fn lag_details<T: HasLag>(as_text: bool) -> [Column<T>; 4] {
     let columns: [Column<T>; 4] = [
         ("#Lag Time", "lagMillis", |row| {
             let lag = row.lag();
-            shown(lag.time_ms(), lag.time_text())
+            formatted_cell(lag.time_ms(), lag.time_text())
                 .colour_row_if(lag.is_late(LATE_AFTER), Colour::Yellow)
         }),
         ("#Trend", "trend", |row| {
-            same(row.lag().trend().map(|_| row.lag().trend_text()))
+            plain_cell(row.lag().trend().map(|_| row.lag().trend_text()))
         }),
         ("#In/s", "inRate", |row| {
-            shown(row.lag().in_rate, row.lag().in_text())
+            formatted_cell(row.lag().in_rate, row.lag().in_text())
         }),
         ("#Out/s", "outRate", |row| {
-            shown(row.lag().out_rate, row.lag().out_text())
+            formatted_cell(row.lag().out_rate, row.lag().out_text())
         }),
     ];
     columns.map(|(heading, name, cell)| (if as_text { heading } else { "" }, name, cell))

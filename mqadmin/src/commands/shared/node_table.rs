@@ -2,12 +2,12 @@
 
 use serde_json::Value;
 
-use crate::output::columns::{Cell, Column, json_rows, same, shown};
+use crate::output::columns::{Cell, Column, formatted_cell, json_rows, plain_cell};
 use crate::output::report::{Colour, Report};
 use crate::queries::cluster::{ClusterState, Layout, Node};
 
 fn cell_or_dash(value: impl Into<Value>, text: Option<String>) -> Cell {
-    shown(value, text.unwrap_or_else(|| "-".to_owned()))
+    formatted_cell(value, text.unwrap_or_else(|| "-".to_owned()))
 }
 
 fn columns<'n>(state: &ClusterState) -> Vec<Column<&'n Node>> {
@@ -18,25 +18,25 @@ fn columns<'n>(state: &ClusterState) -> Vec<Column<&'n Node>> {
     };
     let has_clusters = state.topology.info.cluster_addr_table.len() > 1;
     vec![
-        (name_heading, "name", |node| same(node.name())),
+        (name_heading, "name", |node| plain_cell(node.name())),
         (
             if has_clusters { "#Cluster" } else { "" },
             "cluster",
-            |node| same(&*node.broker.place.cluster),
+            |node| plain_cell(&*node.broker.place.cluster),
         ),
         (set_heading, "broker", |node| {
-            same(&*node.broker.place.broker)
+            plain_cell(&*node.broker.place.broker)
         }),
-        ("#Address", "addr", |node| same(node.addr())),
-        ("", "running", |node| same(node.is_running())),
+        ("#Address", "addr", |node| plain_cell(node.addr())),
+        ("", "running", |node| plain_cell(node.is_running())),
         ("#Role", "role", |node| {
-            shown(node.role(), node.role().unwrap_or("-"))
+            formatted_cell(node.role(), node.role().unwrap_or("-"))
         }),
         ("#Health", "health", |node| {
             let (word, colour) = node.health();
-            same(word).colour_row(colour)
+            plain_cell(word).colour_row(colour)
         }),
-        ("", "inSync", |node| same(node.is_in_sync())),
+        ("", "inSync", |node| plain_cell(node.is_in_sync())),
         ("#Lag", "lagBytes", |node| {
             cell_or_dash(node.broker.missing, node.lag_text())
         }),
@@ -48,7 +48,7 @@ fn columns<'n>(state: &ClusterState) -> Vec<Column<&'n Node>> {
         }),
         ("#In/s", "", |node| node.broker.rate("putTps")),
         ("#Out/s", "", |node| node.broker.rate("getTransferedTps")),
-        ("#Version", "", |node| same(node.version())),
+        ("#Version", "", |node| plain_cell(node.version())),
     ]
 }
 

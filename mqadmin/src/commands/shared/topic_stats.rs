@@ -9,7 +9,7 @@ use serde_json::json;
 use crate::connection::context::Context;
 use crate::connection::reachability::Needs;
 use crate::options::values::within;
-use crate::output::columns::{Column, json_rows, same, shown};
+use crate::output::columns::{Column, formatted_cell, json_rows, plain_cell};
 use crate::output::report::Report;
 use crate::output::text;
 use crate::queries::disk::forecasts;
@@ -20,7 +20,7 @@ pub(crate) const TOP: CommandSpec = CommandSpec {
     name: "topic top",
     about: "Show which topics fill the disk, and how long the free space lasts",
     example: "topic top --max 20",
-    danger: None,
+    confirmation: None,
     run: &Run::of(top),
 };
 
@@ -45,16 +45,18 @@ async fn top(cx: &Context, args: &TopArgs) -> Outcome {
     rows.sort_by_key(|(_, total)| Reverse(total.rank_by_size()));
     rows.truncate(args.max);
     let columns: &[Column<(String, Total)>] = &[
-        ("#Topic", "topic", |(topic, _)| same(topic.as_str())),
+        ("#Topic", "topic", |(topic, _)| plain_cell(topic.as_str())),
         ("#Size", "estimatedBytes", |(_, total)| {
-            shown(total.bytes, total.size_text())
+            formatted_cell(total.bytes, total.size_text())
         }),
         ("", "estimatedRemovedBytes", |(_, total)| {
-            same(total.purged_bytes)
+            plain_cell(total.purged_bytes)
         }),
-        ("#Messages", "messages", |(_, total)| same(total.messages)),
+        ("#Messages", "messages", |(_, total)| {
+            plain_cell(total.messages)
+        }),
         ("#In/s", "inRate", |(_, total)| {
-            shown(total.rate, format!("{:.1}", total.rate))
+            formatted_cell(total.rate, format!("{:.1}", total.rate))
         }),
     ];
     let disks = Vec::from_iter(sets.iter().map(|set| {
@@ -101,27 +103,27 @@ pub(crate) async fn list_topics(cx: &Context, names: &[String], order: Order) ->
     }
     let on_terminal = |heading| if cx.is_on_terminal() { heading } else { "" };
     let columns: &[Column<TopicFigures<'_>>] = &[
-        ("#Topic", "topic", |row| same(row.topic)),
+        ("#Topic", "topic", |row| plain_cell(row.topic)),
         ("#Queues", "queues", |row| {
-            same(row.total.map(|total| total.queues))
+            plain_cell(row.total.map(|total| total.queues))
         }),
         ("#Messages", "messages", |row| {
-            same(row.total.map(|total| total.messages))
+            plain_cell(row.total.map(|total| total.messages))
         }),
         (on_terminal("#Size"), "estimatedBytes", |row| {
             let total = row.total.unwrap_or_default();
-            shown(total.bytes, total.size_text())
+            formatted_cell(total.bytes, total.size_text())
         }),
         ("#InTPS", "inTps", |row| {
-            shown(row.rate(), format!("{:.2}", row.rate()))
+            formatted_cell(row.rate(), format!("{:.2}", row.rate()))
         }),
-        ("#Lag", "lag", |row| same(row.lag)),
+        ("#Lag", "lag", |row| plain_cell(row.lag)),
         (on_terminal("#Lag Time"), "lagMillis", |row| {
-            shown(row.slowest.time_ms(), row.slowest.time_text())
+            formatted_cell(row.slowest.time_ms(), row.slowest.time_text())
         }),
         ("#Last Updated", "lastUpdated", |row| {
             let last = row.total.map_or(0, |total| total.last_ms);
-            shown(last, text::time(last))
+            formatted_cell(last, text::time(last))
         }),
     ];
     let report = Report::default().missing(missing);

@@ -12,7 +12,7 @@ use self::export::{Destination, Export};
 use self::reading::{Archive, BrokerSet};
 use crate::connection::context::Context;
 use crate::options::period::Period;
-use crate::output::columns::{Cell, same, shown};
+use crate::output::columns::{Cell, formatted_cell, plain_cell};
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
 use crate::output::report::Report;
@@ -23,14 +23,14 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         name: "archiveList",
         about: "List what an archive holds of each topic, without a broker",
         example: "archiveList s3://my-bucket/archive",
-        danger: None,
+        confirmation: None,
         run: &Run::offline(async |_, args: &ArchiveListArgs| list(args).await),
     },
     CommandSpec {
         name: "archiveExport",
         about: "Write archived messages as JSON lines for send, without a broker",
         example: "archiveExport s3://my-bucket/archive -t Orders --file orders.jsonl",
-        danger: None,
+        confirmation: None,
         run: &Run::offline(export),
     },
 ];
@@ -75,16 +75,22 @@ async fn list(args: &ArchiveListArgs) -> Outcome {
     Ok(report.columns(
         &rows,
         &[
-            ("#Cluster", "cluster", |row| same(&*row.set.cluster)),
-            ("#Broker", "broker", |row| same(&*row.set.broker)),
-            ("#Topic", "topic", |row| same(&*row.summary.folder.topic)),
-            ("#Segments", "segments", |row| same(row.summary.segments)),
-            ("#Size", "bytes", |row| {
-                shown(row.summary.bytes, text::size(row.summary.bytes))
+            ("#Cluster", "cluster", |row| plain_cell(&*row.set.cluster)),
+            ("#Broker", "broker", |row| plain_cell(&*row.set.broker)),
+            ("#Topic", "topic", |row| {
+                plain_cell(&*row.summary.folder.topic)
             }),
-            ("#Messages", "messages", |row| same(row.summary.messages)),
-            ("#Missing", "missing", |row| same(row.summary.missing)),
-            ("", "unreadable", |row| same(row.summary.unreadable)),
+            ("#Segments", "segments", |row| {
+                plain_cell(row.summary.segments)
+            }),
+            ("#Size", "bytes", |row| {
+                formatted_cell(row.summary.bytes, text::size(row.summary.bytes))
+            }),
+            ("#Messages", "messages", |row| {
+                plain_cell(row.summary.messages)
+            }),
+            ("#Missing", "missing", |row| plain_cell(row.summary.missing)),
+            ("", "unreadable", |row| plain_cell(row.summary.unreadable)),
             ("#First", "first", |row| time_cell(row.summary.first_ms)),
             ("#Last", "last", |row| time_cell(row.summary.last_ms)),
         ],
@@ -92,7 +98,7 @@ async fn list(args: &ArchiveListArgs) -> Outcome {
 }
 
 fn time_cell(ms: Option<i64>) -> Cell {
-    shown(ms, text::time_or_na(ms.unwrap_or(0)))
+    formatted_cell(ms, text::time_or_na(ms.unwrap_or(0)))
 }
 
 async fn export(cx: &Context, args: &ArchiveExportArgs) -> Outcome {

@@ -30,14 +30,14 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         name: "backup",
         about: "Copy a running broker's messages and settings to a folder or to S3",
         example: "backup /backups/broker-a -b broker-a",
-        danger: None,
+        confirmation: None,
         run: &Run::of(take::backup),
     },
     CommandSpec {
         name: "restore",
         about: "Make a broker's store of a backup",
         example: "restore /backups/broker-a /var/lib/minimq/store",
-        danger: None,
+        confirmation: None,
         run: &Run::offline(restore::restore),
     },
 ];
