@@ -1,4 +1,5 @@
-//! Actions that change the cluster. A form asks for the values, a second page says what will happen, and its button does it.
+//! The flow of a web console action that changes the cluster: a form collects the values, a confirmation page previews
+//! the effect, and submitting that page with its one-time token performs the action.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -9,7 +10,7 @@ use minimq_protocol::name;
 use minimq_protocol::timer::RecallHandle;
 
 use super::forms::{Action, Field, Kind, MAX_QUEUES, find};
-use super::page::{Fields, Page, address, count, group_link, number, topic_link};
+use super::page::{Fields, Page, count, group_link, number, page_url, topic_link};
 use super::perform::perform;
 use super::site::Site;
 use super::{dead_letters, one_queue, results, retention};
@@ -19,11 +20,11 @@ use crate::output::dry_run;
 use crate::output::text::{self, quoted};
 use crate::queries::progress::group_stats;
 
-/// Most groups that a confirmation page names.
-const MAX_NAMES: usize = 10;
+/// Maximum number of groups listed on a confirmation page.
+const MAX_LISTED_GROUPS: usize = 10;
 
 impl Action {
-    fn is_filled(&self, fields: &Fields) -> bool {
+    fn has_required_fields(&self, fields: &Fields) -> bool {
         let mut required = self.fields.iter().filter(|field| field.is_required);
         required.all(|field| !fields.get(field.name).is_empty())
     }
@@ -36,7 +37,8 @@ impl Action {
             Kind::CreateTopic | Kind::Retention => site.cx.places(None).await.unwrap_or_default(),
             _ => Vec::new(),
         };
-        let clusters: BTreeSet<String> = clusters.into_iter().map(|place| place.cluster).collect();
+        let clusters: BTreeSet<String> =
+            clusters.into_iter().map(|broker| broker.cluster).collect();
         let is_given = |field: &Field| !fields.verbatim(field.name).is_empty();
         let first = self.fields.iter().find(|field| !is_given(field));
         Ok(html! {
@@ -63,25 +65,24 @@ impl Action {
         })
     }
 
-    /// The confirmation page.
-    async fn confirm(&self, site: &Site, fields: &Fields) -> Result<Markup, Failure> {
-        let consequence = consequence(self, site, fields).await?;
+    async fn confirmation_page(&self, site: &Site, fields: &Fields) -> Result<Markup, Failure> {
+        let effect = preview_effect(self, site, fields).await?;
         let token = site.tokens.make()?;
         let line = self
-            .words(fields, &site.cx.client.name_servers().join(";"))
+            .command_line(fields, &site.cx.client.name_servers().join(";"))
             .iter()
             .map(|word| quoted(word))
             .collect::<Vec<_>>()
             .join(" ");
         Ok(html! {
-            section.card { (consequence) }
+            section.card { (effect) }
             form.actions method="post" action=(self.path) {
                 input type="hidden" name="token" value=(token);
                 @for field in self.fields {
                     input type="hidden" name=(field.name) value=(fields.verbatim(field.name));
                 }
                 button.main.danger[self.kind.is_destructive()] { (self.title.replace(" a ", " the ")) }
-                a.button href=(self.back(fields)) { "Cancel" }
+                a.button href=(self.back_url(fields)) { "Cancel" }
             }
             p.dim { "The same command in a shell:" }
             pre tabindex="0" { "mqadmin " (line) }
@@ -95,7 +96,7 @@ impl Action {
         Page::failed_form(self.tab(), labelled.as_ref().unwrap_or(failure), form)
     }
 
-    /// A complaint about a value, reworded to name the field's label.
+    /// Rewords an invalid-value error to name the form field's label. `None` if the failure is not about a field.
     fn with_label(&self, failure: &Failure) -> Option<Failure> {
         let Failure::Value { name, problem } = failure else {
             return None;
@@ -115,38 +116,38 @@ impl Action {
         }
     }
 
-    /// Address of the page from which the action was opened.
-    fn back(&self, fields: &Fields) -> String {
+    /// URL of the page from which the action was opened.
+    fn back_url(&self, fields: &Fields) -> String {
         let (topic, group) = (fields.get("topic"), fields.get("group"));
         match self.kind {
             Kind::Settings(change) => change.back(fields),
             Kind::CreateTopic => "/topics".to_owned(),
-            Kind::Send | Kind::Retention => address("/topic", &[("name", topic)]),
-            Kind::Reset | Kind::Skip => address("/group", &[("name", group)]),
+            Kind::Send | Kind::Retention => page_url("/topic", &[("name", topic)]),
+            Kind::Reset | Kind::Skip => page_url("/group", &[("name", group)]),
             Kind::SkipOne | Kind::DeadLetterOne | Kind::SetOffset => {
-                address("/group", &[("name", group)])
+                page_url("/group", &[("name", group)])
             }
-            Kind::Replay | Kind::Discard => dead_letters::address_of(group),
-            Kind::SendAgain => address("/messages", &[("topic", topic)]),
+            Kind::Replay | Kind::Discard => dead_letters::url_of(group),
+            Kind::SendAgain => page_url("/messages", &[("topic", topic)]),
             Kind::Recall => match fields.get("handle").parse::<RecallHandle>() {
-                Ok(handle) => address("/timers", &[("topic", &handle.topic)]),
+                Ok(handle) => page_url("/timers", &[("topic", &handle.topic)]),
                 Err(_) => "/topics".to_owned(),
             },
         }
     }
 }
 
-/// Describes what the action will do now. An error if it is not possible.
-async fn consequence(action: &Action, site: &Site, fields: &Fields) -> Result<Markup, Failure> {
+/// Describes what the action would do in the cluster's current state. Fails if the action is not possible.
+async fn preview_effect(action: &Action, site: &Site, fields: &Fields) -> Result<Markup, Failure> {
     let admin = &site.cx.admin;
     let (topic, group) = (fields.get("topic"), fields.get("group"));
     match action.kind {
         Kind::Settings(change) => change.consequence(action, site, fields).await,
-        Kind::Retention => retention::consequence(&site.cx, fields).await,
-        Kind::Replay => dead_letters::consequence(site, fields, true).await,
-        Kind::Discard => dead_letters::consequence(site, fields, false).await,
+        Kind::Retention => retention::preview_effect(&site.cx, fields).await,
+        Kind::Replay => dead_letters::preview_effect(site, fields, true).await,
+        Kind::Discard => dead_letters::preview_effect(site, fields, false).await,
         Kind::SkipOne | Kind::DeadLetterOne | Kind::SetOffset => {
-            one_queue::consequence(site, action.kind, fields).await
+            one_queue::preview_effect(site, action.kind, fields).await
         }
         Kind::CreateTopic => {
             name::check_topic(topic).map_err(|error| Failure::Usage(error.to_string()))?;
@@ -176,16 +177,16 @@ async fn consequence(action: &Action, site: &Site, fields: &Fields) -> Result<Ma
                 p { "A message of " (count(fields.verbatim("body").len() as i64, "byte")) " will be sent to topic " (topic_link(topic)) "." }
                 @if !groups.is_empty() {
                     p { "These groups consume the topic, and will receive the message: "
-                        @for (at, group) in groups.iter().take(MAX_NAMES).enumerate() { @if at > 0 { ", " } (group_link(group)) }
-                        @if groups.len() > MAX_NAMES {
-                            " and " a href=(address("/topic", &[("name", topic)])) { (number((groups.len() - MAX_NAMES) as i64)) " more" }
+                        @for (at, group) in groups.iter().take(MAX_LISTED_GROUPS).enumerate() { @if at > 0 { ", " } (group_link(group)) }
+                        @if groups.len() > MAX_LISTED_GROUPS {
+                            " and " a href=(page_url("/topic", &[("name", topic)])) { (number((groups.len() - MAX_LISTED_GROUPS) as i64)) " more" }
                         }
                         "." }
                 }
             })
         }
         Kind::Skip => {
-            let behind = moves(site, group, topic, -1).await?.skipped;
+            let behind = reset_effect(site, group, topic, -1).await?.skipped;
             Ok(html! {
                 p { "Group " (group_link(group)) " will continue after the last message of topic " (topic_link(topic)) "." }
                 p { "The group will never receive the " b { (count(behind, "message")) } " that it has not consumed." }
@@ -193,10 +194,10 @@ async fn consequence(action: &Action, site: &Site, fields: &Fields) -> Result<Ma
         }
         Kind::Reset => {
             let time = times::reset_target(fields.get("time")).map_err(Failure::Usage)?;
-            let moves = moves(site, group, topic, time).await?;
+            let effect = reset_effect(site, group, topic, time).await?;
             Ok(html! {
                 p { "Group " (group_link(group)) " will continue in topic " (topic_link(topic)) " with the messages stored since " b { (fields.get("time")) } "." }
-                p { "The group will receive " b { (count(moves.again, "message")) } " again, and skip " b { (count(moves.skipped, "message")) } "." }
+                p { "The group will receive " b { (count(effect.redelivered, "message")) } " again, and skip " b { (count(effect.skipped, "message")) } "." }
             })
         }
         Kind::Recall => {
@@ -217,15 +218,20 @@ async fn consequence(action: &Action, site: &Site, fields: &Fields) -> Result<Ma
     }
 }
 
-/// What a new position means for a group, in messages.
+/// How many messages a group would receive again, and how many it would skip, after an offset reset.
 #[derive(Default)]
-struct Moves {
-    again: i64,
+struct ResetEffect {
+    redelivered: i64,
     skipped: i64,
 }
 
-/// Compares a group's position with the one at `time`, ms since 1970; −1 means after the last message.
-async fn moves(site: &Site, group: &str, topic: &str, time: i64) -> Result<Moves, Failure> {
+/// Compares a group's offsets with the offsets at `time`, in ms since 1970; −1 means after the last message.
+async fn reset_effect(
+    site: &Site,
+    group: &str,
+    topic: &str,
+    time: i64,
+) -> Result<ResetEffect, Failure> {
     let admin = &site.cx.admin;
     let stats = group_stats(&site.cx, group, Some(topic)).await?;
     let queues: Vec<_> = stats.offset_table.iter().collect();
@@ -238,7 +244,7 @@ async fn moves(site: &Site, group: &str, topic: &str, time: i64) -> Result<Moves
             }
         })
         .await;
-    let mut moves = Moves::default();
+    let mut effect = ResetEffect::default();
     for (
         (
             _,
@@ -249,48 +255,48 @@ async fn moves(site: &Site, group: &str, topic: &str, time: i64) -> Result<Moves
         target,
     ) in queues.iter().zip(targets)
     {
-        let by = target?.saturating_sub((*consumer_offset).max(0));
-        let sum = if by < 0 {
-            &mut moves.again
+        let delta = target?.saturating_sub((*consumer_offset).max(0));
+        let sum = if delta < 0 {
+            &mut effect.redelivered
         } else {
-            &mut moves.skipped
+            &mut effect.skipped
         };
-        *sum = sum.saturating_add(by.saturating_abs());
+        *sum = sum.saturating_add(delta.saturating_abs());
     }
-    Ok(moves)
+    Ok(effect)
 }
 
 /// The form of an action; if all required fields have values, the confirmation page.
-pub(super) async fn ask(site: &Site, path: &str, fields: &Fields) -> Result<Page, Failure> {
+pub(super) async fn show_form(site: &Site, path: &str, fields: &Fields) -> Result<Page, Failure> {
     let action = find(path)?;
-    if !action.is_filled(fields) {
+    if !action.has_required_fields(fields) {
         let form = action.form(site, fields).await?;
         return Ok(Page::new(action.tab(), action.title, form));
     }
-    match action.confirm(site, fields).await {
-        Ok(asked) => Ok(Page::new(action.tab(), action.title, asked)),
+    match action.confirmation_page(site, fields).await {
+        Ok(confirmation) => Ok(Page::new(action.tab(), action.title, confirmation)),
         Err(failure) => Ok(action.failed(site, fields, &failure).await),
     }
 }
 
-/// Handles a form that was sent. With a token it comes from the confirmation page, and the action runs.
-pub(super) async fn act(site: &Rc<Site>, path: &str, fields: &Fields) -> Result<Page, Failure> {
+/// Handles a submitted form. A form with a token comes from the confirmation page, and runs the action.
+pub(super) async fn submit(site: &Rc<Site>, path: &str, fields: &Fields) -> Result<Page, Failure> {
     let action = find(path)?;
     let token = fields.get("token");
     if token.is_empty() {
-        return ask(site, path, fields).await;
+        return show_form(site, path, fields).await;
     }
     site.tokens.redeem(token)?;
-    // In a task of its own: it finishes even if the browser disconnects.
-    let (watched, form) = (site.clone(), fields.clone());
+    // The action runs in its own task, so that it finishes even if the browser disconnects.
+    let (task_site, form) = (site.clone(), fields.clone());
     let done = tokio::task::spawn_local(async move {
-        let cx = watched.cx.fresh();
-        let _turn = watched.turn.lock().await;
+        let cx = task_site.cx.fresh();
+        let _action_guard = task_site.turn.lock().await;
         let done = perform(&cx, action.kind, &form).await;
-        watched.diagnoses.outdate();
+        task_site.diagnoses.invalidate();
         done.map(|done| match cx.dry_run {
-            true => results::planned(&dry_run::requests(&cx.admin)),
-            false => done.missing(cx.reach.take_unreached()).banner(),
+            true => results::dry_run_result(&dry_run::requests(&cx.admin)),
+            false => done.with_failures(cx.reach.take_unreached()).banner(),
         })
     });
     let done = done
@@ -302,7 +308,7 @@ pub(super) async fn act(site: &Rc<Site>, path: &str, fields: &Fields) -> Result<
     };
     let body = html! {
         (result)
-        div.actions { a.button href=(action.back(fields)) { "Back" } }
+        div.actions { a.button href=(action.back_url(fields)) { "Back" } }
     };
     Ok(Page::new(action.tab(), action.title, body))
 }

@@ -1,4 +1,4 @@
-//! The pages of dead letters: the groups that have some, and those of one group.
+//! The web console's dead-letter pages: the list of groups that have dead letters, and the dead letters of one group.
 
 use indicatif::ProgressBar;
 use jiff::Timestamp;
@@ -7,8 +7,8 @@ use minimq_protocol::name;
 
 use super::forms::button;
 use super::page::{
-    Fields, Page, ROWS, Table, address, count, empty, group_link, is_found, message_address,
-    number, part, time, topic_link,
+    Fields, Page, ROWS_PER_PAGE, Table, count, empty, group_link, matches_search, message_url,
+    number, page_url, paginate, time, topic_link,
 };
 use super::search_form::{message_inputs, name_search, search_form};
 use super::site::Site;
@@ -18,12 +18,12 @@ use crate::output::text;
 use crate::queries::dead_letters::{DeadLetters, Letter, MOST_LISTED, Selection, counts};
 
 const PATH: &str = "/dead-letters";
-/// Most characters of an error in the list. The message's page has all.
-const PREVIEW: usize = 200;
+/// Maximum number of characters of an error in the list. The message's own page shows the full text.
+const MAX_ERROR_CHARS: usize = 200;
 
-/// Address of a group's dead letters.
-pub(super) fn address_of(group: &str) -> String {
-    address(PATH, &[("group", group)])
+/// URL of the page that lists a group's dead letters.
+pub(super) fn url_of(group: &str) -> String {
+    page_url(PATH, &[("group", group)])
 }
 
 fn selection(fields: &Fields) -> Result<Selection, Failure> {
@@ -35,7 +35,7 @@ fn selection(fields: &Fields) -> Result<Selection, Failure> {
     })
 }
 
-/// The selection of an action. An empty form must not select all.
+/// The dead letters selected for a replay or discard. Fails for an empty form, which must not select everything.
 pub(super) fn required_selection(fields: &Fields) -> Result<Selection, Failure> {
     let selection = selection(fields)?;
     if selection.is_all() {
@@ -47,16 +47,16 @@ pub(super) fn required_selection(fields: &Fields) -> Result<Selection, Failure> 
 
 pub(super) async fn page(site: &Site, fields: &Fields) -> Result<Page, Failure> {
     match fields.get("group") {
-        "" => groups(site, fields).await,
-        group => letters(site, group, fields).await,
+        "" => groups_page(site, fields).await,
+        group => letters_page(site, group, fields).await,
     }
 }
 
-async fn groups(site: &Site, fields: &Fields) -> Result<Page, Failure> {
+async fn groups_page(site: &Site, fields: &Fields) -> Result<Page, Failure> {
     let (mut groups, missing) = counts(&site.cx).await?;
-    groups.retain(|(group, _)| is_found(group, fields));
-    let (shown, pages) = part(&groups, fields, PATH, &["q"]);
-    let link = |group: &str| html! { a href=(address_of(group)) { (group) } };
+    groups.retain(|(group, _)| matches_search(group, fields));
+    let (shown, pages) = paginate(&groups, fields, PATH, &["q"]);
+    let link = |group: &str| html! { a href=(url_of(group)) { (group) } };
     let table = Table::of(shown)
         .text("Group", |(group, _)| link(group))
         .number("Dead letters", |(_, count)| *count);
@@ -72,8 +72,8 @@ async fn groups(site: &Site, fields: &Fields) -> Result<Page, Failure> {
 fn letters_table<'r>(group: &str, letters: &'r [Letter]) -> Table<'r, Letter> {
     let topic = name::dlq_topic(group);
     Table::of(letters)
-        .whole("Stored", |letter| {
-            let link = message_address(&topic, &letter.broker, 0, letter.offset);
+        .nowrap("Stored", |letter| {
+            let link = message_url(&topic, &letter.broker, 0, letter.offset);
             html! { a href=(link) { (time(letter.stored_ms)) } }
         })
         .text("Topic", |letter| topic_link(&letter.topic))
@@ -81,19 +81,19 @@ fn letters_table<'r>(group: &str, letters: &'r [Letter]) -> Table<'r, Letter> {
         .text("Keys", |letter| letter.keys.join(" "))
         .number("Attempts", |letter| i64::from(letter.attempts))
         .text("Error", |letter| match &letter.error {
-            Some(error) => html! { (text::one_line(error, PREVIEW)) },
+            Some(error) => html! { (text::one_line(error, MAX_ERROR_CHARS)) },
             None => html! { span.dim { "not reported" } },
         })
-        .whole("Actions", |letter| {
-            let only = [("group", group), ("id", &letter.offset_id)];
+        .nowrap("Actions", |letter| {
+            let params = [("group", group), ("id", &letter.offset_id)];
             html! {
-                (button("Send again", &address("/replay-dead-letters", &only)))
-                (button("Discard", &address("/discard-dead-letters", &only)))
+                (button("Send again", &page_url("/replay-dead-letters", &params)))
+                (button("Discard", &page_url("/discard-dead-letters", &params)))
             }
         })
 }
 
-async fn letters(site: &Site, group: &str, fields: &Fields) -> Result<Page, Failure> {
+async fn letters_page(site: &Site, group: &str, fields: &Fields) -> Result<Page, Failure> {
     let cx = &site.cx;
     let form = search_form(
         PATH,
@@ -108,20 +108,23 @@ async fn letters(site: &Site, group: &str, fields: &Fields) -> Result<Page, Fail
     };
     // The buttons leave out letters that arrive after this page was made.
     let now = format!("{:.3}", Timestamp::now());
-    let all = DeadLetters::of(cx, group).await?;
-    let last_page = (MOST_LISTED / ROWS) as i64;
+    let dead_letters = DeadLetters::of(cx, group).await?;
+    let last_page = (MOST_LISTED / ROWS_PER_PAGE) as i64;
     let page = fields.number("page").unwrap_or(1).clamp(1, last_page);
-    let end = page as usize * ROWS;
-    let found = all
+    let end = page as usize * ROWS_PER_PAGE;
+    let found = dead_letters
         .oldest(cx, &selection, end + 1, &ProgressBar::hidden(), Letter::of)
         .await?;
     let shown = found
-        .chunks(ROWS)
+        .chunks(ROWS_PER_PAGE)
         .nth(page as usize - 1)
         .unwrap_or_default();
-    let chosen = ["begin", "end", "tag", "key", "id"].map(|name| (name, fields.get(name)));
+    let filter_params = ["begin", "end", "tag", "key", "id"].map(|name| (name, fields.get(name)));
     let link = |path: &str, more: (&str, &str)| {
-        address(path, &[&[("group", group)], &chosen[..], &[more]].concat())
+        page_url(
+            path,
+            &[&[("group", group)], &filter_params[..], &[more]].concat(),
+        )
     };
     let until = (
         "end",
@@ -137,7 +140,7 @@ async fn letters(site: &Site, group: &str, fields: &Fields) -> Result<Page, Fail
         "all that match"
     };
     let body = html! {
-        p { "Group " (group_link(group)) " has " b { (count(all.count(), "dead letter")) } ". The oldest come first." }
+        p { "Group " (group_link(group)) " has " b { (count(dead_letters.count(), "dead letter")) } ". The oldest come first." }
         (form)
         @if shown.is_empty() { (empty("No dead letter found.")) } @else {
             div.actions {
@@ -153,23 +156,23 @@ async fn letters(site: &Site, group: &str, fields: &Fields) -> Result<Page, Fail
                 @if has_next { a rel="next" href=(link(PATH, ("page", &(page + 1).to_string()))) { "Newer →" } }
             }
         }
-        @if all.has_topic() {
-            p.dim { "Dead letters that you have sent again or discarded stay in " a href=(address("/messages", &[("topic", &name::dlq_topic(group))])) { "the dead-letter topic" } " until they expire." }
+        @if dead_letters.has_topic() {
+            p.dim { "Dead letters that you have sent again or discarded stay in " a href=(page_url("/messages", &[("topic", &name::dlq_topic(group))])) { "the dead-letter topic" } " until they expire." }
         }
     };
-    Ok(Page::new(PATH, format!("Dead letters of {group}"), body).notices(all.missing))
+    Ok(Page::new(PATH, format!("Dead letters of {group}"), body).notices(dead_letters.missing))
 }
 
 /// What sending the selected letters again, or discarding them, will do.
-pub(super) async fn consequence(
+pub(super) async fn preview_effect(
     site: &Site,
     fields: &Fields,
     replays: bool,
 ) -> Result<Markup, Failure> {
-    let (group, selection) = (fields.must("group")?, required_selection(fields)?);
+    let (group, selection) = (fields.required("group")?, required_selection(fields)?);
 
-    let all = DeadLetters::of(&site.cx, group).await?;
-    let selected = all.count_of(&site.cx, &selection).await?;
+    let dead_letters = DeadLetters::of(&site.cx, group).await?;
+    let selected = dead_letters.count_of(&site.cx, &selection).await?;
     if selected == 0 {
         return Err(Failure::NotFound(format!(
             "no dead letter of group {group} matches; it may have been handled meanwhile"
@@ -177,7 +180,7 @@ pub(super) async fn consequence(
     }
     Ok(html! {
         p {
-            b { (number(selected)) } " of the " (count(all.count(), "dead letter")) " of group " (group_link(group))
+            b { (number(selected)) } " of the " (count(dead_letters.count(), "dead letter")) " of group " (group_link(group))
             @if replays { " will be delivered to the group once more. A message that keeps failing becomes a dead letter again." }
             @else { " will be discarded. The group will not receive a discarded message." }
         }

@@ -1,4 +1,4 @@
-//! Keeps the last diagnosis for the pages that show it.
+//! Caches the result of the last diagnosis (a slow, cluster-wide search for problems) for the web console's pages.
 
 use std::cell::{Cell, Ref, RefCell};
 use std::time::Duration;
@@ -16,25 +16,25 @@ const MAX_AGE_MS: i64 = 60_000;
 /// A diagnosis that has failed is repeated after this time.
 const RETRY_MS: i64 = 10_000;
 
-/// The end of a diagnosis, ms since 1970, and its result.
-pub(super) type Ended = (i64, Result<Diagnosis, Failure>);
+/// When a diagnosis finished, in ms since 1970, and its result.
+pub(super) type FinishedDiagnosis = (i64, Result<Diagnosis, Failure>);
 
 /// The last diagnosis, and whether one is running.
 #[derive(Default)]
-pub(super) struct Diagnoses {
+pub(super) struct DiagnosisCache {
     pub(super) is_running: Cell<bool>,
     /// Whether the cluster is known to have changed since the last diagnosis began.
     pub(super) is_outdated: Cell<bool>,
-    pub(super) last: RefCell<Option<Ended>>,
+    pub(super) last: RefCell<Option<FinishedDiagnosis>>,
     pub(super) ended: Notify,
 }
 
-impl Diagnoses {
-    pub(super) fn outdate(&self) {
+impl DiagnosisCache {
+    pub(super) fn invalidate(&self) {
         self.is_outdated.set(true);
     }
 
-    pub(super) fn is_old(&self) -> bool {
+    pub(super) fn needs_refresh(&self) -> bool {
         match &*self.last.borrow() {
             Some((ended_ms, Ok(_))) => {
                 self.is_outdated.get() || text::now_ms() - ended_ms > MAX_AGE_MS
@@ -46,7 +46,7 @@ impl Diagnoses {
 
     /// The last result, unless it is too old to judge the cluster by. It may be older than `MAX_AGE_MS`, so that a page that
     /// refreshes itself keeps its findings while the next diagnosis runs.
-    pub(super) fn recent(&self) -> Option<Ref<'_, Ended>> {
+    pub(super) fn recent(&self) -> Option<Ref<'_, FinishedDiagnosis>> {
         let oldest_ms = text::now_ms() - 2 * MAX_AGE_MS;
         Ref::filter_map(self.last.borrow(), |last| {
             last.as_ref().filter(|(ended_ms, _)| *ended_ms >= oldest_ms)
@@ -54,7 +54,7 @@ impl Diagnoses {
         .ok()
     }
 
-    /// Gives a running diagnosis a moment to end.
+    /// Waits up to `MAX_WAIT` for a running diagnosis to finish.
     pub(super) async fn wait(&self) {
         if self.is_running.get() {
             let _ = tokio::time::timeout(MAX_WAIT, self.ended.notified()).await;

@@ -1,4 +1,5 @@
-//! The diagnosis page. A diagnosis may take many seconds, so it runs in the background and the page shows its last result.
+//! The web console's diagnosis page, which lists the problems found in the cluster. A diagnosis may take many seconds,
+//! so it runs in the background and the page shows the last result.
 
 use std::rc::Rc;
 
@@ -6,7 +7,7 @@ use maud::{Markup, html};
 use tokio::task::spawn_local;
 
 use super::page::{
-    Fields, Page, address, age, badge, banner, count, empty, group_link, number, part,
+    Fields, Page, age, badge, banner, count, empty, group_link, number, page_url, paginate,
 };
 use super::prose::sentence;
 use super::site::Site;
@@ -14,17 +15,18 @@ use crate::failure::Failure;
 use crate::output::text;
 use crate::queries::diagnosis::{Diagnosis, Finding, Limits, Severity, look};
 
-/// Most findings of each kind, on the page that shows all kinds.
-const FIRST: usize = 5;
+/// Maximum number of findings of each kind on the page that shows all kinds.
+const MAX_FINDINGS_PER_KIND: usize = 5;
 
-pub(super) async fn renew_if_old(site: &Rc<Site>) {
-    if site.diagnoses.is_old() {
-        begin(site);
+pub(super) async fn refresh_if_stale(site: &Rc<Site>) {
+    if site.diagnoses.needs_refresh() {
+        start_diagnosis(site);
         site.diagnoses.wait().await;
     }
 }
 
-fn begin(site: &Rc<Site>) {
+/// Starts a diagnosis in the background, unless one is running.
+fn start_diagnosis(site: &Rc<Site>) {
     if site.diagnoses.is_running.replace(true) {
         return;
     }
@@ -38,7 +40,7 @@ fn begin(site: &Rc<Site>) {
     });
 }
 
-/// The text before and after the first place where a name is not part of a longer one.
+/// The text before and after the first occurrence of `name` that is not part of a longer word.
 fn split_at_name<'t>(text: &'t str, name: &str) -> Option<(&'t str, &'t str)> {
     text.match_indices(name)
         .map(|(at, _)| (&text[..at], &text[at + name.len()..]))
@@ -48,15 +50,16 @@ fn split_at_name<'t>(text: &'t str, name: &str) -> Option<(&'t str, &'t str)> {
 }
 
 /// The text of a finding, with a link to its group.
-fn what(one: &Finding) -> Markup {
-    let group = one.group.as_deref();
-    match group.and_then(|group| Some((group, split_at_name(&one.what, group)?))) {
+fn finding_text(finding: &Finding) -> Markup {
+    let group = finding.group.as_deref();
+    match group.and_then(|group| Some((group, split_at_name(&finding.what, group)?))) {
         Some((group, (before, after))) => html! { (before) (group_link(group)) bdi { (after) } },
-        None => html! { bdi { (one.what) } },
+        None => html! { bdi { (finding.what) } },
     }
 }
 
-/// Some of the `count` findings of one kind. Findings with the same reason are grouped, so that it appears once.
+/// Renders `shown`, a subset of the `count` findings of one kind. Findings are grouped by reason, so that each reason
+/// appears once.
 fn section(count: usize, shown: &[&Finding]) -> Markup {
     let causes = shown.chunk_by(|a, b| (&a.reason, &a.remedy) == (&b.reason, &b.remedy));
     let content = html! {
@@ -70,12 +73,12 @@ fn section(count: usize, shown: &[&Finding]) -> Markup {
                 @if count > 1 { ", " (number(count as i64)) " times" }
             }
         }
-        @for alike in causes {
-            ul.found { @for one in alike { li { (what(one)) } } }
-            @if let Some(one) = alike.first() {
-                p { b { "Why: " } (sentence(&one.reason)) }
-                p { b { "Remedy: " } (sentence(&one.remedy)) }
-                @if let (Some(group), Some(blocker)) = (&one.group, &one.blocker) {
+        @for same_cause in causes {
+            ul.found { @for finding in same_cause { li { (finding_text(finding)) } } }
+            @if let Some(finding) = same_cause.first() {
+                p { b { "Why: " } (sentence(&finding.reason)) }
+                p { b { "Remedy: " } (sentence(&finding.remedy)) }
+                @if let (Some(group), Some(blocker)) = (&finding.group, &finding.blocker) {
                     div.actions { (super::one_queue::skip_links(group, &blocker.queue, blocker.offset)) }
                 }
             }
@@ -86,18 +89,18 @@ fn section(count: usize, shown: &[&Finding]) -> Markup {
 
 /// The first findings of each kind, or all findings of the selected kind.
 fn findings(found: &Diagnosis, fields: &Fields) -> Markup {
-    let wanted = fields.get("kind");
+    let requested_kind = fields.get("kind");
     let all = found.findings.iter();
     let mut all: Vec<&Finding> = all
-        .filter(|one| wanted.is_empty() || one.kind == wanted)
+        .filter(|finding| requested_kind.is_empty() || finding.kind == requested_kind)
         .collect();
-    let order = |one: &Finding| (one.severity, one.kind);
+    let order = |finding: &Finding| (finding.severity, finding.kind);
     all.sort_by(|a, b| (order(a), &a.reason, &a.what).cmp(&(order(b), &b.reason, &b.what)));
-    if !wanted.is_empty() {
-        let (shown, others) = part(&all, fields, "/diagnosis", &["kind"]);
+    if !requested_kind.is_empty() {
+        let (shown, page_links) = paginate(&all, fields, "/diagnosis", &["kind"]);
         return html! {
             @if all.is_empty() { (empty("The last diagnosis has no finding of this kind.")) } @else { (section(all.len(), shown)) }
-            (others)
+            (page_links)
             p { a href="/diagnosis" { "Show all findings" } }
         };
     }
@@ -106,9 +109,9 @@ fn findings(found: &Diagnosis, fields: &Fields) -> Markup {
             (banner("good", "No problems were found.", html! { p { "The diagnosis checked " (count(found.brokers as i64, found.state.noun())) ", and all groups and filters." } }))
         }
         @for kind in all.chunk_by(|a, b| order(a) == order(b)) {
-            (section(kind.len(), kind.get(..FIRST).unwrap_or(kind)))
-            @if let Some(one) = kind.get(FIRST) {
-                p { a href=(address("/diagnosis", &[("kind", one.kind)])) { "Show all " (number(kind.len() as i64)) } }
+            (section(kind.len(), kind.get(..MAX_FINDINGS_PER_KIND).unwrap_or(kind)))
+            @if let Some(finding) = kind.get(MAX_FINDINGS_PER_KIND) {
+                p { a href=(page_url("/diagnosis", &[("kind", finding.kind)])) { "Show all " (number(kind.len() as i64)) } }
             }
         }
     }
@@ -116,9 +119,10 @@ fn findings(found: &Diagnosis, fields: &Fields) -> Markup {
 
 pub(super) async fn page(site: &Rc<Site>, fields: &Fields) -> Result<Page, Failure> {
     let diagnoses = &site.diagnoses;
-    // Links to further findings stay with the result that they belong to.
-    if diagnoses.is_old() && fields.get("kind").is_empty() || !fields.get("again").is_empty() {
-        begin(site);
+    // Following a link to the findings of one kind must not replace the result that the link came from.
+    if diagnoses.needs_refresh() && fields.get("kind").is_empty() || !fields.get("again").is_empty()
+    {
+        start_diagnosis(site);
     }
     diagnoses.wait().await;
     let mut page = Page::new("/diagnosis", "Diagnosis", html! {});
@@ -127,7 +131,7 @@ pub(super) async fn page(site: &Rc<Site>, fields: &Fields) -> Result<Page, Failu
         _ if diagnoses.is_running.get() => {
             let refresh = ("refresh", fields.get("refresh"));
             let kind = ("kind", fields.get("kind"));
-            page.next = Some((2, address("/diagnosis", &[kind, refresh])));
+            page.redirect = Some((2, page_url("/diagnosis", &[kind, refresh])));
             html! {
                 (banner("", "The diagnosis is running.", html! { p { "Checking whether consumers make progress can take ten seconds." } }))
                 p { a href="/diagnosis" { "Show the result" } }

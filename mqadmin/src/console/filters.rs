@@ -1,12 +1,13 @@
-//! The pages of filters: the deployed ones with their attachments, and those that filter servers run.
+//! The web console's pages of message filters: the deployed filter versions, their attachments, and the filters running
+//! in filter servers. An attachment applies a deployed filter to one consumer group and topic.
 
 use maud::{Markup, Render, html};
 use minimq_client::admin::ClusterFilters;
 use minimq_protocol::body::{FilterNote, FilterStats};
 
 use super::page::{
-    Fields, Page, Table, address, badge, count, empty, facts, group_link, number, part, part_below,
-    time, topic_link,
+    Fields, Page, Table, badge, count, definition_list, empty, group_link, number, page_url,
+    paginate, paginate_section, time, topic_link,
 };
 use super::site::Site;
 use crate::failure::Failure;
@@ -15,37 +16,37 @@ use crate::queries::answers::is_foreign;
 use crate::queries::filter_deploy::{Attachment, attachments, missed, parameters_text, versions};
 use crate::queries::overview::{filter_servers, size};
 
-/// The fields that select a part of each list.
-const PARTS: [&str; 3] = ["attachments", "versions", "page"];
+/// The query parameters that hold the page number of each of the three lists.
+const PAGE_PARAMS: [&str; 3] = ["attachments", "versions", "page"];
 
 fn attachments_table(attached: &[Attachment]) -> Table<'_, Attachment> {
     Table::of(attached)
-        .text("Group", |one| group_link(&one.sums.attachment.group))
-        .text("Topic", |one| topic_link(&one.sums.attachment.topic))
-        .text("Filter", |one| {
-let mismatches = &one.sums.mismatches;
-            let one = &one.sums.attachment;
-            let link = address("/filter", &[("group", &one.group), ("topic", &one.topic)]);
+        .text("Group", |row| group_link(&row.sums.attachment.group))
+        .text("Topic", |row| topic_link(&row.sums.attachment.topic))
+        .text("Filter", |row| {
+let mismatches = &row.sums.mismatches;
+            let attachment = &row.sums.attachment;
+            let link = page_url("/filter", &[("group", &attachment.group), ("topic", &attachment.topic)]);
             html! {
-                a href=(link) { (one.filter()) }
+                a href=(link) { (attachment.filter()) }
                 @for sentence in mismatches.sentences() { br; (badge("bad", "mismatch")) " " bdi { (sentence) } }
             }
         })
-        .text("Parameters", |one| {
-            html! { bdi { (parameters_text(&one.sums.attachment)) } }
+        .text("Parameters", |row| {
+            html! { bdi { (parameters_text(&row.sums.attachment)) } }
         })
-        .whole("On an error", |one| &one.sums.attachment.on_error)
-        .number("Kept", |one| one.sums.kept)
-        .number("Dropped", |one| one.sums.dropped)
-        .right("Failed", |one| match one.sums.failed {
+        .nowrap("On an error", |row| &row.sums.attachment.on_error)
+        .number("Kept", |row| row.sums.kept)
+        .number("Dropped", |row| row.sums.dropped)
+        .right_aligned("Failed", |row| match row.sums.failed {
             ..=0 => html! { "0" },
             failed => badge("bad", &number(failed)),
         })
-        .text("Brokers", |one| one.brokers.join(", "))
+        .text("Brokers", |row| row.brokers.join(", "))
 }
 
-/// The section of a group's page.
-pub(super) fn of_group(attached: &[Attachment]) -> Markup {
+/// The "Filters" section of a consumer group's page.
+pub(super) fn group_section(attached: &[Attachment]) -> Markup {
     html! {
         @if !attached.is_empty() {
             h2 #filters { "Filters" }
@@ -55,30 +56,40 @@ pub(super) fn of_group(attached: &[Attachment]) -> Markup {
     }
 }
 
-fn deployed(all: &ClusterFilters, fields: &Fields) -> Markup {
+fn deployed_section(all: &ClusterFilters, fields: &Fields) -> Markup {
     let (attached, versions) = (attachments(all), versions(all));
-    let (attached, more_attached) =
-        part_below(Some(PARTS[0]), &attached, fields, "/filters", &PARTS);
-    let (versions, more_versions) =
-        part_below(Some(PARTS[1]), &versions, fields, "/filters", &PARTS);
+    let (attached, more_attached) = paginate_section(
+        Some(PAGE_PARAMS[0]),
+        &attached,
+        fields,
+        "/filters",
+        &PAGE_PARAMS,
+    );
+    let (versions, more_versions) = paginate_section(
+        Some(PAGE_PARAMS[1]),
+        &versions,
+        fields,
+        "/filters",
+        &PAGE_PARAMS,
+    );
     let versions_table = Table::of(versions)
-        .text("Filter", |one| {
-            format!("{}@{}", one.version.name, one.version.version)
+        .text("Filter", |row| {
+            format!("{}@{}", row.version.name, row.version.version)
         })
-        .whole("Deployed", |one| time(one.version.deployed_timestamp))
-        .right("Size", |one| text::size(one.version.size as u64))
-        .whole("Hash", |one| {
-            html! { code { (format!("{:.12}", one.version.hash)) } }
+        .nowrap("Deployed", |row| time(row.version.deployed_timestamp))
+        .right_aligned("Size", |row| text::size(row.version.size as u64))
+        .nowrap("Hash", |row| {
+            html! { code { (format!("{:.12}", row.version.hash)) } }
         })
-        .text("Brokers", |one| one.brokers.join(", "))
-        .text("Used by", |one| one.users.join(", "));
+        .text("Brokers", |row| row.brokers.join(", "))
+        .text("Used by", |row| row.users.join(", "));
     html! {
-        h2 id=(PARTS[0]) { "Attached to groups" }
+        h2 id=(PAGE_PARAMS[0]) { "Attached to groups" }
         @if attached.is_empty() {
             p.empty { "No group has a deployed filter. " code { "mqadmin filter attach" } " attaches a filter to a group." }
         } @else { (attachments_table(attached)) }
         (more_attached)
-        h2 id=(PARTS[1]) { "Versions" }
+        h2 id=(PAGE_PARAMS[1]) { "Versions" }
         @if versions.is_empty() {
             p.empty { "No filter is deployed. " code { "mqadmin filter deploy" } " deploys a module." }
         } @else { (versions_table) }
@@ -86,37 +97,38 @@ fn deployed(all: &ClusterFilters, fields: &Fields) -> Markup {
     }
 }
 
+/// Renders a filter's log lines or failures, newest first.
 fn notes(heading: &str, notes: &[FilterNote]) -> Markup {
     let newest_first = Vec::from_iter(notes.iter().rev());
     let table = Table::of(&newest_first)
-        .whole("Time", |note| time(note.timestamp))
-        .text("Text", |note| html! { bdi { (note.text) } });
+        .nowrap("Time", |entry| time(entry.timestamp))
+        .text("Text", |entry| html! { bdi { (entry.text) } });
     html! {
         h2 { (heading) }
         @if notes.is_empty() { (empty("None.")) } @else { (table) }
     }
 }
 
-/// The page of one attachment. Brokers that differ have a section each.
+/// The page of one attachment. If brokers disagree about it, each variant gets its own section.
 pub(super) async fn attachment(site: &Site, fields: &Fields) -> Result<Page, Failure> {
-    let (group, topic) = (fields.must("group")?, fields.must("topic")?);
+    let (group, topic) = (fields.required("group")?, fields.required("topic")?);
     let all = site.cx.admin.deployed_filters().await?;
     let mut found = attachments(&all);
-    found.retain(|one| one.sums.attachment.group == group && one.sums.attachment.topic == topic);
+    found.retain(|row| row.sums.attachment.group == group && row.sums.attachment.topic == topic);
     if found.is_empty() {
         return Err(Failure::NotFound(format!(
             "group {group} has no deployed filter for topic {topic}"
         )));
     }
-    for one in &mut found {
-        one.add_notes(&site.cx, &all).await?;
+    for row in &mut found {
+        row.add_notes(&site.cx, &all).await?;
     }
     let table = attachments_table(&found);
     let body = html! {
-        @for (at, one) in found.iter().enumerate() {
-            (facts(table.row(at).chain([("Attached", time(one.sums.attachment.attached_timestamp))])))
-            (notes("Last failures", &one.sums.failures))
-            (notes("Log", &one.sums.log))
+        @for (at, row) in found.iter().enumerate() {
+            (definition_list(table.row(at).chain([("Attached", time(row.sums.attachment.attached_timestamp))])))
+            (notes("Last failures", &row.sums.failures))
+            (notes("Log", &row.sums.log))
         }
         p.dim { "Each master counts from the attachment, or from its own start." }
     };
@@ -126,7 +138,7 @@ pub(super) async fn attachment(site: &Site, fields: &Fields) -> Result<Page, Fai
     )
 }
 
-/// Each filter comes with the address of its server.
+/// The table of running filters, each paired with the address of its filter server.
 fn running_table(filters: &[(&String, &FilterStats)]) -> impl Render {
     let micros = |nanos: i64| format!("{:.1}", nanos as f64 / 1e3);
     Table::of(filters)
@@ -139,15 +151,15 @@ fn running_table(filters: &[(&String, &FilterStats)]) -> impl Render {
             }
         })
         .number("Checked", |(_, filter)| filter.received)
-        .right("Kept", |(_, filter)| {
+        .right_aligned("Kept", |(_, filter)| {
             let share = filter.matched as f64 / (filter.received.max(1) as f64);
             html! { (number(filter.matched)) " " meter min="0" max="1" value=(format!("{share:.3}")) {} }
         })
         .number("Dropped", |(_, filter)| filter.dropped)
         .number("Failed", |(_, filter)| filter.failed)
-        .right("Median, µs", |(_, filter)| micros(filter.p50_nanos))
-        .right("99 %, µs", |(_, filter)| micros(filter.p99_nanos))
-        .right("Memory", |(_, filter)| size(filter.memory))
+        .right_aligned("Median, µs", |(_, filter)| micros(filter.p50_nanos))
+        .right_aligned("99 %, µs", |(_, filter)| micros(filter.p99_nanos))
+        .right_aligned("Memory", |(_, filter)| size(filter.memory))
         .text("Module", |(server, filter)| {
             html! { (filter.class_name) br; span.dim { (server) } }
         })
@@ -164,11 +176,11 @@ pub(super) async fn filters(site: &Site, fields: &Fields) -> Result<Page, Failur
             Err(error) => notices.push(Failure::describe_error_at(server, error)),
         }
     }
-    let (shown, others) = part(&all, fields, "/filters", &PARTS);
+    let (shown, page_links) = paginate(&all, fields, "/filters", &PAGE_PARAMS);
     let deployed = match cx.admin.deployed_filters().await {
         Ok(all) => {
             notices.extend(missed(&all.missed));
-            deployed(&all, fields)
+            deployed_section(&all, fields)
         }
         Err(error) => {
             notices.extend((!is_foreign(&error)).then(|| Failure::from(error).describe()));
@@ -182,7 +194,7 @@ pub(super) async fn filters(site: &Site, fields: &Fields) -> Result<Page, Failur
         @if all.is_empty() {
             p.empty { "No consumer has uploaded a filter, and no deployed one has run in the last minute." }
         } @else { (running_table(shown)) }
-        (others)
+        (page_links)
     };
     Ok(Page::new("/filters", "Filters", body).notices(notices))
 }

@@ -1,4 +1,5 @@
-//! The list of actions, with the fields of their forms.
+//! Declares the actions with which the web console changes a cluster: the fields of each action's form, and the
+//! equivalent `mqadmin` command line that the confirmation page shows.
 
 use maud::{Markup, html};
 use minimq_protocol::internal::limits;
@@ -8,9 +9,9 @@ use crate::failure::Failure;
 
 pub(super) const MAX_QUEUES: i64 = limits::MAX_QUEUES as i64;
 
-/// How the command in a shell takes the value of a field.
+/// How a field's value is passed in the equivalent command line.
 #[derive(Clone, Copy)]
-enum Argument {
+enum CliArgument {
     /// As the name after the verb.
     Name,
     /// As the value of this option.
@@ -27,7 +28,7 @@ pub(super) struct Field {
     pub(super) name: &'static str,
     pub(super) label: &'static str,
     pub(super) hint: &'static str,
-    argument: Argument,
+    argument: CliArgument,
     /// Initial value.
     pub(super) initial: &'static str,
     pub(super) is_required: bool,
@@ -37,7 +38,7 @@ const fn field(
     name: &'static str,
     label: &'static str,
     hint: &'static str,
-    argument: Argument,
+    argument: CliArgument,
 ) -> Field {
     Field {
         name,
@@ -56,34 +57,34 @@ const fn optional(field: Field) -> Field {
     }
 }
 
-const TOPIC: Field = field("topic", "Topic", "", Argument::Value("topic"));
+const TOPIC: Field = field("topic", "Topic", "", CliArgument::Value("topic"));
 const TOPIC_NAME: Field = Field {
-    argument: Argument::Name,
+    argument: CliArgument::Name,
     ..TOPIC
 };
-const GROUP_NAME: Field = field("group", "Consumer group", "", Argument::Name);
+const GROUP_NAME: Field = field("group", "Consumer group", "", CliArgument::Name);
 
-const BROKER: Field = field("broker", "Broker", "", Argument::Value("broker"));
-const QUEUE: Field = field("queue", "Queue", "", Argument::Value("queue"));
+const BROKER: Field = field("broker", "Broker", "", CliArgument::Value("broker"));
+const QUEUE: Field = field("queue", "Queue", "", CliArgument::Value("queue"));
 const OFFSET: Field = field(
     "offset",
     "Offset of the message",
     "",
-    Argument::Value("offset"),
+    CliArgument::Value("offset"),
 );
 
 /// A field that narrows a selection.
-const fn only(label: &'static str, option: &'static str) -> Field {
-    optional(field(option, label, "Optional", Argument::Value(option)))
+const fn filter_field(label: &'static str, option: &'static str) -> Field {
+    optional(field(option, label, "Optional", CliArgument::Value(option)))
 }
 
 const DEAD_LETTERS: &[Field] = &[
     GROUP_NAME,
-    only("Stored since", "begin"),
-    only("Stored before", "end"),
-    only("Tag", "tag"),
-    only("Key", "key"),
-    only("Message id", "id"),
+    filter_field("Stored since", "begin"),
+    filter_field("Stored before", "end"),
+    filter_field("Tag", "tag"),
+    filter_field("Key", "key"),
+    filter_field("Message id", "id"),
 ];
 
 /// A change that the console offers.
@@ -114,7 +115,7 @@ pub(super) enum Kind {
 }
 
 impl Kind {
-    /// Whether it deletes something, or can make a group miss messages.
+    /// Whether the action deletes something, or can make a group miss messages.
     pub(super) fn is_destructive(self) -> bool {
         match self {
             Self::CreateTopic | Self::Send | Self::SendAgain | Self::Replay | Self::Retention => {
@@ -132,7 +133,7 @@ impl Kind {
     }
 }
 
-/// A button that opens the action at this address. The action's kind decides how the button looks.
+/// A button that opens the action at the URL `target`. Destructive actions get a warning style.
 pub(super) fn button(label: &str, target: &str) -> Markup {
     let path = target.split('?').next().unwrap_or(target);
     let is_destructive = find(path).is_ok_and(|action| action.kind.is_destructive());
@@ -145,12 +146,17 @@ const ACTIONS: &[Action] = &[
         title: "Create a topic",
         command: &["topic", "create"],
         fields: &[
-            field("topic", "Name", "Letters, digits, - and _", Argument::Name),
+            field(
+                "topic",
+                "Name",
+                "Letters, digits, - and _",
+                CliArgument::Name,
+            ),
             field(
                 "cluster",
                 "Cluster",
                 "The topic is created at all its masters",
-                Argument::Value("cluster"),
+                CliArgument::Value("cluster"),
             ),
             Field {
                 initial: "8",
@@ -158,7 +164,7 @@ const ACTIONS: &[Action] = &[
                     "queues",
                     "Queues at each master",
                     "At most this many members of a group can consume a master's messages at the same time",
-                    Argument::Value("queues"),
+                    CliArgument::Value("queues"),
                 )
             },
         ],
@@ -170,9 +176,9 @@ const ACTIONS: &[Action] = &[
         command: &["topic", "produce"],
         fields: &[
             TOPIC_NAME,
-            field("body", "Body", "", Argument::Value("body")),
-            optional(field("tag", "Tag", "Optional", Argument::Value("tags"))),
-            optional(field("key", "Key", "Optional", Argument::Value("key"))),
+            field("body", "Body", "", CliArgument::Value("body")),
+            optional(field("tag", "Tag", "Optional", CliArgument::Value("tags"))),
+            optional(field("key", "Key", "Optional", CliArgument::Value("key"))),
         ],
         kind: Kind::Send,
     },
@@ -187,7 +193,7 @@ const ACTIONS: &[Action] = &[
                 "time",
                 "Continue with messages stored since",
                 "start, yesterday, -2h, 2026-12-23 13:00, or end",
-                Argument::Value("to"),
+                CliArgument::Value("to"),
             ),
         ],
         kind: Kind::Reset,
@@ -204,8 +210,13 @@ const ACTIONS: &[Action] = &[
         title: "Send a dead letter again",
         command: &["queryMsgById", "--sendMessage=true"],
         fields: &[
-            field("topic", "Topic of the dead letters", "", Argument::Unused),
-            field("id", "Broker's message id", "", Argument::Value("msgId")),
+            field(
+                "topic",
+                "Topic of the dead letters",
+                "",
+                CliArgument::Unused,
+            ),
+            field("id", "Broker's message id", "", CliArgument::Value("msgId")),
         ],
         kind: Kind::SendAgain,
     },
@@ -246,8 +257,8 @@ const ACTIONS: &[Action] = &[
             TOPIC,
             BROKER,
             QUEUE,
-            field("from", "Offset now", "", Argument::Value("from")),
-            field("to", "Continue at offset", "", Argument::Value("to")),
+            field("from", "Offset now", "", CliArgument::Value("from")),
+            field("to", "Continue at offset", "", CliArgument::Value("to")),
         ],
         kind: Kind::SetOffset,
     },
@@ -259,7 +270,7 @@ const ACTIONS: &[Action] = &[
             "handle",
             "Recall handle",
             "",
-            Argument::Value("handle"),
+            CliArgument::Value("handle"),
         )],
         kind: Kind::Recall,
     },
@@ -324,11 +335,12 @@ const ACTIONS: &[Action] = &[
         path: "/delete-group",
         title: "Delete a group",
         command: &["group", "delete"],
-        fields: &[GROUP_NAME, CLUSTER, OFFSETS],
+        fields: &[GROUP_NAME, CLUSTER, DELETE_OFFSETS],
         kind: Kind::Settings(Change::DeleteGroup),
     },
 ];
 
+/// An action that edits or deletes a topic or a consumer group.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Change {
     EditTopic,
@@ -338,20 +350,20 @@ pub(super) enum Change {
 }
 
 const fn setting(label: &'static str, hint: &'static str, key: &'static str) -> Field {
-    optional(field(key, label, hint, Argument::Setting))
+    optional(field(key, label, hint, CliArgument::Setting))
 }
 
-pub(super) const CLUSTER: Field = field("cluster", "Cluster", "", Argument::Value("cluster"));
+pub(super) const CLUSTER: Field = field("cluster", "Cluster", "", CliArgument::Value("cluster"));
 pub(super) const RETENTION: Field = field(
     "reserve.time",
     "Keep messages for",
     "Such as 36h or 30d, or \"default\" for the brokers' time. A longer time than theirs needs an archive",
-    Argument::Setting,
+    CliArgument::Setting,
 );
 /// The value that removes a setting.
 pub(super) const UNSET: &str = "default";
-pub(super) const OFFSETS: Field = Field {
-    argument: Argument::Flag("with-offsets"),
+pub(super) const DELETE_OFFSETS: Field = Field {
+    argument: CliArgument::Flag("with-offsets"),
     ..setting(
         "Delete its offsets too",
         "Without them, a group of this name does not continue where this one has stopped",
@@ -377,29 +389,29 @@ pub(super) fn find(path: &str) -> Result<&'static Action, Failure> {
 
 impl Action {
     /// The command line that does the same as this action.
-    pub(super) fn words(&self, fields: &Fields, name_servers: &str) -> Vec<String> {
+    pub(super) fn command_line(&self, fields: &Fields, name_servers: &str) -> Vec<String> {
         let mut words: Vec<String> = self.command.iter().map(|word| (*word).to_owned()).collect();
-        let mut last = vec!["-n".to_owned(), name_servers.to_owned()];
+        let mut trailing = vec!["-n".to_owned(), name_servers.to_owned()];
         for field in self.fields {
             let value = fields.verbatim(field.name);
             match field.argument {
                 _ if value.is_empty() => {}
-                Argument::Name if value.starts_with('-') => {
-                    last.extend(["--".to_owned(), value.to_owned()])
+                CliArgument::Name if value.starts_with('-') => {
+                    trailing.extend(["--".to_owned(), value.to_owned()])
                 }
-                Argument::Name => words.push(value.to_owned()),
-                Argument::Value(option) => words.push(format!("--{option}={value}")),
-                Argument::Setting if value.trim() == UNSET => {
+                CliArgument::Name => words.push(value.to_owned()),
+                CliArgument::Value(option) => words.push(format!("--{option}={value}")),
+                CliArgument::Setting if value.trim() == UNSET => {
                     words.extend(["--unset".to_owned(), field.name.to_owned()])
                 }
-                Argument::Setting => {
+                CliArgument::Setting => {
                     words.extend(["--set".to_owned(), format!("{}={value}", field.name)])
                 }
-                Argument::Flag(flag) if value == "true" => words.push(format!("--{flag}")),
-                Argument::Flag(_) | Argument::Unused => {}
+                CliArgument::Flag(flag) if value == "true" => words.push(format!("--{flag}")),
+                CliArgument::Flag(_) | CliArgument::Unused => {}
             }
         }
-        [words, last].concat()
+        [words, trailing].concat()
     }
 }
 
@@ -408,10 +420,10 @@ impl Action {
 pub(crate) fn example_lines() -> impl Iterator<Item = Vec<String>> {
     ACTIONS.iter().map(|action| {
         let query = action.fields.iter().map(|field| {
-            let is_boolean = field.name.ends_with("Enable") || field.name == OFFSETS.name;
+            let is_boolean = field.name.ends_with("Enable") || field.name == DELETE_OFFSETS.name;
             format!("{}={}&", field.name, if is_boolean { "true" } else { "4" })
         });
-        action.words(
+        action.command_line(
             &Fields::read(String::from_iter(query).as_bytes()),
             "mq:9876",
         )

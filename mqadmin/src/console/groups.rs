@@ -1,4 +1,4 @@
-//! The pages of consumer groups: the list, and one group with its lag, members and queues.
+//! The web console's pages of consumer groups: the list, and one group with its lag, members and queues.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -13,10 +13,10 @@ use tokio::time::timeout;
 
 use super::forms::button;
 use super::page::{
-    Fields, MAX_WAIT, Page, Table, address, banner, count, empty, group_link, is_found, number,
-    part, part_below, sorting, tile, time, topic_link, total,
+    Fields, MAX_WAIT, Page, Table, banner, count, empty, group_link, matches_search, number,
+    page_url, paginate, paginate_section, sorting, tile, time, topic_link, total,
 };
-use super::plot::{plot, spark};
+use super::plot::{plot, sparkline};
 use super::samples::Series;
 use super::search_form::name_search;
 use super::site::Site;
@@ -31,8 +31,8 @@ use crate::queries::members::all_connections;
 use crate::queries::progress::{behind, owners};
 use crate::queries::ranking::Order;
 
-/// The query fields of a group's page: the group, whether its actions are shown, and the shown part of each list.
-const FIELDS: [&str; 7] = [
+/// The query parameters of a group's page: the group, whether its actions are shown, and the page number of each list.
+const QUERY_PARAMS: [&str; 7] = [
     "manage",
     "received",
     "name",
@@ -46,8 +46,8 @@ pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> 
     let cx = &site.cx;
     let masters = cx.master_addrs().await?;
     let (mut groups, missing) = lag::read(cx, &masters, Scope::All).await?;
-    groups.retain(|group| is_found(&group.group, fields));
-    let (order, orders) = sorting(fields, Order::Lag, "/groups", &["q"])?;
+    groups.retain(|group| matches_search(&group.group, fields));
+    let (order, sort_links) = sorting(fields, Order::Lag, "/groups", &["q"])?;
     order.sort(&mut groups, |group| {
         (
             group.members.len() as i64,
@@ -55,31 +55,31 @@ pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> 
             group.total.messages,
         )
     });
-    let (rows, pages) = part(&groups, fields, "/groups", &["q", "sort"]);
+    let (rows, pages) = paginate(&groups, fields, "/groups", &["q", "sort"]);
     let samples = site.samples.borrow();
     let table = Table::of(rows)
         .text("Group", |group| group_link(&group.group))
-        .right("Members", super::lag::members)
+        .right_aligned("Members", super::lag::members)
         .number("Topics", |group| group.topics.len() as i64);
     let table = super::lag::columns(table, |group| &group.total).text("Lag history", |group| {
-        spark(&samples.times, samples.groups.of(&group.group), number)
+        sparkline(&samples.times, samples.groups.of(&group.group), number)
     });
     let body = html! {
         (name_search("/groups", fields, "Group name", html! {}))
-        div.actions { span { (count(groups.len() as i64, "group")) } (orders) }
+        div.actions { span { (count(groups.len() as i64, "group")) } (sort_links) }
         @if rows.is_empty() { (empty("No group found.")) } @else { (table) }
         (pages)
     };
     Ok(Page::new("/groups", "Consumer groups", body).notices(missing))
 }
 
-/// One part of a list on a group's page, and links to the others.
-fn part_here<'l, T>(id: &'static str, all: &'l [T], fields: &Fields) -> (&'l [T], Markup) {
-    part_below(Some(id), all, fields, "/group", &FIELDS)
+/// The current page of the list `id` on a group's page, and links to the list's other pages.
+fn paginate_list<'l, T>(id: &'static str, all: &'l [T], fields: &Fields) -> (&'l [T], Markup) {
+    paginate_section(Some(id), all, fields, "/group", &QUERY_PARAMS)
 }
 
 fn members_table(found: &FullConsumerConnection, fields: &Fields) -> Markup {
-    let (members, other_members) = part_here("members", &found.connection_set, fields);
+    let (members, other_members) = paginate_list("members", &found.connection_set, fields);
     let members = Table::of(members)
         .text("Client", |member| &member.client_id)
         .text("Address", |member| &member.client_addr)
@@ -87,10 +87,10 @@ fn members_table(found: &FullConsumerConnection, fields: &Fields) -> Markup {
             html! { (member.language.as_deref().unwrap_or_default()) " " (dialect::version(&found.extras.of(member))) }
         });
     let subscriptions: Vec<_> = found.subscription_table.values().collect();
-    let (subscriptions, others) = part_here("subscriptions", &subscriptions, fields);
+    let (subscriptions, page_links) = paginate_list("subscriptions", &subscriptions, fields);
     let subscriptions = Table::of(subscriptions)
-        .text("Topic", |one| topic_link(&one.topic))
-        .text("Expression", |one| &one.sub_string);
+        .text("Topic", |row| topic_link(&row.topic))
+        .text("Expression", |row| &row.sub_string);
     html! {
         h2 #members { "Members" }
         @if found.connection_set.is_empty() { (empty("No member is connected.")) } @else {
@@ -98,38 +98,38 @@ fn members_table(found: &FullConsumerConnection, fields: &Fields) -> Markup {
             (other_members)
             h2 #subscriptions { "Subscriptions" }
             (subscriptions)
-            (others)
+            (page_links)
         }
     }
 }
 
-/// The queues from which a group receives single messages.
+/// The queues from which the group receives and acknowledges messages one by one, instead of pulling by offset.
 fn received_table(group: &str, all: &[ReceivedQueue], fields: &Fields) -> Markup {
-    let (shown, others) = part_here("received", all, fields);
+    let (shown, page_links) = paginate_list("received", all, fields);
     let table = Table::of(shown)
-        .text("Topic", |one| topic_link(&one.queue.topic))
-        .text("Queue", |one| queue_name(&one.queue))
-        .number("Waiting", |one| one.waiting)
-        .number("In flight", |one| one.in_flight)
-        .number("Oldest offset", |one| one.oldest_offset)
-        .whole("Oldest stored", |one| time(one.oldest_timestamp))
-        .actions_if(is_managing(fields), |one| {
-            let is_behind = one.waiting + one.in_flight > 0;
-            one_queue::links(group, &one.queue, one.oldest_offset, is_behind)
+        .text("Topic", |row| topic_link(&row.queue.topic))
+        .text("Queue", |row| queue_name(&row.queue))
+        .number("Waiting", |row| row.waiting)
+        .number("In flight", |row| row.in_flight)
+        .number("Oldest offset", |row| row.oldest_offset)
+        .nowrap("Oldest stored", |row| time(row.oldest_timestamp))
+        .actions_if(is_managing(fields), |row| {
+            let is_behind = row.waiting + row.in_flight > 0;
+            one_queue::links(group, &row.queue, row.oldest_offset, is_behind)
         });
-    html! { @if !all.is_empty() { h2 #received { "Queues from which the group receives single messages" } (table) (others) } }
+    html! { @if !all.is_empty() { h2 #received { "Queues from which the group receives single messages" } (table) (page_links) } }
 }
 
 /// The topics of a group.
 fn topics_table(group: &str, lags: &[(String, Lag)], fields: &Fields) -> impl Render {
     let table = Table::of(lags).text("Topic", |(topic, _)| topic_link(topic));
     super::lag::columns(table, |(_, lag)| lag).actions_if(is_managing(fields), |(topic, _)| {
-        let both = [("group", group), ("topic", topic.as_str())];
+        let params = [("group", group), ("topic", topic.as_str())];
         // The retry topic has no actions: it only contains failed messages that will be delivered again.
         html! {
             @if !topic.starts_with(name::RETRY_PREFIX) {
-                (button("Reset", &address("/reset-group", &both)))
-                (button("Skip all", &address("/skip-messages", &both)))
+                (button("Reset", &page_url("/reset-group", &params)))
+                (button("Skip all", &page_url("/skip-messages", &params)))
             }
         }
     })
@@ -140,16 +140,17 @@ fn queue_name(queue: &MessageQueue) -> String {
 }
 
 /// Whether the error only means that the group has no members.
-fn has_nothing(error: &Error) -> bool {
+fn means_no_members(error: &Error) -> bool {
     matches!(error, Error::Refused { .. } | Error::GroupNotFound { .. })
 }
 
-/// Every broker set is asked: a group can have offsets and a lag where it has no retry topic.
+/// The address of one broker of each broker set (a master and its slaves). All sets are needed: a group can have
+/// offsets and a lag where it has no retry topic.
 async fn broker_of_each_set(cx: &Context) -> Result<Vec<String>, Failure> {
-    let mut places = cx.places(None).await?;
+    let mut brokers = cx.places(None).await?;
     // A master comes before its slaves.
-    places.dedup_by(|a, b| a.broker == b.broker);
-    Ok(places.into_iter().map(|place| place.addr).collect())
+    brokers.dedup_by(|a, b| a.broker == b.broker);
+    Ok(brokers.into_iter().map(|broker| broker.addr).collect())
 }
 
 /// A group's progress in each queue, and the errors of brokers that did not report it.
@@ -174,14 +175,14 @@ fn is_managing(fields: &Fields) -> bool {
 }
 
 fn buttons(group: &str, fields: &Fields) -> Markup {
-    let page = |manage: &str| address("/group", &[("name", group), ("manage", manage)]);
+    let page = |manage: &str| page_url("/group", &[("name", group), ("manage", manage)]);
     html! {
         div.actions {
             @if is_managing(fields) {
                 (super::settings::buttons("group", group))
                 a.button href=(page("")) { "Hide the actions" }
             } @else {
-                (button("Edit", &address("/edit-group", &[("group", group)])))
+                (button("Edit", &page_url("/edit-group", &[("group", group)])))
                 a.button href=(page("on")) { "Reset, skip or delete…" }
             }
         }
@@ -206,18 +207,20 @@ fn lag_tiles(lag: &Lag, is_complete: bool) -> Markup {
     }
 }
 
-pub(super) async fn one(site: &Site, fields: &Fields) -> Result<Page, Failure> {
+pub(super) async fn detail_page(site: &Site, fields: &Fields) -> Result<Page, Failure> {
     let cx = &site.cx;
-    let group = fields.must("name")?;
+    let group = fields.required("name")?;
     let members = match all_connections(cx, group, None).await {
         Ok(found) => found,
-        Err(Failure::Client(error)) if has_nothing(&error) => FullConsumerConnection::default(),
+        Err(Failure::Client(error)) if means_no_members(&error) => {
+            FullConsumerConnection::default()
+        }
         Err(failure) => return Err(failure),
     };
     let brokers = broker_of_each_set(cx).await?;
     let (progress, mut missing) = progress_of(cx, &brokers, group).await?;
-    let (mut lags, of_lag) = lag::read(cx, &brokers, Scope::Group(group)).await?;
-    missing.extend(of_lag);
+    let (mut lags, lag_errors) = lag::read(cx, &brokers, Scope::Group(group)).await?;
+    missing.extend(lag_errors);
     let lag = lags.pop().unwrap_or_default();
     let is_complete = missing.is_empty() && site.absent_masters().await.is_empty();
     // A member that does not answer must not delay the page.
@@ -225,7 +228,7 @@ pub(super) async fn one(site: &Site, fields: &Fields) -> Result<Page, Failure> {
         true => Ok(BTreeMap::new()),
         false => timeout(MAX_WAIT, owners(cx, group)).await,
     };
-    let unknown = clients.is_err().then(|| {
+    let timeout_notice = clients.is_err().then(|| {
         let max_wait = MAX_WAIT.as_secs();
         format!("some members did not answer within {max_wait} s: their queues are unknown")
     });
@@ -238,7 +241,7 @@ pub(super) async fn one(site: &Site, fields: &Fields) -> Result<Page, Failure> {
         && progress.offset_table.is_empty()
         && received.is_empty()
         && attached.as_deref().unwrap_or_default().is_empty();
-    let (dead, uncounted) = match DeadLetters::of(cx, group).await {
+    let (dead, dead_letter_errors) = match DeadLetters::of(cx, group).await {
         Ok(letters) => (letters.count(), letters.missing),
         Err(failure @ Failure::Client(Error::GroupNotFound { .. })) if is_unused => {
             return Err(failure);
@@ -251,15 +254,15 @@ pub(super) async fn one(site: &Site, fields: &Fields) -> Result<Page, Failure> {
     queues.sort_by_key(|(_, offsets)| Reverse(behind(offsets)));
     let mut topics = Vec::from_iter(lag.topics.clone());
     topics.sort_by_key(|(_, lag)| Reverse(lag.messages));
-    let (topics, other_topics) = part_here("topics", &topics, fields);
-    queues.retain(|(queue, _)| received.iter().all(|one| one.queue != **queue));
-    let (queues, other_queues) = part_here("queues", &queues, fields);
+    let (topics, other_topics) = paginate_list("topics", &topics, fields);
+    queues.retain(|(queue, _)| received.iter().all(|row| row.queue != **queue));
+    let (queues, other_queues) = paginate_list("queues", &queues, fields);
     let queues_table = Table::of(queues)
         .text("Topic", |(queue, _)| topic_link(&queue.topic))
         .text("Queue", |(queue, _)| queue_name(queue))
         .number("Next offset", |(_, offsets)| offsets.consumer_offset)
         .number("Lag", |(_, offsets)| behind(offsets))
-        .whole("Consumed up to", |(_, offsets)| {
+        .nowrap("Consumed up to", |(_, offsets)| {
             time(offsets.last_timestamp)
         })
         .text("Member", |(queue, _)| {
@@ -269,15 +272,15 @@ pub(super) async fn one(site: &Site, fields: &Fields) -> Result<Page, Failure> {
             one_queue::links(group, queue, offsets.consumer_offset, behind(offsets) > 0)
         });
     let samples = site.samples.borrow();
-    let unread = Series::new();
-    let line = [("lag", "", samples.groups.of(group).unwrap_or(&unread))];
-    let dead_total = total(dead, is_complete && uncounted.is_empty());
+    let empty_series = Series::new();
+    let line = [("lag", "", samples.groups.of(group).unwrap_or(&empty_series))];
+    let dead_total = total(dead, is_complete && dead_letter_errors.is_empty());
     let body = html! {
         (warning(&lag))
         dl.figures {
             (lag_tiles(&lag.total, is_complete))
             (tile("Members", html! { (members.connection_set.len()) }, None))
-            (tile("Dead letters", html! { @if dead > 0 { a href=(dead_letters::address_of(group)) { (dead_total) } } @else { (dead_total) } }, None))
+            (tile("Dead letters", html! { @if dead > 0 { a href=(dead_letters::url_of(group)) { (dead_total) } } @else { (dead_total) } }, None))
         }
         (buttons(group, fields))
         (plot("Lag", &samples.times, &line))
@@ -286,7 +289,7 @@ pub(super) async fn one(site: &Site, fields: &Fields) -> Result<Page, Failure> {
             (topics_table(group, topics, fields))
             (other_topics)
         }
-        (filters::of_group(attached.as_deref().unwrap_or_default()))
+        (filters::group_section(attached.as_deref().unwrap_or_default()))
         (members_table(&members, fields))
         (received_table(group, &received, fields))
         @if !queues.is_empty() {
@@ -297,11 +300,11 @@ pub(super) async fn one(site: &Site, fields: &Fields) -> Result<Page, Failure> {
     };
     Ok(Page::new("/groups", format!("Group {group}"), body)
         .notices(missing)
-        .notices(unknown)
+        .notices(timeout_notice)
         .notices(
             attached
                 .err()
                 .map(|failure| format!("the group's filters are unknown: {}", failure.describe())),
         )
-        .notices(uncounted))
+        .notices(dead_letter_errors))
 }

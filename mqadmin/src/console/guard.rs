@@ -1,6 +1,6 @@
-//! Decides which requests are answered. Pages of other sites can make a browser send requests to the console, directly or through a
-//! host name of their own that leads to this machine. Such requests are refused. If the console has an account, the browser has to
-//! sign in.
+//! Checks each HTTP request to the web console. Refuses cross-site request forgery (by the `Origin` header) and DNS
+//! rebinding (by the `Host` header). If the console has an account, the browser must also sign in with Basic
+//! authentication.
 
 use std::net::IpAddr;
 
@@ -12,7 +12,7 @@ use minimq_common::http::Request;
 /// The rules for requests.
 pub(super) struct Guard {
     /// Whether the console listens on other addresses than loopback. Then any IP address is a valid host.
-    pub(super) is_open: bool,
+    pub(super) is_exposed: bool,
     /// The host name of a proxy in front of the console.
     pub(super) proxy_name: Option<String>,
     /// The account that has to sign in, if any.
@@ -24,28 +24,28 @@ pub(super) struct Guard {
 pub(super) enum Refusal {
     /// The `Host` header names another host.
     ForeignHost,
-    /// A page of another site sent it.
+    /// A page of another site sent the request.
     ForeignOrigin,
-    /// It has no account.
+    /// The request has no credentials.
     NoAccount,
-    /// It has another account, or a wrong secret key.
+    /// The request names another account, or has a wrong secret key.
     WrongAccount,
-    /// No broker has said whether the account is right.
+    /// No broker could verify the credentials.
     Unverified,
 }
 
-/// What a visitor has signed in with.
-pub(super) struct Keys {
+/// The access key and secret key from an `Authorization: Basic` header.
+pub(super) struct BasicCredentials {
     pub(super) access: String,
     pub(super) secret: String,
 }
 
-pub(super) fn basic_keys(request: &Request) -> Result<Keys, Refusal> {
-    let header = only(request, "Authorization").ok_or(Refusal::NoAccount)?;
+pub(super) fn basic_credentials(request: &Request) -> Result<BasicCredentials, Refusal> {
+    let header = single_header(request, "Authorization").ok_or(Refusal::NoAccount)?;
     let decode = || {
         let bytes = STANDARD.decode(header.strip_prefix("Basic ")?).ok()?;
         let (access, secret) = str::from_utf8(&bytes).ok()?.split_once(':')?;
-        Some(Keys {
+        Some(BasicCredentials {
             access: access.to_owned(),
             secret: secret.to_owned(),
         })
@@ -54,7 +54,7 @@ pub(super) fn basic_keys(request: &Request) -> Result<Keys, Refusal> {
 }
 
 /// The value of a header that occurs exactly once.
-fn only<'r>(request: &'r Request, name: &str) -> Option<&'r str> {
+fn single_header<'r>(request: &'r Request, name: &str) -> Option<&'r str> {
     let mut all = request.headers(name);
     let first = all.next()?;
     all.next().is_none().then_some(first)
@@ -69,42 +69,45 @@ fn without_port(host: &str) -> &str {
 
 impl Guard {
     pub(super) fn check(&self, request: &Request) -> Result<(), Refusal> {
-        let host = only(request, "Host").filter(|host| self.is_own(host));
+        let host = single_header(request, "Host").filter(|host| self.is_allowed_host(host));
         let host = host.ok_or(Refusal::ForeignHost)?;
         // Browsers always send an origin with a form; other programs send none.
         if !request.reads() && request.headers("Origin").next().is_some() {
-            let origin = only(request, "Origin").and_then(|origin| origin.split_once("://"));
+            let origin =
+                single_header(request, "Origin").and_then(|origin| origin.split_once("://"));
             // A proxy may put the console's own address into `Host`, or leave out its port.
-            let is_proxy = |own| {
+            let is_proxy = |origin_host| {
                 self.proxy_name
                     .as_ref()
-                    .is_some_and(|proxy| proxy.eq_ignore_ascii_case(without_port(own)))
+                    .is_some_and(|proxy| proxy.eq_ignore_ascii_case(without_port(origin_host)))
             };
-            if !origin.is_some_and(|(_, own)| own.eq_ignore_ascii_case(host) || is_proxy(own)) {
+            if !origin.is_some_and(|(_, origin_host)| {
+                origin_host.eq_ignore_ascii_case(host) || is_proxy(origin_host)
+            }) {
                 return Err(Refusal::ForeignOrigin);
             }
         }
         let Some(account) = &self.account else {
             return Ok(());
         };
-        let keys = basic_keys(request)?;
-        let is_own = account.are(&keys.access, &keys.secret);
-        is_own.then_some(()).ok_or(Refusal::WrongAccount)
+        let keys = basic_credentials(request)?;
+        let is_valid = account.are(&keys.access, &keys.secret);
+        is_valid.then_some(()).ok_or(Refusal::WrongAccount)
     }
 
     /// Whether a `Host` header names this console. The port does not matter: there may be a tunnel.
-    fn is_own(&self, host: &str) -> bool {
+    fn is_allowed_host(&self, host: &str) -> bool {
         let name = without_port(host);
         let bare = name
             .strip_prefix('[')
             .and_then(|name| name.strip_suffix(']'));
         match bare.unwrap_or(name).parse::<IpAddr>() {
-            Ok(address) => address.is_loopback() || self.is_open,
+            Ok(address) => address.is_loopback() || self.is_exposed,
             Err(_) => {
-                let own = self.proxy_name.as_deref();
+                let proxy_name = self.proxy_name.as_deref();
                 std::iter::once("localhost")
-                    .chain(own)
-                    .any(|own| own.eq_ignore_ascii_case(name))
+                    .chain(proxy_name)
+                    .any(|allowed| allowed.eq_ignore_ascii_case(name))
             }
         }
     }
@@ -116,7 +119,7 @@ mod tests {
 
     fn guard() -> Guard {
         Guard {
-            is_open: false,
+            is_exposed: false,
             proxy_name: None,
             account: None,
         }
@@ -162,7 +165,7 @@ mod tests {
         };
         assert_eq!(asked(&proxied, &[("Host", "mq.example")]), Ok(()));
         let open = Guard {
-            is_open: true,
+            is_exposed: true,
             ..guard()
         };
         assert_eq!(asked(&open, &[("Host", "192.0.2.7:9877")]), Ok(()));

@@ -1,4 +1,4 @@
-//! How all pages show a lag.
+//! Table columns and cells for consumer lag, shared by the web console's pages.
 
 use maud::{Markup, html};
 
@@ -9,13 +9,13 @@ use crate::queries::lag::{GroupLag, Lag};
 pub(super) fn columns<T>(table: Table<'_, T>, lag: fn(&T) -> &Lag) -> Table<'_, T> {
     table
         .number("Lag", |row| lag(row).messages)
-        .right("Lag time", |row| lag(row).time_text())
-        .whole("Trend", |row| lag(row).trend_text())
-        .right("In/s", |row| lag(row).in_text())
-        .right("Out/s", |row| lag(row).out_text())
+        .right_aligned("Lag time", |row| lag(row).time_text())
+        .nowrap("Trend", |row| lag(row).trend_text())
+        .right_aligned("In/s", |row| lag(row).in_text())
+        .right_aligned("Out/s", |row| lag(row).out_text())
 }
 
-/// The number of a group's members. It stands out if messages wait for a group that has none.
+/// The cell with a group's member count. Shows a warning if the group is paused, or has a lag but no members.
 pub(super) fn members(group: &GroupLag) -> Markup {
     html! {
         @if group.is_paused { (badge("warn", "paused")) " " }

@@ -1,10 +1,13 @@
-//! The page that finds the messages with a key in all topics.
+//! The web console's "Find a message" page: searches all topics for a key, and shows each match with its state in every
+//! consumer group.
 
 use maud::{Markup, html};
 use minimq_protocol::internal::locate::{Consumption, GroupState, Stage};
 
 use super::message_list::{link, preview};
-use super::page::{Fields, Page, ROWS, Table, badge, count, empty, group_link, topic_link};
+use super::page::{
+    Fields, Page, ROWS_PER_PAGE, Table, badge, count, empty, group_link, topic_link,
+};
 use super::search::selection;
 use super::search_form::{input, search_form};
 use super::site::Site;
@@ -36,7 +39,9 @@ fn card(located: &Located) -> Markup {
     let Located {
         message, location, ..
     } = located;
-    let (groups, others) = location.groups.split_at(location.groups.len().min(ROWS));
+    let (groups, others) = location
+        .groups
+        .split_at(location.groups.len().min(ROWS_PER_PAGE));
     let page = link(message);
     html! {
         section.card {
@@ -62,7 +67,7 @@ async fn search(site: &Site, key: &str, fields: &Fields) -> Result<KeyMatches, F
         key,
         topic: fields.optional("topic"),
         selection: &selection(fields)?,
-        max: ROWS,
+        max: ROWS_PER_PAGE,
     };
     search.run(&site.cx).await
 }

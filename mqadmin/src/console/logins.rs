@@ -1,5 +1,5 @@
-//! Lets visitors sign in with any account of the cluster. Each account has a site of its own, so that nobody sees plots or findings
-//! that were read with another's rights.
+//! Lets visitors sign in to the web console with any account of the cluster. Each account has its own `Site` (client,
+//! plot history and cached diagnosis), so that nobody sees data that was read with another account's rights.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -9,13 +9,14 @@ use std::time::Duration;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use minimq_client::{Credentials, ErrorKind};
 
-use super::guard::{Keys, Refusal};
+use super::guard::{BasicCredentials, Refusal};
 use super::site::{SampledSite, Site};
 use crate::connection::context::Context;
 use crate::connection::tls::TlsKeys;
 use crate::failure::Failure;
 
-/// Most accounts whose sites are kept. The one that was used longest ago gives way, and loses its plots.
+/// Maximum number of accounts whose sites are cached. The least recently used one is evicted, and loses its plot
+/// history.
 const MAX_LOGINS: usize = 16;
 
 struct Login {
@@ -27,8 +28,8 @@ pub(super) struct Logins {
     anonymous: Context,
     tls: TlsKeys,
     interval: Duration,
-    /// The most recently used comes first.
-    known: RefCell<VecDeque<Login>>,
+    /// The accounts that have signed in, most recently used first.
+    cache: RefCell<VecDeque<Login>>,
 }
 
 impl Logins {
@@ -37,29 +38,31 @@ impl Logins {
             anonymous,
             tls,
             interval,
-            known: RefCell::default(),
+            cache: RefCell::default(),
         }
     }
 
-    /// Asks the brokers each time, so that a deleted account or an old password stops working at once.
-    pub(super) async fn site_of(&self, keys: &Keys) -> Result<Rc<Site>, Refusal> {
+    /// Verifies the credentials and returns the account's site. Asks the brokers on every call, so that a deleted
+    /// account or an old password stops working at once.
+    pub(super) async fn site_of(&self, keys: &BasicCredentials) -> Result<Rc<Site>, Refusal> {
         let account = Credentials::new(&keys.access, &keys.secret);
-        let known = self
-            .known
+        let cached_context = self
+            .cache
             .borrow()
             .iter()
-            .find(|login| login.has(keys))
+            .find(|login| login.matches(keys))
             .map(|login| login.sampled.site.cx.clone());
-        let cx = match known {
+        let cx = match cached_context {
             Some(cx) => cx,
             None => self.connect(account.clone()).await?,
         };
         let verdict = verify(&cx).await;
 
-        let mut known = self.known.borrow_mut();
-        let position = known.iter().position(|login| login.has(keys));
-        let login = match (verdict, position.and_then(|at| known.remove(at))) {
-            // Those who have signed in need the console most while the brokers are away.
+        let mut cache = self.cache.borrow_mut();
+        let position = cache.iter().position(|login| login.matches(keys));
+        let login = match (verdict, position.and_then(|at| cache.remove(at))) {
+            // An account that was verified earlier stays signed in while the brokers are unreachable: the console is
+            // needed most then.
             (Ok(()) | Err(Refusal::Unverified), Some(login)) => login,
             (Ok(()), None) => Login {
                 account,
@@ -68,8 +71,8 @@ impl Logins {
             (Err(refusal), _) => return Err(refusal),
         };
         let site = login.sampled.site.clone();
-        known.push_front(login);
-        known.truncate(MAX_LOGINS);
+        cache.push_front(login);
+        cache.truncate(MAX_LOGINS);
         Ok(site)
     }
 
@@ -81,14 +84,14 @@ impl Logins {
 }
 
 impl Login {
-    fn has(&self, keys: &Keys) -> bool {
+    fn matches(&self, keys: &BasicCredentials) -> bool {
         self.account.are(&keys.access, &keys.secret)
     }
 }
 
-/// Succeeds if a broker knows the account. Every account may ask for its quotas.
+/// Succeeds if any broker accepts the account. Probes with a quota request, which every account may send.
 async fn verify(cx: &Context) -> Result<(), Refusal> {
-    let places = cx.places(None).await.map_err(|failure| match failure {
+    let brokers = cx.places(None).await.map_err(|failure| match failure {
         Failure::Client(error) if error.kind() == ErrorKind::Unauthenticated => {
             Refusal::WrongAccount
         }
@@ -96,7 +99,7 @@ async fn verify(cx: &Context) -> Result<(), Refusal> {
     })?;
     let mut refusal = Refusal::Unverified;
     let mut answers =
-        FuturesUnordered::from_iter(places.iter().map(|place| cx.admin.quotas(&place.addr)));
+        FuturesUnordered::from_iter(brokers.iter().map(|broker| cx.admin.quotas(&broker.addr)));
     while let Some(answer) = answers.next().await {
         match answer.map_err(|error| error.kind()) {
             Ok(_) => return Ok(()),

@@ -1,4 +1,4 @@
-//! The page of one message, with its state in each group.
+//! The web console's page of one message: its body, its properties and its state in each consumer group.
 
 use maud::{Markup, html};
 use minimq_client::Delivery;
@@ -13,8 +13,8 @@ use minimq_protocol::timer::stored_due_ms;
 
 use super::locate::state_cell;
 use super::page::{
-    Fields, Page, Table, address, badge, count, empty, facts, group_link, number, part_below,
-    topic_link,
+    Fields, Page, Table, badge, count, definition_list, empty, group_link, number, page_url,
+    paginate_section, topic_link,
 };
 use super::prose::sentence;
 use super::site::Site;
@@ -26,20 +26,24 @@ use crate::queries::failed_delivery::{Failed, failed};
 use crate::queries::locate::group_states;
 use crate::queries::one_queue::message_at;
 
-/// Most bytes of a text body that are shown.
-const MAX_BODY: usize = 64 * 1024;
-/// Most bytes of a binary body that are shown, in hexadecimal.
-const MAX_BYTES: usize = 4096;
+/// Maximum number of bytes shown of a text body.
+const MAX_TEXT_BYTES: usize = 64 * 1024;
+/// Maximum number of bytes shown in a hex dump.
+const MAX_HEX_BYTES: usize = 4096;
 /// The query fields that select a message.
-const PLACE: [&str; 5] = ["topic", "id", "broker", "queue", "offset"];
+const MESSAGE_PARAMS: [&str; 5] = ["topic", "id", "broker", "queue", "offset"];
 
-/// The messages with an id. A broker's id has one message; a producer's id may have several, if it sent the message again.
+/// Finds the messages with an id. An offset id, assigned by the broker, matches one message. An id assigned by the
+/// producer may match several, if the message was sent again.
 pub(super) async fn with_id(cx: &Context, topic: &str, id: &str) -> Result<Vec<Delivery>, Failure> {
     let admin = &cx.admin;
-    if let Ok(place) = id.parse::<OffsetId>() {
-        // A broker's id contains its address. Only brokers of this cluster are asked: a link from elsewhere could name any address.
-        if let Some(addr) = registered_broker_of(admin, place).await {
-            return Ok(vec![admin.message_at(&addr, place.physical_offset).await?]);
+    if let Ok(offset_id) = id.parse::<OffsetId>() {
+        // An offset id contains a broker's address. Only brokers of this cluster are contacted: a link from elsewhere
+        // could name any address.
+        if let Some(addr) = registered_broker_of(admin, offset_id).await {
+            return Ok(vec![
+                admin.message_at(&addr, offset_id.physical_offset).await?,
+            ]);
         }
     }
     let found = admin.copies_by_unique_id(topic, id).await?;
@@ -51,9 +55,9 @@ pub(super) async fn with_id(cx: &Context, topic: &str, id: &str) -> Result<Vec<D
     Ok(found)
 }
 
-/// The message that the address selects, by queue and offset or by an id.
+/// The message that the query parameters select, by queue and offset or by id.
 pub(super) async fn find(cx: &Context, fields: &Fields) -> Result<Delivery, Failure> {
-    let topic = fields.must("topic")?;
+    let topic = fields.required("topic")?;
     let missing = || {
         Failure::NotFound(format!(
             "topic {topic} does not have this message, or has deleted it"
@@ -63,16 +67,16 @@ pub(super) async fn find(cx: &Context, fields: &Fields) -> Result<Delivery, Fail
         let found = with_id(cx, topic, fields.get("id")).await?;
         return found.into_iter().next().ok_or_else(missing);
     }
-    let (queue, offset) = (fields.must("queue")?, fields.must("offset")?);
+    let (queue, offset) = (fields.required("queue")?, fields.required("offset")?);
     let (Ok(queue), Ok(offset)) = (queue.parse(), offset.parse()) else {
         return Err(missing());
     };
-    let queue = MessageQueue::new(topic, fields.must("broker")?, queue);
+    let queue = MessageQueue::new(topic, fields.required("broker")?, queue);
     message_at(cx, &queue, offset).await?.ok_or_else(missing)
 }
 
-/// The name of a form of the body in addresses, its name for people, and the ending of its files.
-fn names(view: View) -> [&'static str; 3] {
+/// A body view's name in URLs, its label, and its file extension.
+fn view_names(view: View) -> [&'static str; 3] {
     match view {
         View::Json => ["json", "JSON", "json"],
         View::Text => ["text", "Text", "txt"],
@@ -83,10 +87,10 @@ fn names(view: View) -> [&'static str; 3] {
 /// A file name for the body, and all its bytes.
 pub(super) async fn download(site: &Site, fields: &Fields) -> Result<(String, Vec<u8>), Failure> {
     let message = find(&site.cx, fields).await?;
-    let [.., ending] = names(View::all_for(message.body())[0]);
-    // Not the producer's id, which may be any text.
+    let [.., extension] = view_names(View::all_for(message.body())[0]);
+    // The file is named by the offset id, because the producer's id may be any text.
     let name = format!(
-        "{}-{}.{ending}",
+        "{}-{}.{extension}",
         message.record().topic(),
         message.offset_id()
     );
@@ -96,36 +100,37 @@ pub(super) async fn download(site: &Site, fields: &Fields) -> Result<(String, Ve
 fn body(message: &Delivery, fields: &Fields) -> Markup {
     let bytes = message.body();
     let views = View::all_for(bytes);
-    let asked = views
+    let requested = views
         .iter()
-        .find(|view| names(**view)[0] == fields.get("view"));
-    let view = *asked.unwrap_or(&views[0]);
-    let most = if view == View::Hex {
-        MAX_BYTES
+        .find(|view| view_names(**view)[0] == fields.get("view"));
+    let view = *requested.unwrap_or(&views[0]);
+    let max_bytes = if view == View::Hex {
+        MAX_HEX_BYTES
     } else {
-        MAX_BODY
+        MAX_TEXT_BYTES
     };
     let link = |path, view| {
-        let place = PLACE.map(|name| (name, fields.get(name)));
-        address(path, &[&place[..], &[("view", view)]].concat())
+        let params = MESSAGE_PARAMS.map(|name| (name, fields.get(name)));
+        page_url(path, &[&params[..], &[("view", view)]].concat())
     };
     html! {
         h2 #body { "Body, " (count(bytes.len() as i64, "byte")) }
         div.actions {
             nav.choice aria-label="Form of the body" {
-                @for one in views {
-                    @let [name, label, _] = names(*one);
-                    a href={ (link("/message", name)) "#body" } aria-current=[(*one == view).then_some("true")] { (label) }
+                @for option in views {
+                    @let [name, label, _] = view_names(*option);
+                    a href={ (link("/message", name)) "#body" } aria-current=[(*option == view).then_some("true")] { (label) }
                 }
             }
             a.button href=(link("/body", "")) { "Download" }
         }
-        @if bytes.len() > most { p { "The first " (number(most as i64)) " bytes; the download has all." } }
-        pre.hex[view == View::Hex] tabindex="0" { (view.show(bytes.get(..most).unwrap_or(bytes))) }
+        @if bytes.len() > max_bytes { p { "The first " (number(max_bytes as i64)) " bytes; the download has all." } }
+        pre.hex[view == View::Hex] tabindex="0" { (view.show(bytes.get(..max_bytes).unwrap_or(bytes))) }
     }
 }
 
-/// The `states` that the broker has sent count, and the track stands in where it has sent none.
+/// Renders the message's state in one group. Prefers the state that the broker reported in `states`, and falls back to
+/// `track` and `failed`.
 fn state(track: &MessageTrack, failed: Option<Failed>, states: &[GroupState]) -> Markup {
     let (kind, word) = match track.state {
         _ if failed == Some(Failed::DeadLetter) => ("bad", "failed: it is a dead letter"),
@@ -146,28 +151,29 @@ fn state(track: &MessageTrack, failed: Option<Failed>, states: &[GroupState]) ->
     }
 }
 
-pub(super) async fn one(site: &Site, fields: &Fields) -> Result<Page, Failure> {
+pub(super) async fn detail_page(site: &Site, fields: &Fields) -> Result<Page, Failure> {
     let message = find(&site.cx, fields).await?;
     let record = message.record();
     let topic = record.topic();
-    let dead = name::group_of_dlq_topic(topic);
+    let dlq_group = name::group_of_dlq_topic(topic);
     let timer = (topic == name::TIMER_TOPIC).then(|| {
         message
             .property(property::REAL_TOPIC)
             .zip(stored_due_ms(message.properties()))
     });
     let timer = timer.flatten();
-    let groups = match dead {
+    let groups = match dlq_group {
         Some(_) => Ok(Vec::new()),
         None => site.cx.admin.groups_of_topic(topic).await,
     };
-    let unknown = groups
+    let groups_error = groups
         .as_ref()
         .err()
         .map(|error| format!("the message's state in its groups is unknown: {error}"));
     let mut groups = groups.unwrap_or_default();
     groups.sort();
-    let (groups, other_groups) = part_below(Some("groups"), &groups, fields, "/message", &PLACE);
+    let (groups, other_groups) =
+        paginate_section(Some("groups"), &groups, fields, "/message", &MESSAGE_PARAMS);
     let tracks = site
         .cx
         .all(groups, async |group| {
@@ -176,11 +182,11 @@ pub(super) async fn one(site: &Site, fields: &Fields) -> Result<Page, Failure> {
         })
         .await;
     let states = group_states(&site.cx, &message).await;
-    let facts_of = [
+    let details = [
         ("Id", html! { (message.id()) }),
         (
             "Trace",
-            html! { a href=(address("/trace", &[("topic", topic), ("id", &message.id())])) { "Who sent and consumed it" } },
+            html! { a href=(page_url("/trace", &[("topic", topic), ("id", &message.id())])) { "Who sent and consumed it" } },
         ),
         ("Broker's id", html! { (message.offset_id()) }),
         (
@@ -206,21 +212,21 @@ pub(super) async fn one(site: &Site, fields: &Fields) -> Result<Page, Failure> {
         ),
         ("Failed deliveries", html! { (record.reconsume_times()) }),
     ];
-    let again = dead.map(|_| {
-        address(
+    let resend_url = dlq_group.map(|_| {
+        page_url(
             "/send-again",
             &[("topic", topic), ("id", &message.offset_id())],
         )
     });
     let content = html! {
-        @if let Some(again) = &again { div.actions { a.button href=(again) { "Send to its group again" } } }
+        @if let Some(resend_url) = &resend_url { div.actions { a.button href=(resend_url) { "Send to its group again" } } }
         (body(&message, fields))
         h2 { "Details" }
-        (facts(facts_of))
+        (definition_list(details))
         @if let Some((target, due_ms)) = timer {
             p { "This is the record of a timed message for " (text::time(due_ms)) ". "
-                a href=(address("/timers", &[("topic", target), ("key", &message.id())])) { "See whether it still waits" } }
-        } @else if dead.is_none() && unknown.is_none() {
+                a href=(page_url("/timers", &[("topic", target), ("key", &message.id())])) { "See whether it still waits" } }
+        } @else if dlq_group.is_none() && groups_error.is_none() {
             h2 #groups { "State in each group" }
             @if tracks.is_empty() { (empty("No group consumes the topic.")) } @else {
                 (Table::of(&tracks)
@@ -230,12 +236,12 @@ pub(super) async fn one(site: &Site, fields: &Fields) -> Result<Page, Failure> {
             }
         }
         h2 { "Properties" }
-        (facts(message.properties().iter().map(|(name, value)| (name, html! { (value) }))))
+        (definition_list(message.properties().iter().map(|(name, value)| (name, html! { (value) }))))
     };
-    let tab = if dead.is_some() {
+    let tab = if dlq_group.is_some() {
         "/dead-letters"
     } else {
         "/topics"
     };
-    Ok(Page::new(tab, "Message", content).notices(unknown))
+    Ok(Page::new(tab, "Message", content).notices(groups_error))
 }

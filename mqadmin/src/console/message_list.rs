@@ -1,57 +1,56 @@
-//! The table of messages that the searches and the live tail show.
+//! The table of messages that the web console's searches and live tail show.
 
 use std::cmp::Reverse;
 
 use maud::{Markup, html};
 use minimq_client::Delivery;
 
-use super::page::{Table, address, message_address};
+use super::page::{Table, message_url, page_url};
 use crate::output::text;
 use crate::queries::body_text::body_text;
 
-/// Most messages on one page.
-pub(super) const SHOWN: usize = 30;
-/// Most characters of a body in the list.
-const PREVIEW: usize = 120;
+pub(super) const MESSAGES_PER_PAGE: usize = 30;
+/// Maximum number of characters of a body in the list.
+const MAX_PREVIEW_CHARS: usize = 120;
 
-/// Position of a message in the list: newest first, within one millisecond by queue. The next page begins after the last position of
-/// this one.
-pub(super) type Place = (Reverse<i64>, String, i32, Reverse<i64>);
+/// The sort key of a message: store time (newest first), broker name, queue id and queue offset. Also the pagination
+/// cursor: a page begins after the last key of the previous page.
+pub(super) type SortKey = (Reverse<i64>, String, i32, Reverse<i64>);
 
 /// One message in the list.
-pub(super) struct Line {
-    pub(super) place: Place,
+pub(super) struct MessageRow {
+    pub(super) sort_key: SortKey,
     link: String,
     tag: String,
     keys: String,
     body: String,
 }
 
-/// The address of the message's page: by queue and offset; by the broker's id if the queue is unknown.
+/// The URL of the message's page: by queue and offset, or by offset id if the broker name is unknown.
 pub(super) fn link(message: &Delivery) -> String {
     let (queue, record) = (message.queue(), message.record());
     if queue.broker_name.is_empty() {
         let id = message.offset_id();
-        return address("/message", &[("topic", record.topic()), ("id", &id)]);
+        return page_url("/message", &[("topic", record.topic()), ("id", &id)]);
     }
     let (id, offset) = (record.queue_id(), message.queue_offset());
-    message_address(record.topic(), &queue.broker_name, id, offset)
+    message_url(record.topic(), &queue.broker_name, id, offset)
 }
 
 pub(super) fn preview(body: &str) -> String {
-    let mut letters = body.chars();
-    let mut preview: String = letters.by_ref().take(PREVIEW).collect();
-    if letters.next().is_some() {
+    let mut chars = body.chars();
+    let mut preview: String = chars.by_ref().take(MAX_PREVIEW_CHARS).collect();
+    if chars.next().is_some() {
         preview.push('…');
     }
     preview
 }
 
-impl Line {
+impl MessageRow {
     pub(super) fn of(message: &Delivery) -> Self {
         let body = body_text(message.body());
         Self {
-            place: (
+            sort_key: (
                 Reverse(message.stored_ms()),
                 message.queue().broker_name.clone(),
                 message.record().queue_id(),
@@ -65,34 +64,34 @@ impl Line {
     }
 }
 
-pub(super) fn table_of(lines: &[Line]) -> Table<'_, Line> {
-    Table::of(lines)
-        .whole("Stored", |line| {
-            let (Reverse(stored_ms), ..) = line.place;
-            html! { a href=(line.link) { (text::time(stored_ms)) } }
+pub(super) fn table_of(rows: &[MessageRow]) -> Table<'_, MessageRow> {
+    Table::of(rows)
+        .nowrap("Stored", |row| {
+            let (Reverse(stored_ms), ..) = row.sort_key;
+            html! { a href=(row.link) { (text::time(stored_ms)) } }
         })
-        .text("Queue", |line| {
-            let (_, broker, queue, _) = &line.place;
+        .text("Queue", |row| {
+            let (_, broker, queue, _) = &row.sort_key;
             html! { @if !broker.is_empty() { (broker) " / " } (queue) }
         })
-        .number("Offset", |line| {
-            let (.., Reverse(offset)) = line.place;
+        .number("Offset", |row| {
+            let (.., Reverse(offset)) = row.sort_key;
             offset
         })
-        .text("Tag", |line| &line.tag)
-        .text("Keys", |line| &line.keys)
-        .text("Body", |line| html! { code { (line.body) } })
+        .text("Tag", |row| &row.tag)
+        .text("Keys", |row| &row.keys)
+        .text("Body", |row| html! { code { (row.body) } })
 }
 
 /// The result of a search.
 #[derive(Default)]
-pub(super) struct Listed {
-    pub(super) lines: Vec<Line>,
+pub(super) struct SearchResults {
+    pub(super) rows: Vec<MessageRow>,
     /// How far the search has come.
-    pub(super) state: Markup,
-    /// Text and address of a link to older messages.
+    pub(super) progress: Markup,
+    /// Text and URL of a link to older messages.
     pub(super) older: Option<(&'static str, String)>,
-    /// The address at which a search that is still running goes on.
+    /// The URL at which an unfinished search continues.
     pub(super) next_step: Option<String>,
     pub(super) notices: Vec<String>,
 }

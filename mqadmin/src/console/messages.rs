@@ -1,4 +1,5 @@
-//! The list of a topic's messages with its search form, and the search by key or id.
+//! The web console's list of a topic's messages, with its search form. A search by key or id is a lookup at the brokers
+//! and is implemented here; any other search scans the queues.
 
 use std::cmp::Reverse;
 
@@ -7,16 +8,16 @@ use minimq_client::Delivery;
 use minimq_client::admin::{Expression, MessageLookup};
 use minimq_protocol::name;
 
-use super::message_list::{Line, Listed, Place, SHOWN, table_of};
-use super::page::{Fields, Page, address, empty, group_link, topic_link};
+use super::message_list::{MESSAGES_PER_PAGE, MessageRow, SearchResults, SortKey, table_of};
+use super::page::{Fields, Page, empty, group_link, page_url, topic_link};
 use super::search::{LIMIT, selection, through_queues, with_selection};
 use super::search_form::{input, message_inputs, search_form};
 use super::site::Site;
 use crate::failure::Failure;
 use crate::queries::messages::BROKERS_MOST;
 
-/// The position after which a page of a search by key begins.
-fn place(fields: &Fields) -> Option<Place> {
+/// The pagination cursor of a search by key: the sort key after which the page begins.
+fn parse_cursor(fields: &Fields) -> Option<SortKey> {
     let queue = i32::try_from(fields.number("after-queue")?).ok()?;
     let broker = fields.get("after-broker").to_owned();
     let offset = fields.number("after-offset")?;
@@ -28,8 +29,12 @@ fn place(fields: &Fields) -> Option<Place> {
     ))
 }
 
-async fn by_name(site: &Site, topic: &str, fields: &Fields) -> Result<Listed, Failure> {
-    let (key, id, behind) = (fields.get("key"), fields.get("id"), place(fields));
+async fn search_by_key_or_id(
+    site: &Site,
+    topic: &str,
+    fields: &Fields,
+) -> Result<SearchResults, Failure> {
+    let (key, id, behind) = (fields.get("key"), fields.get("id"), parse_cursor(fields));
     let selection = selection(fields)?;
     if matches!(selection.expression(), Expression::Sql(_)) {
         return Err(Failure::Usage(
@@ -50,28 +55,29 @@ async fn by_name(site: &Site, topic: &str, fields: &Fields) -> Result<Listed, Fa
     } else {
         super::message::with_id(&site.cx, topic, id).await?
     };
-    let is_kept = |one: &Delivery| {
-        selection.keeps(one) && (key.is_empty() || one.keys().any(|own| own == key))
+    let is_kept = |message: &Delivery| {
+        selection.keeps(message)
+            && (key.is_empty() || message.keys().any(|message_key| message_key == key))
     };
-    let mut lines: Vec<_> = messages
+    let mut rows: Vec<_> = messages
         .iter()
-        .map(|one| (Line::of(one), is_kept(one)))
+        .map(|message| (MessageRow::of(message), is_kept(message)))
         .collect();
-    lines.retain(|(line, _)| behind.as_ref().is_none_or(|place| line.place > *place));
-    lines.sort_by(|(a, _), (b, _)| a.place.cmp(&b.place));
-    let mut kept = (0..lines.len()).filter(|at| lines[*at].1);
-    let next_page = kept.nth(SHOWN);
+    rows.retain(|(row, _)| behind.as_ref().is_none_or(|cursor| row.sort_key > *cursor));
+    rows.sort_by(|(a, _), (b, _)| a.sort_key.cmp(&b.sort_key));
+    let mut kept = (0..rows.len()).filter(|at| rows[*at].1);
+    let next_page = kept.nth(MESSAGES_PER_PAGE);
     let has_more = messages.len() >= BROKERS_MOST || next_page.is_some();
     // The index knows times only to the second, so it may return nothing but messages that were shown already.
-    let notice = (has_more && lines.is_empty()).then(|| {
+    let notice = (has_more && rows.is_empty()).then(|| {
         format!("A search finds only the newest {BROKERS_MOST} matches of one second. For older ones, enter an earlier time in \"Stored before\".")
     });
-    lines.truncate(next_page.unwrap_or(usize::MAX));
-    let older = lines.last().filter(|_| has_more).map(|(line, _)| {
-        let (Reverse(ms), after, queue, Reverse(offset)) = &line.place;
+    rows.truncate(next_page.unwrap_or(usize::MAX));
+    let older = rows.last().filter(|_| has_more).map(|(row, _)| {
+        let (Reverse(ms), after, queue, Reverse(offset)) = &row.sort_key;
         let (ms, queue, offset) = (ms.to_string(), queue.to_string(), offset.to_string());
-        let own = ["key", "id", "since", "before"].map(|name| (name, fields.get(name)));
-        let place = [
+        let search_params = ["key", "id", "since", "before"].map(|name| (name, fields.get(name)));
+        let cursor_params = [
             ("ms", &*ms),
             ("after-broker", after),
             ("after-queue", &queue),
@@ -79,19 +85,23 @@ async fn by_name(site: &Site, topic: &str, fields: &Fields) -> Result<Listed, Fa
         ];
         (
             "Older →",
-            with_selection("/messages", fields, &[own, place].concat()),
+            with_selection(
+                "/messages",
+                fields,
+                &[search_params, cursor_params].concat(),
+            ),
         )
     });
-    lines.retain(|(_, is_kept)| *is_kept);
-    Ok(Listed {
-        lines: lines.into_iter().map(|(line, _)| line).collect(),
+    rows.retain(|(_, is_kept)| *is_kept);
+    Ok(SearchResults {
+        rows: rows.into_iter().map(|(row, _)| row).collect(),
         older,
         notices: notice.into_iter().chain(selection.take_warning()).collect(),
-        ..Listed::default()
+        ..SearchResults::default()
     })
 }
 
-fn form(fields: &Fields, by_name: bool) -> Markup {
+fn form(fields: &Fields, has_key_or_id: bool) -> Markup {
     let limit = LIMIT.to_string();
     let mut inputs = message_inputs("since", "before").to_vec();
     inputs.extend([
@@ -100,23 +110,23 @@ fn form(fields: &Fields, by_name: bool) -> Markup {
         input("sql", "SQL expression", "price > 10"),
         input("limit", "Search at most", &limit),
     ]);
-    let is_of_one_queue = !by_name && !fields.get("broker").is_empty();
-    let mut kept = vec!["topic"];
+    let is_of_one_queue = !has_key_or_id && !fields.get("broker").is_empty();
+    let mut hidden_params = vec!["topic"];
     if is_of_one_queue {
-        kept.extend(["broker", "queue"]);
+        hidden_params.extend(["broker", "queue"]);
     }
     let more = html! {
-        @if !by_name { a.button href=(with_selection("/tail", fields, &[])) { "Live tail" } }
+        @if !has_key_or_id { a.button href=(with_selection("/tail", fields, &[])) { "Live tail" } }
         @if is_of_one_queue { span.dim { "Only queue " (fields.get("queue")) " of " (fields.get("broker")) } }
     };
-    search_form("/messages", fields, &kept, &inputs, more)
+    search_form("/messages", fields, &hidden_params, &inputs, more)
 }
 
 pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> {
-    let topic = fields.must("topic")?;
-    let has_name = !fields.get("key").is_empty() || !fields.get("id").is_empty();
-    let found = match has_name {
-        true => by_name(site, topic, fields).await,
+    let topic = fields.required("topic")?;
+    let has_key_or_id = !fields.get("key").is_empty() || !fields.get("id").is_empty();
+    let found = match has_key_or_id {
+        true => search_by_key_or_id(site, topic, fields).await,
         false => through_queues(site, fields).await,
     };
     let found = match found {
@@ -125,31 +135,31 @@ pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> 
             return Ok(Page::failed_form(
                 "/topics",
                 &failure,
-                form(fields, has_name),
+                form(fields, has_key_or_id),
             ));
         }
     };
-    let dead = name::group_of_dlq_topic(topic);
-    let title = match dead {
+    let dlq_group = name::group_of_dlq_topic(topic);
+    let title = match dlq_group {
         Some(group) => format!("Dead letters of {group}"),
         None => format!("Messages of {topic}"),
     };
     let body = html! {
-        p { @match dead { Some(group) => { "Group " (group_link(group)) } None => { "Topic " (topic_link(topic)) } } }
-        (form(fields, has_name))
-        (found.state)
+        p { @match dlq_group { Some(group) => { "Group " (group_link(group)) } None => { "Topic " (topic_link(topic)) } } }
+        (form(fields, has_key_or_id))
+        (found.progress)
         @if let Some(key) = fields.optional("key") {
-            p { a href=(address("/find", &[("key", key), ("topic", topic)])) { "Search timed messages, retries and dead letters too" } }
+            p { a href=(page_url("/find", &[("key", key), ("topic", topic)])) { "Search timed messages, retries and dead letters too" } }
         }
-        @if !found.lines.is_empty() { (table_of(&found.lines)) } @else if found.next_step.is_none() { (empty("No message found.")) }
+        @if !found.rows.is_empty() { (table_of(&found.rows)) } @else if found.next_step.is_none() { (empty("No message found.")) }
         @if let Some((text, older)) = &found.older { nav.pages aria-label="Parts of the list" { a rel="next" href=(older) { (text) } } }
     };
-    let tab = if dead.is_some() {
+    let tab = if dlq_group.is_some() {
         "/dead-letters"
     } else {
         "/topics"
     };
     let mut page = Page::new(tab, title, body).notices(found.notices);
-    page.next = found.next_step.map(|next| (0, next));
+    page.redirect = found.next_step.map(|next| (0, next));
     Ok(page)
 }

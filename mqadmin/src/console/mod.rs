@@ -1,5 +1,7 @@
-//! `mqadmin console`: shows the cluster in a browser. `server` handles HTTP, `guard` checks each request, and the other files are
-//! pages. They read the cluster through `queries`, and `perform` changes it through `operations`.
+//! `mqadmin console`: a web interface to the cluster. This file starts it, as a command or embedded in another program.
+//!
+//! `server` handles HTTP, `guard` checks each request, and most other modules are pages. Pages read the cluster through
+//! `queries`, and `perform` changes it through `operations`.
 
 mod actions;
 mod dead_letters;
@@ -100,23 +102,23 @@ fn ip_address(text: &str) -> Result<IpAddr, WrongValue> {
     })
 }
 
-/// The address of the console for browsers.
-fn address_of(listener: &TcpListener, acceptor: &HttpAcceptor) -> Result<String, Failure> {
+/// The console's base URL.
+fn base_url(listener: &TcpListener, acceptor: &HttpAcceptor) -> Result<String, Failure> {
     let address = listener.local_addr();
     let address = address.map_err(|error| Failure::io("cannot listen", error))?;
     Ok(format!("{}://{address}/", acceptor.scheme()))
 }
 
-/// The console is served with TLS if its keys have `tls.server.mode=enforcing`.
+/// The console is served with TLS if the settings have `tls.server.mode=enforcing`.
 fn acceptor(tls: &TlsKeys) -> Result<HttpAcceptor, Failure> {
     HttpAcceptor::of_keys(|key| tls.get(key)).map_err(|error| Failure::Usage(error.to_string()))
 }
 
-/// Binds the port. `or_any`: binds a free one if it is in use.
-fn listen(host: IpAddr, port: u16, or_any: bool) -> Result<TcpListener, Failure> {
+/// Binds `port`. If that fails and `allow_any_port` is set, binds a free port instead.
+fn listen(host: IpAddr, port: u16, allow_any_port: bool) -> Result<TcpListener, Failure> {
     let bind = |port| TcpListener::bind(SocketAddr::new(host, port));
     let listener = match bind(port) {
-        Err(_) if or_any => bind(0),
+        Err(_) if allow_any_port => bind(0),
         other => other,
     };
     let refused = |error| {
@@ -126,14 +128,14 @@ fn listen(host: IpAddr, port: u16, or_any: bool) -> Result<TcpListener, Failure>
     listener.map_err(refused)
 }
 
-/// The rules for requests, according to the options.
+/// Builds the request checks from the options. Fails if the console would serve other machines without an account.
 fn guard(cx: &Context, args: &ConsoleArgs) -> Result<Guard, Failure> {
     let guard = Guard {
-        is_open: !args.host.is_loopback(),
+        is_exposed: !args.host.is_loopback(),
         proxy_name: args.proxy_name.clone(),
         account: credentials::find(&cx.common)?,
     };
-    if guard.account.is_none() && (guard.is_open || guard.proxy_name.is_some()) {
+    if guard.account.is_none() && (guard.is_exposed || guard.proxy_name.is_some()) {
         return Err(Failure::Usage(
             "the console serves other machines only with an account: set --access-key and MINIMQ_SECRET_KEY. Or leave out --host and --proxyName, and connect through ssh -L 9877:127.0.0.1:9877".to_owned(),
         ));
@@ -149,7 +151,7 @@ async fn run(cx: &Context, args: &ConsoleArgs) -> Outcome {
         args.port.is_none(),
     )?;
     let acceptor = acceptor(&TlsKeys::of(&cx.common)?)?;
-    let address = address_of(&listener, &acceptor)?;
+    let address = base_url(&listener, &acceptor)?;
     let mut line = format!("The console is at {address}");
     if guard.account.is_some() {
         line.push_str(" (sign in with the access key and the secret key of the account)");
@@ -163,7 +165,7 @@ async fn run(cx: &Context, args: &ConsoleArgs) -> Outcome {
     Ok(Report::shown())
 }
 
-/// A console that runs on a thread of its own. It stops when this is dropped.
+/// A console that runs on its own thread, and stops when this handle is dropped.
 #[derive(Debug)]
 pub struct Console {
     address: String,
@@ -177,7 +179,7 @@ impl Console {
     /// `tls` has the `tls.` keys of the servers.
     ///
     /// # Errors
-    /// The reason why it did not start, in one sentence.
+    /// One sentence that says why the console did not start.
     pub fn start_with(
         name_servers: &str,
         port: u16,
@@ -190,7 +192,7 @@ impl Console {
     /// sign in with any account of the cluster, and have its rights.
     ///
     /// # Errors
-    /// The reason why it did not start, in one sentence.
+    /// One sentence that says why the console did not start.
     pub fn start_with_login(
         name_servers: &str,
         port: u16,
@@ -209,22 +211,22 @@ impl Console {
         let describe = |failure: Failure| failure.describe();
         let listener = listen(bind.ip(), bind.port(), true).map_err(describe)?;
         let acceptor = acceptor(&tls).map_err(describe)?;
-        let address = address_of(&listener, &acceptor).map_err(describe)?;
+        let address = base_url(&listener, &acceptor).map_err(describe)?;
         let name_servers = name_servers.to_owned();
         let (stop, stopped) = oneshot::channel();
-        let (report, started) = mpsc::channel();
+        let (started_tx, started) = mpsc::channel();
         let run = move || {
             let runtime = tokio::runtime::Builder::new_current_thread()
                 .enable_all()
                 .build();
             let Ok(runtime) = runtime else { return };
             runtime.block_on(LocalSet::new().run_until(async move {
-                match access(&name_servers, bind.ip(), tls, needs_login).await {
+                match set_up_access(&name_servers, bind.ip(), tls, needs_login).await {
                     Err(failure) => {
-                        let _ = report.send(Err(failure.describe()));
+                        let _ = started_tx.send(Err(failure.describe()));
                     }
                     Ok((guard, accounts)) => {
-                        let _ = report.send(Ok(()));
+                        let _ = started_tx.send(Ok(()));
                         tokio::select! {
                             _ = stopped => {}
                             Err(error) = server::serve(listener, acceptor, guard, accounts) => {
@@ -265,7 +267,8 @@ impl Drop for Console {
     }
 }
 
-async fn access(
+/// Connects to the cluster, and decides whether pages use the console's account or each visitor's.
+async fn set_up_access(
     name_servers: &str,
     host: IpAddr,
     tls: TlsKeys,
@@ -278,7 +281,7 @@ async fn access(
     let cx = Context::connect(common, &tls).await?;
     let interval = Duration::from_secs(DEFAULT_INTERVAL_S);
     let guard = Guard {
-        is_open: !host.is_loopback(),
+        is_exposed: !host.is_loopback(),
         proxy_name: None,
         account: credentials::find(&cx.common)?,
     };

@@ -1,10 +1,11 @@
-//! The actions that move a group in one queue: their links, and what they will do.
+//! The web console's actions that change a consumer group's offset in a single queue (set the offset, skip a message,
+//! dead-letter a message): their links and their previews.
 
 use maud::{Markup, html};
 use minimq_client::MessageQueue;
 
 use super::forms::{Kind, button};
-use super::page::{Fields, address, count, group_link, number, topic_link};
+use super::page::{Fields, count, group_link, number, page_url, topic_link};
 use super::site::Site;
 use crate::connection::context::Context;
 use crate::failure::Failure;
@@ -21,7 +22,7 @@ fn link(path: &str, group: &str, queue: &MessageQueue, (name, offset): (&str, i6
         ("queue", &id),
         (name, &offset),
     ];
-    address(path, &fields)
+    page_url(path, &fields)
 }
 
 /// Links to the actions that take a group past the message at this offset.
@@ -40,17 +41,17 @@ pub(super) fn links(group: &str, queue: &MessageQueue, offset: i64, is_behind: b
     }
 }
 
-/// The position of the group that a form names, and the step that it asks for.
-pub(super) async fn step<'f>(
+/// The group's current position in the queue that the form names, and the offset change that the form requests.
+pub(super) async fn requested_step<'f>(
     cx: &Context,
     kind: Kind,
     fields: &'f Fields,
 ) -> Result<(Position<'f>, Step), Failure> {
     let position = Position::of(
         cx,
-        fields.must("group")?,
-        fields.must("topic")?,
-        fields.must("broker")?,
+        fields.required("group")?,
+        fields.required("topic")?,
+        fields.required("broker")?,
         fields.parse("queue", integer)?,
     )
     .await?;
@@ -65,12 +66,12 @@ pub(super) async fn step<'f>(
     Ok((position, step))
 }
 
-pub(super) async fn consequence(
+pub(super) async fn preview_effect(
     site: &Site,
     kind: Kind,
     fields: &Fields,
 ) -> Result<Markup, Failure> {
-    let (position, step) = step(&site.cx, kind, fields).await?;
+    let (position, step) = requested_step(&site.cx, kind, fields).await?;
     let Step { from, to, .. } = step;
     let (group, queue) = (position.group, &position.queue);
     let effect = if kind != Kind::SetOffset {

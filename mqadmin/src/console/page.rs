@@ -1,24 +1,24 @@
-//! Shared parts of all pages: frame, links, tables, long lists in parts, numbers.
+//! Building blocks of the web console's pages: the HTML frame, query parameters, links, tables, pagination and number
+//! formats.
 
 use std::time::Duration;
 
 use maud::{DOCTYPE, Markup, Render, html};
 
-use super::prose::{advice, plain, problem, sentence, with_code};
+use super::prose::{advice, problem, sentence, with_code, without_log_details};
 use crate::failure::{Failure, FailureKind};
 use crate::options::period::Period;
 use crate::options::values::WrongValue;
 use crate::output::text;
 use crate::queries::ranking::Order;
 
-/// Most rows of a list on one page.
-pub(super) const ROWS: usize = 50;
-/// How long a page waits for optional figures.
+pub(super) const ROWS_PER_PAGE: usize = 50;
+/// How long a page waits for data that it can do without.
 pub(super) const MAX_WAIT: Duration = Duration::from_secs(4);
 /// Interval of automatic refreshes, seconds.
-const REFRESH: u32 = 10;
-/// Most problems listed on one page.
-const MOST_NOTICES: usize = 5;
+const REFRESH_INTERVAL_S: u32 = 10;
+/// Maximum number of problems listed on one page.
+const MAX_NOTICES: usize = 5;
 
 /// The navigation bar.
 const TABS: [(&str, &str); 9] = [
@@ -43,9 +43,9 @@ pub(super) struct Page {
     pub(super) status: &'static str,
     /// Problems that make the page incomplete.
     pub(super) notices: Vec<String>,
-    /// The browser loads this address after this many seconds.
-    pub(super) next: Option<(u32, String)>,
-    /// A link that starts or stops automatic refreshes: text and address.
+    /// A delay in seconds, and the URL that the browser loads after it.
+    pub(super) redirect: Option<(u32, String)>,
+    /// The text and URL of the link that starts or stops automatic refreshes.
     refresh: Option<(&'static str, String)>,
     pub(super) body: Markup,
 }
@@ -57,7 +57,7 @@ impl Page {
             tab,
             status: "200 OK",
             notices: Vec::new(),
-            next: None,
+            redirect: None,
             refresh: None,
             body,
         }
@@ -69,21 +69,22 @@ impl Page {
     }
 
     /// Adds a link that starts or stops automatic refreshes. It works on pages with an error too.
-    pub(super) fn refreshing(mut self, path: &str, fields: &Fields) -> Self {
+    pub(super) fn with_refresh_link(mut self, path: &str, fields: &Fields) -> Self {
         // A browser would take an address that begins with // for another host.
         let path = format!("/{}", path.trim_start_matches(['/', '\\']));
         let all = fields.0.iter().map(|(name, value)| (&**name, &**value));
         // "again" starts a new diagnosis, which a refresh must not repeat.
         let all = all.filter(|(name, _)| !["refresh", "again"].contains(name));
         let mut all: Vec<(&str, &str)> = all.collect();
-        let once = address(&path, &all);
+        let plain_url = page_url(&path, &all);
         all.push(("refresh", "on"));
-        let always = address(&path, &all);
+        let refreshing_url = page_url(&path, &all);
         self.refresh = Some(if fields.get("refresh").is_empty() {
-            ("Refresh every 10 s", always)
+            ("Refresh every 10 s", refreshing_url)
         } else {
-            self.next.get_or_insert((REFRESH, always));
-            ("Stop refreshing", once)
+            self.redirect
+                .get_or_insert((REFRESH_INTERVAL_S, refreshing_url));
+            ("Stop refreshing", plain_url)
         });
         self
     }
@@ -114,20 +115,24 @@ impl Page {
         Self { tab, body, ..page }
     }
 
-    /// The whole document.
+    /// Renders the complete HTML document.
     pub(super) fn frame(mut self, name_servers: &str) -> Markup {
-        // Several requests to a lost server fail in the same way, which is listed once.
-        self.notices = self.notices.iter().map(|notice| plain(notice)).collect();
+        // Several requests to an unreachable server fail with the same error; list it once.
+        self.notices = self
+            .notices
+            .iter()
+            .map(|notice| without_log_details(notice))
+            .collect();
         self.notices.sort();
         self.notices.dedup();
-        let more = self.notices.len().saturating_sub(MOST_NOTICES);
+        let more = self.notices.len().saturating_sub(MAX_NOTICES);
         html! {
             (DOCTYPE)
             html lang="en" {
                 head {
                     meta charset="utf-8";
                     meta name="viewport" content="width=device-width, initial-scale=1";
-                    @if let Some((seconds, next)) = &self.next {
+                    @if let Some((seconds, next)) = &self.redirect {
                         meta http-equiv="refresh" content=(format!("{seconds}; url={next}"));
                     }
                     title { (self.title) " – mini-MQ" }
@@ -155,7 +160,7 @@ impl Page {
                         @if !self.notices.is_empty() {
                             ul.problem role="status" {
                                 li { b { "This page may be incomplete." } }
-                                @for notice in self.notices.iter().take(MOST_NOTICES) { li { (sentence(notice)) } }
+                                @for notice in self.notices.iter().take(MAX_NOTICES) { li { (sentence(notice)) } }
                                 @if more > 0 { li { "And " (more) " more." } }
                             }
                         }
@@ -187,7 +192,7 @@ impl Fields {
         Self(fields.collect())
     }
 
-    pub(super) fn only(name: &str, value: &str) -> Self {
+    pub(super) fn single(name: &str, value: &str) -> Self {
         Self(vec![(name.to_owned(), value.to_owned())])
     }
 
@@ -202,7 +207,7 @@ impl Fields {
     }
 
     /// The value of a required field.
-    pub(super) fn must(&self, name: &str) -> Result<&str, Failure> {
+    pub(super) fn required(&self, name: &str) -> Result<&str, Failure> {
         let missing = || Failure::Usage(format!("the address of this page must contain {name}=…"));
         Some(self.get(name))
             .filter(|value| !value.is_empty())
@@ -211,7 +216,7 @@ impl Fields {
 
     /// `None` if the field is missing or empty.
     pub(super) fn optional(&self, name: &str) -> Option<&str> {
-        self.must(name).ok()
+        self.required(name).ok()
     }
 
     /// The value of a required field, read by the parser of an option.
@@ -220,7 +225,7 @@ impl Fields {
         name: &str,
         parser: impl Fn(&str) -> Result<T, WrongValue>,
     ) -> Result<T, Failure> {
-        parser(self.must(name)?).map_err(|wrong| wrong.of(name))
+        parser(self.required(name)?).map_err(|wrong| wrong.of(name))
     }
 
     pub(super) fn parse_optional<T>(
@@ -251,8 +256,8 @@ impl Fields {
     }
 }
 
-/// An address with query fields, which are encoded.
-pub(super) fn address(path: &str, fields: &[(&str, &str)]) -> String {
+/// Builds a URL from a path and query parameters, omitting those with empty values.
+pub(super) fn page_url(path: &str, fields: &[(&str, &str)]) -> String {
     let given = fields.iter().filter(|(_, value)| !value.is_empty());
     let text = form_urlencoded::Serializer::new(String::new())
         .extend_pairs(given)
@@ -260,24 +265,24 @@ pub(super) fn address(path: &str, fields: &[(&str, &str)]) -> String {
     format!("{path}?{text}")
 }
 
-/// The address of the page of the message at an offset of a queue.
-pub(super) fn message_address(topic: &str, broker: &str, queue: i32, offset: i64) -> String {
+/// The URL of the page of the message at an offset of a queue.
+pub(super) fn message_url(topic: &str, broker: &str, queue: i32, offset: i64) -> String {
     let (queue, offset) = (queue.to_string(), offset.to_string());
-    let place = [
+    let params = [
         ("topic", topic),
         ("broker", broker),
         ("queue", &queue),
         ("offset", &offset),
     ];
-    address("/message", &place)
+    page_url("/message", &params)
 }
 
 pub(super) fn topic_link(topic: &str) -> Markup {
-    html! { a href=(address("/topic", &[("name", topic)])) { (topic) } }
+    html! { a href=(page_url("/topic", &[("name", topic)])) { (topic) } }
 }
 
 pub(super) fn group_link(group: &str) -> Markup {
-    html! { a href=(address("/group", &[("name", group)])) { (group) } }
+    html! { a href=(page_url("/group", &[("name", group)])) { (group) } }
 }
 
 /// A time, to the second.
@@ -305,12 +310,12 @@ pub(super) fn banner(kind: &str, headline: &str, details: Markup) -> Markup {
     html! { section class=(format!("banner {kind}")) role="status" { h2 { (headline) } (details) } }
 }
 
-/// What stands in the place of a list without entries.
+/// The placeholder for an empty list.
 pub(super) fn empty(text: &str) -> Markup {
     html! { p.empty { (text) } }
 }
 
-/// One large figure in a `dl.figures`.
+/// A tile that shows one large number, for use inside a `dl.figures` element.
 pub(super) fn tile(name: &str, value: Markup, note: Option<String>) -> Markup {
     html! { div { dt { (name) } dd { (value) } @if let Some(note) = note { dd.note { (note) } } } }
 }
@@ -324,7 +329,7 @@ pub(super) fn total(sum: i64, is_complete: bool) -> Markup {
     }
 }
 
-/// `12,345`.
+/// Formats a number with thousands separators: `12,345`.
 pub(super) fn number(value: i64) -> String {
     let digits = value.unsigned_abs().to_string();
     let mut text = String::new();
@@ -341,9 +346,9 @@ pub(super) fn number(value: i64) -> String {
 }
 
 /// `1 message`, `2 messages`.
-pub(super) fn count(value: i64, one: &str) -> String {
+pub(super) fn count(value: i64, singular: &str) -> String {
     let plural = if value == 1 { "" } else { "s" };
-    format!("{} {one}{plural}", number(value))
+    format!("{} {singular}{plural}", number(value))
 }
 
 /// A table. On a narrow screen each row becomes a list, so every cell contains its heading.
@@ -384,20 +389,27 @@ impl<'r, T> Table<'r, T> {
     }
 
     /// Text that should stay on one line: times, addresses.
-    pub(super) fn whole<C: Render>(self, heading: &'static str, cell: impl Fn(&'r T) -> C) -> Self {
+    pub(super) fn nowrap<C: Render>(
+        self,
+        heading: &'static str,
+        cell: impl Fn(&'r T) -> C,
+    ) -> Self {
         self.column(heading, Some("whole"), cell)
     }
 
     pub(super) fn actions_if(self, is_shown: bool, buttons: impl Fn(&'r T) -> Markup) -> Self {
         if is_shown {
-            self.whole("Actions", buttons)
+            self.nowrap("Actions", buttons)
         } else {
             self
         }
     }
 
-    /// A column that is aligned as numbers are.
-    pub(super) fn right<C: Render>(self, heading: &'static str, cell: impl Fn(&'r T) -> C) -> Self {
+    pub(super) fn right_aligned<C: Render>(
+        self,
+        heading: &'static str,
+        cell: impl Fn(&'r T) -> C,
+    ) -> Self {
         self.column(heading, Some("number"), cell)
     }
 
@@ -407,7 +419,7 @@ impl<'r, T> Table<'r, T> {
         heading: &'static str,
         value: impl Fn(&'r T) -> N,
     ) -> Self {
-        self.right(heading, |row| {
+        self.right_aligned(heading, |row| {
             value(row).into().map_or(String::new(), number)
         })
     }
@@ -440,44 +452,46 @@ impl<T> Render for Table<'_, T> {
 }
 
 /// A list of names and values.
-pub(super) fn facts<'n>(rows: impl IntoIterator<Item = (&'n str, Markup)>) -> Markup {
+pub(super) fn definition_list<'n>(rows: impl IntoIterator<Item = (&'n str, Markup)>) -> Markup {
     html! {
         dl.facts { @for (name, value) in rows { div { dt { (name) } dd { (value) } } } }
     }
 }
 
-/// The part of a long list that `page=` selects, and links to the other parts. `kept`: query fields that the links keep.
-pub(super) fn part<'l, T>(
+/// The rows of a long list that `page=` selects, and links to the adjacent pages. The links keep the query parameters
+/// in `kept_params`.
+pub(super) fn paginate<'l, T>(
     all: &'l [T],
     fields: &Fields,
     path: &str,
-    kept: &[&str],
+    kept_params: &[&str],
 ) -> (&'l [T], Markup) {
-    part_below(None, all, fields, path, kept)
+    paginate_section(None, all, fields, path, kept_params)
 }
 
-/// The same for a page with several lists. `heading` is the id of the list's heading, and the name of the field that selects a part.
-pub(super) fn part_below<'l, T>(
+/// Like `paginate`, for a page with several lists. `heading` is both the HTML id of the list's heading and the name of
+/// the query parameter that holds its page number.
+pub(super) fn paginate_section<'l, T>(
     heading: Option<&'static str>,
     all: &'l [T],
     fields: &Fields,
     path: &str,
-    kept: &[&str],
+    kept_params: &[&str],
 ) -> (&'l [T], Markup) {
     let name = heading.unwrap_or("page");
-    let place = heading.map_or_else(String::new, |id| format!("#{id}"));
-    let pages = all.len().div_ceil(ROWS).max(1);
-    let asked = fields
+    let fragment = heading.map_or_else(String::new, |id| format!("#{id}"));
+    let pages = all.len().div_ceil(ROWS_PER_PAGE).max(1);
+    let requested = fields
         .number(name)
         .and_then(|page| usize::try_from(page).ok());
-    let page = asked.unwrap_or(1).clamp(1, pages);
-    let rows = all.chunks(ROWS).nth(page - 1).unwrap_or_default();
+    let page = requested.unwrap_or(1).clamp(1, pages);
+    let rows = all.chunks(ROWS_PER_PAGE).nth(page - 1).unwrap_or_default();
     let link = |page: usize| {
         let page = page.to_string();
-        let others = kept.iter().filter(|other| **other != name);
-        let mut own: Vec<(&str, &str)> = others.map(|name| (*name, fields.get(name))).collect();
-        own.push((name, &page));
-        address(path, &own) + &place
+        let others = kept_params.iter().filter(|other| **other != name);
+        let mut params: Vec<(&str, &str)> = others.map(|name| (*name, fields.get(name))).collect();
+        params.push((name, &page));
+        page_url(path, &params) + &fragment
     };
     let links = html! {
         @if pages > 1 {
@@ -491,31 +505,33 @@ pub(super) fn part_below<'l, T>(
     (rows, links)
 }
 
-/// The order of a list, and links to the other orders. `kept`: query fields that the links keep.
+/// The requested sort order, and links to the other orders. The links keep the query parameters in `kept_params`.
 pub(super) fn sorting(
     fields: &Fields,
-    usual: Order,
+    default_order: Order,
     path: &str,
-    kept: &[&str],
+    kept_params: &[&str],
 ) -> Result<(Order, Markup), Failure> {
-    let order = fields.must("sort").map_or(Ok(usual), str::parse)?;
+    let order = fields
+        .required("sort")
+        .map_or(Ok(default_order), str::parse)?;
     let link = |name| {
-        let kept = kept.iter().map(|name| (*name, fields.get(name)));
-        address(path, &Vec::from_iter(kept.chain([("sort", name)])))
+        let kept_params = kept_params.iter().map(|name| (*name, fields.get(name)));
+        page_url(path, &Vec::from_iter(kept_params.chain([("sort", name)])))
     };
     let links = html! {
         nav.choice aria-label="Order" {
             span.dim { "Sort by" }
-            @for (name, one) in Order::ALL { a href=(link(name)) aria-current=[(one == order).then_some("true")] { (name) } }
+            @for (name, option) in Order::ALL { a href=(link(name)) aria-current=[(option == order).then_some("true")] { (name) } }
         }
     };
     Ok((order, links))
 }
 
 /// Whether a name contains the searched text.
-pub(super) fn is_found(name: &str, fields: &Fields) -> bool {
-    let wanted = fields.get("q").to_lowercase();
-    name.to_lowercase().contains(&wanted)
+pub(super) fn matches_search(name: &str, fields: &Fields) -> bool {
+    let query = fields.get("q").to_lowercase();
+    name.to_lowercase().contains(&query)
 }
 
 #[cfg(test)]
@@ -527,7 +543,7 @@ mod tests {
         let name = "</a><script>alert(1)</script>&\"'";
         let link = topic_link(name).into_string();
         assert!(!link.contains("<script") && !link.contains("\"'"), "{link}");
-        let query = address("/topic", &[("name", name), ("empty", "")]);
+        let query = page_url("/topic", &[("name", name), ("empty", "")]);
         let (_, fields) = query.split_once('?').unwrap();
         assert_eq!(Fields::read(fields.as_bytes()).get("name"), name);
         assert!(
@@ -553,7 +569,7 @@ mod tests {
         let all: Vec<usize> = (0..120).collect();
         let of = |query: &str| {
             let fields = Fields::read(query.as_bytes());
-            let (rows, links) = part(&all, &fields, "/topics", &["q"]);
+            let (rows, links) = paginate(&all, &fields, "/topics", &["q"]);
             (rows.first().copied(), rows.len(), links.into_string())
         };
         let (first, rows, links) = of("page=2&q=a%26b");

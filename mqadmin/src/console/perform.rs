@@ -1,4 +1,4 @@
-//! Performs the action of a confirmed form, and says in sentences what it has done.
+//! Performs a web console action after the user has confirmed its form, and describes the result for the page.
 
 use maud::html;
 use minimq_protocol::name;
@@ -6,8 +6,8 @@ use minimq_protocol::name;
 use super::dead_letters::required_selection;
 use super::forms::{Change, Kind, MAX_QUEUES};
 use super::one_queue;
-use super::page::{Fields, count, group_link, message_address, number, topic_link};
-use super::results::Done;
+use super::page::{Fields, count, group_link, message_url, number, topic_link};
+use super::results::ActionResult;
 use crate::connection::context::Context;
 use crate::connection::target::Target;
 use crate::failure::Failure;
@@ -21,11 +21,15 @@ use crate::options::times;
 use crate::options::values::{WrongValue, boolean, choice, integer, within};
 use crate::output::text;
 
-pub(super) async fn perform(cx: &Context, kind: Kind, fields: &Fields) -> Result<Done, Failure> {
-    let done = match kind {
+pub(super) async fn perform(
+    cx: &Context,
+    kind: Kind,
+    fields: &Fields,
+) -> Result<ActionResult, Failure> {
+    let outcome = match kind {
         Kind::CreateTopic => create_topic(cx, fields).await,
         Kind::Send => send(cx, fields).await,
-        Kind::Reset => reset(cx, fields, Some(fields.must("time")?)).await,
+        Kind::Reset => reset(cx, fields, Some(fields.required("time")?)).await,
         Kind::Skip => reset(cx, fields, None).await,
         Kind::SendAgain => send_again(cx, fields).await,
         Kind::Replay => handle_dead_letters(cx, fields, Handling::Replay).await,
@@ -40,19 +44,19 @@ pub(super) async fn perform(cx: &Context, kind: Kind, fields: &Fields) -> Result
         Kind::Settings(Change::EditGroup) => edit_group(cx, fields).await,
         Kind::Settings(Change::DeleteGroup) => delete_group(cx, fields).await,
     }?;
-    Ok(done.with_warnings(cx.reach.take_warnings()))
+    Ok(outcome.with_warnings(cx.reach.take_warnings()))
 }
 
 fn cluster(fields: &Fields) -> Result<Target, Failure> {
-    Ok(Target::of_cluster(Some(fields.must("cluster")?)))
+    Ok(Target::of_cluster(Some(fields.required("cluster")?)))
 }
 
 fn queue_count(text: &str) -> Result<i32, WrongValue> {
     within(1..=MAX_QUEUES as i32)(text)
 }
 
-async fn create_topic(cx: &Context, fields: &Fields) -> Result<Done, Failure> {
-    let name = fields.must("topic")?;
+async fn create_topic(cx: &Context, fields: &Fields) -> Result<ActionResult, Failure> {
+    let name = fields.required("topic")?;
     let queues = Some(fields.parse("queues", queue_count)?);
     let update = TopicUpdate {
         caller: Caller::Console,
@@ -61,14 +65,14 @@ async fn create_topic(cx: &Context, fields: &Fields) -> Result<Done, Failure> {
         write_queues: queues,
         ..TopicUpdate::default()
     };
-    let done = update.run(cx, &cluster(fields)?).await?;
-    let brokers = text::count(done.stored.len(), "broker");
+    let outcome = update.run(cx, &cluster(fields)?).await?;
+    let brokers = text::count(outcome.stored.len(), "broker");
     let sentence = html! { "Topic " (topic_link(name)) " was created on " (brokers) "." };
-    Ok(Done::new(sentence).missing(done.missing))
+    Ok(ActionResult::new(sentence).with_failures(outcome.missing))
 }
 
-async fn edit_topic(cx: &Context, fields: &Fields) -> Result<Done, Failure> {
-    let name = fields.must("topic")?;
+async fn edit_topic(cx: &Context, fields: &Fields) -> Result<ActionResult, Failure> {
+    let name = fields.required("topic")?;
     let update = TopicUpdate {
         caller: Caller::Console,
         name,
@@ -80,23 +84,24 @@ async fn edit_topic(cx: &Context, fields: &Fields) -> Result<Done, Failure> {
         only_existing: true,
         ..TopicUpdate::default()
     };
-    let done = update.run(cx, &cluster(fields)?).await?;
-    let brokers = text::count(done.stored.len(), "broker");
+    let outcome = update.run(cx, &cluster(fields)?).await?;
+    let brokers = text::count(outcome.stored.len(), "broker");
     let sentence = html! { "Topic " (topic_link(name)) " was changed on " (brokers) "." };
-    Ok(Done::new(sentence).missing(done.missing))
+    Ok(ActionResult::new(sentence).with_failures(outcome.missing))
 }
 
-async fn delete_topic(cx: &Context, fields: &Fields) -> Result<Done, Failure> {
-    let done = topics::delete_topic(cx, fields.must("topic")?, fields.must("cluster")?).await?;
-    let brokers = text::count(done.brokers.len(), "broker");
-    let sentence = html! { "Topic " b { (done.topic) } " was deleted from " (brokers) "." };
-    Ok(Done::new(sentence)
-        .with_warnings(done.warning)
-        .missing(done.missing))
+async fn delete_topic(cx: &Context, fields: &Fields) -> Result<ActionResult, Failure> {
+    let outcome =
+        topics::delete_topic(cx, fields.required("topic")?, fields.required("cluster")?).await?;
+    let brokers = text::count(outcome.brokers.len(), "broker");
+    let sentence = html! { "Topic " b { (outcome.topic) } " was deleted from " (brokers) "." };
+    Ok(ActionResult::new(sentence)
+        .with_warnings(outcome.warning)
+        .with_failures(outcome.missing))
 }
 
-async fn edit_group(cx: &Context, fields: &Fields) -> Result<Done, Failure> {
-    let name = fields.must("group")?;
+async fn edit_group(cx: &Context, fields: &Fields) -> Result<ActionResult, Failure> {
+    let name = fields.required("group")?;
     let update = GroupUpdate {
         name,
         consume_enable: fields.parse_optional("consumeEnable", boolean)?,
@@ -106,25 +111,25 @@ async fn edit_group(cx: &Context, fields: &Fields) -> Result<Done, Failure> {
         patch: true,
         ..GroupUpdate::default()
     };
-    let done = update.run(cx, &cluster(fields)?).await?;
-    let brokers = text::count(done.brokers.len(), "broker");
+    let outcome = update.run(cx, &cluster(fields)?).await?;
+    let brokers = text::count(outcome.brokers.len(), "broker");
     let sentence = html! { "Group " (group_link(name)) " was changed on " (brokers) "." };
-    Ok(Done::new(sentence).missing(done.missing))
+    Ok(ActionResult::new(sentence).with_failures(outcome.missing))
 }
 
-async fn delete_group(cx: &Context, fields: &Fields) -> Result<Done, Failure> {
-    let name = fields.must("group")?;
+async fn delete_group(cx: &Context, fields: &Fields) -> Result<ActionResult, Failure> {
+    let name = fields.required("group")?;
     let with_offsets = fields.parse_optional("removeOffset", boolean)? == Some(true);
-    let done = groups::delete_group(cx, &cluster(fields)?, name, with_offsets).await?;
-    let brokers = text::count(done.brokers.len(), "broker");
+    let outcome = groups::delete_group(cx, &cluster(fields)?, name, with_offsets).await?;
+    let brokers = text::count(outcome.brokers.len(), "broker");
     let sentence = html! { "Group " b { (name) } " was deleted from " (brokers) "." };
-    Ok(Done::new(sentence)
-        .with_warnings(done.warning)
-        .missing(done.missing))
+    Ok(ActionResult::new(sentence)
+        .with_warnings(outcome.warning)
+        .with_failures(outcome.missing))
 }
 
-async fn send(cx: &Context, fields: &Fields) -> Result<Done, Failure> {
-    let topic = fields.must("topic")?;
+async fn send(cx: &Context, fields: &Fields) -> Result<ActionResult, Failure> {
+    let topic = fields.required("topic")?;
     let message = TextMessage {
         topic,
         body: fields.verbatim("body"),
@@ -134,27 +139,27 @@ async fn send(cx: &Context, fields: &Fields) -> Result<Done, Failure> {
         is_traced: false,
     };
     let Some(Sent { receipt, .. }) = message.send(cx).await? else {
-        return Ok(Done::default());
+        return Ok(ActionResult::default());
     };
     let broker = &receipt.queue.broker_name;
     let (queue, offset) = (receipt.queue.queue_id, receipt.queue_offset);
     let sentences = html! {
-        a href=(message_address(topic, broker, queue, offset)) { "The message" } " was sent to topic " (topic_link(topic)) ". "
+        a href=(message_url(topic, broker, queue, offset)) { "The message" } " was sent to topic " (topic_link(topic)) ". "
         "Broker " (broker) " stored it in queue " (queue) " at offset " (offset) "."
     };
-    Ok(Done::new(sentences).with_status(receipt.status))
+    Ok(ActionResult::new(sentences).with_status(receipt.status))
 }
 
-/// Without a time, the group skips all messages.
-async fn reset(cx: &Context, fields: &Fields, time: Option<&str>) -> Result<Done, Failure> {
-    let (group, topic) = (fields.must("group")?, fields.must("topic")?);
+/// Resets a group's offsets in a topic to `time`. Without a time, the group skips all messages.
+async fn reset(cx: &Context, fields: &Fields, time: Option<&str>) -> Result<ActionResult, Failure> {
+    let (group, topic) = (fields.required("group")?, fields.required("topic")?);
     let timestamp = time
         .map_or(Ok(times::LATEST), times::reset_target)
         .map_err(Failure::Usage)?;
-    let done = Reset::to(timestamp, group, topic)
+    let outcome = Reset::to(timestamp, group, topic)
         .run(cx, &Target::default())
         .await?;
-    let (queues, is_online) = match &done.queues {
+    let (queues, is_online) = match &outcome.queues {
         Moved::Online(queues) => (queues.len(), true),
         Moved::Offline(queues) => (queues.len(), false),
     };
@@ -163,11 +168,13 @@ async fn reset(cx: &Context, fields: &Fields, time: Option<&str>) -> Result<Done
         @if let Some(time) = time { " was reset to " b { (time) } } @else { " now continues after the last message" }
         " in " (count(queues as i64, "queue")) " of topic " (topic_link(topic)) "."
     };
-    Ok(Done::new(sentence).online(is_online).missing(done.missing))
+    Ok(ActionResult::new(sentence)
+        .online(is_online)
+        .with_failures(outcome.missing))
 }
 
-async fn move_in_queue(cx: &Context, fields: &Fields, kind: Kind) -> Result<Done, Failure> {
-    let (position, step) = one_queue::step(cx, kind, fields).await?;
+async fn move_in_queue(cx: &Context, fields: &Fields, kind: Kind) -> Result<ActionResult, Failure> {
+    let (position, step) = one_queue::requested_step(cx, kind, fields).await?;
     position.take(cx, &step).await?;
     let queue = &position.queue;
     let sentences = html! {
@@ -178,16 +185,16 @@ async fn move_in_queue(cx: &Context, fields: &Fields, kind: Kind) -> Result<Done
         "Group " (group_link(position.group)) " now continues at offset " (number(step.to)) " in queue " (queue.queue_id)
         " of topic " (topic_link(&queue.topic)) " on " (queue.broker_name) "."
     };
-    Ok(Done::new(sentences).online(position.is_running))
+    Ok(ActionResult::new(sentences).online(position.is_running))
 }
 
-async fn send_again(cx: &Context, fields: &Fields) -> Result<Done, Failure> {
+async fn send_again(cx: &Context, fields: &Fields) -> Result<ActionResult, Failure> {
     let letter = super::message::find(cx, fields).await?;
     let topic = letter.record().topic();
     let group = name::group_of_dlq_topic(topic)
         .ok_or_else(|| Failure::Usage(format!("{topic} is not a topic of dead letters")))?;
     dead_letters::send_again(cx, group, &letter).await?;
-    Ok(Done::new(
+    Ok(ActionResult::new(
         html! { "The dead letter was sent to group " (group_link(group)) " again." },
     ))
 }
@@ -196,11 +203,11 @@ async fn handle_dead_letters(
     cx: &Context,
     fields: &Fields,
     handling: Handling,
-) -> Result<Done, Failure> {
-    let group = fields.must("group")?;
-    let done = dead_letters::handle(cx, group, &required_selection(fields)?, handling).await?;
-    let letters = count(done.count, "dead letter");
-    let left = count(done.left, "dead letter");
+) -> Result<ActionResult, Failure> {
+    let group = fields.required("group")?;
+    let outcome = dead_letters::handle(cx, group, &required_selection(fields)?, handling).await?;
+    let letters = count(outcome.count, "dead letter");
+    let left = count(outcome.left, "dead letter");
     let sentences = match handling {
         Handling::Replay => html! {
             "You sent " (letters) " to group " (group_link(group)) " again. The group has " (left) " left. "
@@ -210,12 +217,12 @@ async fn handle_dead_letters(
             "You discarded " (letters) " of group " (group_link(group)) ". The group has " (left) " left."
         },
     };
-    Ok(Done::new(sentences).missing(done.missing))
+    Ok(ActionResult::new(sentences).with_failures(outcome.missing))
 }
 
-async fn recall(cx: &Context, fields: &Fields) -> Result<Done, Failure> {
-    let id = cx.admin.recall(fields.must("handle")?).await?;
-    Ok(Done::new(
+async fn recall(cx: &Context, fields: &Fields) -> Result<ActionResult, Failure> {
+    let id = cx.admin.recall(fields.required("handle")?).await?;
+    Ok(ActionResult::new(
         html! { "Message " (id) " was recalled, and will not be delivered." },
     ))
 }

@@ -1,4 +1,4 @@
-//! Draws values over time as SVG.
+//! Draws the web console's time series as SVG plots and sparklines.
 
 use std::collections::VecDeque;
 use std::fmt::Write as _;
@@ -23,16 +23,17 @@ fn highest(lines: &[Line<'_>]) -> f64 {
     values.flatten().copied().fold(0.0, f64::max)
 }
 
-/// The top of the scale: a round number whose half is whole.
-fn top(highest: f64) -> f64 {
+/// The maximum of the value axis: a round number whose half is an integer.
+fn axis_max(highest: f64) -> f64 {
     let unit = 10f64.powf(highest.max(1.0).log10().floor());
     let tops = [1.0, 2.0, 4.0, 6.0, 8.0].map(|factor| factor * unit);
     let top = tops.into_iter().find(|top| *top >= highest.max(2.0));
     top.unwrap_or(10.0 * unit)
 }
 
-/// Samples that are further apart than this, ms, are not joined: the console did not run between them.
-fn longest_step(times: &VecDeque<i64>) -> i64 {
+/// Three times the median interval between samples, in ms. Samples further apart are not joined by a line: the console
+/// was not running between them.
+fn max_joined_step(times: &VecDeque<i64>) -> i64 {
     let mut steps: Vec<i64> = times
         .iter()
         .zip(times.iter().skip(1))
@@ -43,65 +44,66 @@ fn longest_step(times: &VecDeque<i64>) -> i64 {
         steps.remove(0);
     }
     steps.sort_unstable();
-    let middle = steps
+    let median = steps
         .get(steps.len().saturating_sub(1) / 2)
         .copied()
         .unwrap_or(0);
-    middle.saturating_mul(3)
+    median.saturating_mul(3)
 }
 
-/// Readings that follow each other without a gap: the place of each on the time axis, and its value.
-type Run = Vec<(f64, f64)>;
+/// Consecutive samples without a gap, each as its x coordinate and its value.
+type Segment = Vec<(f64, f64)>;
 
-fn runs(times: &VecDeque<i64>, values: &Series) -> Vec<Run> {
+fn segments(times: &VecDeque<i64>, values: &Series) -> Vec<Segment> {
     let (Some(first), Some(last)) = (times.front(), times.back()) else {
         return Vec::new();
     };
     let span = (last - first).max(1) as f64;
-    let longest_step = longest_step(times);
-    let mut runs: Vec<Run> = Vec::new();
-    let mut before = None;
+    let max_step = max_joined_step(times);
+    let mut segments: Vec<Segment> = Vec::new();
+    let mut previous_time = None;
     for (time, value) in times.iter().zip(values) {
         if let Some(value) = value {
             let point = ((time - first) as f64 / span * WIDTH, *value);
-            let is_joined = before.is_some_and(|before: i64| time - before <= longest_step);
-            match runs.last_mut() {
-                Some(run) if is_joined => run.push(point),
-                _ => runs.push(vec![point]),
+            let is_joined =
+                previous_time.is_some_and(|previous_time: i64| time - previous_time <= max_step);
+            match segments.last_mut() {
+                Some(segment) if is_joined => segment.push(point),
+                _ => segments.push(vec![point]),
             }
         }
-        before = value.map(|_| *time);
+        previous_time = value.map(|_| *time);
     }
-    runs
+    segments
 }
 
 /// The attribute `d` of an SVG path.
-fn path(runs: &[Run], top: f64) -> String {
+fn path(segments: &[Segment], top: f64) -> String {
     let mut text = String::new();
-    for run in runs {
-        for (at, (x, value)) in run.iter().enumerate() {
+    for segment in segments {
+        for (at, (x, value)) in segment.iter().enumerate() {
             let y = HEIGHT - MARGIN - value / top.max(1.0) * (HEIGHT - 2.0 * MARGIN);
             let step = if at == 0 { 'M' } else { 'L' };
             let _ = write!(text, "{step}{x:.1} {y:.1}");
         }
         // A line of no length is drawn as a dot.
-        if run.len() == 1 {
+        if segment.len() == 1 {
             text.push_str("h0");
         }
     }
     text
 }
 
-/// The parts of the time axis that have no reading. The lines of one plot are read together, so the first stands for all.
+/// The ranges of the time axis without samples. All lines of a plot are sampled together, so only the first is checked.
 fn gaps(times: &VecDeque<i64>, lines: &[Line<'_>]) -> Vec<Range<f64>> {
     let mut gaps = Vec::new();
     let mut start = 0.0;
-    for run in lines
+    for segment in lines
         .iter()
         .take(1)
-        .flat_map(|(.., values)| runs(times, values))
+        .flat_map(|(.., values)| segments(times, values))
     {
-        if let (Some((first, _)), Some((last, _))) = (run.first(), run.last()) {
+        if let (Some((first, _)), Some((last, _))) = (segment.first(), segment.last()) {
             gaps.push(start..*first);
             start = *last;
         }
@@ -118,13 +120,13 @@ fn drawing(times: &VecDeque<i64>, lines: &[Line<'_>], top: f64, label: &str) -> 
                 rect x=(format!("{:.1}", gap.start)) width=(format!("{:.1}", gap.end - gap.start)) height=(HEIGHT) {}
             }
             @for y in [MARGIN, HEIGHT / 2.0, HEIGHT - MARGIN] { line x2=(WIDTH) y1=(y) y2=(y) {} }
-            @for (_, class, values) in lines { path class=(class) d=(path(&runs(times, values), top)) {} }
+            @for (_, class, values) in lines { path class=(class) d=(path(&segments(times, values), top)) {} }
         }
     }
 }
 
-/// A value of a plot. A low rate must not be rounded to zero.
-fn amount(value: f64) -> String {
+/// Formats a value. Small ones keep two decimals, so that a low rate is not rounded to zero.
+fn format_value(value: f64) -> String {
     if value < 10.0 && value.fract() != 0.0 {
         format!("{value:.2}")
     } else {
@@ -154,13 +156,13 @@ pub(super) fn plot(title: &str, times: &VecDeque<i64>, lines: &[Line<'_>]) -> Ma
             .back()
             .copied()
             .flatten()
-            .map_or("unknown".to_owned(), amount)
+            .map_or("unknown".to_owned(), format_value)
     };
     let first = times[0];
     let last = times[times.len() - 1];
-    let peak = amount(highest(lines));
+    let peak = format_value(highest(lines));
     let label = format!("{title}, peak {peak}");
-    let top = top(highest(lines));
+    let top = axis_max(highest(lines));
     html! {
         figure {
             figcaption {
@@ -182,7 +184,7 @@ pub(super) fn plot(title: &str, times: &VecDeque<i64>, lines: &[Line<'_>]) -> Ma
 }
 
 /// A small plot for a table cell. `format` writes a value with its unit.
-pub(super) fn spark(
+pub(super) fn sparkline(
     times: &VecDeque<i64>,
     values: Option<&Series>,
     format: fn(i64) -> String,
@@ -206,12 +208,12 @@ mod tests {
     fn a_line_spans_the_width_and_is_interrupted_where_samples_are_missing() {
         let times = VecDeque::from([0, 10, 20, 90, 100]);
         let values = Series::from([0.0, 5.0, 10.0, 10.0, 0.0].map(Some));
-        let drawn = path(&runs(&times, &values), 10.0);
+        let drawn = path(&segments(&times, &values), 10.0);
         assert_eq!(
             drawn,
             "M0.0 116.0L60.0 60.0L120.0 4.0M540.0 4.0L600.0 116.0"
         );
-        assert!(runs(&VecDeque::new(), &Series::new()).is_empty());
+        assert!(segments(&VecDeque::new(), &Series::new()).is_empty());
     }
 
     #[test]
@@ -219,7 +221,7 @@ mod tests {
         let times = VecDeque::from([0, 10, 20, 30, 40]);
         let values = Series::from([Some(10.0), Some(10.0), None, Some(0.0), None]);
         assert_eq!(
-            path(&runs(&times, &values), 10.0),
+            path(&segments(&times, &values), 10.0),
             "M0.0 4.0L150.0 4.0M450.0 116.0h0"
         );
         let lines = [("lag", "", &values)];
@@ -234,14 +236,14 @@ mod tests {
     #[test]
     fn the_early_second_sample_makes_no_gap() {
         let times = VecDeque::from([0, 2_000, 32_000]);
-        assert_eq!(runs(&times, &Series::from([Some(1.0); 3])).len(), 1);
+        assert_eq!(segments(&times, &Series::from([Some(1.0); 3])).len(), 1);
     }
 
     #[test]
     fn a_plot_needs_two_samples() {
         let mut times = VecDeque::from([5]);
         let mut values = Series::from([Some(1.0)]);
-        assert_eq!(spark(&times, Some(&values), number).into_string(), "");
+        assert_eq!(sparkline(&times, Some(&values), number).into_string(), "");
         times.push_back(6);
         values.push_back(Some(1234.0));
         let both = plot("Behind", &times, &[("Behind", "", &values)]).into_string();
@@ -254,7 +256,7 @@ mod tests {
 
     #[test]
     fn the_scale_ends_at_a_round_number() {
-        let tops = [0.0, 1.0, 2.5, 10.0, 41.0, 81.0, 1000.0].map(top);
+        let tops = [0.0, 1.0, 2.5, 10.0, 41.0, 81.0, 1000.0].map(axis_max);
         assert_eq!(tops, [2.0, 2.0, 4.0, 10.0, 60.0, 100.0, 1000.0]);
     }
 }

@@ -1,4 +1,4 @@
-//! Turns the messages of `mqadmin` and the servers into text for a page.
+//! Turns the error messages of `mqadmin` and the servers into text for the web console's pages.
 
 use maud::{Markup, html};
 
@@ -7,14 +7,14 @@ use crate::failure::cause::Cause;
 use crate::failure::wording::{without_next_attempt, without_spans};
 
 /// A message without the details that only matter in a log.
-pub(super) fn plain(message: &str) -> String {
+pub(super) fn without_log_details(message: &str) -> String {
     // The name server's remark only repeats that it does not know the topic.
     let before_remark = message.split(": No topic route info").next();
     let mut text = without_next_attempt(before_remark.unwrap_or(message).trim());
     for (start, end) in [
         (" (os error ", ")"),
         (" (CODE: ", ")"),
-        // The console of `minimq` has no such option.
+        // The console embedded in the `minimq` server has no `--access-key` option.
         (": give one with --access-key", "MINIMQ_SECRET_KEY"),
     ] {
         text = without_spans(&text, start, end);
@@ -36,7 +36,7 @@ pub(super) fn with_code(text: &str) -> Markup {
 
 /// A message of `mqadmin` as a sentence. A first word that looks like a name or a key keeps its case.
 pub(super) fn sentence(message: &str) -> Markup {
-    let mut text = plain(message);
+    let mut text = without_log_details(message);
     let mut first_word = text
         .chars()
         .take_while(|letter| ![' ', ','].contains(letter));
@@ -51,7 +51,7 @@ pub(super) fn sentence(message: &str) -> Markup {
     with_code(&text)
 }
 
-/// A failure, in the words that a terminal gets.
+/// Renders a failure with the same wording as on a terminal.
 pub(super) fn problem(failure: &Failure) -> Markup {
     sentence(&match failure {
         Failure::Client(error) => crate::failure::wording::plain(error),

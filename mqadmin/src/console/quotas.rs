@@ -1,23 +1,23 @@
-//! The page of quotas: who is being limited, and by which quota.
+//! The web console's page of rate quotas: who is being limited, and by which quota.
 
 use maud::html;
 
-use super::page::{Fields, Page, Table, badge, empty, group_link, part, topic_link};
+use super::page::{Fields, Page, Table, badge, empty, group_link, paginate, topic_link};
 use super::site::Site;
 use crate::failure::Failure;
 use crate::queries::quotas::{Quota, quotas_at};
 
 pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> {
-    let places = site.cx.places(None).await?;
-    let addrs: Vec<String> = places.iter().map(|place| place.addr.clone()).collect();
-    let (quotas, missing) = quotas_at(&site.cx, &addrs, &places).await?;
-    let (shown, others) = part(&quotas, fields, "/quotas", &[]);
+    let brokers = site.cx.places(None).await?;
+    let addrs: Vec<String> = brokers.iter().map(|broker| broker.addr.clone()).collect();
+    let (quotas, missing) = quotas_at(&site.cx, &addrs, &brokers).await?;
+    let (shown, page_links) = paginate(&quotas, fields, "/quotas", &[]);
     let body = html! {
         @if quotas.is_empty() {
             (empty("No quota found."))
         } @else {
             (quotas_table(shown))
-            (others)
+            (page_links)
             p.dim { "A quota is limiting if it has refused or held a request in the last minute. Dropped requests are one-way sends." }
         }
         p.dim {
@@ -37,9 +37,9 @@ fn quotas_table(quotas: &[Quota]) -> Table<'_, Quota> {
             };
             html! { span { (usage.kind) " " (owner) } }
         })
-        .whole("Quota", |quota| &quota.usage.quota)
+        .nowrap("Quota", |quota| &quota.usage.quota)
         .text("Broker", Quota::place)
-        .whole("State", |quota| match quota.is_limiting() {
+        .nowrap("State", |quota| match quota.is_limiting() {
             true => badge("warn", "limiting"),
             false => badge("good", "not reached"),
         })

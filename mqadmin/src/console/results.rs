@@ -1,4 +1,4 @@
-//! Shows what an action has done.
+//! Renders the result of a web console action, or the requests that a dry run would have sent.
 
 use maud::{Markup, html};
 use minimq_client::SendStatus;
@@ -9,18 +9,19 @@ use super::prose::sentence;
 use crate::output::dry_run;
 
 #[derive(Default)]
-pub(super) struct Done {
-    sentences: Markup,
-    /// Whether a group that was moved has members.
+pub(super) struct ActionResult {
+    summary: Markup,
+    /// For an action that changed a group's offsets: whether the group has connected members.
     is_online: Option<bool>,
     warnings: Vec<String>,
-    missing: Vec<String>,
+    /// The parts of the action that did not succeed.
+    failures: Vec<String>,
 }
 
-impl Done {
-    pub(super) fn new(sentences: Markup) -> Self {
+impl ActionResult {
+    pub(super) fn new(summary: Markup) -> Self {
         Self {
-            sentences,
+            summary,
             ..Self::default()
         }
     }
@@ -35,34 +36,34 @@ impl Done {
         self
     }
 
-    pub(super) fn missing(mut self, parts: impl IntoIterator<Item = String>) -> Self {
-        self.missing.extend(parts);
+    pub(super) fn with_failures(mut self, parts: impl IntoIterator<Item = String>) -> Self {
+        self.failures.extend(parts);
         self
     }
 
-    /// Says if a message that the master has stored is not as safe as the broker's settings ask.
+    /// Adds a failure if the master stored the message, but did not flush or replicate it as its settings require.
     pub(super) fn with_status(self, status: SendStatus) -> Self {
-        let lack = match status {
+        let problem = match status {
             SendStatus::Stored => return self,
             SendStatus::FlushTimeout => "The broker did not flush the message to its disk in time.",
             SendStatus::SlaveTimeout => "No slave confirmed the message in time.",
             SendStatus::NoSlave => "No slave is in sync, so the message is on one disk only.",
         };
-        self.missing([lack.to_owned()])
+        self.with_failures([problem.to_owned()])
     }
 
     pub(super) fn banner(&self) -> Markup {
         let details = html! {
-            p { (self.sentences) }
+            p { (self.summary) }
             @match self.is_online {
                 Some(true) => { p { "The group's members may take 10 s to follow." } }
                 Some(false) => { p { "No member is connected. The next member starts from there." } }
                 None => {}
             }
             @for warning in &self.warnings { p { b { "Note: " } (sentence(warning)) } }
-            @if !self.missing.is_empty() { ul { @for part in &self.missing { li { (sentence(part)) } } } }
+            @if !self.failures.is_empty() { ul { @for part in &self.failures { li { (sentence(part)) } } } }
         };
-        if self.missing.is_empty() {
+        if self.failures.is_empty() {
             banner("good", "Done.", details)
         } else {
             banner("warn", "Only partly done.", details)
@@ -71,9 +72,9 @@ impl Done {
 }
 
 /// The result in a console that was started with `--dry-run`.
-pub(super) fn planned(requests: &[PlannedRequest]) -> Markup {
+pub(super) fn dry_run_result(requests: &[PlannedRequest]) -> Markup {
     let table = Table::of(requests)
-        .whole("Server", |request| &request.addr)
+        .nowrap("Server", |request| &request.addr)
         .text("Request", |request| {
             html! { code { (dry_run::name(request.code)) } }
         })
@@ -99,7 +100,7 @@ mod tests {
 
     #[test]
     fn a_message_that_lacks_its_copy_is_not_called_done() {
-        let page = Done::default()
+        let page = ActionResult::default()
             .with_status(SendStatus::NoSlave)
             .banner()
             .into_string();

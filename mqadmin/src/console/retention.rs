@@ -1,4 +1,5 @@
-//! A topic's retention: the part of its page that shows how far back it reaches, and the action that changes its time.
+//! Topic retention in the web console: the section of a topic's page that shows its oldest messages on disk and in the
+//! archive, and the action that changes the retention time.
 
 use maud::{Markup, html};
 use minimq_protocol::body::{ArchiveStatus, TopicRetention};
@@ -6,7 +7,7 @@ use minimq_protocol::body::{ArchiveStatus, TopicRetention};
 use super::forms::{CLUSTER, RETENTION, UNSET};
 use super::page::{Fields, MAX_WAIT, Table, banner, count, time, topic_link};
 use super::prose::sentence;
-use super::results::Done;
+use super::results::ActionResult;
 use crate::connection::context::Context;
 use crate::connection::target::Target;
 use crate::failure::Failure;
@@ -20,7 +21,7 @@ use crate::output::text;
 use crate::queries::answers::is_foreign;
 use crate::queries::topics::is_of_brokers;
 
-/// The section, and notices about brokers that did not answer or whose archive fails.
+/// Returns the "Retention" section, and notices about brokers that did not answer or whose archive is failing.
 pub(super) async fn section(cx: &Context, topic: &str) -> Result<(Markup, Vec<String>), Failure> {
     let brokers = cx.admin.brokers_of(topic).await?;
     let admin = cx.admin.clone().timeout(MAX_WAIT);
@@ -34,13 +35,18 @@ pub(super) async fn section(cx: &Context, topic: &str) -> Result<(Markup, Vec<St
     for ((broker, addr), answer) in brokers.iter().zip(&answers) {
         match answer {
             Ok(status) => {
-                rows.extend(status.topics.iter().map(|kept| (broker, status, kept)));
-                if status.topics.iter().any(|kept| kept.is_archived) {
+                rows.extend(
+                    status
+                        .topics
+                        .iter()
+                        .map(|retention| (broker, status, retention)),
+                );
+                if status.topics.iter().any(|retention| retention.is_archived) {
                     notices.extend(
                         status
                             .trouble
                             .as_ref()
-                            .map(|trouble| format!("{broker}: {trouble}")),
+                            .map(|problem| format!("{broker}: {problem}")),
                     );
                 }
             }
@@ -50,15 +56,20 @@ pub(super) async fn section(cx: &Context, topic: &str) -> Result<(Markup, Vec<St
     }
     let table = Table::of(&rows)
         .text("Broker", |(broker, ..)| broker)
-        .whole("Keeps", |(.., kept)| text::hours(kept.hours))
-        .whole("Reaches back to", |(.., kept)| {
-            let firsts = kept.archive_first_ms.into_iter().chain(kept.local_first_ms);
+        .nowrap("Keeps", |(.., retention)| text::hours(retention.hours))
+        .nowrap("Reaches back to", |(.., retention)| {
+            let firsts = retention
+                .archive_first_ms
+                .into_iter()
+                .chain(retention.local_first_ms);
             time(firsts.min().unwrap_or(0))
         })
-        .whole("On disk since", |(.., kept)| {
-            time(kept.local_first_ms.unwrap_or(0))
+        .nowrap("On disk since", |(.., retention)| {
+            time(retention.local_first_ms.unwrap_or(0))
         })
-        .text("Archive", |(_, status, kept)| archive(status, kept));
+        .text("Archive", |(_, status, retention)| {
+            archive_cell(status, retention)
+        });
     let section = html! {
         @if !rows.is_empty() {
             h2 #retention { "Retention" }
@@ -68,13 +79,13 @@ pub(super) async fn section(cx: &Context, topic: &str) -> Result<(Markup, Vec<St
     Ok((section, notices))
 }
 
-fn archive(status: &ArchiveStatus, kept: &TopicRetention) -> Markup {
+fn archive_cell(status: &ArchiveStatus, retention: &TopicRetention) -> Markup {
     html! {
-        @if kept.is_archived {
-            (count(kept.messages, "message")) " (" (text::size(kept.bytes.unsigned_abs())) ")"
+        @if retention.is_archived {
+            (count(retention.messages, "message")) " (" (text::size(retention.bytes.unsigned_abs())) ")"
             @if let Some(location) = &status.location { " in " code { (location) } }
-            @if kept.waiting_messages > 0 { ", " (count(kept.waiting_messages, "message")) " to follow" }
-            @if kept.lost_messages > 0 { ", " (count(kept.lost_messages, "message")) " lost" }
+            @if retention.waiting_messages > 0 { ", " (count(retention.waiting_messages, "message")) " to follow" }
+            @if retention.lost_messages > 0 { ", " (count(retention.lost_messages, "message")) " lost" }
         } @else {
             "not archived"
         }
@@ -82,14 +93,14 @@ fn archive(status: &ArchiveStatus, kept: &TopicRetention) -> Markup {
 }
 
 /// The change that a form asks for.
-struct NewTime<'f> {
+struct RetentionChange<'f> {
     topic: &'f str,
     target: Target,
-    /// `None`: the brokers' time.
+    /// The new retention time. `None` restores the brokers' default.
     hours: Option<i64>,
 }
 
-fn hours(text: &str) -> Result<Option<i64>, WrongValue> {
+fn parse_hours(text: &str) -> Result<Option<i64>, WrongValue> {
     if text == UNSET {
         return Ok(None);
     }
@@ -104,12 +115,12 @@ fn hours(text: &str) -> Result<Option<i64>, WrongValue> {
     hours.filter(|hours| *hours > 0).map(Some).ok_or_else(wrong)
 }
 
-impl<'f> NewTime<'f> {
+impl<'f> RetentionChange<'f> {
     fn of(fields: &'f Fields) -> Result<Self, Failure> {
         Ok(Self {
-            topic: fields.must("topic")?,
-            target: Target::of_cluster(Some(fields.must(CLUSTER.name)?)),
-            hours: fields.parse(RETENTION.name, hours)?,
+            topic: fields.required("topic")?,
+            target: Target::of_cluster(Some(fields.required(CLUSTER.name)?)),
+            hours: fields.parse(RETENTION.name, parse_hours)?,
         })
     }
 
@@ -125,7 +136,7 @@ impl<'f> NewTime<'f> {
             .map_or_else(|| "the brokers' default time".to_owned(), text::hours)
     }
 
-    /// Returns what was not done.
+    /// Updates the topic. Returns a message for each part of the update that failed.
     async fn apply(&self, cx: &Context) -> Result<Vec<String>, Failure> {
         if is_of_brokers(self.topic, &cx.places(None).await?) {
             return Err(Failure::Usage(format!(
@@ -145,8 +156,8 @@ impl<'f> NewTime<'f> {
     }
 }
 
-pub(super) async fn consequence(cx: &Context, fields: &Fields) -> Result<Markup, Failure> {
-    let new = NewTime::of(fields)?;
+pub(super) async fn preview_effect(cx: &Context, fields: &Fields) -> Result<Markup, Failure> {
+    let requested = RetentionChange::of(fields)?;
     // A dry run makes the checks of `topic alter`, and collects its warnings.
     let common = CommonArgs {
         dry_run: true,
@@ -154,11 +165,11 @@ pub(super) async fn consequence(cx: &Context, fields: &Fields) -> Result<Markup,
         ..CommonArgs::default()
     };
     let cx = &Context::new(cx.client.clone(), common.into());
-    new.apply(cx).await?;
-    let brokers = new.target.serving(cx, new.topic).await?;
-    let change = new.attribute_change();
+    requested.apply(cx).await?;
+    let brokers = requested.target.serving(cx, requested.topic).await?;
+    let change = requested.attribute_change();
     let previews = cx.all(&brokers, |addr| {
-        cx.admin.preview_attributes(addr, new.topic, &change)
+        cx.admin.preview_attributes(addr, requested.topic, &change)
     });
     let mut loss = Loss::of(&brokers, previews.await);
     let unreached = cx.reach.take_unreached();
@@ -167,16 +178,15 @@ pub(super) async fn consequence(cx: &Context, fields: &Fields) -> Result<Markup,
         ul { @for line in loss.by_broker.iter().chain(&unreached) { li { (sentence(line)) } } }
     };
     Ok(html! {
-        p { "Topic " (topic_link(new.topic)) " will keep its messages for " b { (new.text()) } "." }
+        p { "Topic " (topic_link(requested.topic)) " will keep its messages for " b { (requested.text()) } "." }
         @if let Some(summary) = loss.summary() { (banner("bad", &format!("{summary}."), details)) }
         @for warning in cx.reach.take_warnings() { p { b { "Note: " } (sentence(&warning)) } }
     })
 }
 
-pub(super) async fn change(cx: &Context, fields: &Fields) -> Result<Done, Failure> {
-    let new = NewTime::of(fields)?;
-    let missing = new.apply(cx).await?;
-    let done =
-        html! { "Topic " (topic_link(new.topic)) " now keeps its messages for " (new.text()) "." };
-    Ok(Done::new(done).missing(missing))
+pub(super) async fn change(cx: &Context, fields: &Fields) -> Result<ActionResult, Failure> {
+    let requested = RetentionChange::of(fields)?;
+    let missing = requested.apply(cx).await?;
+    let done = html! { "Topic " (topic_link(requested.topic)) " now keeps its messages for " (requested.text()) "." };
+    Ok(ActionResult::new(done).with_failures(missing))
 }

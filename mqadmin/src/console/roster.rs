@@ -1,5 +1,5 @@
-//! Remembers the brokers and filter servers that the console has seen. Name servers forget a server that stops, so without this a
-//! cluster that has lost one would look healthy, and its totals would look complete.
+//! Remembers the brokers and filter servers that the web console has seen. Name servers forget a server that stops, so
+//! without this list a cluster that has lost a server would look healthy, and its totals would look complete.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,10 +8,10 @@ use minimq_protocol::body::ClusterInfo;
 use crate::connection::context::Place;
 use crate::queries::cluster::ClusterState;
 
-/// Most missing servers that are remembered.
+/// Maximum number of missing servers that are remembered.
 const MAX_MISSING: usize = 1_000;
 
-/// Servers that can take each other's place.
+/// A group of interchangeable servers: a new member is assumed to replace a missing one.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Pool {
     /// The master and the slaves with this broker name.
@@ -19,38 +19,47 @@ pub(super) enum Pool {
     FilterServers,
 }
 
-/// A server and its address.
+/// A server's pool and address.
 type Server = (Pool, String);
 
 #[derive(Debug, Default)]
 pub(super) struct Roster {
     registered: BTreeSet<Server>,
-    /// When each was first missed, ms since 1970.
+    /// The servers that are no longer registered, with the time at which each was first missed, in ms since 1970.
     missing: BTreeMap<Server, i64>,
     /// The broker sets without any member, which the name servers remember for a while. They may have stopped before the console started.
     absent_sets: BTreeSet<String>,
-    /// Those of `absent_sets` that the user has had the console forget.
+    /// The entries of `absent_sets` that the user has dismissed.
     forgotten_sets: BTreeSet<String>,
     has_changed: bool,
 }
 
 impl Roster {
-    pub(super) fn note_brokers(&mut self, places: &[Place], now_ms: i64) {
-        let server = |place: &Place| (Pool::BrokerSet(place.broker.clone()), place.addr.clone());
+    pub(super) fn record_brokers(&mut self, brokers: &[Place], now_ms: i64) {
+        let server = |address: &Place| {
+            (
+                Pool::BrokerSet(address.broker.clone()),
+                address.addr.clone(),
+            )
+        };
         let mut registered = self.registered.clone();
         registered.retain(|(pool, _)| *pool == Pool::FilterServers);
-        registered.extend(places.iter().map(server));
-        self.note(registered, now_ms);
+        registered.extend(brokers.iter().map(server));
+        self.set_registered(registered, now_ms);
     }
 
-    pub(super) fn note_filter_servers(&mut self, addrs: impl Iterator<Item = String>, now_ms: i64) {
+    pub(super) fn record_filter_servers(
+        &mut self,
+        addrs: impl Iterator<Item = String>,
+        now_ms: i64,
+    ) {
         let mut registered = self.registered.clone();
         registered.retain(|(pool, _)| *pool != Pool::FilterServers);
         registered.extend(addrs.map(|addr| (Pool::FilterServers, addr)));
-        self.note(registered, now_ms);
+        self.set_registered(registered, now_ms);
     }
 
-    pub(super) fn note_absent_sets(&mut self, info: &ClusterInfo) {
+    pub(super) fn record_absent_sets(&mut self, info: &ClusterInfo) {
         let names = info.cluster_addr_table.values().flatten();
         self.absent_sets = names
             .filter(|name| !info.broker_addr_table.contains_key(*name))
@@ -60,7 +69,7 @@ impl Roster {
             .retain(|name| self.absent_sets.contains(name));
     }
 
-    fn note(&mut self, registered: BTreeSet<Server>, now_ms: i64) {
+    fn set_registered(&mut self, registered: BTreeSet<Server>, now_ms: i64) {
         let room = MAX_MISSING - self.missing.len();
         for server in self.registered.difference(&registered).take(room) {
             self.missing.insert(server.clone(), now_ms);
@@ -99,8 +108,8 @@ impl Roster {
             {
                 continue;
             }
-            let own = Pool::BrokerSet(set.name.clone());
-            for (_, addr, _) in self.missing().filter(|(pool, ..)| **pool == own) {
+            let set_pool = Pool::BrokerSet(set.name.clone());
+            for (_, addr, _) in self.missing().filter(|(pool, ..)| **pool == set_pool) {
                 set.node_at(addr, 0);
             }
         }
@@ -118,20 +127,20 @@ impl Roster {
         self.forgotten_sets.clone_from(&self.absent_sets);
     }
 
-    pub(super) fn forget_missing_of(&mut self, is_retired: impl Fn(&str) -> bool) {
+    pub(super) fn forget_retired_sets(&mut self, is_retired: impl Fn(&str) -> bool) {
         self.missing
             .retain(|(pool, _), _| !matches!(pool, Pool::BrokerSet(set) if is_retired(set)));
     }
 
-    /// The names of the known broker sets that have no master among `places`.
-    pub(super) fn sets_without_master(&self, places: &[Place]) -> BTreeSet<String> {
+    /// The names of the known broker sets that have no master among `brokers`.
+    pub(super) fn sets_without_master(&self, brokers: &[Place]) -> BTreeSet<String> {
         let mut sets = &self.absent_sets - &self.forgotten_sets;
         for (pool, _) in self.registered.iter().chain(self.missing.keys()) {
             if let Pool::BrokerSet(name) = pool {
                 sets.insert(name.clone());
             }
         }
-        for master in places.iter().filter(|place| place.id == 0) {
+        for master in brokers.iter().filter(|address| address.id == 0) {
             sets.remove(&master.broker);
         }
         sets
@@ -142,7 +151,7 @@ impl Roster {
 mod tests {
     use super::*;
 
-    fn place(broker: &str, id: i64, addr: &str) -> Place {
+    fn address(broker: &str, id: i64, addr: &str) -> Place {
         Place {
             cluster: "c".to_owned(),
             broker: broker.to_owned(),
@@ -161,33 +170,33 @@ mod tests {
     #[test]
     fn a_server_is_missing_until_it_returns_or_another_of_its_pool_replaces_it() {
         let mut roster = Roster::default();
-        roster.note_filter_servers(["f1".to_owned()].into_iter(), 1);
-        roster.note_brokers(
+        roster.record_filter_servers(["f1".to_owned()].into_iter(), 1);
+        roster.record_brokers(
             &[
-                place("a", 0, "a1"),
-                place("a", 1, "a2"),
-                place("b", 0, "b1"),
+                address("a", 0, "a1"),
+                address("a", 1, "a2"),
+                address("b", 0, "b1"),
             ],
             1,
         );
-        let only_slave = [place("a", 1, "a2")];
-        roster.note_brokers(&only_slave, 2);
+        let only_slave = [address("a", 1, "a2")];
+        roster.record_brokers(&only_slave, 2);
         assert_eq!(roster.sets_without_master(&only_slave).len(), 2);
 
-        let failed_over = [place("a", 0, "a2")];
-        roster.note_brokers(&failed_over, 3);
+        let failed_over = [address("a", 0, "a2")];
+        roster.record_brokers(&failed_over, 3);
         assert_eq!(missing(&roster), [("a1", 2), ("b1", 2)]);
         assert_eq!(
             roster.sets_without_master(&failed_over),
             ["b".to_owned()].into()
         );
 
-        roster.note_filter_servers(std::iter::empty(), 4);
-        roster.note_brokers(
+        roster.record_filter_servers(std::iter::empty(), 4);
+        roster.record_brokers(
             &[
-                place("a", 0, "a2"),
-                place("a", 1, "a3"),
-                place("b", 0, "b1"),
+                address("a", 0, "a2"),
+                address("a", 1, "a3"),
+                address("b", 0, "b1"),
             ],
             5,
         );
@@ -197,8 +206,8 @@ mod tests {
     #[test]
     fn the_missing_servers_are_limited_and_can_be_forgotten() {
         let mut roster = Roster::default();
-        roster.note_filter_servers((0..=MAX_MISSING).map(|n| n.to_string()), 1);
-        roster.note_filter_servers(std::iter::empty(), 2);
+        roster.record_filter_servers((0..=MAX_MISSING).map(|n| n.to_string()), 1);
+        roster.record_filter_servers(std::iter::empty(), 2);
         assert_eq!(missing(&roster).len(), MAX_MISSING);
         roster.forget_missing();
         assert_eq!(missing(&roster), []);

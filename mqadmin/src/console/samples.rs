@@ -1,20 +1,21 @@
-//! The console's history, since no server keeps one: message rates, lag of consumer groups, lag of slaves.
+//! The in-memory history behind the web console's plots: message rates, consumer lag and replication lag. The console
+//! samples these itself, because no server keeps a history.
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::reading::Reading;
+use super::reading::StatsSnapshot;
 use crate::queries::brokers::number;
 
-/// Samples that are kept: one hour at the default interval.
-const KEPT: usize = 120;
-/// Most groups whose lag is kept, and most slaves. Each takes 2 KiB.
-const MAX_LAGS: usize = 2_000;
+/// Number of samples kept: one hour at the default interval.
+const MAX_SAMPLES: usize = 120;
+/// Maximum number of groups, and separately of slaves, whose lag is kept. Each series takes 2 KiB.
+const MAX_LAG_SERIES: usize = 2_000;
 
 /// One value per sample; `None` where there was no reading.
 pub(super) type Series = VecDeque<Option<f64>>;
 
 fn push<T>(values: &mut VecDeque<T>, value: T) {
-    if values.len() == KEPT {
+    if values.len() == MAX_SAMPLES {
         values.pop_front();
     }
     values.push_back(value);
@@ -22,11 +23,11 @@ fn push<T>(values: &mut VecDeque<T>, value: T) {
 
 /// The lag of groups or slaves, by name.
 #[derive(Debug, Default)]
-pub(super) struct Lags(BTreeMap<String, Series>);
+pub(super) struct LagHistory(BTreeMap<String, Series>);
 
-impl Lags {
-    /// Adds a sample. `known`: number of samples before it.
-    fn add(&mut self, known: usize, now: &BTreeMap<String, i64>) {
+impl LagHistory {
+    /// Adds a sample. A new series is first padded with `previous_samples` gaps.
+    fn add(&mut self, previous_samples: usize, now: &BTreeMap<String, i64>) {
         let new = now.iter().filter(|(name, _)| !self.0.contains_key(*name));
         let (behind, up_to_date): (Vec<_>, Vec<_>) = new.partition(|(_, lag)| **lag > 0);
         for (name, series) in &mut self.0 {
@@ -35,18 +36,18 @@ impl Lags {
         self.0
             .retain(|_, series| series.iter().any(Option::is_some));
         self.make_room(behind.len());
-        let room = MAX_LAGS - self.0.len();
+        let room = MAX_LAG_SERIES - self.0.len();
         for (name, lag) in behind.into_iter().chain(up_to_date).take(room) {
-            let mut series = Series::with_capacity(KEPT);
-            series.resize(known, None);
+            let mut series = Series::with_capacity(MAX_SAMPLES);
+            series.resize(previous_samples, None);
             push(&mut series, Some(*lag as f64));
             self.0.insert(name.clone(), series);
         }
     }
 
-    /// Drops entries that had no lag in the kept time, until this many new ones fit.
-    fn make_room(&mut self, wanted: usize) {
-        let mut surplus = (self.0.len() + wanted).saturating_sub(MAX_LAGS);
+    /// Evicts series that show no lag at all, until `needed` new series fit.
+    fn make_room(&mut self, needed: usize) {
+        let mut surplus = (self.0.len() + needed).saturating_sub(MAX_LAG_SERIES);
         self.0.retain(|_, series| {
             let stays = surplus == 0 || series.iter().flatten().any(|lag| *lag > 0.0);
             if !stays {
@@ -93,7 +94,8 @@ fn rates(before: &Totals, now: &Totals, elapsed_ms: i64) -> Option<(f64, f64)> {
     Some((incoming, outgoing))
 }
 
-/// What the history keeps of a reading. It leaves out each sum that lacks a master's part, because that sum would be too low.
+/// What the history keeps of a stats snapshot. A sum that lacks a master's share is omitted, because it would be too
+/// low.
 #[derive(Default)]
 pub(super) struct Sample {
     time_ms: i64,
@@ -112,26 +114,26 @@ impl Sample {
         }
     }
 
-    pub(super) fn of(reading: &Reading) -> Self {
-        let mut sample = Self::empty(reading.time_ms);
-        for broker in &reading.brokers {
+    pub(super) fn of(snapshot: &StatsSnapshot) -> Self {
+        let mut sample = Self::empty(snapshot.time_ms);
+        for broker in &snapshot.brokers {
             if let Some(bytes) = broker.missing {
                 sample.slaves.insert(broker.place.addr.clone(), bytes);
             }
         }
-        if reading.has_all_figures() {
-            for (addr, figures) in reading.master_figures() {
+        if snapshot.has_all_stats() {
+            for (addr, stats) in snapshot.master_stats() {
                 let counters = Counters {
-                    started_ms: number(figures, "bootTimestamp"),
-                    received: number(figures, "msgPutTotalTodayNow"),
-                    delivered: number(figures, "msgGetTotalTodayNow"),
+                    started_ms: number(stats, "bootTimestamp"),
+                    received: number(stats, "msgPutTotalTodayNow"),
+                    delivered: number(stats, "msgGetTotalTodayNow"),
                 };
                 sample.totals.insert(addr.to_owned(), counters);
             }
         }
-        if reading.has_all_groups() {
-            sample.lag = Some(reading.total_lag());
-            for group in &reading.groups {
+        if snapshot.has_all_groups() {
+            sample.lag = Some(snapshot.total_lag());
+            for group in &snapshot.groups {
                 sample
                     .groups
                     .insert(group.group.clone(), group.total.messages);
@@ -144,7 +146,7 @@ impl Sample {
 /// The newest samples.
 #[derive(Debug, Default)]
 pub(super) struct Samples {
-    /// ms since 1970.
+    /// The time of each sample, in ms since 1970.
     pub(super) times: VecDeque<i64>,
     /// Messages per second that producers sent.
     pub(super) incoming: Series,
@@ -153,9 +155,9 @@ pub(super) struct Samples {
     /// The lag of all groups together.
     pub(super) lag: Series,
     /// Messages that groups have not consumed.
-    pub(super) groups: Lags,
+    pub(super) groups: LagHistory,
     /// Bytes that slaves lack, by address.
-    pub(super) slaves: Lags,
+    pub(super) slaves: LagHistory,
     /// The time of the last sample to which every master contributed.
     pub(super) last_complete_ms: Option<i64>,
     /// The totals at the last sample.
@@ -164,7 +166,7 @@ pub(super) struct Samples {
 
 impl Samples {
     pub(super) fn add(&mut self, sample: Sample) {
-        let known = self.times.len();
+        let previous_samples = self.times.len();
         let elapsed_ms = self.times.back().map_or(0, |last| sample.time_ms - last);
         let (incoming, outgoing) = rates(&self.totals, &sample.totals, elapsed_ms).unzip();
         for (series, rate) in [
@@ -173,7 +175,7 @@ impl Samples {
         ] {
             // The first rate covers the time since the first sample, so a plot does not begin with a gap.
             if let Some(start @ None) = series.back_mut()
-                && known == 1
+                && previous_samples == 1
             {
                 *start = rate;
             }
@@ -181,8 +183,8 @@ impl Samples {
         }
         push(&mut self.times, sample.time_ms);
         push(&mut self.lag, sample.lag.map(|lag| lag as f64));
-        self.groups.add(known, &sample.groups);
-        self.slaves.add(known, &sample.slaves);
+        self.groups.add(previous_samples, &sample.groups);
+        self.slaves.add(previous_samples, &sample.slaves);
         self.totals = sample.totals;
         if sample.lag.is_some() {
             self.last_complete_ms = Some(sample.time_ms);
@@ -258,19 +260,19 @@ mod tests {
     #[test]
     fn samples_and_groups_are_limited_and_groups_without_lag_make_room() {
         let mut samples = Samples::default();
-        let names: Vec<String> = (0..=MAX_LAGS).map(|n| format!("g{n:05}")).collect();
+        let names: Vec<String> = (0..=MAX_LAG_SERIES).map(|n| format!("g{n:05}")).collect();
         let all: Vec<(&str, i64)> = names.iter().map(|name| (&**name, 0)).collect();
         samples.add(sample(0, &all));
         samples.add(sample(1, &[("other", 1)]));
-        assert_eq!(samples.groups.0.len(), MAX_LAGS);
+        assert_eq!(samples.groups.0.len(), MAX_LAG_SERIES);
         assert!(samples.groups.of("other").is_some());
         // The old groups are dropped when no kept sample has them.
-        for time in 2..=KEPT + 1 {
+        for time in 2..=MAX_SAMPLES + 1 {
             samples.add(sample(time as i64, &[("other", 1)]));
         }
-        assert_eq!((samples.times.len(), samples.times[0]), (KEPT, 2));
-        assert_eq!(samples.incoming.len(), KEPT);
+        assert_eq!((samples.times.len(), samples.times[0]), (MAX_SAMPLES, 2));
+        assert_eq!(samples.incoming.len(), MAX_SAMPLES);
         assert_eq!(samples.groups.0.keys().collect::<Vec<_>>(), ["other"]);
-        assert_eq!(samples.groups.of("other").unwrap().len(), KEPT);
+        assert_eq!(samples.groups.of("other").unwrap().len(), MAX_SAMPLES);
     }
 }

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use maud::{Markup, html};
 
-use super::message_list::{Line, Listed, SHOWN, table_of};
-use super::page::{Fields, MAX_WAIT, Page, address, count, empty, number, topic_link};
+use super::message_list::{MESSAGES_PER_PAGE, MessageRow, SearchResults, table_of};
+use super::page::{Fields, MAX_WAIT, Page, count, empty, number, page_url, topic_link};
 use super::prose::problem;
 use super::site::Site;
 use crate::failure::{Failure, FailureKind};
@@ -46,7 +46,7 @@ pub(super) fn selection(fields: &Fields) -> Result<Selection, Failure> {
 /// An address with the selection of this page, other than by time, and more fields.
 pub(super) fn with_selection(path: &str, fields: &Fields, more: &[(&str, &str)]) -> String {
     let kept = LIVE.map(|name| (name, fields.verbatim(name)));
-    address(path, &[&kept, more].concat())
+    page_url(path, &[&kept, more].concat())
 }
 
 async fn step(
@@ -54,11 +54,11 @@ async fn step(
     fields: &Fields,
     max: usize,
     limit: i64,
-) -> Result<Found<Line>, Failure> {
+) -> Result<Found<MessageRow>, Failure> {
     let selection = selection(fields)?;
     let broker = fields.get("broker");
     let id = fields.parse_optional("queue", integer::<i32>)?;
-    let mut queues = readable(&site.cx, fields.must("topic")?).await?;
+    let mut queues = readable(&site.cx, fields.required("topic")?).await?;
     queues.retain(|one| {
         (broker.is_empty() || one.broker_name == broker) && id.is_none_or(|id| one.queue_id == id)
     });
@@ -78,7 +78,9 @@ async fn step(
     };
     let begin = Instant::now();
     let goes_on = |_, _| begin.elapsed() < STEP_TIME;
-    let mut found = search.run(&site.cx, |one| Line::of(&one), goes_on).await?;
+    let mut found = search
+        .run(&site.cx, |one| MessageRow::of(&one), goes_on)
+        .await?;
     found.missing.extend(notice);
     found.missing.extend(selection.take_warning());
     Ok(found)
@@ -96,13 +98,19 @@ fn limit(fields: &Fields) -> Result<i64, Failure> {
 }
 
 /// One step of a search. The browser takes the next one by itself until there are matches or the limit is reached.
-pub(super) async fn through_queues(site: &Site, fields: &Fields) -> Result<Listed, Failure> {
+pub(super) async fn through_queues(site: &Site, fields: &Fields) -> Result<SearchResults, Failure> {
     let limit = limit(fields)?;
     let before = fields.number("searched").unwrap_or(0).clamp(0, limit - 1);
     // Without a condition the first messages are all matches, so steps would only make the page short.
     let is_selective = ["tag", "sql", "where", "text"].map(|name| fields.verbatim(name)) != [""; 4];
     let most = if is_selective { limit / STEPS } else { limit };
-    let found = step(site, fields, SHOWN, most.clamp(1, limit - before)).await?;
+    let found = step(
+        site,
+        fields,
+        MESSAGES_PER_PAGE,
+        most.clamp(1, limit - before),
+    )
+    .await?;
     let searched = before.saturating_add(found.searched);
     let next = |searched: &str| {
         let own = ["since", "before", "limit"].map(|name| (name, fields.get(name)));
@@ -117,7 +125,7 @@ pub(super) async fn through_queues(site: &Site, fields: &Fields) -> Result<Liste
             p role="status" {
                 progress value=(searched) max=(all.min(limit)) {}
                 " Searching: " (number(searched)) " of " (count(all.min(limit), "message")) ". "
-                a href=(address("/topic", &[("name", fields.get("topic"))])) { "Cancel" }
+                a href=(page_url("/topic", &[("name", fields.get("topic"))])) { "Cancel" }
             }
         } @else if is_selective || is_cut {
             p role="status" {
@@ -131,18 +139,18 @@ pub(super) async fn through_queues(site: &Site, fields: &Fields) -> Result<Liste
     } else {
         "Older →"
     };
-    Ok(Listed {
+    Ok(SearchResults {
         older: found.stop.filter(|_| !runs).map(|_| (label, next(""))),
         next_step: runs.then(|| next(&searched.to_string())),
-        state,
-        lines: found.matches,
+        progress: state,
+        rows: found.matches,
         notices: found.missing,
     })
 }
 
 /// The newest messages of a topic, and notices. An account may see a topic's figures without the right to read it.
 pub(super) async fn newest(site: &Site, topic: &str, queues: usize) -> (Markup, Vec<String>) {
-    let fields = Fields::only("topic", topic);
+    let fields = Fields::single("topic", topic);
     // The queues share the limit, so each is read only at its end.
     let search = step(site, &fields, NEWEST, (queues * NEWEST) as i64);
     match tokio::time::timeout(MAX_WAIT, search).await {
@@ -157,8 +165,8 @@ pub(super) async fn newest(site: &Site, topic: &str, queues: usize) -> (Markup, 
 }
 
 pub(super) async fn tail(site: &Site, fields: &Fields) -> Result<Page, Failure> {
-    let topic = fields.must("topic")?;
-    let (found, notices) = match step(site, fields, SHOWN, TAIL_LIMIT).await {
+    let topic = fields.required("topic")?;
+    let (found, notices) = match step(site, fields, MESSAGES_PER_PAGE, TAIL_LIMIT).await {
         Ok(found) => (Some((found.matches, found.stop)), found.missing),
         // The tail outlasts a restart or a failover.
         Err(failure) if failure.kind() != FailureKind::Usage => (None, vec![failure.describe()]),
@@ -175,7 +183,7 @@ pub(super) async fn tail(site: &Site, fields: &Fields) -> Result<Page, Failure> 
         }
         div.actions {
             a.button href=(with_selection("/messages", fields, &[])) { "Pause" }
-            span.dim { "The newest " (SHOWN) " messages, every " (TAIL_INTERVAL) " s." }
+            span.dim { "The newest " (MESSAGES_PER_PAGE) " messages, every " (TAIL_INTERVAL) " s." }
         }
         @if let Some((lines, stop)) = &found {
             @if lines.is_empty() { (empty("No message yet.")) } @else { (table_of(lines)) }
@@ -183,6 +191,6 @@ pub(super) async fn tail(site: &Site, fields: &Fields) -> Result<Page, Failure> 
         }
     };
     let mut page = Page::new("/topics", format!("Live tail of {topic}"), body).notices(notices);
-    page.next = Some((TAIL_INTERVAL, with_selection("/tail", fields, &[])));
+    page.redirect = Some((TAIL_INTERVAL, with_selection("/tail", fields, &[])));
     Ok(page)
 }

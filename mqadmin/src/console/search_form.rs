@@ -42,7 +42,7 @@ pub(super) fn search_form(
     html! {
         form.search role="search" action=(path) {
             @for name in kept {
-                @if let Ok(value) = fields.must(name) { input type="hidden" name=(name) value=(value); }
+                @if let Ok(value) = fields.required(name) { input type="hidden" name=(name) value=(value); }
             }
             @for one in inputs {
                 label { (one.label) input name=(one.name) value=(fields.verbatim(one.name)) placeholder=(one.example); }

@@ -11,7 +11,7 @@ use tokio::sync::Semaphore;
 use tokio::task::spawn_local;
 
 use super::forms::is_form;
-use super::guard::{Guard, Refusal, basic_keys};
+use super::guard::{Guard, Refusal, basic_credentials};
 use super::logins::Logins;
 use super::page::{Fields, Page};
 use super::site::{SampledSite, Site};
@@ -78,7 +78,7 @@ async fn admit(guard: &Guard, accounts: &Accounts, request: &Request) -> Result<
     guard.check(request)?;
     match accounts {
         Accounts::Own(own) => Ok(own.site.clone()),
-        Accounts::OfVisitors(logins) => logins.site_of(&basic_keys(request)?).await,
+        Accounts::OfVisitors(logins) => logins.site_of(&basic_credentials(request)?).await,
     }
 }
 
@@ -99,10 +99,10 @@ async fn answer(site: &Rc<Site>, request: Request) -> Reply {
             Err(failure) => Err(failure),
         },
         _ if is_look => look(site, &request.path, &fields).await,
-        "POST" if request.path == overview::FORGET => {
+        "POST" if request.path == overview::FORGET_SERVERS_PATH => {
             overview::forget_missing(site, &Fields::read(&request.body))
         }
-        "POST" => actions::act(site, &request.path, &Fields::read(&request.body)).await,
+        "POST" => actions::submit(site, &request.path, &Fields::read(&request.body)).await,
         other => Err(Failure::Usage(format!(
             "the method {other} is not supported"
         ))),
@@ -114,7 +114,7 @@ async fn answer(site: &Rc<Site>, request: Request) -> Reply {
         Err(failure) => Page::failed(&failure),
     };
     if is_look && !is_form(&request.path) && request.path != "/tail" {
-        page = page.refreshing(&request.path, &fields);
+        page = page.with_refresh_link(&request.path, &fields);
     }
     let status = page.status;
     let name_servers = site.cx.client.name_servers().join(", ");
@@ -130,7 +130,7 @@ async fn look(site: &Rc<Site>, path: &str, fields: &Fields) -> Result<Page, Fail
         "/topics" => topics::list(site, fields).await,
         "/topic" => topics::one(site, fields).await,
         "/messages" => messages::list(site, fields).await,
-        "/message" => message::one(site, fields).await,
+        "/message" => message::detail_page(site, fields).await,
         "/find" => Ok(super::locate::page(site, fields).await),
         "/users" => super::users::list(site, fields).await,
         "/trace" => super::trace::page(site, fields).await,
@@ -138,12 +138,12 @@ async fn look(site: &Rc<Site>, path: &str, fields: &Fields) -> Result<Page, Fail
         "/timers" => super::timers::list(site, fields).await,
         "/quotas" => super::quotas::list(site, fields).await,
         "/groups" => groups::list(site, fields).await,
-        "/group" => groups::one(site, fields).await,
+        "/group" => groups::detail_page(site, fields).await,
         "/dead-letters" => super::dead_letters::page(site, fields).await,
         "/filters" => super::filters::filters(site, fields).await,
         "/filter" => super::filters::attachment(site, fields).await,
         "/diagnosis" => diagnosis::page(site, fields).await,
-        _ => actions::ask(site, path, fields).await,
+        _ => actions::show_form(site, path, fields).await,
     }
 }
 

@@ -7,8 +7,8 @@ use std::ops::RangeInclusive;
 use maud::{Markup, html};
 use minimq_protocol::{name, perm};
 
-use super::forms::{Action, CLUSTER, Change, Field, MAX_QUEUES, OFFSETS, button};
-use super::page::{Fields, Table, address, count, group_link, topic_link};
+use super::forms::{Action, CLUSTER, Change, DELETE_OFFSETS, Field, MAX_QUEUES, button};
+use super::page::{Fields, Table, count, group_link, page_url, topic_link};
 use super::site::Site;
 use crate::connection::context::Place;
 use crate::failure::{Failure, FailureKind};
@@ -77,8 +77,8 @@ fn settings(action: &Action) -> impl Iterator<Item = &Field> {
 /// Buttons for the page of a topic or group.
 pub(super) fn buttons(what: &str, name: &str) -> Markup {
     html! {
-        (button("Edit", &address(&format!("/edit-{what}"), &[(what, name)])))
-        (button("Delete", &address(&format!("/delete-{what}"), &[(what, name)])))
+        (button("Edit", &page_url(&format!("/edit-{what}"), &[(what, name)])))
+        (button("Delete", &page_url(&format!("/delete-{what}"), &[(what, name)])))
     }
 }
 
@@ -101,7 +101,7 @@ impl Change {
     pub(super) fn back(self, fields: &Fields) -> String {
         let (what, name) = (self.what(), fields.get(self.what()));
         match self.is_edit() {
-            true => address(&format!("/{what}"), &[("name", name)]),
+            true => page_url(&format!("/{what}"), &[("name", name)]),
             false => self.tab().to_owned(),
         }
     }
@@ -114,7 +114,7 @@ impl Change {
         cluster: Option<&str>,
     ) -> Result<Vec<Held>, Failure> {
         let (cx, what) = (&site.cx, self.what());
-        let name = fields.must(what)?;
+        let name = fields.required(what)?;
         let mut places = cx.places(cluster).await?;
         let is_reserved = match what {
             "topic" => is_of_brokers(name, &places),
@@ -258,7 +258,7 @@ impl Change {
                 html! {
                     p { "Group " (group_link(name)) " will be deleted at " (brokers) ", with its retries and the "
                         b { (count(dead, "message")) } " in its dead-letter topic. This cannot be undone." }
-                    p { @if fields.get(OFFSETS.name) == "true" { "Its offsets will be deleted too." } @else { "Its offsets stay." } }
+                    p { @if fields.get(DELETE_OFFSETS.name) == "true" { "Its offsets will be deleted too." } @else { "Its offsets stay." } }
                     @if members > 0 {
                         p.problem { "It has " (count(members as i64, "member")) ". Stop its consumers first, or they may create it again." }
                     }

@@ -7,8 +7,8 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::task::{JoinHandle, spawn_local};
 
-use super::diagnoses::Diagnoses;
-use super::reading::{Reading, update_roster};
+use super::diagnoses::DiagnosisCache;
+use super::reading::{StatsSnapshot, update_roster};
 use super::roster::Roster;
 use super::samples::{Sample, Samples};
 use super::tokens::Tokens;
@@ -23,7 +23,7 @@ pub(super) struct Site {
     pub(super) cx: Context,
     pub(super) samples: RefCell<Samples>,
     pub(super) roster: RefCell<Roster>,
-    pub(super) diagnoses: Diagnoses,
+    pub(super) diagnoses: DiagnosisCache,
     pub(super) tokens: Tokens,
     /// Locked while an action runs, so that actions run one after another.
     pub(super) turn: Mutex<()>,
@@ -36,7 +36,7 @@ impl Site {
         let mut has_failed = false;
         let mut pause = self.interval.min(FIRST_INTERVAL);
         loop {
-            let reading = Reading::take(&self.cx, &self.roster).await;
+            let reading = StatsSnapshot::take(&self.cx, &self.roster).await;
             // Logged once; the pages show the error too.
             if let Err(failure) = &reading
                 && !has_failed
@@ -84,7 +84,7 @@ impl SampledSite {
             cx,
             samples: RefCell::default(),
             roster: RefCell::default(),
-            diagnoses: Diagnoses::default(),
+            diagnoses: DiagnosisCache::default(),
             tokens: Tokens::default(),
             turn: Mutex::default(),
             interval,

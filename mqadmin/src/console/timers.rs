@@ -3,7 +3,7 @@
 use maud::html;
 
 use super::forms::button;
-use super::page::{Fields, Page, Table, address, empty, topic_link};
+use super::page::{Fields, Page, Table, empty, page_url, topic_link};
 use super::search_form::{input, search_form};
 use super::site::Site;
 use crate::failure::Failure;
@@ -31,16 +31,16 @@ pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> 
         Err(failure) => return Ok(Page::failed_form("/topics", &failure, form)),
     };
     let table = Table::of(&messages[..messages.len().min(SHOWN)])
-        .whole("Due", |one| {
-            let link = address("/message", &[("topic", topic), ("id", &one.offset_id)]);
+        .nowrap("Due", |one| {
+            let link = page_url("/message", &[("topic", topic), ("id", &one.offset_id)]);
             html! { a href=(link) { (text::time(one.due_timestamp)) } }
         })
         .text("Queue", |one| format!("{} / {}", one.broker_name, one.queue_id))
         .text("Tag", |one| &one.tags)
         .text("Keys", |one| &one.keys)
         .number("Bytes", |one| one.body_length)
-        .whole("Actions", |one| {
-            html! { @if let Some(handle) = &one.recall_handle { (button("Recall", &address("/recall", &[("handle", handle)]))) } }
+        .nowrap("Actions", |one| {
+            html! { @if let Some(handle) = &one.recall_handle { (button("Recall", &page_url("/recall", &[("handle", handle)]))) } }
         });
     let body = html! {
         p { "Topic " (topic_link(topic)) }

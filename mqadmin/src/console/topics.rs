@@ -7,8 +7,8 @@ use tokio::time::timeout;
 
 use super::forms::button;
 use super::page::{
-    Fields, MAX_WAIT, Page, ROWS, Table, address, count, empty, group_link, is_found, number, part,
-    part_below, sorting, tile, time, topic_link,
+    Fields, MAX_WAIT, Page, ROWS_PER_PAGE, Table, count, empty, group_link, matches_search, number,
+    page_url, paginate, paginate_section, sorting, tile, time, topic_link,
 };
 use super::search::newest;
 use super::search_form::name_search;
@@ -24,27 +24,27 @@ pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> 
     let mut topics = cx.admin.topics().await?;
     let places = cx.places(None).await?;
     let all = !fields.get("all").is_empty();
-    topics.retain(|topic| is_found(topic, fields) && (all || is_of_users(topic, &places)));
+    topics.retain(|topic| matches_search(topic, fields) && (all || is_of_users(topic, &places)));
     topics.sort();
     let (order, orders) = sorting(fields, Order::Name, "/topics", &["q", "all"])?;
     let kept = ["q", "all", "sort"];
     let (mut figures, missing) = ranking::topics(cx, &topics, order, MAX_WAIT).await;
     // Name servers also list the topics that the account may not see.
     figures.retain(|row| row.total.is_some() || !missing.is_empty());
-    let (shown, pages) = part(&figures, fields, "/topics", &kept);
+    let (shown, pages) = paginate(&figures, fields, "/topics", &kept);
     let table = Table::of(shown)
         .text("Topic", |one| topic_link(one.topic))
         .number("Queues", |one| Some(one.total.as_ref()?.queues as i64))
         .number("Messages", |one| Some(one.total.as_ref()?.messages))
-        .right("Stored", |one| {
+        .right_aligned("Stored", |one| {
             one.total.as_ref().map(Total::size_text).unwrap_or_default()
         })
-        .right("In/s", |one| {
+        .right_aligned("In/s", |one| {
             html! { @if one.total.is_some() { (format!("{:.1}", one.rate())) } }
         })
         .number("Largest lag", |one| one.total.as_ref().map(|_| one.lag))
-        .right("Lag time", |one| one.slowest.time_text())
-        .whole("Last message", |one| {
+        .right_aligned("Lag time", |one| one.slowest.time_text())
+        .nowrap("Last message", |one| {
             html! { @if let Some(total) = &one.total { (time(total.last_ms)) } }
         });
     let forecasts = timeout(MAX_WAIT, disk::forecasts(cx))
@@ -81,7 +81,7 @@ fn tiles(total: &Total, figures: Option<&TopicFigures<'_>>) -> Markup {
 
 pub(super) async fn one(site: &Site, fields: &Fields) -> Result<Page, Failure> {
     let cx = &site.cx;
-    let topic = fields.must("name")?;
+    let topic = fields.required("name")?;
     let stats = cx.admin.topic_stats(topic).await?;
     let masters = cx.master_addrs().await?;
     let groups = lag::read(cx, &masters, Scope::Topic(topic)).await;
@@ -92,7 +92,8 @@ pub(super) async fn one(site: &Site, fields: &Fields) -> Result<Page, Failure> {
     let mut others = cx.admin.groups_of_topic(topic).await.unwrap_or_default();
     others.retain(|other| lag::is_shown(other) && groups.iter().all(|group| group.group != *other));
     let lists = ["name", "groups", "queues"];
-    let (groups, other_groups) = part_below(Some("groups"), &groups, fields, "/topic", &lists);
+    let (groups, other_groups) =
+        paginate_section(Some("groups"), &groups, fields, "/topic", &lists);
     let (retention, of_archives) = super::retention::section(cx, topic).await?;
     missing.extend(of_archives);
     let names = [topic.to_owned()];
@@ -102,7 +103,8 @@ pub(super) async fn one(site: &Site, fields: &Fields) -> Result<Page, Failure> {
     missing.extend(of_newest);
     let places = cx.places(None).await?;
     let queues: Vec<_> = stats.offset_table.iter().collect();
-    let (queues, other_queues) = part_below(Some("queues"), &queues, fields, "/topic", &lists);
+    let (queues, other_queues) =
+        paginate_section(Some("queues"), &queues, fields, "/topic", &lists);
     let queues = Table::of(queues)
         .text("Queue", |(queue, _)| {
             let id = queue.queue_id.to_string();
@@ -111,24 +113,24 @@ pub(super) async fn one(site: &Site, fields: &Fields) -> Result<Page, Failure> {
                 ("broker", &*queue.broker_name),
                 ("queue", &*id),
             ];
-            html! { a href=(address("/messages", &place)) { (queue.broker_name) " / " (id) } }
+            html! { a href=(page_url("/messages", &place)) { (queue.broker_name) " / " (id) } }
         })
         .number("First offset", |(_, ends)| ends.min_offset)
         .number("Next offset", |(_, ends)| ends.max_offset)
-        .whole("Last message", |(_, ends)| time(ends.last_update_timestamp));
+        .nowrap("Last message", |(_, ends)| time(ends.last_update_timestamp));
     let lags = Table::of(groups)
         .text("Group", |group| group_link(&group.group))
-        .right("Members", super::lag::members);
+        .right_aligned("Members", super::lag::members);
     let lags = super::lag::columns(lags, |group| &group.total);
     let body = html! {
         (tiles(&Total::of(&stats), figures.first()))
         div.actions {
-            a.button.main href=(address("/messages", &[("topic", topic)])) { "Show messages" }
-            a.button href=(address("/tail", &[("topic", topic)])) { "Live tail" }
-            a.button href=(address("/timers", &[("topic", topic)])) { "Timed messages" }
-            (button("Send a test message", &address("/send-message", &[("topic", topic)])))
+            a.button.main href=(page_url("/messages", &[("topic", topic)])) { "Show messages" }
+            a.button href=(page_url("/tail", &[("topic", topic)])) { "Live tail" }
+            a.button href=(page_url("/timers", &[("topic", topic)])) { "Timed messages" }
+            (button("Send a test message", &page_url("/send-message", &[("topic", topic)])))
             @if !is_of_brokers(topic, &places) {
-                (button("Change the retention", &address("/edit-retention", &[("topic", topic)])))
+                (button("Change the retention", &page_url("/edit-retention", &[("topic", topic)])))
                 (super::settings::buttons("topic", topic))
             }
         }
@@ -138,7 +140,7 @@ pub(super) async fn one(site: &Site, fields: &Fields) -> Result<Page, Failure> {
         @if !groups.is_empty() { (lags) } @else if others.is_empty() { (empty("No group is known to consume this topic.")) }
         (other_groups)
         @if !others.is_empty() {
-            p { (count(others.len() as i64, "group")) " without a known lag:" @for group in others.iter().take(ROWS) { " " (group_link(group)) } }
+            p { (count(others.len() as i64, "group")) " without a known lag:" @for group in others.iter().take(ROWS_PER_PAGE) { " " (group_link(group)) } }
         }
         (retention)
         h2 #queues { "Queues" }

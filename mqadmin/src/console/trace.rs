@@ -3,7 +3,7 @@
 use maud::{Markup, html};
 use minimq_client::admin::MessageTrace;
 
-use super::page::{Fields, Page, Table, address, badge, group_link, part};
+use super::page::{Fields, Page, Table, badge, group_link, page_url, paginate};
 use super::search_form::{input, search_form};
 use super::site::Site;
 use crate::failure::{Failure, FailureKind};
@@ -52,24 +52,24 @@ fn rows(trace: &MessageTrace) -> Vec<Step> {
 }
 
 pub(super) async fn page(site: &Site, fields: &Fields) -> Result<Page, Failure> {
-    let (topic, id) = (fields.must("topic")?, fields.must("id")?);
-    let traces = fields.must("traces").unwrap_or(TRACE_TOPIC);
+    let (topic, id) = (fields.required("topic")?, fields.required("id")?);
+    let traces = fields.required("traces").unwrap_or(TRACE_TOPIC);
     let rows = match trace_of(&site.cx, traces, id, TimeRange::default(), MAX_TRACES).await {
         Ok(trace) => rows(&trace),
         // The topic of traces does not exist, or has none of this message.
         Err(failure) if failure.kind() == FailureKind::NotFound => Vec::new(),
         Err(failure) => return Err(failure),
     };
-    let (rows, others) = part(&rows, fields, "/trace", &["topic", "id", "traces"]);
+    let (rows, others) = paginate(&rows, fields, "/trace", &["topic", "id", "traces"]);
     let table = Table::of(rows)
-        .whole("Time", |step| text::time(step.time))
+        .nowrap("Time", |step| text::time(step.time))
         .text("Step", |step| &step.what)
         .text("Group", |step| &step.group)
         .text("Client", |step| &step.client)
         .number("Duration, ms", |step| step.cost_ms)
         .text("Result", |step| &step.result);
     let body = html! {
-        p { "Message " a href=(address("/message", &[("topic", topic), ("id", id)])) { (id) } }
+        p { "Message " a href=(page_url("/message", &[("topic", topic), ("id", id)])) { (id) } }
         (search_form("/trace", fields, &["topic", "id"], &[input("traces", "Trace topic", TRACE_TOPIC)], html! {}))
         @if rows.is_empty() {
             p.empty { "No trace found. Producers and consumers write traces only if tracing is enabled, and a broker needs "

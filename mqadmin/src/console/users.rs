@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use maud::{Markup, html};
 use minimq_protocol::body::{AclInfo, PolicyInfo, UserInfo};
 
-use super::page::{Fields, Page, Table, badge, count, empty, is_found, part};
+use super::page::{Fields, Page, Table, badge, count, empty, matches_search, paginate};
 use super::prose::with_code;
 use super::search_form::name_search;
 use super::site::Site;
@@ -95,9 +95,9 @@ pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> 
     };
     let answered = answers.len();
     let mut rows = merged(answers);
-    rows.retain(|row| is_found(&row.user.name, fields));
+    rows.retain(|row| matches_search(&row.user.name, fields));
     let names = rows.chunk_by(|a, b| a.user.name == b.user.name).count();
-    let (shown, pages) = part(&rows, fields, "/users", &["q"]);
+    let (shown, pages) = paginate(&rows, fields, "/users", &["q"]);
     let table = Table::of(shown)
         .text("User", |row| &row.user.name)
         .text("Status", |row| {

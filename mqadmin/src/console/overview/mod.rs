@@ -1,5 +1,5 @@
-//! The first page. It answers whether all is well (`verdict`), and what is going on (`totals`, the plots, `servers`). Only the plots
-//! and the diagnosis come from the past; everything else is read for each request.
+//! The web console's home page: a health banner (`verdict`), cluster-wide totals, plots and tables of servers. The
+//! plots and the diagnosis are cached; everything else is read for each request.
 
 mod servers;
 mod sets;
@@ -19,15 +19,15 @@ use super::site::Site;
 use crate::failure::Failure;
 use crate::queries::cluster::Layout;
 
-/// The address of the form that forgets missing servers.
-pub(super) const FORGET: &str = "/forget-servers";
+/// Path of the form that makes the console forget servers that it has seen but that are no longer registered.
+pub(super) const FORGET_SERVERS_PATH: &str = "/forget-servers";
 
 pub(super) async fn page(site: &Rc<Site>) -> Result<Page, Failure> {
     let overview = Overview::read(site).await?;
     if site.roster.borrow_mut().take_change() {
-        site.diagnoses.outdate();
+        site.diagnoses.invalidate();
     }
-    diagnosis::renew_if_old(site).await;
+    diagnosis::refresh_if_stale(site).await;
     let samples = site.samples.borrow();
     let rates = [
         ("in", "", &samples.incoming),
@@ -35,19 +35,19 @@ pub(super) async fn page(site: &Rc<Site>) -> Result<Page, Failure> {
     ];
     let has_missing = site.roster.borrow().has_missing() && overview.state.layout != Layout::Nodes;
     let body = html! {
-        (verdict::of(&overview, &site.diagnoses))
-        (servers::nodes(&overview.state))
+        (verdict::render(&overview, &site.diagnoses))
+        (servers::nodes_table(&overview.state))
         div.actions {
             a.button href="/groups?sort=lag" { "Which groups are late?" }
             a.button href="/topics?sort=size" { "What fills the disk?" }
         }
-        (totals::of(&overview))
+        (totals::render(&overview))
         div.plots {
             (plot("Messages per second", &samples.times, &rates))
             (plot("Lag of all groups", &samples.times, &[("lag", "", &samples.lag)]))
         }
         p.note {
-            "Totals and tables were read " (age(overview.reading.time_ms)) ". "
+            "Totals and tables were read " (age(overview.snapshot.time_ms)) ". "
             "The plots get a sample every " (site.interval.as_secs()) " s"
             @if let Some(last_ms) = samples.last_complete_ms { "; the last complete sample was taken " (age(last_ms)) }
             "."
@@ -55,9 +55,9 @@ pub(super) async fn page(site: &Rc<Site>) -> Result<Page, Failure> {
         h2 { "Groups with the largest lag" }
         (overview.lag_table(&samples))
         (sets::tables(&overview.sets))
-        (servers::others(&overview.state, &overview.missing_servers))
+        (servers::other_servers_table(&overview.state, &overview.missing_servers))
         @if has_missing {
-            form.actions method="post" action=(FORGET) {
+            form.actions method="post" action=(FORGET_SERVERS_PATH) {
                 input type="hidden" name="token" value=(site.tokens.make()?);
                 button { "Forget missing servers" }
                 span.dim { "For servers that you removed on purpose. The cluster does not change." }

@@ -1,4 +1,6 @@
-//! The nodes, and the servers that run beside brokers.
+//! The server tables of the web console's home page: one for brokers, and one for name servers, filter servers and
+//! proxies. With `Layout::Nodes`, each broker shares a node with a name server and a filter server, which get no rows
+//! of their own.
 
 use maud::{Markup, html};
 
@@ -24,7 +26,8 @@ pub(super) struct MissingServer {
     since_ms: i64,
 }
 
-/// A node's row stands for its filter server too.
+/// The filter servers that are no longer registered. Empty with `Layout::Nodes`, where a node's row covers its filter
+/// server.
 pub(super) fn missing(roster: &Roster, layout: Layout) -> Vec<MissingServer> {
     let servers = roster
         .missing()
@@ -44,7 +47,7 @@ fn health_badge(colour: Option<Colour>, word: &str) -> Markup {
     badge(kind, word)
 }
 
-pub(super) fn nodes(state: &ClusterState) -> Markup {
+pub(super) fn nodes_table(state: &ClusterState) -> Markup {
     let nodes = Vec::from_iter(state.nodes());
     let are_nodes = state.layout == Layout::Nodes;
     let or_dash = |text: Option<String>| text.unwrap_or_else(|| "–".to_owned());
@@ -61,33 +64,33 @@ pub(super) fn nodes(state: &ClusterState) -> Markup {
         table = table.text("Set", |node| &node.broker.place.broker);
     }
     let table = table
-        .whole("Role", |node| node.role().unwrap_or("–"))
+        .nowrap("Role", |node| node.role().unwrap_or("–"))
         .text("Address", |node| node.addr())
-        .whole("Health", |node| {
+        .nowrap("Health", |node| {
             let (word, colour) = node.health();
             health_badge(colour, word)
         })
-        .right("Lag", |node| {
+        .right_aligned("Lag", |node| {
             html! { @if let Some(lag) = node.lag_text() { a href="/replication" { (lag) } } @else { "–" } }
         })
-        .right("Sync time", |node| or_dash(node.sync_text()))
-        .right("Disk", |node| {
+        .right_aligned("Sync time", |node| or_dash(node.sync_text()))
+        .right_aligned("Disk", |node| {
             html! {
                 @if let Some(used) = node.disk() { meter min="0" max="1" high=(disk::HIGH) optimum="0" value=(format!("{used:.3}")) {} " " }
                 (or_dash(node.disk_text()))
             }
         })
-        .whole("Free space", |node| {
+        .nowrap("Free space", |node| {
             let forecast = node.broker.figures.as_ref().ok().and_then(Forecast::of);
             or_dash(forecast.map(|forecast| forecast.lasts_text()))
         })
         .number("In/s", |node| rate(node, "putTps"))
         .number("Out/s", |node| rate(node, "getTransferedTps"))
-        .whole("Version", |node| node.version().unwrap_or("–"));
+        .nowrap("Version", |node| node.version().unwrap_or("–"));
     html! { @if !nodes.is_empty() { (table) } }
 }
 
-pub(super) fn others(state: &ClusterState, missing: &[MissingServer]) -> Markup {
+pub(super) fn other_servers_table(state: &ClusterState, missing: &[MissingServer]) -> Markup {
     let mut servers = Vec::new();
     if state.layout != Layout::Nodes {
         servers.extend(state.name_servers.iter().map(|server| Server {
@@ -123,8 +126,8 @@ pub(super) fn others(state: &ClusterState, missing: &[MissingServer]) -> Markup 
     }));
     let table = Table::of(&servers)
         .text("Role", |server| server.role)
-        .whole("Address", |server| server.addr)
-        .whole("Health", |server| &server.health)
+        .nowrap("Address", |server| server.addr)
+        .nowrap("Health", |server| &server.health)
         .text("Details", |server| &server.details);
     html! { @if !servers.is_empty() { h2 { @if state.layout == Layout::Nodes { "Proxies" } @else { "Other servers" } } (table) } }
 }

@@ -1,4 +1,5 @@
-//! The state of each broker set of the clusters that have a catalog.
+//! The tables of broker sets (a master and its slaves) on the web console's home page. They cover only clusters that
+//! have a catalog, the cluster-wide record of sets and topic placement, and show whether each set has applied it.
 
 use maud::{Markup, html};
 use minimq_protocol::internal::catalog::entries::SetState;
@@ -31,13 +32,13 @@ pub(super) async fn read(cx: &Context) -> Vec<ClusterSets> {
 fn sets_table(sets: &[SetStatus]) -> Table<'_, SetStatus> {
     Table::of(sets)
         .text("Set", |set| &set.name)
-        .whole("State", |set| match set.state {
+        .nowrap("State", |set| match set.state {
             Some(state @ SetState::Active) => badge("good", state.as_str()),
             Some(state @ SetState::Draining) => badge("warn", state.as_str()),
             Some(state @ SetState::Retired) => html! { span.dim { (state.as_str()) } },
             None => badge("bad", "not joined"),
         })
-        .whole("Catalog", |set| {
+        .nowrap("Catalog", |set| {
             html! { @if set.problems().is_empty() { (set.standing()) } @else { (badge("bad", set.standing())) } }
         })
         .number("Revision", SetStatus::revision)

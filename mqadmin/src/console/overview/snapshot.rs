@@ -1,4 +1,4 @@
-//! Reads what the overview shows.
+//! Reads the data for the web console's home page, and renders its table of lagging consumer groups.
 
 use std::cmp::Reverse;
 
@@ -10,8 +10,8 @@ use super::sets::{self, ClusterSets};
 use crate::connection::context::Context;
 use crate::console::lag;
 use crate::console::page::{MAX_WAIT, Table, empty, group_link, number};
-use crate::console::plot::spark;
-use crate::console::reading::Reading;
+use crate::console::plot::sparkline;
+use crate::console::reading::StatsSnapshot;
 use crate::console::samples::Samples;
 use crate::console::site::Site;
 use crate::failure::Failure;
@@ -19,12 +19,12 @@ use crate::queries::cluster::ClusterState;
 use crate::queries::dead_letters;
 use crate::queries::lag::GroupLag;
 
-/// Most groups on the page.
-const GROUPS: usize = 5;
+/// Maximum number of groups in the lag table.
+const MAX_LAGGING_GROUPS: usize = 5;
 
 /// What the page has read from the cluster.
 pub(super) struct Overview {
-    pub(super) reading: Reading,
+    pub(super) snapshot: StatsSnapshot,
     pub(super) topics: Vec<String>,
     pub(super) sets: Vec<ClusterSets>,
     pub(super) state: ClusterState,
@@ -32,37 +32,37 @@ pub(super) struct Overview {
     /// The groups that have dead letters, with their number.
     pub(super) dead_letters: Vec<(String, i64)>,
     /// Why some dead letters were not counted.
-    pub(super) uncounted: Vec<String>,
+    pub(super) dead_letter_errors: Vec<String>,
 }
 
 impl Overview {
     pub(super) async fn read(site: &Site) -> Result<Self, Failure> {
         let cx = &site.cx;
-        let (reading, topics, sets, state, (dead_letters, uncounted)) = tokio::join!(
-            Reading::take(cx, &site.roster),
+        let (snapshot, topics, sets, state, (dead_letters, dead_letter_errors)) = tokio::join!(
+            StatsSnapshot::take(cx, &site.roster),
             cx.admin.topics(),
             sets::read(cx),
             ClusterState::read(cx, None),
             count_dead_letters(cx),
         );
-        let reading = reading?;
+        let snapshot = snapshot?;
         let (mut state, roster) = (state?, site.roster.borrow());
         roster.amend(&mut state);
         Ok(Self {
-            reading,
+            snapshot,
             topics: topics?,
             sets,
             missing_servers: servers::missing(&roster, state.layout),
             state,
             dead_letters,
-            uncounted,
+            dead_letter_errors,
         })
     }
 
     /// The groups that are behind, the longest wait first.
     pub(super) fn lagging(&self) -> Vec<&GroupLag> {
         let mut groups = Vec::from_iter(
-            self.reading
+            self.snapshot
                 .groups
                 .iter()
                 .filter(|group| group.total.messages > 0),
@@ -73,9 +73,9 @@ impl Overview {
 
     pub(super) fn lag_table(&self, samples: &Samples) -> Markup {
         let mut groups = self.lagging();
-        groups.truncate(GROUPS);
+        groups.truncate(MAX_LAGGING_GROUPS);
         if groups.is_empty() {
-            return empty(if self.reading.has_all_groups() {
+            return empty(if self.snapshot.has_all_groups() {
                 "No group is behind."
             } else {
                 "The lag is unknown, because not every master has reported its groups."
@@ -83,15 +83,16 @@ impl Overview {
         }
         let table = Table::of(&groups)
             .text("Group", |group| group_link(&group.group))
-            .right("Members", |group| lag::members(group));
+            .right_aligned("Members", |group| lag::members(group));
         lag::columns(table, |group| &group.total)
             .text("Lag history", |group| {
-                spark(&samples.times, samples.groups.of(&group.group), number)
+                sparkline(&samples.times, samples.groups.of(&group.group), number)
             })
             .render()
     }
 }
 
+/// The dead-letter count of each group, and the errors that make the counts incomplete.
 async fn count_dead_letters(cx: &Context) -> (Vec<(String, i64)>, Vec<String>) {
     let reason = match timeout(MAX_WAIT, dead_letters::counts(cx)).await {
         Ok(Ok(counted)) => return counted,

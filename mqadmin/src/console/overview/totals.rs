@@ -1,24 +1,25 @@
-//! The totals of the whole cluster.
+//! The tiles with cluster-wide totals on the web console's home page: topics, groups, lag, dead letters and timed
+//! messages.
 
 use maud::{Markup, html};
 
 use super::snapshot::Overview;
 use crate::console::page::{count, number, tile, total};
-use crate::console::reading::Reading;
+use crate::console::reading::StatsSnapshot;
 use crate::queries::brokers::number as figure;
 use crate::queries::topics::is_of_users;
 
-fn timers(reading: &Reading) -> Markup {
+fn timers_tile(snapshot: &StatsSnapshot) -> Markup {
     let mut timed = 0i64;
     let mut by_level = 0i64;
-    let mut is_complete = reading.has_all_figures();
-    for (_, figures) in reading.master_figures() {
-        match figures.get("timerWaitingMessages").map(|text| text.parse()) {
+    let mut is_complete = snapshot.has_all_stats();
+    for (_, stats) in snapshot.master_stats() {
+        match stats.get("timerWaitingMessages").map(|text| text.parse()) {
             Some(Ok(waiting)) => timed = timed.saturating_add(waiting),
-            // RocketMQ's brokers and our older ones do not report it.
+            // RocketMQ brokers and older mini-MQ brokers do not report this statistic.
             _ => is_complete = false,
         }
-        by_level = by_level.saturating_add(figure(figures, "delayWaitingMessages"));
+        by_level = by_level.saturating_add(figure(stats, "delayWaitingMessages"));
     }
     let note = (by_level > 0).then(|| format!("and {} in delay levels", number(by_level)));
     tile(
@@ -28,19 +29,19 @@ fn timers(reading: &Reading) -> Markup {
     )
 }
 
-pub(super) fn of(overview: &Overview) -> Markup {
-    let reading = &overview.reading;
+pub(super) fn render(overview: &Overview) -> Markup {
+    let snapshot = &overview.snapshot;
     let topics = overview
         .topics
         .iter()
-        .filter(|topic| is_of_users(topic, &reading.places));
-    let topics = total(topics.count() as i64, reading.has_all_masters());
-    let groups = total(reading.groups.len() as i64, reading.has_all_groups());
-    let lag = total(reading.total_lag(), reading.has_all_groups());
-    let behind = overview.lagging().len();
+        .filter(|topic| is_of_users(topic, &snapshot.addresses));
+    let topics = total(topics.count() as i64, snapshot.has_all_masters());
+    let groups = total(snapshot.groups.len() as i64, snapshot.has_all_groups());
+    let lag = total(snapshot.total_lag(), snapshot.has_all_groups());
+    let lagging_groups = overview.lagging().len();
     let dead_letters = total(
         overview.dead_letters.iter().map(|(_, count)| count).sum(),
-        reading.has_all_masters() && overview.uncounted.is_empty(),
+        snapshot.has_all_masters() && overview.dead_letter_errors.is_empty(),
     );
     let in_groups =
         |groups: usize| (groups > 0).then(|| format!("in {}", count(groups as i64, "group")));
@@ -48,9 +49,9 @@ pub(super) fn of(overview: &Overview) -> Markup {
         dl.figures {
             (tile("Topics", html! { a href="/topics" { (topics) } }, None))
             (tile("Consumer groups", html! { a href="/groups?sort=name" { (groups) } }, None))
-            (tile("Lag", html! { a href="/groups" { (lag) } }, in_groups(behind)))
+            (tile("Lag", html! { a href="/groups" { (lag) } }, in_groups(lagging_groups)))
             (tile("Dead letters", html! { a href="/dead-letters" { (dead_letters) } }, in_groups(overview.dead_letters.len())))
-            (timers(reading))
+            (timers_tile(snapshot))
         }
     }
 }

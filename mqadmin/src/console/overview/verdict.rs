@@ -1,4 +1,5 @@
-//! Says whether all is well, or lists what is not.
+//! The health banner of the web console's home page. It lists the problems of servers and consumer groups that the page
+//! has just read, and the findings of the last background diagnosis.
 
 use std::collections::BTreeMap;
 
@@ -6,27 +7,26 @@ use maud::{Markup, html};
 
 use super::snapshot::Overview;
 use crate::console::dead_letters;
-use crate::console::diagnoses::Diagnoses;
-use crate::console::page::{address, age, banner, count, group_link, number};
-use crate::console::prose::{plain, sentence};
+use crate::console::diagnoses::DiagnosisCache;
+use crate::console::page::{age, banner, count, group_link, number, page_url};
+use crate::console::prose::{sentence, without_log_details};
 use crate::queries::diagnosis::{self, Diagnosis, Finding, Severity};
 use crate::queries::disk;
 use crate::queries::lag::{GroupLag, LATE_AFTER};
 
-/// Most problems that are listed.
-const LISTED: usize = 8;
-const LISTED_GROUPS: usize = 3;
+const MAX_LISTED_PROBLEMS: usize = 8;
+const MAX_LISTED_GROUPS: usize = 3;
 
 type Problem = (Severity, Markup);
 
-fn of_servers(overview: &Overview) -> Vec<Problem> {
+fn server_problems(overview: &Overview) -> Vec<Problem> {
     let mut problems = Vec::new();
-    for found in diagnosis::of_servers(&overview.state) {
+    for finding in diagnosis::of_servers(&overview.state) {
         let text = html! {
-            b { bdi { (found.what) } ":" } " " (sentence(&found.reason))
-            br; span.dim { (sentence(&found.remedy)) }
+            b { bdi { (finding.what) } ":" } " " (sentence(&finding.reason))
+            br; span.dim { (sentence(&finding.remedy)) }
         };
-        problems.push((found.severity, text));
+        problems.push((finding.severity, text));
     }
     for node in overview
         .state
@@ -52,7 +52,7 @@ fn of_servers(overview: &Overview) -> Vec<Problem> {
     problems
 }
 
-fn of_group(group: &GroupLag) -> Option<Markup> {
+fn group_warning(group: &GroupLag) -> Option<Markup> {
     let link = group_link(&group.group);
     if group.members.is_empty() {
         return Some(
@@ -64,26 +64,28 @@ fn of_group(group: &GroupLag) -> Option<Markup> {
         .then(|| html! { "Group " (link) " stays behind. " (group.total.sentence()) })
 }
 
-fn of_groups(overview: &Overview) -> Vec<Problem> {
-    let mut late = overview.lagging().into_iter().filter_map(of_group);
-    let mut warnings = Vec::from_iter(late.by_ref().take(LISTED_GROUPS));
+fn group_problems(overview: &Overview) -> Vec<Problem> {
+    let mut late = overview.lagging().into_iter().filter_map(group_warning);
+    let mut warnings = Vec::from_iter(late.by_ref().take(MAX_LISTED_GROUPS));
     if let more @ 1.. = late.count() {
         warnings.push(html! { "See also " a href="/groups?sort=lag" { (count(more as i64, "more late group")) } "." });
     }
     match &overview.dead_letters[..] {
         [] => {}
         [(group, letters)] => warnings.push(html! {
-            "Group " (group) " has " a href=(dead_letters::address_of(group)) { (count(*letters, "dead letter")) } "."
+            "Group " (group) " has " a href=(dead_letters::url_of(group)) { (count(*letters, "dead letter")) } "."
         }),
         groups => warnings.push(html! {
             (count(groups.len() as i64, "group")) " have " a href="/dead-letters" { "dead letters" } "."
         }),
     }
-    if let Some(reason) = overview.reading.errors.first() {
-        warnings.push(html! { "Not all groups were read: " (plain(reason)) "." });
+    if let Some(reason) = overview.snapshot.errors.first() {
+        warnings.push(html! { "Not all groups were read: " (without_log_details(reason)) "." });
     }
-    if let Some(reason) = overview.uncounted.first() {
-        warnings.push(html! { "Not all dead letters were counted: " (plain(reason)) "." });
+    if let Some(reason) = overview.dead_letter_errors.first() {
+        warnings.push(
+            html! { "Not all dead letters were counted: " (without_log_details(reason)) "." },
+        );
     }
     warnings
         .into_iter()
@@ -91,7 +93,8 @@ fn of_groups(overview: &Overview) -> Vec<Problem> {
         .collect()
 }
 
-/// Whether the page has checked this itself. Its own result is newer than the diagnosis.
+/// Whether the home page makes the check behind this finding itself, and so has a newer result than the cached
+/// diagnosis.
 fn is_superseded(finding: &Finding) -> bool {
     finding.is_of_servers
         || [
@@ -104,7 +107,7 @@ fn is_superseded(finding: &Finding) -> bool {
 }
 
 /// One problem for each kind of finding.
-fn of_diagnosis(diagnosis: &Diagnosis) -> Vec<Problem> {
+fn diagnosis_problems(diagnosis: &Diagnosis) -> Vec<Problem> {
     let mut kinds: BTreeMap<(Severity, &str), i64> = BTreeMap::new();
     for finding in &diagnosis.findings {
         if !is_superseded(finding) {
@@ -114,7 +117,7 @@ fn of_diagnosis(diagnosis: &Diagnosis) -> Vec<Problem> {
     let mut problems = Vec::new();
     for ((severity, kind), times) in kinds {
         let text = html! {
-            "The diagnosis found: " a href=(address("/diagnosis", &[("kind", kind)])) { (kind) }
+            "The diagnosis found: " a href=(page_url("/diagnosis", &[("kind", kind)])) { (kind) }
             @if times > 1 { ", " (number(times)) " times" } "."
         };
         problems.push((severity, text));
@@ -122,22 +125,22 @@ fn of_diagnosis(diagnosis: &Diagnosis) -> Vec<Problem> {
     if let Some(reason) = diagnosis.missing.first() {
         problems.push((
             Severity::Warning,
-            html! { "The diagnosis is incomplete: " (plain(reason)) "." },
+            html! { "The diagnosis is incomplete: " (without_log_details(reason)) "." },
         ));
     }
     problems
 }
 
-pub(super) fn of(overview: &Overview, diagnoses: &Diagnoses) -> Markup {
-    let mut problems = of_servers(overview);
-    problems.extend(of_groups(overview));
+pub(super) fn render(overview: &Overview, diagnoses: &DiagnosisCache) -> Markup {
+    let mut problems = server_problems(overview);
+    problems.extend(group_problems(overview));
     let recent = diagnoses.recent();
     match recent.as_deref() {
-        Some((_, Ok(diagnosis))) => problems.extend(of_diagnosis(diagnosis)),
+        Some((_, Ok(diagnosis))) => problems.extend(diagnosis_problems(diagnosis)),
         Some((_, Err(failure))) => {
             problems.push((
                 Severity::Warning,
-                html! { "The diagnosis failed: " (plain(&failure.describe())) "." },
+                html! { "The diagnosis failed: " (without_log_details(&failure.describe())) "." },
             ));
         }
         None => {}
@@ -153,8 +156,8 @@ pub(super) fn of(overview: &Overview, diagnoses: &Diagnoses) -> Markup {
         p { (overview.state.summary()) }
         @if !problems.is_empty() {
             ul {
-                @for (_, text) in problems.iter().take(LISTED) { li { (text) } }
-                @if problems.len() > LISTED { li { "And " (problems.len() - LISTED) " more." } }
+                @for (_, text) in problems.iter().take(MAX_LISTED_PROBLEMS) { li { (text) } }
+                @if problems.len() > MAX_LISTED_PROBLEMS { li { "And " (problems.len() - MAX_LISTED_PROBLEMS) " more." } }
             }
         }
         p.note {
