@@ -67,7 +67,7 @@ impl Action {
 
     async fn confirmation_page(&self, site: &Site, fields: &Fields) -> Result<Markup, Failure> {
         let effect = preview_effect(self, site, fields).await?;
-        let token = site.tokens.make()?;
+        let token = site.tokens.issue()?;
         let line = self
             .command_line(fields, &site.cx.client.name_servers().join(";"))
             .iter()
@@ -120,7 +120,7 @@ impl Action {
     fn back_url(&self, fields: &Fields) -> String {
         let (topic, group) = (fields.get("topic"), fields.get("group"));
         match self.kind {
-            Kind::Settings(change) => change.back(fields),
+            Kind::Settings(change) => change.back_url(fields),
             Kind::CreateTopic => "/topics".to_owned(),
             Kind::Send | Kind::Retention => page_url("/topic", &[("name", topic)]),
             Kind::Reset | Kind::Skip => page_url("/group", &[("name", group)]),
@@ -142,7 +142,7 @@ async fn preview_effect(action: &Action, site: &Site, fields: &Fields) -> Result
     let admin = &site.cx.admin;
     let (topic, group) = (fields.get("topic"), fields.get("group"));
     match action.kind {
-        Kind::Settings(change) => change.consequence(action, site, fields).await,
+        Kind::Settings(change) => change.preview_effect(action, site, fields).await,
         Kind::Retention => retention::preview_effect(&site.cx, fields).await,
         Kind::Replay => dead_letters::preview_effect(site, fields, true).await,
         Kind::Discard => dead_letters::preview_effect(site, fields, false).await,
@@ -291,7 +291,7 @@ pub(super) async fn submit(site: &Rc<Site>, path: &str, fields: &Fields) -> Resu
     let (task_site, form) = (site.clone(), fields.clone());
     let done = tokio::task::spawn_local(async move {
         let cx = task_site.cx.fresh();
-        let _action_guard = task_site.turn.lock().await;
+        let _action_guard = task_site.action_lock.lock().await;
         let done = perform(&cx, action.kind, &form).await;
         task_site.diagnoses.invalidate();
         done.map(|done| match cx.dry_run {

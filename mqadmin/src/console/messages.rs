@@ -10,7 +10,7 @@ use minimq_protocol::name;
 
 use super::message_list::{MESSAGES_PER_PAGE, MessageRow, SearchResults, SortKey, table_of};
 use super::page::{Fields, Page, empty, group_link, page_url, topic_link};
-use super::search::{LIMIT, selection, through_queues, with_selection};
+use super::search::{DEFAULT_SEARCH_LIMIT, search_queues, selection, with_selection};
 use super::search_form::{input, message_inputs, search_form};
 use super::site::Site;
 use crate::failure::Failure;
@@ -102,7 +102,7 @@ async fn search_by_key_or_id(
 }
 
 fn form(fields: &Fields, has_key_or_id: bool) -> Markup {
-    let limit = LIMIT.to_string();
+    let limit = DEFAULT_SEARCH_LIMIT.to_string();
     let mut inputs = message_inputs("since", "before").to_vec();
     inputs.extend([
         input("text", "Text in the body", ""),
@@ -127,7 +127,7 @@ pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> 
     let has_key_or_id = !fields.get("key").is_empty() || !fields.get("id").is_empty();
     let found = match has_key_or_id {
         true => search_by_key_or_id(site, topic, fields).await,
-        false => through_queues(site, fields).await,
+        false => search_queues(site, fields).await,
     };
     let found = match found {
         Ok(found) => found,

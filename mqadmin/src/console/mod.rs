@@ -286,7 +286,7 @@ async fn set_up_access(
         account: credentials::find(&cx.common)?,
     };
     let accounts = if needs_login && guard.account.is_none() {
-        Accounts::OfVisitors(Box::new(Logins::new(cx, tls, interval)))
+        Accounts::PerVisitor(Box::new(Logins::new(cx, tls, interval)))
     } else {
         Accounts::Own(SampledSite::start(cx, interval))
     };

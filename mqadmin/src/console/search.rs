@@ -1,5 +1,5 @@
-//! The search through a topic's queues for the list of messages, and the live tail. Pages have no scripts, so both go on by
-//! having the browser load the next address.
+//! The web console's message search, which scans a topic's queues from the newest message backwards, and its live tail.
+//! Pages have no scripts, so both run in steps: each page makes the browser load the URL of the next step.
 
 use std::time::{Duration, Instant};
 
@@ -15,20 +15,20 @@ use crate::queries::search::{Found, Search, Stop, readable};
 use crate::queries::selection::{Content, Selection};
 use crate::queries::where_filter::WhereFilter;
 
-/// Most messages that a search examines, unless its form says otherwise.
-pub(super) const LIMIT: i64 = 1_000_000;
-/// A search shows its progress this many times before its limit, and also after this time.
+/// Maximum number of messages that a search examines, unless its form sets another limit.
+pub(super) const DEFAULT_SEARCH_LIMIT: i64 = 1_000_000;
+/// A search reports its progress after each `1 / STEPS` of its limit, or after `STEP_TIME` if that comes first.
 const STEPS: i64 = 10;
 const STEP_TIME: Duration = Duration::from_secs(3);
-/// Most queues that are searched together. The address of the next page has an offset for each.
+/// Maximum number of queues in one search. The URL of the next page carries an offset for each.
 const MAX_QUEUES: usize = 1024;
-/// The live tail examines this many messages, at this interval in seconds.
+/// The live tail examines at most `TAIL_LIMIT` messages every `TAIL_INTERVAL_S` seconds.
 const TAIL_LIMIT: i64 = 10_000;
-const TAIL_INTERVAL: u32 = 2;
+const TAIL_INTERVAL_S: u32 = 2;
 /// The number of messages on a topic's page.
-const NEWEST: usize = 5;
+const NEWEST_COUNT: usize = 5;
 /// The query fields that select messages, other than by time.
-const LIVE: [&str; 7] = ["topic", "broker", "queue", "tag", "sql", "where", "text"];
+const FILTER_PARAMS: [&str; 7] = ["topic", "broker", "queue", "tag", "sql", "where", "text"];
 
 pub(super) fn selection(fields: &Fields) -> Result<Selection, Failure> {
     let condition = fields.optional("where").map(str::parse::<WhereFilter>);
@@ -43,13 +43,14 @@ pub(super) fn selection(fields: &Fields) -> Result<Selection, Failure> {
     Selection::new(&fields.period("since", "before")?, &content)
 }
 
-/// An address with the selection of this page, other than by time, and more fields.
+/// A URL for `path` with this page's `FILTER_PARAMS` and the parameters in `more`.
 pub(super) fn with_selection(path: &str, fields: &Fields, more: &[(&str, &str)]) -> String {
-    let kept = LIVE.map(|name| (name, fields.verbatim(name)));
+    let kept = FILTER_PARAMS.map(|name| (name, fields.verbatim(name)));
     page_url(path, &[&kept, more].concat())
 }
 
-async fn step(
+/// Scans until it has `max` matches, has examined `limit` messages, or `STEP_TIME` has passed.
+async fn scan_step(
     site: &Site,
     fields: &Fields,
     max: usize,
@@ -59,8 +60,9 @@ async fn step(
     let broker = fields.get("broker");
     let id = fields.parse_optional("queue", integer::<i32>)?;
     let mut queues = readable(&site.cx, fields.required("topic")?).await?;
-    queues.retain(|one| {
-        (broker.is_empty() || one.broker_name == broker) && id.is_none_or(|id| one.queue_id == id)
+    queues.retain(|queue| {
+        (broker.is_empty() || queue.broker_name == broker)
+            && id.is_none_or(|id| queue.queue_id == id)
     });
     let notice = (queues.len() > MAX_QUEUES).then(|| {
         format!(
@@ -77,9 +79,13 @@ async fn step(
         resume: fields.get("resume"),
     };
     let begin = Instant::now();
-    let goes_on = |_, _| begin.elapsed() < STEP_TIME;
+    let should_continue = |_, _| begin.elapsed() < STEP_TIME;
     let mut found = search
-        .run(&site.cx, |one| MessageRow::of(&one), goes_on)
+        .run(
+            &site.cx,
+            |message| MessageRow::of(&message),
+            should_continue,
+        )
         .await?;
     found.missing.extend(notice);
     found.missing.extend(selection.take_warning());
@@ -88,7 +94,7 @@ async fn step(
 
 fn limit(fields: &Fields) -> Result<i64, Failure> {
     match fields.get("limit") {
-        "" => Ok(LIMIT),
+        "" => Ok(DEFAULT_SEARCH_LIMIT),
         text => text.parse().ok().filter(|limit| *limit > 0).ok_or_else(|| {
             Failure::Usage(format!(
                 "the number of messages to search is \"{text}\", it must be a whole number above 0"
@@ -97,62 +103,68 @@ fn limit(fields: &Fields) -> Result<i64, Failure> {
     }
 }
 
-/// One step of a search. The browser takes the next one by itself until there are matches or the limit is reached.
-pub(super) async fn through_queues(site: &Site, fields: &Fields) -> Result<SearchResults, Failure> {
+/// Runs one step of a search. The browser loads the next step by itself until there are matches or the limit is
+/// reached.
+pub(super) async fn search_queues(site: &Site, fields: &Fields) -> Result<SearchResults, Failure> {
     let limit = limit(fields)?;
-    let before = fields.number("searched").unwrap_or(0).clamp(0, limit - 1);
+    let already_searched = fields.number("searched").unwrap_or(0).clamp(0, limit - 1);
     // Without a condition the first messages are all matches, so steps would only make the page short.
     let is_selective = ["tag", "sql", "where", "text"].map(|name| fields.verbatim(name)) != [""; 4];
-    let most = if is_selective { limit / STEPS } else { limit };
-    let found = step(
+    let step_limit = if is_selective { limit / STEPS } else { limit };
+    let found = scan_step(
         site,
         fields,
         MESSAGES_PER_PAGE,
-        most.clamp(1, limit - before),
+        step_limit.clamp(1, limit - already_searched),
     )
     .await?;
-    let searched = before.saturating_add(found.searched);
+    let searched = already_searched.saturating_add(found.searched);
     let next = |searched: &str| {
-        let own = ["since", "before", "limit"].map(|name| (name, fields.get(name)));
-        let place = [("resume", &*found.resume), ("searched", searched)];
-        with_selection("/messages", fields, &[&own[..], &place].concat())
+        let search_params = ["since", "before", "limit"].map(|name| (name, fields.get(name)));
+        let cursor_params = [("resume", &*found.resume), ("searched", searched)];
+        with_selection(
+            "/messages",
+            fields,
+            &[&search_params[..], &cursor_params].concat(),
+        )
     };
-    let is_cut = found.stop == Some(Stop::Limit);
-    let runs = is_cut && found.matches.is_empty() && searched < limit;
-    let all = searched.saturating_add(found.left);
-    let state = html! {
-        @if runs {
+    let hit_limit = found.stop == Some(Stop::Limit);
+    let continues = hit_limit && found.matches.is_empty() && searched < limit;
+    let total = searched.saturating_add(found.left);
+    let progress = html! {
+        @if continues {
             p role="status" {
-                progress value=(searched) max=(all.min(limit)) {}
-                " Searching: " (number(searched)) " of " (count(all.min(limit), "message")) ". "
+                progress value=(searched) max=(total.min(limit)) {}
+                " Searching: " (number(searched)) " of " (count(total.min(limit), "message")) ". "
                 a href=(page_url("/topic", &[("name", fields.get("topic"))])) { "Cancel" }
             }
-        } @else if is_selective || is_cut {
+        } @else if is_selective || hit_limit {
             p role="status" {
-                "Searched " (number(searched)) " of " (count(all, "message")) "."
-                @if is_cut && searched >= limit { b { " The search has stopped at its limit." } }
+                "Searched " (number(searched)) " of " (count(total, "message")) "."
+                @if hit_limit && searched >= limit { b { " The search has stopped at its limit." } }
             }
         }
     };
-    let label = if is_cut {
+    let label = if hit_limit {
         "Search older messages →"
     } else {
         "Older →"
     };
     Ok(SearchResults {
-        older: found.stop.filter(|_| !runs).map(|_| (label, next(""))),
-        next_step: runs.then(|| next(&searched.to_string())),
-        progress: state,
+        older: found.stop.filter(|_| !continues).map(|_| (label, next(""))),
+        next_step: continues.then(|| next(&searched.to_string())),
+        progress,
         rows: found.matches,
         notices: found.missing,
     })
 }
 
-/// The newest messages of a topic, and notices. An account may see a topic's figures without the right to read it.
+/// A table of a topic's newest messages, and error notices. A failure does not fail the page: an account may see a
+/// topic's stats without the right to read its messages.
 pub(super) async fn newest(site: &Site, topic: &str, queues: usize) -> (Markup, Vec<String>) {
     let fields = Fields::single("topic", topic);
     // The queues share the limit, so each is read only at its end.
-    let search = step(site, &fields, NEWEST, (queues * NEWEST) as i64);
+    let search = scan_step(site, &fields, NEWEST_COUNT, (queues * NEWEST_COUNT) as i64);
     match tokio::time::timeout(MAX_WAIT, search).await {
         Ok(Ok(found)) if found.matches.is_empty() => (empty("No message yet."), found.missing),
         Ok(Ok(found)) => (html! { (table_of(&found.matches)) }, found.missing),
@@ -166,9 +178,9 @@ pub(super) async fn newest(site: &Site, topic: &str, queues: usize) -> (Markup, 
 
 pub(super) async fn tail(site: &Site, fields: &Fields) -> Result<Page, Failure> {
     let topic = fields.required("topic")?;
-    let (found, notices) = match step(site, fields, MESSAGES_PER_PAGE, TAIL_LIMIT).await {
+    let (found, notices) = match scan_step(site, fields, MESSAGES_PER_PAGE, TAIL_LIMIT).await {
         Ok(found) => (Some((found.matches, found.stop)), found.missing),
-        // The tail outlasts a restart or a failover.
+        // The tail keeps refreshing through a restart or a failover.
         Err(failure) if failure.kind() != FailureKind::Usage => (None, vec![failure.describe()]),
         Err(failure) => return Err(failure),
     };
@@ -183,7 +195,7 @@ pub(super) async fn tail(site: &Site, fields: &Fields) -> Result<Page, Failure> 
         }
         div.actions {
             a.button href=(with_selection("/messages", fields, &[])) { "Pause" }
-            span.dim { "The newest " (MESSAGES_PER_PAGE) " messages, every " (TAIL_INTERVAL) " s." }
+            span.dim { "The newest " (MESSAGES_PER_PAGE) " messages, every " (TAIL_INTERVAL_S) " s." }
         }
         @if let Some((lines, stop)) = &found {
             @if lines.is_empty() { (empty("No message yet.")) } @else { (table_of(lines)) }
@@ -191,6 +203,6 @@ pub(super) async fn tail(site: &Site, fields: &Fields) -> Result<Page, Failure> 
         }
     };
     let mut page = Page::new("/topics", format!("Live tail of {topic}"), body).notices(notices);
-    page.redirect = Some((TAIL_INTERVAL, with_selection("/tail", fields, &[])));
+    page.redirect = Some((TAIL_INTERVAL_S, with_selection("/tail", fields, &[])));
     Ok(page)
 }

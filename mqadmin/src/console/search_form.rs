@@ -1,4 +1,5 @@
-//! The search form. All pages build theirs here, so that a condition has the same label, example and place everywhere.
+//! The web console's search form. All pages build their form here, so that a condition has the same label, example and
+//! position everywhere.
 
 use maud::{Markup, html};
 
@@ -31,21 +32,22 @@ pub(super) fn message_inputs<'i>(since: &'i str, before: &'i str) -> [Input<'i>;
     ]
 }
 
-/// `kept`: query fields that the form sends unchanged. `more` stands beside the button.
+/// Renders the form. The query parameters in `hidden_params` are resubmitted unchanged, and `more` appears beside the
+/// button.
 pub(super) fn search_form(
     path: &str,
     fields: &Fields,
-    kept: &[&str],
+    hidden_params: &[&str],
     inputs: &[Input<'_>],
     more: Markup,
 ) -> Markup {
     html! {
         form.search role="search" action=(path) {
-            @for name in kept {
+            @for name in hidden_params {
                 @if let Ok(value) = fields.required(name) { input type="hidden" name=(name) value=(value); }
             }
-            @for one in inputs {
-                label { (one.label) input name=(one.name) value=(fields.verbatim(one.name)) placeholder=(one.example); }
+            @for field in inputs {
+                label { (field.label) input name=(field.name) value=(fields.verbatim(field.name)) placeholder=(field.example); }
             }
             div.actions { button.main { "Search" } (more) }
         }

@@ -1,4 +1,4 @@
-//! The console's HTTP server. Each connection has one request, which is checked and passed to its page.
+//! The web console's HTTP server. Each connection carries one request, which is authorized and routed to its page.
 
 use std::convert::Infallible;
 use std::net::TcpListener;
@@ -18,24 +18,23 @@ use super::site::{SampledSite, Site};
 use super::{actions, diagnosis, groups, message, messages, overview, replication, topics};
 use crate::failure::Failure;
 
-/// Most requests that are answered at the same time; further ones are refused.
+/// Maximum number of concurrent requests; further ones are refused.
 const MAX_REQUESTS: usize = 64;
-/// Largest form, bytes.
-const MAX_FORM: usize = 1 << 20;
+const MAX_FORM_BYTES: usize = 1 << 20;
 /// Limit for reading a request and answering it.
 const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(120);
-/// Pause after an error of `accept` (for example too many open files), and before a wrong account is refused.
-const PAUSE: Duration = Duration::from_millis(500);
+/// Delay after an error of `accept` (for example too many open files), and before wrong credentials are refused.
+const BACKOFF: Duration = Duration::from_millis(500);
 
 /// Pages have no scripts, load nothing from other sites, and cannot be embedded in other pages.
-const POLICY: &str = "default-src 'none'; style-src 'self'; img-src data:; form-action 'self'; base-uri 'none'; frame-ancestors 'none'";
+const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; style-src 'self'; img-src data:; form-action 'self'; base-uri 'none'; frame-ancestors 'none'";
 
 /// Whose account signs the requests to the cluster.
 pub(super) enum Accounts {
-    /// The console's own, if it has one.
+    /// The console's own account, if it has one.
     Own(SampledSite),
-    /// The one with which a browser has signed in.
-    OfVisitors(Box<Logins>),
+    /// The account with which each visitor has signed in.
+    PerVisitor(Box<Logins>),
 }
 
 /// Answers requests; does not return.
@@ -48,16 +47,16 @@ pub(super) async fn serve(
     let listener =
         Listener::try_from(listener).map_err(|error| Failure::io("cannot listen", error))?;
     let (guard, accounts) = (Rc::new(guard), Rc::new(accounts));
-    let room = Rc::new(Semaphore::new(MAX_REQUESTS));
+    let permits = Rc::new(Semaphore::new(MAX_REQUESTS));
     loop {
         let Ok((stream, _)) = listener.accept().await else {
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(BACKOFF).await;
             continue;
         };
-        let (guard, accounts, room) = (guard.clone(), accounts.clone(), room.clone());
-        let exchange = acceptor.reply(stream, MAX_FORM, async move |request| {
-            match room.try_acquire() {
-                Ok(_permit) => match admit(&guard, &accounts, &request).await {
+        let (guard, accounts, permits) = (guard.clone(), accounts.clone(), permits.clone());
+        let exchange = acceptor.reply(stream, MAX_FORM_BYTES, async move |request| {
+            match permits.try_acquire() {
+                Ok(_permit) => match authorize(&guard, &accounts, &request).await {
                     Ok(site) => answer(&site, request).await,
                     Err(refusal) => refuse(refusal).await.into(),
                 },
@@ -74,11 +73,16 @@ pub(super) async fn serve(
     }
 }
 
-async fn admit(guard: &Guard, accounts: &Accounts, request: &Request) -> Result<Rc<Site>, Refusal> {
+/// Checks the request, and returns the console state of the account that serves it.
+async fn authorize(
+    guard: &Guard,
+    accounts: &Accounts,
+    request: &Request,
+) -> Result<Rc<Site>, Refusal> {
     guard.check(request)?;
     match accounts {
         Accounts::Own(own) => Ok(own.site.clone()),
-        Accounts::OfVisitors(logins) => logins.site_of(&basic_credentials(request)?).await,
+        Accounts::PerVisitor(logins) => logins.site_of(&basic_credentials(request)?).await,
     }
 }
 
@@ -88,9 +92,9 @@ async fn answer(site: &Rc<Site>, request: Request) -> Reply {
         return respond("200 OK", "text/css; charset=utf-8", style).into();
     }
     let fields = Fields::read(request.query.as_bytes());
-    let is_look = matches!(&*request.method, "GET" | "HEAD");
+    let is_get = matches!(&*request.method, "GET" | "HEAD");
     let page = match request.method.as_str() {
-        _ if is_look && request.path == "/body" => match message::download(site, &fields).await {
+        _ if is_get && request.path == "/body" => match message::download(site, &fields).await {
             Ok((name, bytes)) => {
                 // Whatever the body is, a browser must not show or run it as a page of the console.
                 let head = respond("200 OK", "application/octet-stream", "");
@@ -98,7 +102,7 @@ async fn answer(site: &Rc<Site>, request: Request) -> Reply {
             }
             Err(failure) => Err(failure),
         },
-        _ if is_look => look(site, &request.path, &fields).await,
+        _ if is_get => route_get(site, &request.path, &fields).await,
         "POST" if request.path == overview::FORGET_SERVERS_PATH => {
             overview::forget_missing(site, &Fields::read(&request.body))
         }
@@ -108,12 +112,12 @@ async fn answer(site: &Rc<Site>, request: Request) -> Reply {
         ))),
     };
     let mut page = match page {
-        // The overview has these sets among its problems.
+        // The home page already lists the broker sets without a master among its problems.
         Ok(page) if request.path == "/" => page,
         Ok(page) => page.notices(site.absent_masters().await),
         Err(failure) => Page::failed(&failure),
     };
-    if is_look && !is_form(&request.path) && request.path != "/tail" {
+    if is_get && !is_form(&request.path) && request.path != "/tail" {
         page = page.with_refresh_link(&request.path, &fields);
     }
     let status = page.status;
@@ -122,13 +126,12 @@ async fn answer(site: &Rc<Site>, request: Request) -> Reply {
     respond(status, "text/html; charset=utf-8", text).into()
 }
 
-/// The page at an address.
-async fn look(site: &Rc<Site>, path: &str, fields: &Fields) -> Result<Page, Failure> {
+async fn route_get(site: &Rc<Site>, path: &str, fields: &Fields) -> Result<Page, Failure> {
     match path {
         "/" => overview::page(site).await,
         "/replication" => replication::page(site, fields).await,
         "/topics" => topics::list(site, fields).await,
-        "/topic" => topics::one(site, fields).await,
+        "/topic" => topics::detail_page(site, fields).await,
         "/messages" => messages::list(site, fields).await,
         "/message" => message::detail_page(site, fields).await,
         "/find" => Ok(super::locate::page(site, fields).await),
@@ -167,24 +170,24 @@ async fn refuse(refusal: Refusal) -> Response {
         ),
     };
     if refusal == Refusal::WrongAccount {
-        // This slows down guessing.
-        tokio::time::sleep(PAUSE).await;
+        // Slow down password guessing.
+        tokio::time::sleep(BACKOFF).await;
     }
     let mut response = respond(status, "text/plain; charset=utf-8", text);
     if matches!(refusal, Refusal::NoAccount | Refusal::WrongAccount) {
-        let asks = (
+        let challenge = (
             "WWW-Authenticate",
             "Basic realm=\"mini-MQ\", charset=\"UTF-8\"",
         );
-        response.headers.push(asks);
+        response.headers.push(challenge);
     }
     response
 }
 
-fn respond(status: &'static str, kind: &'static str, text: impl Into<String>) -> Response {
-    let mut response = Response::new(status, kind, text);
+fn respond(status: &'static str, content_type: &'static str, text: impl Into<String>) -> Response {
+    let mut response = Response::new(status, content_type, text);
     response.headers.extend([
-        ("Content-Security-Policy", POLICY),
+        ("Content-Security-Policy", CONTENT_SECURITY_POLICY),
         ("X-Content-Type-Options", "nosniff"),
         // With `no-referrer`, browsers would not send the origin of a form, which `guard` needs.
         ("Referrer-Policy", "same-origin"),

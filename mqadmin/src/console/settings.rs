@@ -1,5 +1,5 @@
-//! The actions that edit and delete topics and groups. A form sends only the settings that were filled in, and the operation patches
-//! them in: all others stay as each broker has them.
+//! The forms and previews of the web console's actions that edit or delete a topic or a consumer group. An edit changes
+//! only the settings that were filled in; each broker keeps its other settings.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -18,14 +18,13 @@ use crate::queries::ranking::Total;
 use crate::queries::settings::{Settings, of_group, of_topic, value_text};
 use crate::queries::topics::is_of_brokers;
 
-/// What a setting may be.
-enum Values {
+enum AllowedValues {
     Numbers(RangeInclusive<i64>),
-    /// Each value with its word.
+    /// Each value with its label.
     Choice(&'static [(&'static str, &'static str)]),
 }
 
-impl Values {
+impl AllowedValues {
     fn of(field: &Field) -> Self {
         match field.name {
             "writeQueueNums" | "readQueueNums" | "retryQueueNums" => Self::Numbers(1..=MAX_QUEUES),
@@ -39,8 +38,8 @@ impl Values {
         }
     }
 
-    /// A value as it is shown, or what it must be instead.
-    fn word(&self, value: &str) -> Result<String, String> {
+    /// The label of a valid value. The error describes the allowed values.
+    fn label_of(&self, value: &str) -> Result<String, String> {
         match self {
             Self::Numbers(range) => match value.parse() {
                 Ok(number) if range.contains(&number) => Ok(value.to_owned()),
@@ -48,26 +47,26 @@ impl Values {
             },
             Self::Choice(all) => {
                 let found = all.iter().find(|(known, _)| *known == value);
-                let word = found.map(|(_, word)| (*word).to_owned());
-                word.ok_or_else(|| "one of the choices".to_owned())
+                let label = found.map(|(_, label)| (*label).to_owned());
+                label.ok_or_else(|| "one of the choices".to_owned())
             }
         }
     }
 }
 
-/// The settings at one master.
-struct Held {
-    place: Place,
+/// The settings of the topic or group at one master.
+struct MasterSettings {
+    address: Place,
     values: Settings,
 }
 
 /// The different values of a setting at the masters.
-fn now(held: &[Held], field: &Field) -> String {
-    let values = held
+fn current_values(masters: &[MasterSettings], field: &Field) -> String {
+    let values = masters
         .iter()
-        .map(|one| value_text(one.values.get(field.name)));
-    let word = |value: String| Values::of(field).word(&value).unwrap_or(value);
-    Vec::from_iter(BTreeSet::from_iter(values.map(word))).join(" or ")
+        .map(|master| value_text(master.values.get(field.name)));
+    let label = |value: String| AllowedValues::of(field).label_of(&value).unwrap_or(value);
+    Vec::from_iter(BTreeSet::from_iter(values.map(label))).join(" or ")
 }
 
 fn settings(action: &Action) -> impl Iterator<Item = &Field> {
@@ -75,16 +74,16 @@ fn settings(action: &Action) -> impl Iterator<Item = &Field> {
 }
 
 /// Buttons for the page of a topic or group.
-pub(super) fn buttons(what: &str, name: &str) -> Markup {
+pub(super) fn buttons(noun: &str, name: &str) -> Markup {
     html! {
-        (button("Edit", &page_url(&format!("/edit-{what}"), &[(what, name)])))
-        (button("Delete", &page_url(&format!("/delete-{what}"), &[(what, name)])))
+        (button("Edit", &page_url(&format!("/edit-{noun}"), &[(noun, name)])))
+        (button("Delete", &page_url(&format!("/delete-{noun}"), &[(noun, name)])))
     }
 }
 
 impl Change {
     /// `topic` or `group`.
-    fn what(self) -> &'static str {
+    fn noun(self) -> &'static str {
         match self {
             Self::EditTopic | Self::DeleteTopic => "topic",
             Self::EditGroup | Self::DeleteGroup => "group",
@@ -92,65 +91,66 @@ impl Change {
     }
 
     pub(super) fn tab(self) -> &'static str {
-        match self.what() {
+        match self.noun() {
             "topic" => "/topics",
             _ => "/groups",
         }
     }
 
-    pub(super) fn back(self, fields: &Fields) -> String {
-        let (what, name) = (self.what(), fields.get(self.what()));
+    pub(super) fn back_url(self, fields: &Fields) -> String {
+        let (noun, name) = (self.noun(), fields.get(self.noun()));
         match self.is_edit() {
-            true => page_url(&format!("/{what}"), &[("name", name)]),
+            true => page_url(&format!("/{noun}"), &[("name", name)]),
             false => self.tab().to_owned(),
         }
     }
 
-    /// The masters that have the topic or group, in one cluster or in all. There is at least one.
-    async fn held(
+    /// Reads the settings from the masters that have the topic or group, in one cluster or in all. Fails if there is no
+    /// such master.
+    async fn read_settings(
         self,
         site: &Site,
         fields: &Fields,
         cluster: Option<&str>,
-    ) -> Result<Vec<Held>, Failure> {
-        let (cx, what) = (&site.cx, self.what());
-        let name = fields.required(what)?;
-        let mut places = cx.places(cluster).await?;
-        let is_reserved = match what {
-            "topic" => is_of_brokers(name, &places),
+    ) -> Result<Vec<MasterSettings>, Failure> {
+        let (cx, noun) = (&site.cx, self.noun());
+        let name = fields.required(noun)?;
+        let mut addresses = cx.places(cluster).await?;
+        let is_reserved = match noun {
+            "topic" => is_of_brokers(name, &addresses),
             _ => !is_shown(name),
         };
         if is_reserved {
             return Err(Failure::Usage(format!(
-                "{what} {name} belongs to the brokers; the console changes only your own {what}s"
+                "{noun} {name} belongs to the brokers; the console changes only your own {noun}s"
             )));
         }
-        places.retain(|place| place.id == 0);
-        let answers = cx.all(&places, async |place| {
-            Ok::<_, Failure>(if what == "topic" {
-                let topic = cx.admin.topic_config(&place.addr, name).await?;
+        addresses.retain(|address| address.id == 0);
+        let answers = cx.all(&addresses, async |address| {
+            Ok::<_, Failure>(if noun == "topic" {
+                let topic = cx.admin.topic_config(&address.addr, name).await?;
                 topic.map(|mut topic| {
                     topic.perm &= perm::READ | perm::WRITE;
                     of_topic(&topic.into())
                 })
             } else {
-                let group = cx.admin.full_group(&place.addr, name).await?;
+                let group = cx.admin.full_group(&address.addr, name).await?;
                 group.as_ref().map(of_group)
             })
         });
-        let mut held = Vec::new();
-        for (place, answer) in places.iter().zip(answers.await) {
-            held.extend(answer?.map(|values| Held {
-                place: place.clone(),
+        let mut masters = Vec::new();
+        for (address, answer) in addresses.iter().zip(answers.await) {
+            masters.extend(answer?.map(|values| MasterSettings {
+                address: address.clone(),
                 values,
             }));
         }
-        if held.is_empty() {
+        if masters.is_empty() {
             return Err(Failure::NotFound(format!(
-                "no master has {what} {name}; the list of {what}s shows those that exist"
+                "no master has {noun} {name}; the list of {noun}s shows those that exist"
             )));
         }
-        Ok(held)
+        Ok(masters)
     }
 
     pub(super) async fn form(
@@ -159,14 +159,17 @@ impl Change {
         site: &Site,
         fields: &Fields,
     ) -> Result<Markup, Failure> {
-        let held = self.held(site, fields, None).await?;
-        let clusters: BTreeSet<&str> = held.iter().map(|one| &*one.place.cluster).collect();
-        let (what, name) = (self.what(), fields.get(self.what()));
+        let masters = self.read_settings(site, fields, None).await?;
+        let clusters: BTreeSet<&str> = masters
+            .iter()
+            .map(|master| &*master.address.cluster)
+            .collect();
+        let (noun, name) = (self.noun(), fields.get(self.noun()));
         Ok(html! {
             form.form method="post" action=(action.path) {
-                input type="hidden" name=(what) value=(name);
+                input type="hidden" name=(noun) value=(name);
                 p {
-                    @if what == "topic" { "Topic " (topic_link(name)) } @else { "Group " (group_link(name)) }
+                    @if noun == "topic" { "Topic " (topic_link(name)) } @else { "Group " (group_link(name)) }
                     @if self.is_edit() { ". A setting that you leave empty stays as it is." }
                 }
                 label {
@@ -179,12 +182,12 @@ impl Change {
                     @let given = fields.get(field.name);
                     label {
                         (field.label)
-                        @if self.is_edit() { span.dim { " (now " (now(&held, field)) ")" } }
-                        @match Values::of(field) {
-                            Values::Numbers(range) => input type="number" name=(field.name) value=[fields.number(field.name)] min=(range.start()) max=(range.end());
-                            Values::Choice(all) => select name=(field.name) {
+                        @if self.is_edit() { span.dim { " (now " (current_values(&masters, field)) ")" } }
+                        @match AllowedValues::of(field) {
+                            AllowedValues::Numbers(range) => input type="number" name=(field.name) value=[fields.number(field.name)] min=(range.start()) max=(range.end());
+                            AllowedValues::Choice(all) => select name=(field.name) {
                                 @if self.is_edit() { option value="" { "unchanged" } }
-                                @for (value, word) in all { option value=(value) selected[*value == given] { (word) } }
+                                @for (value, label) in all { option value=(value) selected[*value == given] { (label) } }
                             }
                         }
                         @if !field.hint.is_empty() { small { (field.hint) } }
@@ -196,24 +199,26 @@ impl Change {
         })
     }
 
-    pub(super) async fn consequence(
+    pub(super) async fn preview_effect(
         self,
         action: &Action,
         site: &Site,
         fields: &Fields,
     ) -> Result<Markup, Failure> {
         let cluster = fields.get(CLUSTER.name);
-        let held = self.held(site, fields, Some(cluster)).await?;
+        let masters = self.read_settings(site, fields, Some(cluster)).await?;
         let mut changes = Vec::new();
         for field in settings(action).filter(|field| !fields.verbatim(field.name).is_empty()) {
             let value = fields.verbatim(field.name);
-            let word = Values::of(field).word(value).map_err(|must| {
-                Failure::Usage(format!(
-                    "\"{}\" is \"{value}\", it must be {must}",
-                    field.label
-                ))
-            })?;
-            changes.push((field, word));
+            let label = AllowedValues::of(field)
+                .label_of(value)
+                .map_err(|allowed| {
+                    Failure::Usage(format!(
+                        "\"{}\" is \"{value}\", it must be {allowed}",
+                        field.label
+                    ))
+                })?;
+            changes.push((field, label));
         }
         if self.is_edit() && changes.is_empty() {
             return Err(Failure::Usage(
@@ -222,15 +227,16 @@ impl Change {
         }
         let changes = Table::of(&changes)
             .text("Setting", |(field, _)| field.label)
-            .text("Now", |(field, _)| now(&held, field))
-            .text("New", |(_, word)| html! { b { (word) } });
-        let name = fields.get(self.what());
-        let brokers = Vec::from_iter(held.iter().map(|one| &*one.place.broker)).join(", ");
+            .text("Now", |(field, _)| current_values(&masters, field))
+            .text("New", |(_, label)| html! { b { (label) } });
+        let name = fields.get(self.noun());
+        let brokers =
+            Vec::from_iter(masters.iter().map(|master| &*master.address.broker)).join(", ");
         Ok(match self {
             Self::EditTopic => html! {
                 p { "Topic " (topic_link(name)) " will be changed at " (brokers) ". Its other settings stay." }
                 (changes)
-                @if held.iter().any(|one| hides_queues(one, fields)) {
+                @if masters.iter().any(|master| hides_queues(master, fields)) {
                     p.problem { "Consumers will not read all queues that are written to or may hold messages." }
                 }
             },
@@ -239,7 +245,7 @@ impl Change {
                 (changes)
             },
             Self::DeleteTopic => {
-                let messages = messages(site, name, &held).await?;
+                let messages = count_messages(site, name, &masters).await?;
                 let groups = site
                     .cx
                     .admin
@@ -254,7 +260,7 @@ impl Change {
             Self::DeleteGroup => {
                 let members = all_connections(&site.cx, name, None).await;
                 let members = members.map_or(0, |found| found.connection_set.len());
-                let dead = messages(site, &name::dlq_topic(name), &held).await?;
+                let dead = count_messages(site, &name::dlq_topic(name), &masters).await?;
                 html! {
                     p { "Group " (group_link(name)) " will be deleted at " (brokers) ", with its retries and the "
                         b { (count(dead, "message")) } " in its dead-letter topic. This cannot be undone." }
@@ -269,14 +275,18 @@ impl Change {
 }
 
 /// Whether a topic will have fewer queues to read from than before, or than it has to write to.
-fn hides_queues(held: &Held, fields: &Fields) -> bool {
-    let old = |key: &str| held.values[key].as_i64().unwrap_or(0);
+fn hides_queues(masters: &MasterSettings, fields: &Fields) -> bool {
+    let old = |key: &str| masters.values[key].as_i64().unwrap_or(0);
     let new = |key: &str| fields.number(key).unwrap_or(old(key));
     new("readQueueNums") < new("writeQueueNums").max(old("readQueueNums"))
 }
 
 /// The number of messages that these masters hold in a topic.
-async fn messages(site: &Site, topic: &str, held: &[Held]) -> Result<i64, Failure> {
+async fn count_messages(
+    site: &Site,
+    topic: &str,
+    masters: &[MasterSettings],
+) -> Result<i64, Failure> {
     match site
         .cx
         .admin
@@ -285,7 +295,8 @@ async fn messages(site: &Site, topic: &str, held: &[Held]) -> Result<i64, Failur
         .map_err(Failure::from)
     {
         Ok(mut stats) => {
-            let is_here = |broker: &str| held.iter().any(|one| one.place.broker == broker);
+            let is_here =
+                |broker: &str| masters.iter().any(|master| master.address.broker == broker);
             stats
                 .offset_table
                 .retain(|queue, _| is_here(&queue.broker_name));

@@ -1,4 +1,5 @@
-//! What the console knows of the cluster, as one account sees it.
+//! The web console's state for one account: its cluster client, the plot history, the servers seen so far and the
+//! cached diagnosis. A background task samples the cluster for the plots.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -26,19 +27,19 @@ pub(super) struct Site {
     pub(super) diagnoses: DiagnosisCache,
     pub(super) tokens: Tokens,
     /// Locked while an action runs, so that actions run one after another.
-    pub(super) turn: Mutex<()>,
+    pub(super) action_lock: Mutex<()>,
     /// The time between two samples.
     pub(super) interval: Duration,
 }
 
 impl Site {
-    async fn sample(&self) {
+    async fn sample_forever(&self) {
         let mut has_failed = false;
-        let mut pause = self.interval.min(FIRST_INTERVAL);
+        let mut delay = self.interval.min(FIRST_INTERVAL);
         loop {
-            let reading = StatsSnapshot::take(&self.cx, &self.roster).await;
+            let snapshot = StatsSnapshot::take(&self.cx, &self.roster).await;
             // Logged once; the pages show the error too.
-            if let Err(failure) = &reading
+            if let Err(failure) = &snapshot
                 && !has_failed
             {
                 tracing::warn!(
@@ -46,33 +47,34 @@ impl Site {
                     "the console cannot query the cluster"
                 );
             }
-            has_failed = reading.is_err();
-            let sample = match reading {
-                Ok(reading) => Sample::of(&reading),
+            has_failed = snapshot.is_err();
+            let sample = match snapshot {
+                Ok(snapshot) => Sample::of(&snapshot),
                 Err(_) => Sample::empty(text::now_ms()),
             };
             self.samples.borrow_mut().add(sample);
-            tokio::time::sleep(pause).await;
-            pause = self.interval;
+            tokio::time::sleep(delay).await;
+            delay = self.interval;
         }
     }
 
-    /// A notice for each broker set without a master. No request to such a set fails, so a page would not notice what it lacks.
+    /// A notice for each broker set (a master and its slaves) without a master. Pages send no request to such a set, so
+    /// no error would show that their data is incomplete.
     pub(super) async fn absent_masters(&self) -> Vec<String> {
-        let Ok(places) = update_roster(&self.cx, &self.roster).await else {
+        let Ok(brokers) = update_roster(&self.cx, &self.roster).await else {
             return Vec::new();
         };
         let sets = self
             .roster
             .borrow()
-            .sets_without_master(&places)
+            .sets_without_master(&brokers)
             .into_iter();
         sets.map(|set| format!("Broker set {set} has no master."))
             .collect()
     }
 }
 
-/// A site that takes samples for its plots until this is dropped.
+/// A `Site` with its sampling task, which stops when this value is dropped.
 pub(super) struct SampledSite {
     pub(super) site: Rc<Site>,
     sampling: JoinHandle<()>,
@@ -86,11 +88,11 @@ impl SampledSite {
             roster: RefCell::default(),
             diagnoses: DiagnosisCache::default(),
             tokens: Tokens::default(),
-            turn: Mutex::default(),
+            action_lock: Mutex::default(),
             interval,
         });
         let sampled = site.clone();
-        let sampling = spawn_local(async move { sampled.sample().await });
+        let sampling = spawn_local(async move { sampled.sample_forever().await });
         Self { site, sampling }
     }
 }

@@ -1,4 +1,4 @@
-//! The page of the timed messages that wait for a topic.
+//! The web console's page of a topic's timed messages: those scheduled for delivery at a later time.
 
 use maud::html;
 
@@ -10,7 +10,7 @@ use crate::failure::Failure;
 use crate::output::text;
 use crate::queries::timers::waiting;
 
-const SHOWN: usize = 50;
+const MAX_LISTED: usize = 50;
 
 pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> {
     let topic = fields.get("topic");
@@ -25,28 +25,28 @@ pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> 
             html! { (form) (empty("Enter a topic to see the timed messages that wait for it.")) };
         return Ok(Page::new("/topics", "Timed messages", body));
     }
-    let wanted = Some(key).filter(|key| !key.is_empty());
-    let (messages, missing) = match waiting(&site.cx, topic, wanted, SHOWN + 1).await {
+    let key_filter = Some(key).filter(|key| !key.is_empty());
+    let (messages, failures) = match waiting(&site.cx, topic, key_filter, MAX_LISTED + 1).await {
         Ok(found) => found,
         Err(failure) => return Ok(Page::failed_form("/topics", &failure, form)),
     };
-    let table = Table::of(&messages[..messages.len().min(SHOWN)])
-        .nowrap("Due", |one| {
-            let link = page_url("/message", &[("topic", topic), ("id", &one.offset_id)]);
-            html! { a href=(link) { (text::time(one.due_timestamp)) } }
+    let table = Table::of(&messages[..messages.len().min(MAX_LISTED)])
+        .nowrap("Due", |timer| {
+            let link = page_url("/message", &[("topic", topic), ("id", &timer.offset_id)]);
+            html! { a href=(link) { (text::time(timer.due_timestamp)) } }
         })
-        .text("Queue", |one| format!("{} / {}", one.broker_name, one.queue_id))
-        .text("Tag", |one| &one.tags)
-        .text("Keys", |one| &one.keys)
-        .number("Bytes", |one| one.body_length)
-        .nowrap("Actions", |one| {
-            html! { @if let Some(handle) = &one.recall_handle { (button("Recall", &page_url("/recall", &[("handle", handle)]))) } }
+        .text("Queue", |timer| format!("{} / {}", timer.broker_name, timer.queue_id))
+        .text("Tag", |timer| &timer.tags)
+        .text("Keys", |timer| &timer.keys)
+        .number("Bytes", |timer| timer.body_length)
+        .nowrap("Actions", |timer| {
+            html! { @if let Some(handle) = &timer.recall_handle { (button("Recall", &page_url("/recall", &[("handle", handle)]))) } }
         });
     let body = html! {
         p { "Topic " (topic_link(topic)) }
         (form)
         @if messages.is_empty() { (empty("No timed message found.")) } @else { (table) }
-        @if messages.len() > SHOWN { p.dim { "These are the next " (SHOWN) ". " code { "mqadmin timer list" } " shows more." } }
+        @if messages.len() > MAX_LISTED { p.dim { "These are the next " (MAX_LISTED) ". " code { "mqadmin timer list" } " shows more." } }
     };
-    Ok(Page::new("/topics", format!("Timed messages of {topic}"), body).notices(missing))
+    Ok(Page::new("/topics", format!("Timed messages of {topic}"), body).notices(failures))
 }

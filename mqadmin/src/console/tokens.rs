@@ -1,4 +1,4 @@
-//! Protects forms against forgery and against being sent twice.
+//! One-time tokens that protect the web console's forms against cross-site request forgery and double submission.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -7,7 +7,7 @@ use std::io::Read;
 use crate::failure::Failure;
 use crate::queries::body_text::to_hex;
 
-/// Most confirmation pages that are open at once. Older ones expire.
+/// Maximum number of outstanding tokens. The oldest expires first.
 const MAX_TOKENS: usize = 256;
 
 /// Random tokens of the open confirmation pages. A form without a valid token is refused, and a token is valid once: other sites
@@ -16,7 +16,7 @@ const MAX_TOKENS: usize = 256;
 pub(super) struct Tokens(RefCell<VecDeque<String>>);
 
 impl Tokens {
-    pub(super) fn make(&self) -> Result<String, Failure> {
+    pub(super) fn issue(&self) -> Result<String, Failure> {
         let mut random = [0; 16];
         std::fs::File::open("/dev/urandom")
             .and_then(|mut file| file.read_exact(&mut random))
@@ -30,7 +30,7 @@ impl Tokens {
         Ok(token)
     }
 
-    /// Uses a token up, or refuses its form.
+    /// Consumes a token. Fails if it is unknown, expired or already used.
     pub(super) fn redeem(&self, token: &str) -> Result<(), Failure> {
         if self.take(token) {
             return Ok(());
@@ -52,12 +52,12 @@ mod tests {
     #[test]
     fn a_token_is_valid_once_and_the_oldest_expire() {
         let tokens = Tokens::default();
-        let first = tokens.make().unwrap();
-        let second = tokens.make().unwrap();
+        let first = tokens.issue().unwrap();
+        let second = tokens.issue().unwrap();
         assert!(!tokens.take("") && !tokens.take("guess"));
         assert!(tokens.take(&second) && !tokens.take(&second));
         for _ in 0..MAX_TOKENS {
-            tokens.make().unwrap();
+            tokens.issue().unwrap();
         }
         assert!(!tokens.take(&first));
     }

@@ -1,4 +1,4 @@
-//! The pages of topics: the list, and one topic with its newest messages, groups and queues.
+//! The web console's pages of topics: the list, and one topic with its newest messages, consumer groups and queues.
 
 use std::cmp::Reverse;
 
@@ -22,50 +22,52 @@ use crate::queries::{disk, ranking};
 pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> {
     let cx = &site.cx;
     let mut topics = cx.admin.topics().await?;
-    let places = cx.places(None).await?;
-    let all = !fields.get("all").is_empty();
-    topics.retain(|topic| matches_search(topic, fields) && (all || is_of_users(topic, &places)));
+    let brokers = cx.places(None).await?;
+    let with_system_topics = !fields.get("all").is_empty();
+    topics.retain(|topic| {
+        matches_search(topic, fields) && (with_system_topics || is_of_users(topic, &brokers))
+    });
     topics.sort();
-    let (order, orders) = sorting(fields, Order::Name, "/topics", &["q", "all"])?;
-    let kept = ["q", "all", "sort"];
-    let (mut figures, missing) = ranking::topics(cx, &topics, order, MAX_WAIT).await;
+    let (order, sort_links) = sorting(fields, Order::Name, "/topics", &["q", "all"])?;
+    let kept_params = ["q", "all", "sort"];
+    let (mut summaries, notices) = ranking::topics(cx, &topics, order, MAX_WAIT).await;
     // Name servers also list the topics that the account may not see.
-    figures.retain(|row| row.total.is_some() || !missing.is_empty());
-    let (shown, pages) = paginate(&figures, fields, "/topics", &kept);
+    summaries.retain(|row| row.total.is_some() || !notices.is_empty());
+    let (shown, pages) = paginate(&summaries, fields, "/topics", &kept_params);
     let table = Table::of(shown)
-        .text("Topic", |one| topic_link(one.topic))
-        .number("Queues", |one| Some(one.total.as_ref()?.queues as i64))
-        .number("Messages", |one| Some(one.total.as_ref()?.messages))
-        .right_aligned("Stored", |one| {
-            one.total.as_ref().map(Total::size_text).unwrap_or_default()
+        .text("Topic", |row| topic_link(row.topic))
+        .number("Queues", |row| Some(row.total.as_ref()?.queues as i64))
+        .number("Messages", |row| Some(row.total.as_ref()?.messages))
+        .right_aligned("Stored", |row| {
+            row.total.as_ref().map(Total::size_text).unwrap_or_default()
         })
-        .right_aligned("In/s", |one| {
-            html! { @if one.total.is_some() { (format!("{:.1}", one.rate())) } }
+        .right_aligned("In/s", |row| {
+            html! { @if row.total.is_some() { (format!("{:.1}", row.rate())) } }
         })
-        .number("Largest lag", |one| one.total.as_ref().map(|_| one.lag))
-        .right_aligned("Lag time", |one| one.slowest.time_text())
-        .nowrap("Last message", |one| {
-            html! { @if let Some(total) = &one.total { (time(total.last_ms)) } }
+        .number("Largest lag", |row| row.total.as_ref().map(|_| row.lag))
+        .right_aligned("Lag time", |row| row.slowest.time_text())
+        .nowrap("Last message", |row| {
+            html! { @if let Some(total) = &row.total { (time(total.last_ms)) } }
         });
     let forecasts = timeout(MAX_WAIT, disk::forecasts(cx))
         .await
         .unwrap_or_default();
     let with_all = html! {
-        label { input type="checkbox" name="all" value="1" checked[all]; " with system topics" }
+        label { input type="checkbox" name="all" value="1" checked[with_system_topics]; " with system topics" }
     };
     let body = html! {
         @for disk in &forecasts { p { b { (disk.set) ": " } (disk.forecast.sentence()) } }
         (name_search("/topics", fields, "Topic name", with_all))
-        div.actions { span { (count(figures.len() as i64, "topic")) } (orders) a.button href="/create-topic" { "Create a topic" } }
+        div.actions { span { (count(summaries.len() as i64, "topic")) } (sort_links) a.button href="/create-topic" { "Create a topic" } }
         @if shown.is_empty() { (empty("No topic found.")) } @else { (table) }
         (pages)
         p.note { (SIZE_NOTE) }
     };
-    Ok(Page::new("/topics", "Topics", body).notices(missing))
+    Ok(Page::new("/topics", "Topics", body).notices(notices))
 }
 
-fn tiles(total: &Total, figures: Option<&TopicFigures<'_>>) -> Markup {
-    let known = figures.and_then(|figures| figures.total.as_ref());
+fn tiles(total: &Total, summary: Option<&TopicFigures<'_>>) -> Markup {
+    let known = summary.and_then(|summaries| summaries.total.as_ref());
     html! {
         dl.figures {
             (tile("Messages", html! { (number(total.messages)) }, None))
@@ -79,57 +81,60 @@ fn tiles(total: &Total, figures: Option<&TopicFigures<'_>>) -> Markup {
     }
 }
 
-pub(super) async fn one(site: &Site, fields: &Fields) -> Result<Page, Failure> {
+pub(super) async fn detail_page(site: &Site, fields: &Fields) -> Result<Page, Failure> {
     let cx = &site.cx;
     let topic = fields.required("name")?;
     let stats = cx.admin.topic_stats(topic).await?;
     let masters = cx.master_addrs().await?;
     let groups = lag::read(cx, &masters, Scope::Topic(topic)).await;
-    let (mut groups, mut missing) =
+    let (mut groups, mut notices) =
         groups.unwrap_or_else(|failure| (Vec::new(), vec![failure.describe()]));
     groups.sort_by_key(|group| Reverse(group.total.messages));
-    // Brokers know no lag of a group that broadcasts.
-    let mut others = cx.admin.groups_of_topic(topic).await.unwrap_or_default();
-    others.retain(|other| lag::is_shown(other) && groups.iter().all(|group| group.group != *other));
+    // Brokers do not know the lag of a broadcasting group, so such groups are listed separately.
+    let mut groups_without_lag = cx.admin.groups_of_topic(topic).await.unwrap_or_default();
+    groups_without_lag
+        .retain(|other| lag::is_shown(other) && groups.iter().all(|group| group.group != *other));
     let lists = ["name", "groups", "queues"];
     let (groups, other_groups) =
         paginate_section(Some("groups"), &groups, fields, "/topic", &lists);
-    let (retention, of_archives) = super::retention::section(cx, topic).await?;
-    missing.extend(of_archives);
+    let (retention, archive_notices) = super::retention::section(cx, topic).await?;
+    notices.extend(archive_notices);
     let names = [topic.to_owned()];
-    let (figures, of_figures) = ranking::topics(cx, &names, Order::Name, MAX_WAIT).await;
-    missing.extend(of_figures);
-    let (newest, of_newest) = newest(site, topic, stats.offset_table.len()).await;
-    missing.extend(of_newest);
-    let places = cx.places(None).await?;
+    let (summaries, summary_notices) = ranking::topics(cx, &names, Order::Name, MAX_WAIT).await;
+    notices.extend(summary_notices);
+    let (newest, message_notices) = newest(site, topic, stats.offset_table.len()).await;
+    notices.extend(message_notices);
+    let brokers = cx.places(None).await?;
     let queues: Vec<_> = stats.offset_table.iter().collect();
     let (queues, other_queues) =
         paginate_section(Some("queues"), &queues, fields, "/topic", &lists);
     let queues = Table::of(queues)
         .text("Queue", |(queue, _)| {
             let id = queue.queue_id.to_string();
-            let place = [
+            let params = [
                 ("topic", topic),
                 ("broker", &*queue.broker_name),
                 ("queue", &*id),
             ];
-            html! { a href=(page_url("/messages", &place)) { (queue.broker_name) " / " (id) } }
+            html! { a href=(page_url("/messages", &params)) { (queue.broker_name) " / " (id) } }
         })
-        .number("First offset", |(_, ends)| ends.min_offset)
-        .number("Next offset", |(_, ends)| ends.max_offset)
-        .nowrap("Last message", |(_, ends)| time(ends.last_update_timestamp));
+        .number("First offset", |(_, offsets)| offsets.min_offset)
+        .number("Next offset", |(_, offsets)| offsets.max_offset)
+        .nowrap("Last message", |(_, offsets)| {
+            time(offsets.last_update_timestamp)
+        });
     let lags = Table::of(groups)
         .text("Group", |group| group_link(&group.group))
         .right_aligned("Members", super::lag::members);
     let lags = super::lag::columns(lags, |group| &group.total);
     let body = html! {
-        (tiles(&Total::of(&stats), figures.first()))
+        (tiles(&Total::of(&stats), summaries.first()))
         div.actions {
             a.button.main href=(page_url("/messages", &[("topic", topic)])) { "Show messages" }
             a.button href=(page_url("/tail", &[("topic", topic)])) { "Live tail" }
             a.button href=(page_url("/timers", &[("topic", topic)])) { "Timed messages" }
             (button("Send a test message", &page_url("/send-message", &[("topic", topic)])))
-            @if !is_of_brokers(topic, &places) {
+            @if !is_of_brokers(topic, &brokers) {
                 (button("Change the retention", &page_url("/edit-retention", &[("topic", topic)])))
                 (super::settings::buttons("topic", topic))
             }
@@ -137,15 +142,15 @@ pub(super) async fn one(site: &Site, fields: &Fields) -> Result<Page, Failure> {
         h2 #newest { "Newest messages" }
         (newest)
         h2 #groups { "Consumer groups" }
-        @if !groups.is_empty() { (lags) } @else if others.is_empty() { (empty("No group is known to consume this topic.")) }
+        @if !groups.is_empty() { (lags) } @else if groups_without_lag.is_empty() { (empty("No group is known to consume this topic.")) }
         (other_groups)
-        @if !others.is_empty() {
-            p { (count(others.len() as i64, "group")) " without a known lag:" @for group in others.iter().take(ROWS_PER_PAGE) { " " (group_link(group)) } }
+        @if !groups_without_lag.is_empty() {
+            p { (count(groups_without_lag.len() as i64, "group")) " without a known lag:" @for group in groups_without_lag.iter().take(ROWS_PER_PAGE) { " " (group_link(group)) } }
         }
         (retention)
         h2 #queues { "Queues" }
         (queues)
         (other_queues)
     };
-    Ok(Page::new("/topics", format!("Topic {topic}"), body).notices(missing))
+    Ok(Page::new("/topics", format!("Topic {topic}"), body).notices(notices))
 }

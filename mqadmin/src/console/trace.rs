@@ -1,4 +1,4 @@
-//! The page of a message's trace: who sent it and who consumed it.
+//! The web console's page of a message's trace: who sent the message and who consumed it.
 
 use maud::{Markup, html};
 use minimq_client::admin::MessageTrace;
@@ -26,24 +26,24 @@ fn rows(trace: &MessageTrace) -> Vec<Step> {
         true => badge("good", "success"),
         false => badge("bad", "failed"),
     };
-    let sends = trace.sends.iter().map(|one| Step {
-        time: one.time,
-        what: format!("sent to {}", one.store_host),
-        group: html! { (one.group) },
-        client: one.client_host.clone(),
-        cost_ms: Some(one.cost_ms),
-        result: result(one.success),
+    let sends = trace.sends.iter().map(|event| Step {
+        time: event.time,
+        what: format!("sent to {}", event.store_host),
+        group: html! { (event.group) },
+        client: event.client_host.clone(),
+        cost_ms: Some(event.cost_ms),
+        result: result(event.success),
     });
-    let consumptions = trace.consumptions.iter().map(|one| {
-        let has_ended = one.cost_ms >= 0;
+    let consumptions = trace.consumptions.iter().map(|event| {
+        let has_ended = event.cost_ms >= 0;
         Step {
-            time: one.time,
-            what: format!("consumed, attempt {}", i64::from(one.retries) + 1),
-            group: group_link(&one.group),
-            client: one.client_host.clone(),
-            cost_ms: has_ended.then_some(one.cost_ms),
+            time: event.time,
+            what: format!("consumed, attempt {}", i64::from(event.retries) + 1),
+            group: group_link(&event.group),
+            client: event.client_host.clone(),
+            cost_ms: has_ended.then_some(event.cost_ms),
             result: match has_ended {
-                true => result(one.success),
+                true => result(event.success),
                 false => badge("warn", "no end is recorded"),
             },
         }
@@ -53,14 +53,14 @@ fn rows(trace: &MessageTrace) -> Vec<Step> {
 
 pub(super) async fn page(site: &Site, fields: &Fields) -> Result<Page, Failure> {
     let (topic, id) = (fields.required("topic")?, fields.required("id")?);
-    let traces = fields.required("traces").unwrap_or(TRACE_TOPIC);
-    let rows = match trace_of(&site.cx, traces, id, TimeRange::default(), MAX_TRACES).await {
+    let trace_topic = fields.required("traces").unwrap_or(TRACE_TOPIC);
+    let rows = match trace_of(&site.cx, trace_topic, id, TimeRange::default(), MAX_TRACES).await {
         Ok(trace) => rows(&trace),
-        // The topic of traces does not exist, or has none of this message.
+        // The trace topic does not exist, or has no record of this message.
         Err(failure) if failure.kind() == FailureKind::NotFound => Vec::new(),
         Err(failure) => return Err(failure),
     };
-    let (rows, others) = paginate(&rows, fields, "/trace", &["topic", "id", "traces"]);
+    let (rows, page_links) = paginate(&rows, fields, "/trace", &["topic", "id", "traces"]);
     let table = Table::of(rows)
         .nowrap("Time", |step| text::time(step.time))
         .text("Step", |step| &step.what)
@@ -75,7 +75,7 @@ pub(super) async fn page(site: &Site, fields: &Fields) -> Result<Page, Failure> 
             p.empty { "No trace found. Producers and consumers write traces only if tracing is enabled, and a broker needs "
                 code { "traceTopicEnable=true" } "." }
         } @else { (table) }
-        (others)
+        (page_links)
     };
     Ok(Page::new("/topics", "Trace of a message", body))
 }

@@ -1,4 +1,4 @@
-//! The page of users and their rights. The brokers decide who may list them.
+//! The web console's page of users and their rights. The brokers decide who may list them.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ use crate::failure::wording::USERS_OFF;
 use crate::queries::answers::is_foreign;
 use crate::queries::settings::policy_type;
 
-/// What the page shows of a user. Brokers of RocketMQ also send its password.
+/// What the page shows of a user. It omits the password, which RocketMQ brokers include in their answer.
 #[derive(PartialEq, Eq)]
 struct User {
     name: String,
@@ -24,7 +24,7 @@ struct User {
     policies: Vec<PolicyInfo>,
 }
 
-/// A user, and the brokers that have it in this form.
+/// A user, and the brokers that have exactly this definition of it.
 struct Row<'r> {
     user: User,
     brokers: Vec<&'r str>,
@@ -96,7 +96,7 @@ pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> 
     let answered = answers.len();
     let mut rows = merged(answers);
     rows.retain(|row| matches_search(&row.user.name, fields));
-    let names = rows.chunk_by(|a, b| a.user.name == b.user.name).count();
+    let user_count = rows.chunk_by(|a, b| a.user.name == b.user.name).count();
     let (shown, pages) = paginate(&rows, fields, "/users", &["q"]);
     let table = Table::of(shown)
         .text("User", |row| &row.user.name)
@@ -109,7 +109,7 @@ pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> 
         .text("Rights", |row| rights(&row.user));
     let body = html! {
         (name_search("/users", fields, "User name", html! {}))
-        p { (count(names as i64, "user")) }
+        p { (count(user_count as i64, "user")) }
         @if shown.is_empty() { (empty("No user found.")) } @else { (table) }
         (pages)
         p.dim { "Change users with " code { "mqadmin user create" } ", " code { "grant" } " and " code { "revoke" } "." }

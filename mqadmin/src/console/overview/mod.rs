@@ -58,7 +58,7 @@ pub(super) async fn page(site: &Rc<Site>) -> Result<Page, Failure> {
         (servers::other_servers_table(&overview.state, &overview.missing_servers))
         @if has_missing {
             form.actions method="post" action=(FORGET_SERVERS_PATH) {
-                input type="hidden" name="token" value=(site.tokens.make()?);
+                input type="hidden" name="token" value=(site.tokens.issue()?);
                 button { "Forget missing servers" }
                 span.dim { "For servers that you removed on purpose. The cluster does not change." }
             }
