@@ -1,9 +1,10 @@
-//! The plain words that people get on a terminal. Commands declare their tables as scripts get them, mostly in the terms of
-//! RocketMQ's tool, and this module translates them.
+//! Translates output into plain words for a person at a terminal ("plain mode"). Commands declare their tables as
+//! scripts expect them, mostly with the headings and codes of RocketMQ's `mqadmin`: `#Diff`, for example, becomes
+//! `Lag`.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// Global, like the standard output that it describes.
+/// Whether plain mode is on. Global, like the standard output that it applies to.
 static IS_PLAIN: AtomicBool = AtomicBool::new(false);
 
 /// A plain heading, and the headings that it replaces. Others only lose their `#`.
@@ -51,8 +52,8 @@ const HEADINGS: &[(&str, &[&str])] = &[
     ("Broker's ID", &["#OffsetID"]),
 ];
 
-/// Columns that any table does without if it is too wide, the least useful one first.
-pub(crate) const SPARE: &[&str] = &["#OffsetID", "#Hash", "#PolicyType"];
+/// Columns that are dropped from any table that is too wide, the least useful first.
+pub(crate) const OPTIONAL_COLUMNS: &[&str] = &["#OffsetID", "#Hash", "#PolicyType"];
 
 /// The values of a topic's `perm`.
 pub(crate) const PERMISSIONS: &[(&str, i32)] =
@@ -62,7 +63,8 @@ pub(crate) fn set_plain(is_plain: bool) {
     IS_PLAIN.store(is_plain, Ordering::Relaxed);
 }
 
-/// Whether a person reads the output, and has not asked for a flat command such as `topicList`.
+/// Whether plain mode is on: the output goes to a terminal, and the command was not typed in RocketMQ's style, as
+/// `topicList` is.
 pub(crate) fn is_plain() -> bool {
     IS_PLAIN.load(Ordering::Relaxed)
 }
@@ -74,7 +76,7 @@ pub(crate) fn heading(declared: &str) -> &str {
     found.map_or(declared.trim_start_matches('#'), |(plain, _)| plain)
 }
 
-/// Words for the codes in a column. No column with users' text is translated.
+/// Translates the code in a cell. Columns with user-supplied text are never translated.
 pub(crate) fn cell(declared_heading: &str, text: &str) -> String {
     match (declared_heading, text) {
         ("#Standing", "member") => "follows it",
@@ -105,7 +107,7 @@ pub(crate) fn permission(bits: i32) -> &'static str {
     found.map_or("closed", |(word, _)| word)
 }
 
-/// The value of a setting, as the reader of the output gets it.
+/// Formats a setting's value. Plain mode adds units and names permissions.
 pub(crate) fn setting(key: &str, value: &str) -> String {
     match (key, value.parse::<i32>()) {
         _ if !is_plain() => value.to_owned(),

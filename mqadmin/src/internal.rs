@@ -1,4 +1,4 @@
-//! What `minimq` needs of the tool. No promise covers it.
+//! The parts of `mqadmin` that the `minimq` server binary uses. They are not a stable API.
 
 use std::net::SocketAddr;
 
@@ -9,7 +9,7 @@ use crate::console::Console;
 /// As [`Console::start_with`] or [`Console::start_with_login`], on any address.
 ///
 /// # Errors
-/// The reason why it did not start, in one sentence.
+/// One sentence that says why the console did not start.
 pub fn start_console_on(
     name_servers: &str,
     bind: SocketAddr,

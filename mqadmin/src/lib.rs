@@ -1,4 +1,4 @@
-//! `mqadmin`: the tool for administrators, with the commands and option letters of the stock tool.
+//! `mqadmin`: the administration tool, compatible with the commands and option letters of RocketMQ's `mqadmin`.
 //!
 //! A command consists of a `CommandSpec` (name, example), a clap `Args` struct with its options, and a function that returns a
 //! `Report`: tables for people, JSON for scripts. To read the code, begin with `cli/run.rs`, then read `syntax/command.rs`,
@@ -20,7 +20,7 @@
 //! | `failure` | errors, their wording and their exit statuses |
 //! | `dialect` | the plain words that replace RocketMQ's terms on a terminal |
 #![forbid(unsafe_code)]
-// `report` prints, and escapes what users have written.
+// All output goes through `report`, which escapes user-supplied text.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 mod cli;

@@ -1,4 +1,5 @@
-//! `mqadmin console` in a program that was built without the feature `console`: an error that says so.
+//! A stub of the web console for builds without the feature `console`. Every attempt to start the console fails with an
+//! error that says so.
 
 use crate::failure::Failure;
 use crate::syntax::command::{CommandSpec, Run};
@@ -35,7 +36,7 @@ impl Console {
     /// sign in with any account of the cluster, and have its rights.
     ///
     /// # Errors
-    /// The reason why it did not start, in one sentence.
+    /// Always.
     pub fn start_with_login(
         name_servers: &str,
         port: u16,

@@ -1,4 +1,6 @@
-//! Finds the command that a line means. `topic create Orders` is a noun's verb, while `topic create -t Orders` spells `updateTopic`.
+//! Resolves a command line to a command. Commands are either a noun with a verb, or flat (one word, as in RocketMQ's
+//! `mqadmin`). A flat name may be typed as two words, so the options can decide: `topic create Orders` is the verb,
+//! while `topic create -t Orders` is the flat command `updateTopic`.
 
 use std::io::IsTerminal;
 
@@ -38,17 +40,18 @@ pub(crate) const SYNONYMS: &[&[&str]] = &[
 ];
 
 /// A command, and the words after its name.
-pub(crate) struct Call<'w> {
+pub(crate) struct Invocation<'w> {
     pub(crate) spec: &'static CommandSpec,
     /// What help and errors call the command: the noun and the verb, if those were typed.
     pub(crate) name: String,
     pub(crate) words: &'w [String],
 }
 
-impl Call<'_> {
+impl Invocation<'_> {
     pub(crate) fn parser(&self) -> Command {
         let parser = self.spec.to_clap_as(&self.name);
-        // Scripts for the stock tool read the help of flat commands, and `context add` is about the common options.
+        // Keep the common options in the help in two cases: scripts written for RocketMQ read the help of flat
+        // commands, and `context add` saves these options.
         let is_for_script = !self.name.contains(' ') && !std::io::stdout().is_terminal();
         if is_for_script || self.spec.run.mode() == Mode::SavesAccess {
             return parser;
@@ -68,13 +71,13 @@ impl Call<'_> {
     }
 
     /// Whether a line with this first word names the command in the manner of RocketMQ's tool, as `topicList` does.
-    pub(crate) fn is_stock_style(&self, first_word: &str) -> bool {
+    pub(crate) fn is_rocketmq_style(&self, first_word: &str) -> bool {
         let name = self.spec.name;
         name.eq_ignore_ascii_case(first_word)
             && (name.contains(char::is_uppercase) || name == "producer")
     }
 
-    fn check(&self) -> Result<(), Failure> {
+    fn check_syntax(&self) -> Result<(), Failure> {
         let parser = self.parser();
         let line = normalise(&parser, self.words);
         parse(parser, &line).map(drop)
@@ -90,8 +93,8 @@ pub(crate) fn verb_of(noun: &Noun, word: &str) -> Option<(&'static str, &'static
     verbs(noun).find(|(verb, _)| *verb == word).or_else(synonym)
 }
 
-pub(crate) fn resolve(line: &[String]) -> Option<Call<'_>> {
-    let flat = split_command(line).map(|(spec, words)| Call {
+pub(crate) fn resolve(line: &[String]) -> Option<Invocation<'_>> {
+    let flat = split_command(line).map(|(spec, words)| Invocation {
         spec,
         name: spec.name.to_owned(),
         words,
@@ -103,7 +106,7 @@ pub(crate) fn resolve(line: &[String]) -> Option<Call<'_>> {
         let noun = Noun::named(noun)?;
         let (verb, spec) = verb_of(noun, verb)?;
         let name = format!("{} {verb}", noun.name);
-        Some(Call { spec, name, words })
+        Some(Invocation { spec, name, words })
     };
     let Some(verb) = find(first, second).or_else(|| find(second, first)) else {
         // `groups` is a flat command too, but in `groups lst` the verb is wrong.
@@ -114,8 +117,8 @@ pub(crate) fn resolve(line: &[String]) -> Option<Call<'_>> {
     else {
         return Some(verb);
     };
-    // Scripts rely on every line that a flat command takes.
-    if flat.check().is_ok() {
+    // If both readings are possible and the flat command accepts the line, it wins: scripts rely on that.
+    if flat.check_syntax().is_ok() {
         return Some(flat);
     }
     let is_exact = verb
@@ -123,7 +126,7 @@ pub(crate) fn resolve(line: &[String]) -> Option<Call<'_>> {
         .name
         .eq_ignore_ascii_case(&format!("{first} {second}"));
     let begins_with_name = words.first().is_some_and(|word| !word.starts_with('-'));
-    let is_verb = match verb.check() {
+    let is_verb = match verb.check_syntax() {
         Ok(()) => true,
         Err(Failure::Syntax(error)) if error.kind() == ErrorKind::UnknownArgument => {
             begins_with_name
@@ -154,7 +157,7 @@ mod tests {
                 let line = words(spec.example);
                 let call = resolve(&line).unwrap();
                 assert_eq!(call.spec.name, spec.name);
-                call.check().unwrap();
+                call.check_syntax().unwrap();
             }
         }
     }
@@ -164,7 +167,7 @@ mod tests {
     fn the_commands_that_the_console_shows_are_valid() {
         for line in crate::console::example_lines() {
             let call = resolve(&line).unwrap();
-            assert!(call.check().is_ok(), "{line:?}");
+            assert!(call.check_syntax().is_ok(), "{line:?}");
             assert_eq!(
                 crate::cli::command_list::verb_for(&call.name),
                 None,

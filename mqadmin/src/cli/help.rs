@@ -1,4 +1,5 @@
-//! The lists of commands, and the answer to an unknown one.
+//! The help texts that list `mqadmin`'s commands, and "did you mean" suggestions for unknown commands and options. A
+//! command is either a noun with a verb (`topic list`) or flat, as in RocketMQ (`topicList`).
 
 use std::io::IsTerminal;
 
@@ -12,7 +13,7 @@ use crate::commands::nouns::{NOUNS, Noun, Verb};
 use crate::failure::Failure;
 use crate::options::common_args::CommonArgs;
 
-// The page describes a build with all commands.
+// The generated command reference describes a build with all commands.
 #[cfg(all(test, feature = "console"))]
 mod reference;
 
@@ -25,7 +26,8 @@ enum Suggestion {
     Command(&'static str),
 }
 
-/// A suggestion, and guesses that come close to it. They may mean something else, so they are not run.
+/// Each suggestion, with the words that trigger it. Unlike synonyms, these words may mean something else, so the
+/// command is only suggested, not run.
 const RELATED: &[(Suggestion, &[&str])] = &[
     (
         Suggestion::Verb("list"),
@@ -115,7 +117,7 @@ const OPTION_TIPS: &[OptionTip] = &[
     },
 ];
 
-/// Fits a terminal of 80 columns and 24 lines.
+/// The top-level help. It fits a terminal of 80 columns and 24 lines.
 pub(crate) fn overview() -> String {
     let nouns = String::from_iter(NOUNS.iter().map(|noun| {
         let verbs = Vec::from_iter(noun.verbs.iter().map(Verb::word));
@@ -168,21 +170,21 @@ pub(crate) fn flat_commands() -> String {
     text + "\nSee 'mqadmin help <command>' for more information on a specific command.\n"
 }
 
-/// The lines that answer words which name no command.
+/// The error lines for an unknown command, with a suggestion if there is one.
 pub(crate) fn unknown(words: &[String]) -> Vec<String> {
     let name = words.first().map_or("", String::as_str);
-    let question = |meant: Option<String>| {
-        meant
-            .map(|meant| format!(" Did you mean {meant}?"))
+    let question = |suggestion: Option<String>| {
+        suggestion
+            .map(|suggestion| format!(" Did you mean {suggestion}?"))
             .unwrap_or_default()
     };
     let word = words.get(1).map(|word| word.to_ascii_lowercase());
     if let (Some(noun), Some(word)) = (Noun::named(name), &word) {
-        let meant = near_verb(noun, word)
-            .or_else(|| with_any_noun(word).filter(|_| nouns_with(word) == 1))
-            .or_else(|| similar(&format!("{}{word}", noun.name)).map(taught_name));
-        let meant = question(meant);
-        let mut lines = vec![no_such_command(&format!("{name} {word}")) + &meant];
+        let suggestion = near_verb(noun, word)
+            .or_else(|| with_any_noun(word).filter(|_| count_nouns_with(word) == 1))
+            .or_else(|| similar(&format!("{}{word}", noun.name)).map(preferred_name));
+        let suggestion = question(suggestion);
+        let mut lines = vec![no_such_command(&format!("{name} {word}")) + &suggestion];
         lines.extend(of_noun(noun).lines().map(str::to_owned));
         return lines;
     }
@@ -193,11 +195,11 @@ pub(crate) fn unknown(words: &[String]) -> Vec<String> {
     };
     let by_verb = || {
         word.as_ref()
-            .filter(|word| nouns_with(word) == 1)
+            .filter(|word| count_nouns_with(word) == 1)
             .and_then(|word| with_any_noun(word))
     };
     let related = || NOUNS.iter().find_map(|noun| near_verb(noun, name));
-    let meant = with_any_noun(name)
+    let suggestion = with_any_noun(name)
         .or_else(misspelt)
         .or_else(by_verb)
         .or_else(|| {
@@ -205,18 +207,18 @@ pub(crate) fn unknown(words: &[String]) -> Vec<String> {
                 if is_flat(name) {
                     flat.to_owned()
                 } else {
-                    taught_name(flat)
+                    preferred_name(flat)
                 }
             })
         })
         .or_else(related);
     vec![
-        no_such_command(name) + &question(meant),
+        no_such_command(name) + &question(suggestion),
         "  try: mqadmin --help".to_owned(),
     ]
 }
 
-/// Scripts get the sentence of the stock tool.
+/// Unless standard error is a terminal, uses the sentence of RocketMQ's `mqadmin`, which scripts expect.
 fn no_such_command(typed: &str) -> String {
     if std::io::stderr().is_terminal() {
         format!("Unknown command \"{typed}\".")
@@ -241,29 +243,31 @@ pub(crate) fn with_tip(command: &str, mut failure: Failure) -> Failure {
     failure
 }
 
-/// Someone who types `topicRout` wants the flat command and its options.
+/// Whether the typed name looks like a flat command. Someone who types `topicRout` wants `topicRoute`, not a noun and a
+/// verb.
 fn is_flat(typed: &str) -> bool {
     typed.contains(char::is_uppercase)
 }
 
-fn taught_name(flat: &str) -> String {
+/// The noun and verb for a flat command if they exist, or else the flat name.
+fn preferred_name(flat: &str) -> String {
     verb_for(flat).unwrap_or_else(|| flat.to_owned())
 }
 
 /// The command that is nearest to this verb of a noun, in meaning or in spelling.
 fn near_verb(noun: &Noun, word: &str) -> Option<String> {
-    let own = || noun.verbs.iter().map(Verb::word);
+    let noun_verbs = || noun.verbs.iter().map(Verb::word);
     let related = RELATED
         .iter()
         .filter(|(_, guesses)| guesses.contains(&word))
         .find_map(|(suggestion, _)| match *suggestion {
-            Suggestion::Verb(verb) => own()
-                .any(|own| own == verb)
+            Suggestion::Verb(verb) => noun_verbs()
+                .any(|candidate| candidate == verb)
                 .then(|| format!("{} {verb}", noun.name)),
             Suggestion::Command(command) => Some(command.to_owned()),
         });
     let synonyms = SYNONYMS.iter().copied().flatten().copied();
-    let known = own().chain(synonyms.filter(|synonym| verb_of(noun, synonym).is_some()));
+    let known = noun_verbs().chain(synonyms.filter(|synonym| verb_of(noun, synonym).is_some()));
     related.or_else(|| {
         let (verb, _) = verb_of(noun, nearest(word, known.collect())?)?;
         Some(format!("{} {verb}", noun.name))
@@ -284,7 +288,7 @@ fn nearest(word: &str, known: Vec<&'static str>) -> Option<&'static str> {
     swapped.or_else(|| most_similar(word, known))
 }
 
-fn nouns_with(verb: &str) -> usize {
+fn count_nouns_with(verb: &str) -> usize {
     NOUNS
         .iter()
         .filter(|noun| verb_of(noun, verb).is_some())

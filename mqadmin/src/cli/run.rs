@@ -5,9 +5,9 @@ use std::process::ExitCode;
 
 use clap::{ArgMatches, FromArgMatches};
 
-use super::dispatch::{Call, resolve};
+use super::dispatch::{Invocation, resolve};
 use super::help;
-use super::unused_options::idle_options;
+use super::unused_options::ineffective_option_warnings;
 use crate::commands::nouns::{self, Noun};
 use crate::connection::context::Context;
 use crate::connection::reachability::Needs;
@@ -75,7 +75,9 @@ fn leading_len(words: &[&str]) -> usize {
 fn call(line: &[String], leading: &[String]) -> u8 {
     match resolve(line) {
         Some(call) => {
-            let is_stock_style = line.first().is_some_and(|word| call.is_stock_style(word));
+            let is_stock_style = line
+                .first()
+                .is_some_and(|word| call.is_rocketmq_style(word));
             finish(&call.name, perform(&call, leading, is_stock_style))
         }
         None => without_command(line),
@@ -111,7 +113,7 @@ fn help_for(words: &[String]) -> u8 {
     }
 }
 
-fn perform(call: &Call<'_>, leading: &[String], is_stock_style: bool) -> Outcome {
+fn perform(call: &Invocation<'_>, leading: &[String], is_stock_style: bool) -> Outcome {
     let (spec, parser) = (call.spec, call.parser());
     let line = normalise(&parser, &[leading, call.words].concat());
     let matches = parse(parser, &line).map_err(|failure| help::with_tip(&call.name, failure))?;
@@ -138,7 +140,7 @@ fn perform(call: &Call<'_>, leading: &[String], is_stock_style: bool) -> Outcome
         }
         confirm(call, danger, &common, &matches)?;
     }
-    for idle in idle_options(spec.run.mode(), &common, &line) {
+    for idle in ineffective_option_warnings(spec.run.mode(), &common, &line) {
         warn(&format!("mqadmin {}: warning: {idle}", call.name));
     }
     let report = execute(call, common, &matches, with_plan)?;
@@ -156,7 +158,7 @@ fn common_args(spec: &CommandSpec, matches: &ArgMatches) -> Result<CommonArgs, F
 }
 
 /// Makes a command's checks in a dry run, so that nobody confirms what then fails for a mistyped name.
-fn check(call: &Call<'_>, matches: &ArgMatches) -> Outcome {
+fn check(call: &Invocation<'_>, matches: &ArgMatches) -> Outcome {
     let common = CommonArgs {
         dry_run: true,
         ..common_args(call.spec, matches)?
@@ -207,7 +209,7 @@ fn finish(name: &str, outcome: Outcome) -> u8 {
 }
 
 fn execute(
-    call: &Call<'_>,
+    call: &Invocation<'_>,
     common: CommonArgs,
     matches: &ArgMatches,
     complete: fn(&Context, Report) -> Report,
@@ -240,7 +242,7 @@ fn execute(
         for master in cx.admin.masters_without_slave() {
             warn(&format!("mqadmin {name}: warning: {master} has no slave in sync, so the change is on that broker only"));
         }
-        outcome.map_err(|failure| if unreached.is_empty() { failure } else { failure.at_reached_sets() })
+        outcome.map_err(|failure| if unreached.is_empty() { failure } else { failure.into_inconclusive() })
     });
     // Do not wait for threads that read standard input.
     runtime.shutdown_background();
@@ -267,7 +269,7 @@ fn with_plan(cx: &Context, report: Report) -> Report {
 
 /// Asks before something is destroyed.
 fn confirm(
-    call: &Call<'_>,
+    call: &Invocation<'_>,
     danger: &str,
     common: &CommonArgs,
     matches: &ArgMatches,

@@ -1,16 +1,22 @@
-//! Finds the common options that a command cannot use. They get a warning and no refusal, because a script may add them to every command.
+//! Finds the common options that have no effect on a command, such as `--tls` for one that contacts no server. They
+//! cause a warning rather than an error, because a script may pass them to every command.
 
 use crate::options::common_args::CommonArgs;
 use crate::syntax::command::Mode;
 
 /// A warning for each option that does not do what it seems to.
-pub(crate) fn idle_options(mode: Mode, common: &CommonArgs, line: &[String]) -> Vec<String> {
-    if let Mode::Endless(ending) = mode {
-        let ends = line
+pub(crate) fn ineffective_option_warnings(
+    mode: Mode,
+    common: &CommonArgs,
+    line: &[String],
+) -> Vec<String> {
+    if let Mode::Endless(limit_option) = mode {
+        let has_limit = line
             .iter()
-            .any(|word| word.starts_with(ending) || word == "--once");
-        let warning = format!("--timeout limits each request, not the command: {ending} ends it");
-        return Vec::from_iter((common.timeout.is_some() && !ends).then_some(warning));
+            .any(|word| word.starts_with(limit_option) || word == "--once");
+        let warning =
+            format!("--timeout limits each request, not the command: {limit_option} ends it");
+        return Vec::from_iter((common.timeout.is_some() && !has_limit).then_some(warning));
     }
     if mode == Mode::Online {
         return Vec::new();

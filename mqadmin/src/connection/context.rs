@@ -1,4 +1,7 @@
-//! The context of a command: the cluster, the options of every command, and the form of the output.
+//! `Context`, which every `mqadmin` command receives: the cluster client, the common options and the output format,
+//! with helpers that list brokers and query many servers concurrently.
+//!
+//! A broker set is a master and its slaves. Exit status 4 means that a command reached only part of the cluster.
 
 use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeMap;
@@ -23,7 +26,7 @@ use crate::options::common_args::CommonArgs;
 use crate::output::report::{Form, Report};
 
 /// How many servers are asked at the same time by default.
-const PARALLEL: usize = 16;
+const DEFAULT_PARALLELISM: usize = 16;
 
 const DEFAULT_NAME_SERVER: &str = "127.0.0.1:9876";
 
@@ -34,19 +37,20 @@ pub(crate) struct Context {
     pub(crate) client: Client,
     pub(crate) form: Form,
     pub(crate) dry_run: bool,
-    /// The topics that a dry run would have resized. No request shows that.
+    /// The topics that a dry run would have resized. A resize does not appear among the dry run's recorded requests.
     pub(crate) planned_resizes: Rc<RefCell<Vec<String>>>,
+    /// Collects warnings and unreachable broker sets, which are reported when the command ends.
     pub(crate) reach: Rc<Reach>,
     pub(crate) common: Rc<CommonArgs>,
     /// A list of clusters that was fetched just before the command. Only its first lookup uses the list, so that later ones see changes.
     pub(crate) prefetched_clusters: Rc<RefCell<Option<ClusterInfo>>>,
 }
 
-/// A broker and its place in a cluster.
+/// A registered broker: its cluster, the name of its set, its id in the set (0 for the master) and its network address.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Place {
+pub(crate) struct BrokerAddress {
     pub(crate) cluster: String,
-    pub(crate) broker: String,
+    pub(crate) broker_name: String,
     pub(crate) id: i64,
     pub(crate) addr: String,
 }
@@ -69,8 +73,9 @@ impl Context {
         Ok(Self::new(builder.build().await?, Rc::new(common)))
     }
 
-    /// Lets the client learn whether it was given a gateway, and which brokers are meant, before a command dials an address such as that
-    /// of `-b`. A failure is left to the command, which may need no name server.
+    /// Queries the name servers once before a command connects to an explicit address, such as that of `-b`. The client
+    /// thereby learns whether it goes through a gateway, and which brokers belong to the cluster. Errors are ignored,
+    /// because the command may need no name server.
     pub(crate) async fn discover(&self) -> Option<ClusterInfo> {
         given_name_servers(&self.common)?;
         self.admin.cluster_info().await.ok()
@@ -83,7 +88,7 @@ impl Context {
         }
     }
 
-    /// For a program that runs a command as a function.
+    /// Connects with default options, for a program that calls a command as a function.
     pub(crate) async fn without_options(
         name_servers: &str,
         tls: impl IntoIterator<Item = (String, String)>,
@@ -124,24 +129,28 @@ impl Context {
         Self::new(self.client.clone(), self.common.clone())
     }
 
-    /// The client for a request that takes long: it waits for `--timeout`, or else for `usual`.
-    pub(crate) fn slow_admin(&self, usual: Duration) -> Admin {
-        let timeout = self.common.timeout.unwrap_or(usual);
+    /// An admin client for slow requests. Its timeout is `--timeout`, or else `default_timeout`.
+    pub(crate) fn slow_admin(&self, default_timeout: Duration) -> Admin {
+        let timeout = self.common.timeout.unwrap_or(default_timeout);
         self.admin.clone().timeout(timeout)
     }
 
-    /// Whether a person reads the output. Scripts rely on what pipes, files and JSON get.
+    /// Whether text output goes to a terminal. Scripts rely on the format of all other output.
     pub(crate) fn is_on_terminal(&self) -> bool {
         self.form == Form::Text && std::io::stdout().is_terminal()
     }
 
-    /// Prints a report now, for commands that continue. In JSON each report is one line.
+    /// Prints a report immediately, for commands that keep running. In JSON each report is one line.
     pub(crate) fn show(&self, report: &Report) -> Result<(), Failure> {
         crate::output::report::print(&report.to_string_in(self.form, true))
     }
 
     /// Calls `ask` for all items, up to `--parallel` at the same time. The results are in the order of `items`.
-    pub(crate) async fn all<'i, I, T, F>(&self, items: &'i [I], ask: impl Fn(&'i I) -> F) -> Vec<T>
+    pub(crate) async fn map_concurrently<'i, I, T, F>(
+        &self,
+        items: &'i [I],
+        ask: impl Fn(&'i I) -> F,
+    ) -> Vec<T>
     where
         F: Future<Output = T>,
     {
@@ -157,17 +166,18 @@ impl Context {
             .collect()
     }
 
-    /// Not generic: the compiler would otherwise make the code of a concurrent stream for each of more than a hundred callers.
+    /// Deliberately not generic: the compiler would otherwise instantiate a concurrent stream for each of more than a
+    /// hundred callers.
     async fn run_jobs(&self, jobs: &mut dyn Iterator<Item = LocalBoxFuture<'_, ()>>) {
         stream::iter(jobs)
-            .buffered(self.common.parallel.unwrap_or(PARALLEL))
+            .buffered(self.common.parallel.unwrap_or(DEFAULT_PARALLELISM))
             .collect()
             .await
     }
 
-    /// Sends the same request to many servers at the same time. Servers that failed are listed at the end of the
-    /// report (status 4). If all failed, returns the error.
-    pub(crate) async fn each<'i, T, F>(
+    /// Sends a request to many servers concurrently. Returns the answers by address, and an error message for each
+    /// server that failed. If all failed, returns the first error.
+    pub(crate) async fn fan_out<'i, T, F>(
         &self,
         addrs: &'i [String],
         act: impl Fn(&'i str) -> F,
@@ -175,50 +185,53 @@ impl Context {
     where
         F: Future<Output = Result<T, Error>>,
     {
-        let answers = self.all(addrs, |addr| act(addr)).await;
-        let (mut done, mut missing, mut first) = (Vec::new(), Vec::new(), None);
-        let mut silent = Vec::new();
+        let answers = self.map_concurrently(addrs, |addr| act(addr)).await;
+        let (mut successes, mut failures, mut first_failure) = (Vec::new(), Vec::new(), None);
+        let mut unanswered = Vec::new();
         for (addr, answer) in addrs.iter().zip(answers) {
             match answer {
-                Ok(answer) => done.push((addr.as_str(), answer)),
+                Ok(answer) => successes.push((addr.as_str(), answer)),
                 Err(error) => {
                     let failure = Failure::from(error);
-                    missing.push(self.reach.describe(addr, &failure));
+                    failures.push(self.reach.describe(addr, &failure));
                     if failure.is_unanswered() {
-                        silent.push(addr);
+                        unanswered.push(addr);
                     }
-                    first.get_or_insert(failure);
+                    first_failure.get_or_insert(failure);
                 }
             }
         }
-        match first {
-            Some(failure) if done.is_empty() => {
-                for addr in silent {
+        match first_failure {
+            Some(failure) if successes.is_empty() => {
+                for addr in unanswered {
                     self.reach.note_silent(addr);
                 }
                 Err(failure)
             }
-            _ => Ok((done, missing)),
+            _ => Ok((successes, failures)),
         }
     }
 
-    /// Like [`Self::each`], but for brokers with their places, and no failure if none of them answers.
-    pub(crate) async fn each_place<'p, T, F>(
+    /// Like `fan_out`, but takes `BrokerAddress`es, and does not fail even if no broker answers.
+    pub(crate) async fn fan_out_to_brokers<'p, T, F>(
         &self,
-        places: &'p [Place],
-        ask: impl Fn(&'p Place) -> F,
-    ) -> (Vec<(&'p Place, T)>, Vec<String>)
+        brokers: &'p [BrokerAddress],
+        ask: impl Fn(&'p BrokerAddress) -> F,
+    ) -> (Vec<(&'p BrokerAddress, T)>, Vec<String>)
     where
         F: Future<Output = Result<T, Error>>,
     {
-        let (mut done, mut missing) = (Vec::new(), Vec::new());
-        for (place, answer) in places.iter().zip(self.all(places, ask).await) {
+        let (mut successes, mut failures) = (Vec::new(), Vec::new());
+        for (broker, answer) in brokers
+            .iter()
+            .zip(self.map_concurrently(brokers, ask).await)
+        {
             match answer {
-                Ok(answer) => done.push((place, answer)),
-                Err(error) => missing.push(self.reach.describe(&place.addr, &error.into())),
+                Ok(answer) => successes.push((broker, answer)),
+                Err(error) => failures.push(self.reach.describe(&broker.addr, &error.into())),
             }
         }
-        (done, missing)
+        (successes, failures)
     }
 
     pub(crate) async fn topology(&self) -> Result<Topology, Error> {
@@ -227,26 +240,35 @@ impl Context {
         Topology::read(&self.admin).await
     }
 
-    /// The addresses of all masters that are registered. A set without one is not noted as unreached.
+    /// The addresses of all registered masters. A set without a master is not recorded as unreached.
     pub(crate) async fn master_addrs(&self) -> Result<Vec<String>, Failure> {
-        let places = self.places(None).await?.into_iter();
-        let masters = places.filter(|place| place.id == 0);
-        Ok(masters.map(|place| place.addr).collect())
+        let brokers = self.list_brokers(None).await?.into_iter();
+        let masters = brokers.filter(|broker| broker.id == 0);
+        Ok(masters.map(|broker| broker.addr).collect())
     }
 
     /// All brokers of one cluster or of all, sorted. Returns an error if the cluster is unknown.
-    pub(crate) async fn places(&self, cluster: Option<&str>) -> Result<Vec<Place>, Failure> {
+    pub(crate) async fn list_brokers(
+        &self,
+        cluster: Option<&str>,
+    ) -> Result<Vec<BrokerAddress>, Failure> {
         let info = self.cluster_info().await?;
-        places(&info, cluster)
+        brokers_in(&info, cluster)
     }
 
-    /// As [`places`](Self::places). The command ends with status 4 if a set is absent.
-    pub(crate) async fn members(&self, cluster: Option<&str>) -> Result<Vec<Place>, Failure> {
+    /// Like `list_brokers`, but makes the command exit with status 4 if a set has no registered broker.
+    pub(crate) async fn members(
+        &self,
+        cluster: Option<&str>,
+    ) -> Result<Vec<BrokerAddress>, Failure> {
         self.reachable(cluster, Needs::AnyMember).await
     }
 
     /// The masters of one cluster or of all. The command ends with status 4 if a set has none.
-    pub(crate) async fn masters(&self, cluster: Option<&str>) -> Result<Vec<Place>, Failure> {
+    pub(crate) async fn masters(
+        &self,
+        cluster: Option<&str>,
+    ) -> Result<Vec<BrokerAddress>, Failure> {
         self.reachable(cluster, Needs::Master).await
     }
 
@@ -254,27 +276,29 @@ impl Context {
         &self,
         cluster: Option<&str>,
         needs: Needs,
-    ) -> Result<Vec<Place>, Failure> {
+    ) -> Result<Vec<BrokerAddress>, Failure> {
         let info = self.topology().await?.info;
-        let mut places = places(&info, cluster)?;
+        let mut brokers = brokers_in(&info, cluster)?;
         self.reach.note_sets(&info, cluster, needs);
-        places.retain(|place| needs == Needs::AnyMember || place.id == 0);
-        Ok(places)
+        brokers.retain(|broker| needs == Needs::AnyMember || broker.id == 0);
+        Ok(brokers)
     }
 
-    /// Makes the command end with status 4 if a set of any cluster lacks that member. For commands that do not choose their brokers here.
+    /// Makes the command exit with status 4 if any set lacks the kind of broker that `needs` names. For commands that
+    /// choose their brokers in another way.
     pub(crate) async fn expect_all_sets(&self, needs: Needs) -> Result<(), Failure> {
         self.reachable(None, needs).await.map(drop)
     }
 
-    /// Makes the command end with status 4 if a set is absent from the clusters of this topic. Nobody can tell whether it has the topic.
+    /// Makes the command exit with status 4 if a set of this topic's clusters is down, because that set may have the
+    /// topic.
     pub(crate) async fn expect_sets_of(&self, topic: &str) -> Result<(), Failure> {
         let routed = match self.admin.topic_route(topic).await {
             Err(Error::TopicNotFound { .. }) => Vec::new(),
             route => route?.data.broker_datas.clone(),
         };
         let topology = self.topology().await?;
-        // The route goes with the last set that has the topic.
+        // A topic has no route once all its sets are down, so every cluster must be checked.
         if routed.is_empty() {
             self.reach.note_sets(&topology.info, None, Needs::AnyMember);
         }
@@ -287,15 +311,16 @@ impl Context {
             .filter(|(name, _)| routed.iter().all(|set| set.broker_name != **name))
             .filter_map(|(name, set)| Some((name, set.master()?)));
         let others = Vec::from_iter(others);
-        self.all(&others, |(set, master)| {
-            self.note_outsider(set, master, topic)
+        self.map_concurrently(&others, |(set, master)| {
+            self.record_if_outside_catalog(set, master, topic)
         })
         .await;
         Ok(())
     }
 
-    /// Routes leave out a set that is outside its cluster's catalog, whatever messages it has.
-    async fn note_outsider(&self, set: &str, master: &str, topic: &str) {
+    /// Records a set as unreached if it may have the topic but has not joined its cluster's catalog. Routes omit such a
+    /// set, whatever messages it has.
+    async fn record_if_outside_catalog(&self, set: &str, master: &str, topic: &str) {
         let report = self.admin.catalog_standing(master).await;
         if !report.is_ok_and(|report| report.standing == CatalogMembership::Outside) {
             return;
@@ -335,7 +360,10 @@ fn given_name_servers(common: &CommonArgs) -> Option<String> {
 }
 
 /// Brokers of one cluster or of all.
-pub(crate) fn places(info: &ClusterInfo, cluster: Option<&str>) -> Result<Vec<Place>, Failure> {
+pub(crate) fn brokers_in(
+    info: &ClusterInfo,
+    cluster: Option<&str>,
+) -> Result<Vec<BrokerAddress>, Failure> {
     if let Some(cluster) = cluster
         && !info.cluster_addr_table.contains_key(cluster)
     {
@@ -345,26 +373,31 @@ pub(crate) fn places(info: &ClusterInfo, cluster: Option<&str>) -> Result<Vec<Pl
             known: known.join(", "),
         });
     }
-    let wanted = info
+    let clusters = info
         .cluster_addr_table
         .iter()
-        .filter(|(name, _)| cluster.is_none_or(|wanted| wanted == *name));
-    let mut places = Vec::new();
-    for (cluster, names) in wanted {
+        .filter(|(name, _)| cluster.is_none_or(|requested| requested == *name));
+    let mut brokers = Vec::new();
+    for (cluster, names) in clusters {
         for name in names {
             let addresses: Option<&BTreeMap<i64, String>> = info
                 .broker_addr_table
                 .get(name)
                 .map(|data| &data.broker_addrs);
-            places.extend(addresses.into_iter().flatten().map(|(id, addr)| Place {
-                cluster: cluster.clone(),
-                broker: name.clone(),
-                id: *id,
-                addr: addr.clone(),
-            }));
+            brokers.extend(
+                addresses
+                    .into_iter()
+                    .flatten()
+                    .map(|(id, addr)| BrokerAddress {
+                        cluster: cluster.clone(),
+                        broker_name: name.clone(),
+                        id: *id,
+                        addr: addr.clone(),
+                    }),
+            );
         }
     }
-    places.sort();
-    places.dedup();
-    Ok(places)
+    brokers.sort();
+    brokers.dedup();
+    Ok(brokers)
 }

@@ -1,5 +1,5 @@
-//! The account that signs requests. It comes from options, the environment, a saved context, or a file like the stock tool's
-//! `conf/tools.yml`. Secrets are never printed.
+//! Finds the account with which `mqadmin` signs requests. It comes from options, the environment, a saved context, or a
+//! file in the format of RocketMQ's `conf/tools.yml`. Secrets are never printed.
 
 use std::path::{Path, PathBuf};
 
@@ -10,8 +10,7 @@ use crate::failure::{Failure, cannot};
 use crate::options::common_args::CommonArgs;
 use crate::options::saved_contexts::Account;
 
-/// Largest file of credentials, bytes.
-const MAX_FILE: u64 = 64 * 1024;
+const MAX_FILE_BYTES: u64 = 64 * 1024;
 
 #[derive(Default)]
 struct ToolsFile {
@@ -20,7 +19,8 @@ struct ToolsFile {
     security_token: Option<String>,
 }
 
-/// Finds the account: the one that is given, else that of the context, else that of the stock tool's file.
+/// Finds the account: from the options or the environment, else from the saved context, else from
+/// `$ROCKETMQ_HOME/conf/tools.yml`.
 pub(crate) fn find(args: &CommonArgs) -> Result<Option<Credentials>, Failure> {
     let account = match given(args)?.or_else(|| args.saved.as_ref()?.account.clone()) {
         None => from_file(None)?,
@@ -79,27 +79,27 @@ pub fn password_in_file(path: &Path, user: &str) -> Result<String, String> {
 }
 
 fn from_file(file: Option<PathBuf>) -> Result<Option<Account>, Failure> {
-    let must_be_there = file.is_some();
+    let must_exist = file.is_some();
     let Some(path) = file.or_else(|| {
         std::env::var_os("ROCKETMQ_HOME").map(|home| Path::new(&home).join("conf/tools.yml"))
     }) else {
         return Ok(None);
     };
-    let shown = path.display();
+    let path_text = path.display();
     let length = match std::fs::metadata(&path) {
         Ok(meta) => meta.len(),
-        Err(_) if !must_be_there => return Ok(None),
-        Err(error) => return Err(Failure::io(format!("cannot read {shown}"), error)),
+        Err(_) if !must_exist => return Ok(None),
+        Err(error) => return Err(Failure::io(format!("cannot read {path_text}"), error)),
     };
-    if length > MAX_FILE {
+    if length > MAX_FILE_BYTES {
         return Err(Failure::Usage(format!(
-            "{shown} has {length} bytes, a file of credentials has at most {MAX_FILE}"
+            "{path_text} has {length} bytes, a file of credentials has at most {MAX_FILE_BYTES}"
         )));
     }
-    let bytes = std::fs::read(&path).map_err(cannot("read", &shown))?;
+    let bytes = std::fs::read(&path).map_err(cannot("read", &path_text))?;
     let text =
-        user_text::read(&bytes).map_err(|error| Failure::Usage(format!("{shown}: {error}")))?;
-    let file = read(&text);
+        user_text::read(&bytes).map_err(|error| Failure::Usage(format!("{path_text}: {error}")))?;
+    let file = parse_tools_file(&text);
     match (file.access_key, file.secret_key) {
         (Some(access), Some(secret)) if !access.is_empty() && !secret.is_empty() => {
             Ok(Some(Account {
@@ -108,15 +108,15 @@ fn from_file(file: Option<PathBuf>) -> Result<Option<Account>, Failure> {
                 security_token: file.security_token,
             }))
         }
-        _ if must_be_there => Err(Failure::Usage(format!(
-            "{shown} has no accessKey and secretKey"
+        _ if must_exist => Err(Failure::Usage(format!(
+            "{path_text} has no accessKey and secretKey"
         ))),
         _ => Ok(None),
     }
 }
 
 /// Reads three keys and ignores the rest of the file. Values that look like numbers remain texts.
-fn read(text: &str) -> ToolsFile {
+fn parse_tools_file(text: &str) -> ToolsFile {
     let mut file = ToolsFile::default();
     for line in text.split(['\r', '\n']) {
         let Some((key, value)) = line.split_once(':') else {
@@ -127,13 +127,13 @@ fn read(text: &str) -> ToolsFile {
             .iter()
             .find_map(|quote| value.strip_prefix(*quote)?.strip_suffix(*quote))
             .unwrap_or(value);
-        let place = match key.trim() {
+        let field = match key.trim() {
             "accessKey" => &mut file.access_key,
             "secretKey" => &mut file.secret_key,
             "securityToken" => &mut file.security_token,
             _ => continue,
         };
-        *place = Some(value.to_owned());
+        *field = Some(value.to_owned());
     }
     file
 }
@@ -144,13 +144,14 @@ mod tests {
 
     #[test]
     fn the_stock_file_is_read_and_an_empty_one_has_no_account() {
-        let file = read("# comment\naccessKey: rocketmq2\nsecretKey: 012345678 # digits\n");
+        let file =
+            parse_tools_file("# comment\naccessKey: rocketmq2\nsecretKey: 012345678 # digits\n");
         assert_eq!(file.access_key.as_deref(), Some("rocketmq2"));
         assert_eq!(file.secret_key.as_deref(), Some("012345678"));
-        let quoted = read("accessKey: \"a b\"\nsecretKey: 'x:y'\n#securityToken: no\n");
+        let quoted = parse_tools_file("accessKey: \"a b\"\nsecretKey: 'x:y'\n#securityToken: no\n");
         assert_eq!(quoted.access_key.as_deref(), Some("a b"));
         assert_eq!(quoted.secret_key.as_deref(), Some("x:y"));
         assert_eq!(quoted.security_token, None);
-        assert!(read("# nothing\n\n").access_key.is_none());
+        assert!(parse_tools_file("# nothing\n\n").access_key.is_none());
     }
 }

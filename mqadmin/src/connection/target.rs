@@ -225,7 +225,7 @@ impl Sets {
             return Ok(Self::All);
         }
         let places = cx.members(cluster).await?.into_iter();
-        Ok(Self::Named(places.map(|place| place.broker).collect()))
+        Ok(Self::Named(places.map(|place| place.broker_name).collect()))
     }
 
     pub(crate) fn contains(&self, set: &str) -> bool {

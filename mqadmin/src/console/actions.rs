@@ -34,7 +34,9 @@ impl Action {
             return change.form(self, site, fields).await;
         }
         let clusters = match self.kind {
-            Kind::CreateTopic | Kind::Retention => site.cx.places(None).await.unwrap_or_default(),
+            Kind::CreateTopic | Kind::Retention => {
+                site.cx.list_brokers(None).await.unwrap_or_default()
+            }
             _ => Vec::new(),
         };
         let clusters: BTreeSet<String> =
@@ -160,7 +162,7 @@ async fn preview_effect(action: &Action, site: &Site, fields: &Fields) -> Result
                     fields.get("queues")
                 )));
             }
-            site.cx.places(Some(fields.get("cluster"))).await?;
+            site.cx.list_brokers(Some(fields.get("cluster"))).await?;
             if admin.topics().await?.iter().any(|known| known == topic) {
                 return Err(Failure::Usage(format!(
                     "topic {topic} exists already; its page has a button to edit it"
@@ -237,7 +239,7 @@ async fn reset_effect(
     let queues: Vec<_> = stats.offset_table.iter().collect();
     let targets = site
         .cx
-        .all(&queues, |(queue, offsets)| async move {
+        .map_concurrently(&queues, |(queue, offsets)| async move {
             match time {
                 -1 => Ok(offsets.broker_offset),
                 _ => admin.search_offset(queue, time).await,

@@ -168,7 +168,9 @@ fn running_table(filters: &[(&String, &FilterStats)]) -> impl Render {
 pub(super) async fn filters(site: &Site, fields: &Fields) -> Result<Page, Failure> {
     let cx = &site.cx;
     let servers = filter_servers(cx).await?;
-    let answers = cx.all(&servers, |addr| cx.admin.filter_stats(addr)).await;
+    let answers = cx
+        .map_concurrently(&servers, |addr| cx.admin.filter_stats(addr))
+        .await;
     let (mut all, mut notices) = (Vec::new(), Vec::new());
     for (server, answer) in servers.iter().zip(&answers) {
         match answer {

@@ -147,9 +147,9 @@ fn means_no_members(error: &Error) -> bool {
 /// The address of one broker of each broker set (a master and its slaves). All sets are needed: a group can have
 /// offsets and a lag where it has no retry topic.
 async fn broker_of_each_set(cx: &Context) -> Result<Vec<String>, Failure> {
-    let mut brokers = cx.places(None).await?;
+    let mut brokers = cx.list_brokers(None).await?;
     // A master comes before its slaves.
-    brokers.dedup_by(|a, b| a.broker == b.broker);
+    brokers.dedup_by(|a, b| a.broker_name == b.broker_name);
     Ok(brokers.into_iter().map(|broker| broker.addr).collect())
 }
 
@@ -160,7 +160,7 @@ async fn progress_of(
     group: &str,
 ) -> Result<(ConsumeStats, Vec<String>), Failure> {
     let (parts, missing) = cx
-        .each(brokers, |addr| cx.admin.consume_stats_at(addr, group, None))
+        .fan_out(brokers, |addr| cx.admin.consume_stats_at(addr, group, None))
         .await?;
     let mut all = ConsumeStats::default();
     for (_, part) in parts {

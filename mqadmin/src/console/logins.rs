@@ -91,12 +91,15 @@ impl Login {
 
 /// Succeeds if any broker accepts the account. Probes with a quota request, which every account may send.
 async fn verify(cx: &Context) -> Result<(), Refusal> {
-    let brokers = cx.places(None).await.map_err(|failure| match failure {
-        Failure::Client(error) if error.kind() == ErrorKind::Unauthenticated => {
-            Refusal::WrongAccount
-        }
-        _ => Refusal::Unverified,
-    })?;
+    let brokers = cx
+        .list_brokers(None)
+        .await
+        .map_err(|failure| match failure {
+            Failure::Client(error) if error.kind() == ErrorKind::Unauthenticated => {
+                Refusal::WrongAccount
+            }
+            _ => Refusal::Unverified,
+        })?;
     let mut refusal = Refusal::Unverified;
     let mut answers =
         FuturesUnordered::from_iter(brokers.iter().map(|broker| cx.admin.quotas(&broker.addr)));

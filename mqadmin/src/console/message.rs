@@ -176,7 +176,7 @@ pub(super) async fn detail_page(site: &Site, fields: &Fields) -> Result<Page, Fa
         paginate_section(Some("groups"), &groups, fields, "/message", &MESSAGE_PARAMS);
     let tracks = site
         .cx
-        .all(groups, async |group| {
+        .map_concurrently(groups, async |group| {
             let track = site.cx.admin.message_track(&message, group).await;
             (failed(&site.cx, &message, &track).await, track)
         })

@@ -8,7 +8,7 @@ use crate::failure::Failure;
 use crate::queries::quotas::{Quota, quotas_at};
 
 pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> {
-    let brokers = site.cx.places(None).await?;
+    let brokers = site.cx.list_brokers(None).await?;
     let addrs: Vec<String> = brokers.iter().map(|broker| broker.addr.clone()).collect();
     let (quotas, missing) = quotas_at(&site.cx, &addrs, &brokers).await?;
     let (shown, page_links) = paginate(&quotas, fields, "/quotas", &[]);

@@ -6,7 +6,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::roster::Roster;
-use crate::connection::context::{self, Context, Place};
+use crate::connection::context::{self, BrokerAddress, Context};
 use crate::failure::Failure;
 use crate::output::text;
 use crate::queries::lag::{self, GroupLag, Scope};
@@ -20,7 +20,7 @@ pub(super) struct StatsSnapshot {
     /// When the brokers were asked, ms since 1970.
     pub(super) time_ms: i64,
     pub(super) brokers: Vec<BrokerState>,
-    pub(super) addresses: Vec<Place>,
+    pub(super) addresses: Vec<BrokerAddress>,
     pub(super) sets_without_master: BTreeSet<String>,
     pub(super) groups: Vec<GroupLag>,
     /// The errors of masters that did not report their groups.
@@ -32,7 +32,8 @@ impl StatsSnapshot {
     pub(super) async fn take(cx: &Context, roster: &RefCell<Roster>) -> Result<Self, Failure> {
         let time_ms = text::now_ms();
         let brokers = broker_states(cx).await?;
-        let addresses: Vec<Place> = brokers.iter().map(|broker| broker.place.clone()).collect();
+        let addresses: Vec<BrokerAddress> =
+            brokers.iter().map(|broker| broker.place.clone()).collect();
         update_roster(cx, roster).await?;
         let sets_without_master = roster.borrow().sets_without_master(&addresses);
         // Filter servers are found through routes, which name servers may withhold during an outage.
@@ -92,9 +93,9 @@ impl StatsSnapshot {
 pub(super) async fn update_roster(
     cx: &Context,
     roster: &RefCell<Roster>,
-) -> Result<Vec<Place>, Failure> {
+) -> Result<Vec<BrokerAddress>, Failure> {
     let topology = cx.topology().await?;
-    let addresses = context::places(&topology.info, None)?;
+    let addresses = context::brokers_in(&topology.info, None)?;
     let mut roster = roster.borrow_mut();
     roster.record_brokers(&addresses, text::now_ms());
     roster.record_absent_sets(&topology.info);

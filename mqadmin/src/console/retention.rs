@@ -26,7 +26,7 @@ pub(super) async fn section(cx: &Context, topic: &str) -> Result<(Markup, Vec<St
     let brokers = cx.admin.brokers_of(topic).await?;
     let admin = cx.admin.clone().timeout(MAX_WAIT);
     let answers = cx
-        .all(&brokers, |(_, addr)| {
+        .map_concurrently(&brokers, |(_, addr)| {
             admin.archive_status(addr, Some(topic))
         })
         .await;
@@ -138,7 +138,7 @@ impl<'f> RetentionChange<'f> {
 
     /// Updates the topic. Returns a message for each part of the update that failed.
     async fn apply(&self, cx: &Context) -> Result<Vec<String>, Failure> {
-        if is_of_brokers(self.topic, &cx.places(None).await?) {
+        if is_of_brokers(self.topic, &cx.list_brokers(None).await?) {
             return Err(Failure::Usage(format!(
                 "topic {} belongs to the brokers; the console changes only your own topics",
                 self.topic
@@ -168,7 +168,7 @@ pub(super) async fn preview_effect(cx: &Context, fields: &Fields) -> Result<Mark
     requested.apply(cx).await?;
     let brokers = requested.target.serving(cx, requested.topic).await?;
     let change = requested.attribute_change();
-    let previews = cx.all(&brokers, |addr| {
+    let previews = cx.map_concurrently(&brokers, |addr| {
         cx.admin.preview_attributes(addr, requested.topic, &change)
     });
     let mut loss = Loss::of(&brokers, previews.await);

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use minimq_protocol::body::ClusterInfo;
 
-use crate::connection::context::Place;
+use crate::connection::context::BrokerAddress;
 use crate::queries::cluster::ClusterState;
 
 /// Maximum number of missing servers that are remembered.
@@ -35,10 +35,10 @@ pub(super) struct Roster {
 }
 
 impl Roster {
-    pub(super) fn record_brokers(&mut self, brokers: &[Place], now_ms: i64) {
-        let server = |address: &Place| {
+    pub(super) fn record_brokers(&mut self, brokers: &[BrokerAddress], now_ms: i64) {
+        let server = |address: &BrokerAddress| {
             (
-                Pool::BrokerSet(address.broker.clone()),
+                Pool::BrokerSet(address.broker_name.clone()),
                 address.addr.clone(),
             )
         };
@@ -133,7 +133,7 @@ impl Roster {
     }
 
     /// The names of the known broker sets that have no master among `brokers`.
-    pub(super) fn sets_without_master(&self, brokers: &[Place]) -> BTreeSet<String> {
+    pub(super) fn sets_without_master(&self, brokers: &[BrokerAddress]) -> BTreeSet<String> {
         let mut sets = &self.absent_sets - &self.forgotten_sets;
         for (pool, _) in self.registered.iter().chain(self.missing.keys()) {
             if let Pool::BrokerSet(name) = pool {
@@ -141,7 +141,7 @@ impl Roster {
             }
         }
         for master in brokers.iter().filter(|address| address.id == 0) {
-            sets.remove(&master.broker);
+            sets.remove(&master.broker_name);
         }
         sets
     }
@@ -151,10 +151,10 @@ impl Roster {
 mod tests {
     use super::*;
 
-    fn address(broker: &str, id: i64, addr: &str) -> Place {
-        Place {
+    fn address(broker: &str, id: i64, addr: &str) -> BrokerAddress {
+        BrokerAddress {
             cluster: "c".to_owned(),
-            broker: broker.to_owned(),
+            broker_name: broker.to_owned(),
             id,
             addr: addr.to_owned(),
         }

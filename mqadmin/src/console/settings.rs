@@ -10,7 +10,7 @@ use minimq_protocol::{name, perm};
 use super::forms::{Action, CLUSTER, Change, DELETE_OFFSETS, Field, MAX_QUEUES, button};
 use super::page::{Fields, Table, count, group_link, page_url, topic_link};
 use super::site::Site;
-use crate::connection::context::Place;
+use crate::connection::context::BrokerAddress;
 use crate::failure::{Failure, FailureKind};
 use crate::queries::lag::is_shown;
 use crate::queries::members::all_connections;
@@ -56,7 +56,7 @@ impl AllowedValues {
 
 /// The settings of the topic or group at one master.
 struct MasterSettings {
-    address: Place,
+    address: BrokerAddress,
     values: Settings,
 }
 
@@ -115,7 +115,7 @@ impl Change {
     ) -> Result<Vec<MasterSettings>, Failure> {
         let (cx, noun) = (&site.cx, self.noun());
         let name = fields.required(noun)?;
-        let mut addresses = cx.places(cluster).await?;
+        let mut addresses = cx.list_brokers(cluster).await?;
         let is_reserved = match noun {
             "topic" => is_of_brokers(name, &addresses),
             _ => !is_shown(name),
@@ -126,7 +126,7 @@ impl Change {
             )));
         }
         addresses.retain(|address| address.id == 0);
-        let answers = cx.all(&addresses, async |address| {
+        let answers = cx.map_concurrently(&addresses, async |address| {
             Ok::<_, Failure>(if noun == "topic" {
                 let topic = cx.admin.topic_config(&address.addr, name).await?;
                 topic.map(|mut topic| {
@@ -231,7 +231,7 @@ impl Change {
             .text("New", |(_, label)| html! { b { (label) } });
         let name = fields.get(self.noun());
         let brokers =
-            Vec::from_iter(masters.iter().map(|master| &*master.address.broker)).join(", ");
+            Vec::from_iter(masters.iter().map(|master| &*master.address.broker_name)).join(", ");
         Ok(match self {
             Self::EditTopic => html! {
                 p { "Topic " (topic_link(name)) " will be changed at " (brokers) ". Its other settings stay." }
@@ -295,8 +295,11 @@ async fn count_messages(
         .map_err(Failure::from)
     {
         Ok(mut stats) => {
-            let is_here =
-                |broker: &str| masters.iter().any(|master| master.address.broker == broker);
+            let is_here = |broker: &str| {
+                masters
+                    .iter()
+                    .any(|master| master.address.broker_name == broker)
+            };
             stats
                 .offset_table
                 .retain(|queue, _| is_here(&queue.broker_name));

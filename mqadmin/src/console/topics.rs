@@ -22,7 +22,7 @@ use crate::queries::{disk, ranking};
 pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> {
     let cx = &site.cx;
     let mut topics = cx.admin.topics().await?;
-    let brokers = cx.places(None).await?;
+    let brokers = cx.list_brokers(None).await?;
     let with_system_topics = !fields.get("all").is_empty();
     topics.retain(|topic| {
         matches_search(topic, fields) && (with_system_topics || is_of_users(topic, &brokers))
@@ -104,7 +104,7 @@ pub(super) async fn detail_page(site: &Site, fields: &Fields) -> Result<Page, Fa
     notices.extend(summary_notices);
     let (newest, message_notices) = newest(site, topic, stats.offset_table.len()).await;
     notices.extend(message_notices);
-    let brokers = cx.places(None).await?;
+    let brokers = cx.list_brokers(None).await?;
     let queues: Vec<_> = stats.offset_table.iter().collect();
     let (queues, other_queues) =
         paginate_section(Some("queues"), &queues, fields, "/topic", &lists);

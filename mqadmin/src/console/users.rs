@@ -82,7 +82,7 @@ fn rights(user: &User) -> Markup {
 pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> {
     let cx = &site.cx;
     let masters = cx.master_addrs().await?;
-    let answers = cx.each(&masters, async |addr| {
+    let answers = cx.fan_out(&masters, async |addr| {
         let users = cx.admin.users(addr, None).await?;
         Ok(with_policies(users, cx.admin.acls(addr, None, None).await?))
     });

@@ -1,4 +1,4 @@
-//! Why a command failed, and the exit status for that.
+//! The error type of `mqadmin` commands, with each error's exit status, its text and advice for the user.
 
 pub(crate) mod cause;
 pub(crate) mod wording;
@@ -16,7 +16,7 @@ use crate::dialect;
 /// The class of a failure. Its number is the exit status.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum FailureKind {
-    /// Nobody waits for the result any more.
+    /// The reader of the output has closed the pipe.
     Abandoned = 0,
     Usage = 1,
     /// No server was reached.
@@ -27,7 +27,7 @@ pub(crate) enum FailureKind {
     NotFound = 5,
 }
 
-/// A command that was not done.
+/// Why a command failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Failure {
     /// The options contradict each other.
@@ -39,7 +39,7 @@ pub(crate) enum Failure {
     /// The command line cannot be parsed, or asks for help.
     #[error(transparent)]
     Syntax(#[from] clap::Error),
-    /// Begins as the stock tool's text does, which scripts look for.
+    /// The cluster does not exist. The text begins as in RocketMQ's `mqadmin`, because scripts look for it.
     #[error(
         "[error] Make sure the specified clusterName exists or the name server connected to is correct: no cluster {cluster}; known: {known}"
     )]
@@ -47,7 +47,7 @@ pub(crate) enum Failure {
     /// The requested item does not exist.
     #[error("{0}")]
     NotFound(String),
-    /// The requested item may be at a broker set that was not reached.
+    /// The requested item was not found, but may exist at a broker set (a master and its slaves) that was not reached.
     #[error("{0} (not all broker sets could be asked)")]
     NotFoundSoFar(String),
     /// There is no broker to ask.
@@ -86,8 +86,8 @@ impl Failure {
         }
     }
 
-    /// An error of a backup's or an archive's place. Its text names the object and the remedy.
-    pub(crate) fn of_place(error: std::io::Error) -> Self {
+    /// Converts an error of a backup's or an archive's storage. Its text already names the object and the remedy.
+    pub(crate) fn from_storage_error(error: std::io::Error) -> Self {
         match error.kind() {
             std::io::ErrorKind::InvalidInput => Self::Usage(error.to_string()),
             std::io::ErrorKind::NotFound | minimq_archive::MISSING_BUCKET => {
@@ -97,8 +97,9 @@ impl Failure {
         }
     }
 
-    /// The failure of a command that has not reached all broker sets. It cannot know that an item does not exist.
-    pub(crate) fn at_reached_sets(self) -> Self {
+    /// Turns "not found" into `NotFoundSoFar`. A command that has not reached all broker sets cannot know that an item
+    /// does not exist.
+    pub(crate) fn into_inconclusive(self) -> Self {
         match self {
             Self::NotFound(text) => Self::NotFoundSoFar(text),
             other if other.is_missing_route() => Self::NotFoundSoFar(other.describe()),
@@ -172,7 +173,7 @@ impl Failure {
         }
     }
 
-    /// Plain words for a person, and otherwise the text with the result code, which scripts look for.
+    /// The error text: in plain words on a terminal, and otherwise with the result code, which scripts look for.
     pub(crate) fn describe(&self) -> String {
         match self {
             Self::Client(error) => describe(error),
@@ -199,7 +200,8 @@ pub(crate) fn cannot(verb: &str, path: impl Display) -> impl FnOnce(std::io::Err
     move |error| Failure::io(format!("cannot {verb} {path}"), error)
 }
 
-/// An error with its code at the end, in the form that scripts for the stock tool look for.
+/// Formats a client error. Except in plain mode, appends its code in the form that scripts for RocketMQ's `mqadmin`
+/// look for.
 fn describe(error: &Error) -> String {
     if dialect::is_plain() {
         return wording::without_next_attempt(&wording::plain(error));
@@ -221,7 +223,8 @@ fn with_addr(text: String, addr: &str) -> String {
     }
 }
 
-/// Exit statuses are released, and differ from [`Error::kind`]: a closed topic is a refusal here, and a group that is offline is not found.
+/// Classifies a client error. Exit statuses must stay stable, and differ from [`Error::kind`]: here a closed topic is a
+/// refusal, and an offline group is "not found".
 fn kind(error: &Error) -> FailureKind {
     match error {
         Error::NoNameServer | Error::Invalid { .. } | Error::Name(_) | Error::Message { .. } => {
@@ -324,7 +327,7 @@ fn remedy(cause: Cause) -> Option<&'static str> {
         Cause::Certificate => {
             "check the dates and the authority of the certificates: the server's, and those that --tls-ca or --tls-config names"
         }
-        // The plain wording has the remedy.
+        // In plain mode, the error text already contains the remedy.
         Cause::AccessControlOff if dialect::is_plain() => return None,
         Cause::AccessControlOff => {
             "for users, run `minimq node` with --key (docs/operate/deploy.md); with separate roles, see docs/operate/secure.md. The accounts of plain_acl.yml need aclEnable=true"

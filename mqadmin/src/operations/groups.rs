@@ -132,7 +132,7 @@ impl GroupUpdate<'_> {
             copies.refuse_blind_patch(&format!("group {name}"))?;
         }
         let (done, missing) = cx
-            .each(&brokers, |addr| async move {
+            .fan_out(&brokers, |addr| async move {
                 let base = if patch {
                     copies.at(addr)?.or(copies.model())
                 } else {
@@ -184,7 +184,7 @@ pub(crate) async fn delete_group(
 ) -> Result<GroupDeleted, Failure> {
     let brokers = target.masters(cx).await?;
     let known = cx
-        .all(&brokers, |addr| find::<FullGroup>(cx, addr, group))
+        .map_concurrently(&brokers, |addr| find::<FullGroup>(cx, addr, group))
         .await;
     let is_unknown = known.iter().all(|answer| matches!(answer, Ok(None)));
     let warning = is_unknown.then(|| {
@@ -196,7 +196,7 @@ pub(crate) async fn delete_group(
     }
     // Also with a catalog each set is asked, because it keeps offsets and the groups of first use for itself.
     let (done, mut missing) = cx
-        .each(&brokers, |addr| {
+        .fan_out(&brokers, |addr| {
             cx.admin.delete_group(addr, group, with_offsets)
         })
         .await?;

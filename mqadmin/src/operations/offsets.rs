@@ -66,7 +66,7 @@ impl<'r> Reset<'r> {
         });
         let addrs = target.serving(cx, topic).await?;
         let (done, mut missing) = cx
-            .each(&addrs, |addr| async move {
+            .fan_out(&addrs, |addr| async move {
                 let answer = if for_cpp {
                     cx.admin
                         .reset_cpp_offsets_at(addr, topic, group, timestamp, force)
@@ -94,7 +94,7 @@ impl<'r> Reset<'r> {
         let addrs: Vec<String> = done.iter().map(|(addr, _)| (*addr).to_owned()).collect();
         let route = cx.admin.topic_route(topic).await?;
         let (done, failed) = cx
-            .each(&addrs, |addr| {
+            .fan_out(&addrs, |addr| {
                 let is_there = |queue: &&MessageQueue| {
                     route
                         .each_broker()

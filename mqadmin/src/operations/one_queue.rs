@@ -72,7 +72,7 @@ impl<'p> Position<'p> {
                 receives: true,
             });
         }
-        let told = cx.all(&members, |member| {
+        let told = cx.map_concurrently(&members, |member| {
             cx.admin.running_info(group, &member.client_id, false)
         });
         let (mut held, mut silent) = (None, None);

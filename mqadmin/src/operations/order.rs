@@ -53,7 +53,9 @@ pub(super) async fn consumed_in_order(
 
 /// To be called before all topics of these masters are opened or closed for producers.
 pub(crate) async fn warn_of_write_permission(cx: &Context, masters: &[String], is_writable: bool) {
-    let tables = cx.all(masters, |addr| cx.admin.full_topics(addr)).await;
+    let tables = cx
+        .map_concurrently(masters, |addr| cx.admin.full_topics(addr))
+        .await;
     let mut topics = BTreeMap::new();
     for (addr, table) in masters.iter().zip(&tables) {
         for (name, topic) in table.iter().flat_map(|table| &table.topic_config_table) {
@@ -68,7 +70,7 @@ pub(crate) async fn warn_of_write_permission(cx: &Context, masters: &[String], i
             );
         }
     }
-    cx.all(
+    cx.map_concurrently(
         &Vec::from_iter(topics.into_values()),
         async |(topic, planned)| {
             let name = &topic.topic_name;

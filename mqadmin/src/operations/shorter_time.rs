@@ -46,7 +46,7 @@ where
     if !confirmation::is_wanted(&cx.common) {
         return Ok(());
     }
-    let loss = Loss::of(brokers, cx.all(brokers, preview).await);
+    let loss = Loss::of(brokers, cx.map_concurrently(brokers, preview).await);
     for line in &loss.by_broker {
         warn(line);
     }

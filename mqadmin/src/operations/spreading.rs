@@ -20,7 +20,9 @@ pub(super) struct Copies<T> {
 
 impl<T: Entry> Copies<T> {
     pub(super) async fn read(cx: &Context, targets: &[String], name: &str) -> Self {
-        let answers = cx.all(targets, |addr| find::<T>(cx, addr, name)).await;
+        let answers = cx
+            .map_concurrently(targets, |addr| find::<T>(cx, addr, name))
+            .await;
         let mut copies = Self {
             is_complete: cx.reach.unreached_count() == 0 && answers.iter().all(Result::is_ok),
             at_targets: targets.iter().cloned().zip(answers).collect(),
@@ -30,7 +32,9 @@ impl<T: Entry> Copies<T> {
             let others = other_masters(cx, targets).await;
             copies.is_complete &= others.iter().all(Option::is_some);
             let others = Vec::from_iter(others.into_iter().flatten());
-            let answers = cx.all(&others, |addr| find::<T>(cx, addr, name)).await;
+            let answers = cx
+                .map_concurrently(&others, |addr| find::<T>(cx, addr, name))
+                .await;
             copies.is_complete &= answers.iter().all(Result::is_ok);
             copies.elsewhere = answers.into_iter().flatten().flatten().next();
         }

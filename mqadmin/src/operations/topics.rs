@@ -401,11 +401,11 @@ impl TopicUpdate<'_> {
             .transpose()
             .map_err(Failure::Usage)?;
         let places = match step {
-            Some(OrderStep::Set) => cx.places(None).await?,
+            Some(OrderStep::Set) => cx.list_brokers(None).await?,
             _ => Vec::new(),
         };
         let (done, missing) = cx
-            .each(&brokers, |addr| {
+            .fan_out(&brokers, |addr| {
                 let changes = copies.attribute_changes(addr, requested.as_ref(), |topic| {
                     topic.extras.attributes.as_ref()
                 });
@@ -433,7 +433,7 @@ impl TopicUpdate<'_> {
             target.broker.is_none() && missing.is_empty() && cx.reach.unreached_count() == 0;
         let queues = WriteQueues::from_iter(places.iter().filter_map(|place| {
             let stored = stored.iter().find(|stored| stored.addr == place.addr)?;
-            Some((place.broker.as_str(), stored.topic.write_queue_nums))
+            Some((place.broker_name.as_str(), stored.topic.write_queue_nums))
         }));
         let mut done = TopicUpdated {
             stored,
@@ -590,7 +590,7 @@ pub(super) async fn delete_in_cluster(
         });
     }
     let (done, mut missing) = cx
-        .each(masters, |addr| {
+        .fan_out(masters, |addr| {
             cx.admin.delete_topic_with_trouble(addr, topic)
         })
         .await?;
@@ -600,7 +600,7 @@ pub(super) async fn delete_in_cluster(
     if missing.is_empty() {
         let servers = cx.admin.name_servers();
         let deleted = cx
-            .each(&servers, |server| {
+            .fan_out(&servers, |server| {
                 cx.admin
                     .delete_topic_at_name_server(server, topic, Some(cluster))
             })

@@ -1,4 +1,4 @@
-//! The options that select a range of time.
+//! The command-line options that select messages by a time range.
 
 use clap::Args;
 
@@ -20,9 +20,9 @@ impl TimeRange {
         }
     }
 
-    fn in_order(self, begin_option: &str, end_option: &str) -> Result<Self, Failure> {
+    fn check_order(self, begin_option: &str, end_option: &str) -> Result<Self, Failure> {
         match (self.begin_ms, self.end_ms) {
-            // The stock tool takes -1 for "no end".
+            // In RocketMQ's `mqadmin`, -1 means "no end", so a negative end is accepted.
             (Some(from), Some(to)) if (0..from).contains(&to) => Err(Failure::Usage(format!(
                 "{begin_option} is after {end_option}, so no message can match"
             ))),
@@ -47,7 +47,7 @@ impl Period {
     }
 
     pub(crate) fn checked(&self) -> Result<TimeRange, Failure> {
-        self.range().in_order("--begin", "--end")
+        self.range().check_order("--begin", "--end")
     }
 }
 
@@ -68,6 +68,7 @@ impl StockPeriod {
     }
 
     pub(crate) fn checked(&self) -> Result<TimeRange, Failure> {
-        self.range().in_order("--beginTimestamp", "--endTimestamp")
+        self.range()
+            .check_order("--beginTimestamp", "--endTimestamp")
     }
 }

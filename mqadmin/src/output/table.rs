@@ -149,7 +149,7 @@ pub(crate) fn append_plain(
     let mut headings = Vec::from_iter(declared.iter().copied().map(dialect::heading));
     let spare = spare
         .iter()
-        .chain(dialect::SPARE)
+        .chain(dialect::OPTIONAL_COLUMNS)
         .filter(|name| declared.contains(name));
     let spare = Vec::from_iter(spare.copied().map(dialect::heading));
     drop_spare(&mut headings, &mut rows, &spare, width);

@@ -90,7 +90,9 @@ pub(crate) async fn list_with<T: Entry>(
     if unlisted.is_empty() || !answers_by_name(cx, addr).await? {
         return Ok(entries);
     }
-    let answers = cx.all(&unlisted, |name| get::<T>(cx, addr, name)).await;
+    let answers = cx
+        .map_concurrently(&unlisted, |name| get::<T>(cx, addr, name))
+        .await;
     for (&name, answer) in unlisted.iter().zip(answers) {
         entries.extend(answer?.map(|entry| (name.to_owned(), entry)));
     }

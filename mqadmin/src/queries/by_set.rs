@@ -75,9 +75,9 @@ impl Kind {
         name: &str,
         masters: &[String],
     ) -> Result<SettingsBySet, Failure> {
-        let places = cx.places(None).await?;
+        let places = cx.list_brokers(None).await?;
         let (done, missing) = cx
-            .each(masters, |addr| self.settings_at(cx, addr, name))
+            .fan_out(masters, |addr| self.settings_at(cx, addr, name))
             .await?;
         let of_name_servers = self.settings_at_name_servers(cx, name).await?;
         let sets = done.into_iter().filter_map(|(addr, values)| {
@@ -86,7 +86,7 @@ impl Kind {
                 broker: places
                     .iter()
                     .find(|place| place.addr == addr)
-                    .map_or(addr, |place| &place.broker)
+                    .map_or(addr, |place| &place.broker_name)
                     .to_owned(),
                 values: values?.into_iter().chain(of_name_servers.clone()).collect(),
             })
@@ -115,7 +115,7 @@ impl Kind {
         Err(if found.missing.is_empty() {
             failure
         } else {
-            failure.at_reached_sets()
+            failure.into_inconclusive()
         })
     }
 }

@@ -9,7 +9,7 @@ use minimq_protocol::internal::catalog::entries::SetState;
 use minimq_protocol::internal::catalog::map::Read;
 use minimq_protocol::internal::catalog::sets::{CatalogMembership, MembershipReport};
 
-use crate::connection::context::{Context, places};
+use crate::connection::context::{Context, brokers_in};
 use crate::failure::Failure;
 
 /// Long enough for the name servers to elect a leader.
@@ -48,12 +48,12 @@ pub(crate) struct SetStatus {
 /// Asks only brokers, so it also works while the catalog is lost.
 pub(crate) async fn set_statuses(cx: &Context, cluster: &str) -> Result<Vec<SetStatus>, Failure> {
     let (info, _) = cx.admin.cluster_info_with_catalogs().await?;
-    let mut masters = places(&info, Some(cluster))?;
+    let mut masters = brokers_in(&info, Some(cluster))?;
     masters.retain(|place| place.id == 0);
-    let answers = cx.all(&masters, async |master| {
+    let answers = cx.map_concurrently(&masters, async |master| {
         let report = cx.admin.catalog_standing(&master.addr).await;
         (
-            &master.broker,
+            &master.broker_name,
             report.map_err(|error| Failure::describe_error_at(&master.addr, &error)),
         )
     });

@@ -157,7 +157,7 @@ impl DeadLetters {
             }
             other => other?,
         };
-        let answers = cx.all(&brokers, |(broker, addr)| pile(cx, group, broker, addr));
+        let answers = cx.map_concurrently(&brokers, |(broker, addr)| pile(cx, group, broker, addr));
         let (mut piles, mut missing) = (Vec::new(), Vec::new());
         for ((_, addr), answer) in brokers.iter().zip(answers.await) {
             match answer {
@@ -242,7 +242,9 @@ pub(crate) async fn counts(cx: &Context) -> Result<(Vec<(String, i64)>, Vec<Stri
         .iter()
         .filter_map(|one| name::group_of_dlq_topic(one));
     let groups: Vec<&str> = groups.collect();
-    let answers = cx.all(&groups, |group| DeadLetters::of(cx, group)).await;
+    let answers = cx
+        .map_concurrently(&groups, |group| DeadLetters::of(cx, group))
+        .await;
     let (mut counts, mut missing) = (Vec::new(), Vec::new());
     for (group, answer) in groups.iter().zip(answers) {
         match answer {

@@ -29,7 +29,7 @@ use super::cluster::{ClusterState, Node};
 use super::lag::LATE_AFTER;
 use super::losses;
 use super::overview::FilterServerState;
-use crate::connection::context::{Context, Place};
+use crate::connection::context::{BrokerAddress, Context};
 use crate::failure::Failure;
 use crate::options::values::{WrongValue, seconds, within};
 use crate::output::text;
@@ -91,13 +91,13 @@ pub(crate) struct Diagnosis {
 
 /// A master with its tables, which several checks read. One that it did not give is empty or `None`.
 struct Master<'p> {
-    place: &'p Place,
+    place: &'p BrokerAddress,
     topics: BTreeMap<String, FullTopic>,
     groups: Option<BTreeMap<String, FullGroup>>,
 }
 
 impl<'p> Master<'p> {
-    async fn read(cx: &Context, place: &'p Place) -> Self {
+    async fn read(cx: &Context, place: &'p BrokerAddress) -> Self {
         let topics = cx.admin.full_topics(&place.addr).await;
         let groups = cx.admin.full_groups(&place.addr).await;
         Self {
@@ -179,7 +179,9 @@ pub(crate) async fn look(
         }
     }
     let masters = Vec::from_iter(alive.iter().filter(|place| place.id == 0));
-    let masters = cx.all(&masters, |place| Master::read(cx, place)).await;
+    let masters = cx
+        .map_concurrently(&masters, |place| Master::read(cx, place))
+        .await;
     archive::examine(cx, &nodes, &masters, &mut found).await;
     dedup::examine(&masters, &mut found);
     drift::examine(cx, &masters, &mut found).await;
@@ -231,7 +233,7 @@ fn unread_queues(masters: &[Master<'_>], found: &mut Vec<Finding>) {
                 format!(
                     "topic {} at {}: {} written, {} read",
                     topic.topic_name,
-                    place.broker,
+                    place.broker_name,
                     text::count_as(topic.write_queue_nums, "queue is", "queues are"),
                     text::count_as(topic.read_queue_nums, "is", "are")
                 ),
@@ -247,7 +249,7 @@ fn statistics(node: &Node, limits: Limits, found: &mut Vec<Finding>) {
     let Ok(stats) = &node.broker.figures else {
         return;
     };
-    let set = &node.broker.place.broker;
+    let set = &node.broker.place.broker_name;
     found.extend(clocks::examine(node, limits.clock));
     dedup::short_windows(&node.title(), stats, found);
     found.extend(losses::listed_in(set, stats).iter().map(lost_messages));
@@ -279,9 +281,9 @@ fn failing_filters(server: &FilterServerState) -> impl Iterator<Item = Finding> 
 }
 
 /// Uses information that only mini-MQ's brokers report.
-async fn own_figures(cx: &Context, alive: &[&Place], found: &mut Vec<Finding>) {
+async fn own_figures(cx: &Context, alive: &[&BrokerAddress], found: &mut Vec<Finding>) {
     let answers = cx
-        .all(alive, |place| async {
+        .map_concurrently(alive, |place| async {
             let damaged = cx.admin.damaged_records(&place.addr).await;
             let mixed = cx.admin.mixed_subscriptions(&place.addr).await;
             (damaged, mixed)

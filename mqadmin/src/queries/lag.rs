@@ -92,7 +92,7 @@ pub(crate) async fn read(
     }
     let query = &query;
     let (reports, missing) = cx
-        .each(masters, |addr| async move {
+        .fan_out(masters, |addr| async move {
             match minimq_client::internal::group_lags(&cx.admin, addr, query).await {
                 Err(error) if may_be_unknown(&error) => fallback::report(cx, addr, query).await,
                 answer => answer,

@@ -14,7 +14,7 @@ use super::lag::is_shown;
 use super::messages::BROKERS_MOST;
 use super::one_queue::message_at;
 use super::selection::Selection;
-use crate::connection::context::{Context, Place};
+use crate::connection::context::{BrokerAddress, Context};
 use crate::failure::Failure;
 use crate::output::text;
 
@@ -31,7 +31,7 @@ pub(crate) struct KeySearch<'s> {
 }
 
 pub(crate) struct Located {
-    pub(crate) broker: Place,
+    pub(crate) broker: BrokerAddress,
     pub(crate) message: Delivery,
     pub(crate) location: Location,
 }
@@ -98,12 +98,12 @@ async fn ask_each_set(
     topic: Option<&str>,
     query: &LocateQuery,
 ) -> Result<KeyMatches, Failure> {
-    let mut brokers = cx.places(None).await?;
+    let mut brokers = cx.list_brokers(None).await?;
     // A master comes before its slaves.
-    brokers.dedup_by(|a, b| a.broker == b.broker);
+    brokers.dedup_by(|a, b| a.broker_name == b.broker_name);
     let addrs = Vec::from_iter(brokers.iter().map(|broker| broker.addr.clone()));
     let (answers, missing) = cx
-        .each(&addrs, async |addr| {
+        .fan_out(&addrs, async |addr| {
             match locate_at(&cx.admin, addr, topic, query).await {
                 Err(error) if is_foreign(&error) => Ok::<_, Error>(None),
                 answer => answer.map(Some),
@@ -117,7 +117,7 @@ async fn ask_each_set(
     };
     let mut failures = Vec::new();
     for broker in &brokers {
-        let set = &broker.broker;
+        let set = &broker.broker_name;
         match answers.remove(broker.addr.as_str()) {
             Some(Some(answer)) => {
                 found.is_cut |= answer.is_cut;
@@ -146,7 +146,7 @@ async fn ask_each_set(
 }
 
 impl KeyMatches {
-    fn add(&mut self, cx: &Context, broker: &Place, mut location: Location) {
+    fn add(&mut self, cx: &Context, broker: &BrokerAddress, mut location: Location) {
         location.groups.retain(|state| is_shown(&state.group));
         match take_message(&cx.admin, &broker.addr, &mut location) {
             Ok(message) => self.messages.push(Located {
@@ -201,7 +201,7 @@ async fn apply_filters(cx: &Context, messages: &mut [Located]) {
         }
     }
     trials.truncate(MAX_VERDICTS);
-    let verdicts = cx.all(&trials, |(broker, state, message)| {
+    let verdicts = cx.map_concurrently(&trials, |(broker, state, message)| {
         run_filter(cx, broker, state, message)
     });
     let mut verdicts = verdicts.await.into_iter();
@@ -224,14 +224,14 @@ async fn apply_filters(cx: &Context, messages: &mut [Located]) {
 /// Runs a group's filter on a message. A waiting message is also blocked if the filter fails at the group's offset.
 async fn run_filter(
     cx: &Context,
-    broker: &Place,
+    broker: &BrokerAddress,
     state: &GroupState,
     message: &Delivery,
 ) -> Option<FilterTrial> {
     let mut trial = try_attached_filter(&cx.admin, &broker.addr, &state.group, message).await?;
     if state.state == Consumption::Waiting && trial.blocking_filter.is_none() {
         let record = message.record();
-        let queue = MessageQueue::new(record.topic(), &broker.broker, record.queue_id());
+        let queue = MessageQueue::new(record.topic(), &broker.broker_name, record.queue_id());
         trial.blocking_filter = blocking_filter(cx, &broker.addr, &state.group, &queue).await;
     }
     Some(trial)
@@ -264,7 +264,7 @@ impl Located {
             Stage::Queued => format!(
                 "in queue {} of {}, at offset {}",
                 self.message.record().queue_id(),
-                self.broker.broker,
+                self.broker.broker_name,
                 self.message.queue_offset()
             ),
             Stage::Timer => "a timed message".to_owned(),

@@ -32,16 +32,16 @@ pub(crate) fn listed_in(broker: &str, runtime: &BTreeMap<String, String>) -> Vec
 
 /// Leaves out the masters that do not answer.
 pub(crate) async fn of_group(cx: &Context, group: &str, cluster: Option<&str>) -> Vec<Loss> {
-    let mut masters = cx.places(cluster).await.unwrap_or_default();
+    let mut masters = cx.list_brokers(cluster).await.unwrap_or_default();
     masters.retain(|place| place.id == 0);
     let request = Command::request(request::GET_CONSUME_STATS).with_ext("consumerGroup", group);
-    let answers = cx.all(&masters, async |master| {
+    let answers = cx.map_concurrently(&masters, async |master| {
         let answer = cx.admin.raw(&master.addr, request.clone()).await.ok()?;
         let fields = answer
             .ext
             .iter()
             .map(|(key, value)| (key.to_owned(), value.to_owned()));
-        Some(listed_in(&master.broker, &fields.collect()))
+        Some(listed_in(&master.broker_name, &fields.collect()))
     });
     answers.await.into_iter().flatten().flatten().collect()
 }

@@ -21,7 +21,7 @@ pub(crate) async fn all_connections(
         }
     };
     let answers = cx
-        .all(&brokers, |addr| {
+        .map_concurrently(&brokers, |addr| {
             cx.admin.full_consumer_connections(group, Some(addr))
         })
         .await;

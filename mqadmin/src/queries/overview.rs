@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::brokers::{first_rate, number};
 use super::disk;
 use super::health::Health;
-use crate::connection::context::{Context, Place};
+use crate::connection::context::{BrokerAddress, Context};
 use crate::failure::Failure;
 use crate::output::columns::{Cell, formatted_cell};
 use crate::output::report::Colour;
@@ -17,7 +17,7 @@ use crate::output::text;
 /// The present state of a broker.
 #[derive(Clone)]
 pub(crate) struct BrokerState {
-    pub(crate) place: Place,
+    pub(crate) place: BrokerAddress,
     pub(crate) figures: Result<BTreeMap<String, String>, String>,
     pub(crate) state: Health,
     /// Bytes of its master's log that a slave lacks, if both are there.
@@ -27,7 +27,7 @@ pub(crate) struct BrokerState {
 }
 
 impl BrokerState {
-    pub(super) async fn read(cx: &Context, place: &Place) -> Self {
+    pub(super) async fn read(cx: &Context, place: &BrokerAddress) -> Self {
         let answer = cx.admin.broker_runtime(&place.addr).await;
         Self {
             state: Health::of_broker(&answer),
@@ -36,7 +36,7 @@ impl BrokerState {
         }
     }
 
-    pub(super) fn absent(place: Place) -> Self {
+    pub(super) fn absent(place: BrokerAddress) -> Self {
         let reason = "the name servers no longer list it";
         Self {
             place,
@@ -87,7 +87,7 @@ impl BrokerState {
     pub(crate) fn notice(&self) -> Option<String> {
         Some(format!(
             "{} at {}: {}",
-            self.place.broker,
+            self.place.broker_name,
             self.place.addr,
             self.state.reason()?
         ))
@@ -126,12 +126,14 @@ pub(crate) fn size(bytes: i64) -> String {
 }
 
 pub(crate) async fn broker_states(cx: &Context) -> Result<Vec<BrokerState>, Failure> {
-    Ok(states_of(cx, cx.places(None).await?).await)
+    Ok(states_of(cx, cx.list_brokers(None).await?).await)
 }
 
-pub(crate) async fn states_of(cx: &Context, places: Vec<Place>) -> Vec<BrokerState> {
-    let mut brokers = cx.all(&places, |place| BrokerState::read(cx, place)).await;
-    for set in brokers.chunk_by_mut(|a, b| a.place.broker == b.place.broker) {
+pub(crate) async fn states_of(cx: &Context, places: Vec<BrokerAddress>) -> Vec<BrokerState> {
+    let mut brokers = cx
+        .map_concurrently(&places, |place| BrokerState::read(cx, place))
+        .await;
+    for set in brokers.chunk_by_mut(|a, b| a.place.broker_name == b.place.broker_name) {
         if let [master, slaves @ ..] = set
             && master.place.id == 0
         {
@@ -164,7 +166,7 @@ pub(crate) async fn filter_server_states(cx: &Context) -> Vec<FilterServerState>
         brokers.extend(addrs.into_iter().map(|addr| (addr, broker.clone())));
     }
     let servers = Vec::from_iter(brokers);
-    cx.all(&servers, async |(addr, broker_addr)| {
+    cx.map_concurrently(&servers, async |(addr, broker_addr)| {
         let (state, stats) = tokio::join!(
             Health::of_filter_server(cx, addr),
             cx.admin.filter_stats(addr)
@@ -189,9 +191,9 @@ mod tests {
             .map(|&(key, value)| (key.into(), value.into()));
         let answer = Ok(figures.collect());
         let broker = BrokerState {
-            place: Place {
+            place: BrokerAddress {
                 cluster: "c".into(),
-                broker: "b".into(),
+                broker_name: "b".into(),
                 id: 0,
                 addr: "127.0.0.1:10911".into(),
             },

@@ -50,7 +50,7 @@ pub(crate) async fn in_catalog(
 /// For a topic without an entry. Only running sets can tell.
 pub(crate) async fn of_first_use(cx: &Context, catalog: &CatalogView, name: &str) -> TopicBySet {
     let sets = Vec::from_iter(&catalog.sets);
-    let found = cx.all(&sets, async |&(set, view)| {
+    let found = cx.map_concurrently(&sets, async |&(set, view)| {
         Some((set.clone(), find(cx, view.master()?, name).await.ok()??))
     });
     found.await.into_iter().flatten().collect()

@@ -43,7 +43,7 @@ pub(crate) async fn owners(cx: &Context, group: &str) -> BTreeMap<MessageQueue, 
     let ids = cx.admin.consumer_ids(group, None).await;
     let ids = ids.unwrap_or_default();
     let told = cx
-        .all(&ids, |id| cx.admin.running_info(group, id, false))
+        .map_concurrently(&ids, |id| cx.admin.running_info(group, id, false))
         .await;
     let mut owners = BTreeMap::new();
     for (id, info) in ids.iter().zip(told) {
@@ -142,8 +142,8 @@ pub(crate) async fn with_members(
     groups: &[GroupLag],
     missing: &mut Vec<String>,
 ) -> Vec<GroupProgress> {
-    let answers = cx.all(groups, |group| {
-        cx.all(&group.masters_with_members, move |addr| {
+    let answers = cx.map_concurrently(groups, |group| {
+        cx.map_concurrently(&group.masters_with_members, move |addr| {
             cx.admin
                 .full_consumer_connections(&group.group, Some(addr.as_str()))
         })

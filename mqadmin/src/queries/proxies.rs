@@ -44,7 +44,7 @@ impl ProxyState {
 pub(crate) async fn proxy_states(cx: &Context) -> Vec<ProxyState> {
     let servers = cx.admin.name_servers();
     let answers = cx
-        .all(&servers, |server| {
+        .map_concurrently(&servers, |server| {
             cx.admin.raw(server, Command::request(request::GET_PROXIES))
         })
         .await;

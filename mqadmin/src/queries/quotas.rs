@@ -4,7 +4,7 @@ use minimq_client::Error;
 use minimq_protocol::body::QuotaUsage;
 
 use super::answers::is_foreign;
-use crate::connection::context::{Context, Place};
+use crate::connection::context::{BrokerAddress, Context};
 use crate::failure::Failure;
 
 /// A quota counts as limiting for this long after it has refused or held a request.
@@ -46,15 +46,15 @@ pub(super) async fn usage_at(cx: &Context, addr: &str) -> Result<Vec<QuotaUsage>
 pub(crate) async fn quotas_at(
     cx: &Context,
     addrs: &[String],
-    known: &[Place],
+    known: &[BrokerAddress],
 ) -> Result<(Vec<Quota>, Vec<String>), Failure> {
-    let (answers, missing) = cx.each(addrs, |addr| usage_at(cx, addr)).await?;
+    let (answers, missing) = cx.fan_out(addrs, |addr| usage_at(cx, addr)).await?;
     let mut all = Vec::new();
     for (addr, quotas) in answers {
         let place = known.iter().find(|place| place.addr == addr);
         all.extend(quotas.into_iter().map(|usage| Quota {
             addr: addr.to_owned(),
-            broker: place.map_or(addr, |place| &place.broker).to_owned(),
+            broker: place.map_or(addr, |place| &place.broker_name).to_owned(),
             is_at_slave: place.is_some_and(|place| place.id != 0),
             usage,
         }));

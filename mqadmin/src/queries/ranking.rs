@@ -190,10 +190,10 @@ pub(crate) async fn totals(cx: &Context, topics: &[String]) -> Result<Totals, Fa
     let mut query = UsageQuery::default();
     query.topic = topics.first().filter(|_| topics.len() == 1).cloned();
     // The master comes first. A set without one is read from a slave.
-    let mut sets = cx.places(None).await?;
-    sets.dedup_by(|next, first| next.broker == first.broker);
+    let mut sets = cx.list_brokers(None).await?;
+    sets.dedup_by(|next, first| next.broker_name == first.broker_name);
     let answers = cx
-        .all(&sets, |set| {
+        .map_concurrently(&sets, |set| {
             minimq_client::internal::topic_usage(&cx.admin, &set.addr, &query)
         })
         .await;
@@ -209,7 +209,7 @@ pub(crate) async fn totals(cx: &Context, topics: &[String]) -> Result<Totals, Fa
             Err(error) if may_be_unknown(&error) => return Ok(totals_one_by_one(cx, topics).await),
             Err(error) => {
                 missing.push(cx.reach.describe(&set.addr, &error.into()));
-                failed.push(set.broker.as_str());
+                failed.push(set.broker_name.as_str());
             }
         }
     }
@@ -228,7 +228,9 @@ pub(crate) async fn totals(cx: &Context, topics: &[String]) -> Result<Totals, Fa
     } else {
         // A part of a topic must not pass for the whole.
         let reported = Vec::from_iter(totals.keys().cloned());
-        let routes = cx.all(&reported, |topic| cx.admin.topic_route(topic)).await;
+        let routes = cx
+            .map_concurrently(&reported, |topic| cx.admin.topic_route(topic))
+            .await;
         for (topic, route) in reported.iter().zip(routes) {
             if route.is_ok_and(|route| route.each_broker().any(|(set, _)| failed.contains(&set))) {
                 totals.remove(topic);
@@ -251,7 +253,7 @@ async fn totals_one_by_one(cx: &Context, topics: &[String]) -> Totals {
     let (mut totals, mut missing) = Totals::default();
     for (topic, answer) in topics
         .iter()
-        .zip(cx.all(topics, |topic| of_topic(topic)).await)
+        .zip(cx.map_concurrently(topics, |topic| of_topic(topic)).await)
     {
         match answer {
             Ok(total) => _ = totals.insert(topic.clone(), total),

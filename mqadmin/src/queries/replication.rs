@@ -8,7 +8,7 @@ use minimq_protocol::code::request;
 use minimq_protocol::internal::fingerprint::{FINGERPRINTS_FIELD, fingerprints_in};
 
 use super::answers::is_foreign;
-use crate::connection::context::{Context, places};
+use crate::connection::context::{Context, brokers_in};
 use crate::failure::Failure;
 
 const NO_ELECTIONS: &str = "this cluster has no elections. `minimq node` has them, and so has `mqnamesrv` with enableControllerInNamesrv=true";
@@ -55,7 +55,7 @@ pub(super) async fn elected_sets(
     servers: &[String],
 ) -> Result<BrokerReplicasInfo, Failure> {
     let answers = cx
-        .all(servers, |server| cx.admin.in_sync_sets(server, &[]))
+        .map_concurrently(servers, |server| cx.admin.in_sync_sets(server, &[]))
         .await;
     let not_leader = Some(minimq_protocol::code::response::CONTROLLER_NOT_LEADER);
     let elects = answers.iter().any(|answer| {
@@ -81,10 +81,10 @@ pub(crate) async fn absent_members(
         return Ok(Vec::new());
     }
     let topology = cx.topology().await?;
-    let places = places(&topology.info, None)?;
+    let places = brokers_in(&topology.info, None)?;
     let mut absent = Vec::new();
     for (name, set) in &sets.replicas_info_table {
-        let registered = || places.iter().filter(|place| place.broker == *name);
+        let registered = || places.iter().filter(|place| place.broker_name == *name);
         if topology.is_retired(name)
             || registered().any(|place| cluster.is_some_and(|wanted| wanted != place.cluster))
         {

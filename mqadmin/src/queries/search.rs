@@ -120,7 +120,7 @@ impl Search<'_> {
             Some(ends) => ends.get(queue.queue_id as usize).copied().unwrap_or(0),
         };
         let offsets = cx
-            .all(self.queues, async |queue| match end_of(queue) {
+            .map_concurrently(self.queues, async |queue| match end_of(queue) {
                 0 => Ok((0, 0)),
                 _ => self.selection.offsets(cx, queue).await,
             })
@@ -177,7 +177,7 @@ impl Search<'_> {
             let round = next_pieces(&rests, size, self.limit - examined);
             for pieces in round.chunks(PIECES_AT_ONCE) {
                 let answers = cx
-                    .all(pieces, |(at, piece)| {
+                    .map_concurrently(pieces, |(at, piece)| {
                         self.read(cx, &self.queues[*at], *piece, &keep)
                     })
                     .await;

@@ -29,7 +29,7 @@ impl Rate {
 /// Adds up a statistic of all masters of a topic. A master without it counts as 0.
 pub(crate) async fn rate(cx: &Context, masters: &[String], kind: &str, key: &str) -> Rate {
     let answers = cx
-        .all(masters, |addr| cx.admin.broker_stats(addr, kind, key))
+        .map_concurrently(masters, |addr| cx.admin.broker_stats(addr, kind, key))
         .await;
     for (addr, answer) in masters.iter().zip(&answers) {
         if answer.as_ref().is_err_and(|error| error.code().is_none()) {

@@ -13,7 +13,7 @@ pub(crate) async fn waiting(
     max: usize,
 ) -> Result<(Vec<WaitingMessage>, Vec<String>), Failure> {
     let brokers = cx.admin.topic_route(topic).await?.data.broker_datas.clone();
-    let answers = cx.all(&brokers, async |broker| match broker.broker_addrs.get(&0) {
+    let answers = cx.map_concurrently(&brokers, async |broker| match broker.broker_addrs.get(&0) {
         Some(addr) => Ok(cx.admin.waiting_messages_at(addr, topic, key, max).await?),
         None => Err(Failure::Refused(format!(
             "{} has no master, and only a master lists timed messages",

@@ -4,23 +4,23 @@ use minimq_common::acl::internal::is_retry_or_dlq_topic;
 use minimq_protocol::body::FullTopic;
 use minimq_protocol::name;
 
-use crate::connection::context::Place;
+use crate::connection::context::BrokerAddress;
 
 /// The keys of a broker that say for how long messages are kept.
 pub(crate) const TIME_KEYS: [&str; 2] = ["fileReservedTime", "deadLetterReserveTime"];
 
 /// Whether brokers create this topic for themselves: a reserved one, or one with the name of a broker or cluster.
-pub(crate) fn is_of_brokers(topic: &str, places: &[Place]) -> bool {
-    let named = |place: &Place| {
+pub(crate) fn is_of_brokers(topic: &str, places: &[BrokerAddress]) -> bool {
+    let named = |place: &BrokerAddress| {
         let reply = topic.strip_suffix(name::REPLY_TOPIC_POSTFIX);
         let reply = reply.and_then(|start| start.strip_suffix('_'));
-        topic == place.broker || topic == place.cluster || reply == Some(&place.cluster)
+        topic == place.broker_name || topic == place.cluster || reply == Some(&place.cluster)
     };
     name::is_system_topic(topic) || places.iter().any(named)
 }
 
 /// Whether users have created this topic, and not the brokers.
-pub(crate) fn is_of_users(topic: &str, places: &[Place]) -> bool {
+pub(crate) fn is_of_users(topic: &str, places: &[BrokerAddress]) -> bool {
     !is_of_brokers(topic, places) && !is_retry_or_dlq_topic(topic)
 }
 

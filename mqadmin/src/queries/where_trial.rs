@@ -71,7 +71,7 @@ impl Trial {
         }
         let share = SAMPLE_SIZE.div_ceil(queues.len()) as i64;
         let outcomes = cx
-            .all(&queues, |queue| self.read_queue(cx, queue, share))
+            .map_concurrently(&queues, |queue| self.read_queue(cx, queue, share))
             .await;
         outcomes.into_iter().collect()
     }

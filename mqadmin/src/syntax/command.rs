@@ -103,7 +103,7 @@ impl CommandSpec {
             .add_options(Command::new(self.name))
             .mut_args(with_conventions);
         if name.contains(' ') {
-            command = command.mut_args(option_names::in_verb);
+            command = command.mut_args(option_names::with_uniform_name);
         }
         let uses_short_o = command
             .get_arguments()

@@ -1,9 +1,10 @@
-//! Gives an option one name in all verbs. Verbs share their declarations with flat commands, whose names come from RocketMQ's
-//! tool. Those names keep working, but help does not show them.
+//! Gives each option the same name in all noun-verb commands, such as `topic list`. These commands share their option
+//! structs with the RocketMQ-compatible ones, whose option names vary. The RocketMQ names keep working as hidden
+//! aliases.
 
 use clap::Arg;
 
-/// A name, and the declared names that it replaces.
+/// Each uniform name, and the declared names that it replaces.
 const NAMES: &[(&str, &[&str])] = &[
     ("begin", &["beginTimestamp"]),
     ("broker", &["brokerAddr", "brokerName"]),
@@ -31,7 +32,8 @@ const WITH_LETTER: &[&str] = &[
     "broker", "cluster", "file", "group", "id", "key", "password", "topic",
 ];
 
-pub(crate) fn in_verb(mut arg: Arg) -> Arg {
+/// Renames an option for a noun-verb command, and hides its short form unless `WITH_LETTER` keeps it.
+pub(crate) fn with_uniform_name(mut arg: Arg) -> Arg {
     let renamed = NAMES.iter().find_map(|(name, replaced)| {
         let declared = replaced.iter().find(|old| arg.get_long() == Some(**old))?;
         Some((*name, *declared))
@@ -39,7 +41,7 @@ pub(crate) fn in_verb(mut arg: Arg) -> Arg {
     // `cluster describe -c` limits a list, whereas `topic produce --count` is a number to make.
     let is_maximum = arg.get_long() == Some("count") && arg.get_short() == Some('c');
     let renamed = renamed.or(is_maximum.then_some(("max", "count")));
-    // The hidden `--brokerName` of `broker elect` is RocketMQ's.
+    // Hidden options, such as `--brokerName` of `broker elect`, exist for RocketMQ compatibility and keep their names.
     if let Some((name, declared)) = renamed.filter(|_| !arg.is_hide_set()) {
         if arg.get_all_aliases() == Some(vec![name]) {
             arg = arg.alias(None);

@@ -25,7 +25,7 @@ pub(crate) fn parse(mut command: Command, words: &[String]) -> Result<ArgMatches
     let texts = untyped
         .try_get_matches_from(words)
         .map_err(|error| reworded(&command, error))?;
-    check_surplus(&command, &texts)?;
+    check_stray_words(&command, &texts)?;
     for arg in command.get_arguments() {
         if is_command_specific(arg) && takes_value(arg) && !has_type::<FreeText>(arg) {
             check_values(&command, arg, &texts)?;
@@ -35,7 +35,7 @@ pub(crate) fn parse(mut command: Command, words: &[String]) -> Result<ArgMatches
     matches.map_err(|error| reworded(&command, error))
 }
 
-fn check_surplus(command: &Command, texts: &ArgMatches) -> Result<(), Failure> {
+fn check_stray_words(command: &Command, texts: &ArgMatches) -> Result<(), Failure> {
     let Ok(Some(word)) = texts.try_get_one::<String>(STRAY_WORDS) else {
         return Ok(());
     };
@@ -81,9 +81,13 @@ fn as_typed(arg: &Arg) -> String {
     format!("{dashes}{}", name_of(arg))
 }
 
-/// Wrong values and conflicts are reported in the same form as a command's own complaints.
+/// Converts clap's errors about wrong values and conflicts to the form of a command's own usage errors.
 fn reworded(command: &Command, error: clap::Error) -> Failure {
-    let named = Vec::from_iter(command.get_arguments().filter(|arg| is_named(arg, &error)));
+    let named = Vec::from_iter(
+        command
+            .get_arguments()
+            .filter(|arg| is_named_in_error(arg, &error)),
+    );
     let failure = match (error.kind(), error.source()) {
         (ErrorKind::ValueValidation, Some(cause)) => match cause.downcast_ref::<WrongValue>() {
             Some(wrong) => named.first().map(|arg| wrong.of(&as_typed(arg))),
@@ -95,7 +99,7 @@ fn reworded(command: &Command, error: clap::Error) -> Failure {
     failure.unwrap_or(Failure::Syntax(error))
 }
 
-fn is_named(arg: &Arg, error: &clap::Error) -> bool {
+fn is_named_in_error(arg: &Arg, error: &clap::Error) -> bool {
     let shown = arg.to_string();
     [ContextKind::InvalidArg, ContextKind::PriorArg]
         .into_iter()
@@ -106,17 +110,18 @@ fn is_named(arg: &Arg, error: &clap::Error) -> bool {
         })
 }
 
-/// The option that declares a conflict is the one without effect.
+/// Reports a conflict between two of the `named` options. The option that declares the conflict is reported as having
+/// no effect.
 fn conflict(command: &Command, named: &[&Arg]) -> Option<Failure> {
     named
         .iter()
         .filter(|arg| is_command_specific(arg))
-        .find_map(|idle| {
-            let mut others = command.get_arg_conflicts_with(idle).into_iter();
+        .find_map(|ineffective| {
+            let mut others = command.get_arg_conflicts_with(ineffective).into_iter();
             let other = others.find(|other| named.contains(other))?;
             Some(Failure::Usage(format!(
                 "{} has no effect with {}: give only one of them",
-                as_typed(idle),
+                as_typed(ineffective),
                 as_typed(other)
             )))
         })

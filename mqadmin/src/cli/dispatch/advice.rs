@@ -1,4 +1,5 @@
-//! Checks the commands that errors and pages advise: they exist, and they are verbs wherever there is one.
+//! Tests the `mqadmin` commands that error messages and documentation recommend. Each must exist, and must use the
+//! noun-verb form (`topic list`) rather than the flat RocketMQ name (`topicList`) where both exist.
 
 use std::path::{Path, PathBuf};
 
@@ -26,11 +27,11 @@ const EXEMPT: &[&str] = &[
 
 /// Lines that need a flat name.
 const EXEMPT_LINES: &[&str] = &[
-    // The repeat of a command with options that the verb lacks.
+    // The suggested retry needs options that the noun-verb command lacks.
     "resetOffsetByTime -g {group} -t {topic} -s {time} -f {force}{cpp}",
     // An option of `queryMsgById`.
     "long = \"sendMessage\"",
-    // Stored bytes.
+    // A line that is written to disk, not advice.
     "# Written by mqadmin electMaster",
 ];
 
@@ -48,8 +49,9 @@ fn files(parts: &str) -> Vec<PathBuf> {
     files
 }
 
-/// What a user can get to read: a whole page, or source without its comments, its tests and the declarations of commands.
-fn readable(path: &Path) -> String {
+/// The text of a file that can reach a user: all of a documentation page, or Rust source without comments, tests and
+/// command declarations.
+fn user_visible_text(path: &Path) -> String {
     let text = std::fs::read_to_string(path).unwrap_or_default();
     if path.extension().is_none_or(|extension| extension != "rs") {
         return text;
@@ -78,7 +80,7 @@ fn readable(path: &Path) -> String {
 }
 
 /// The words after each `mqadmin` that is in backticks or begins a line.
-fn advised(text: &str) -> Vec<&str> {
+fn recommended_commands(text: &str) -> Vec<&str> {
     let is_command = |before: &str| {
         let line = before.rsplit('\n').next().unwrap_or_default();
         before.ends_with('`') || ["", "$"].contains(&line.trim())
@@ -95,7 +97,8 @@ fn advised(text: &str) -> Vec<&str> {
     commands.filter(|command| !command.contains(": ")).collect()
 }
 
-/// Advice has placeholders and leaves options out, so only unknown commands and options count.
+/// Whether the command and its options exist. Other parse errors are ignored, because advice has placeholders and omits
+/// options.
 fn is_known(advice: &str) -> bool {
     // Quoted values are no options, whatever they contain.
     let unquoted = Vec::from_iter(advice.split(['\'', '"']).step_by(2)).join("X");
@@ -109,11 +112,11 @@ fn is_known(advice: &str) -> bool {
         return ["help", "version"].contains(&first)
             || line.get(usize::from(is_noun)).is_none_or(is_placeholder);
     };
-    !matches!(call.check(), Err(Failure::Syntax(error)) if error.kind() == ErrorKind::UnknownArgument)
+    !matches!(call.check_syntax(), Err(Failure::Syntax(error)) if error.kind() == ErrorKind::UnknownArgument)
 }
 
 /// The flat names in a text that have a verb, each with that verb.
-fn outdated(text: &str) -> Vec<String> {
+fn outdated_names(text: &str) -> Vec<String> {
     let is_in_word = |letter: char| letter.is_alphanumeric() || "-_/".contains(letter);
     let mut found = Vec::new();
     // `status` belongs with `top` and `console`, which have no noun.
@@ -139,7 +142,7 @@ fn assert_none_outdated(files: impl Iterator<Item = PathBuf>) {
     let mut found = Vec::new();
     for path in files {
         found.extend(
-            outdated(&readable(&path))
+            outdated_names(&user_visible_text(&path))
                 .iter()
                 .map(|name| format!("{}: {name}", path.display())),
         );
@@ -153,7 +156,7 @@ fn each_command_that_errors_and_pages_advise_exists() {
     for path in files(&format!(
         "{SOURCES} README.md README.zh-CN.md {OTHER_PAGES}"
     )) {
-        for advice in advised(&readable(&path)) {
+        for advice in recommended_commands(&user_visible_text(&path)) {
             count += 1;
             // One page shows what a typing mistake leads to.
             if !is_known(advice) && advice != "updateTopik" {
@@ -186,13 +189,13 @@ fn guides_teach_no_flat_command_that_has_a_verb() {
 #[test]
 fn wrong_advice_is_noticed() {
     assert_eq!(
-        advised("run `mqadmin a b`, or\n  mqadmin c # d"),
+        recommended_commands("run `mqadmin a b`, or\n  mqadmin c # d"),
         ["a b", "c "]
     );
     assert!(!is_known("topic grow T") && !is_known("topic alter T --size 1"));
     assert_eq!(
-        outdated("see clusterDiagnose, or `mqadmin send T`").len(),
+        outdated_names("see clusterDiagnose, or `mqadmin send T`").len(),
         2
     );
-    assert!(outdated("send it with `mqadmin topic produce`, and see heldPulls").is_empty());
+    assert!(outdated_names("send it with `mqadmin topic produce`, and see heldPulls").is_empty());
 }

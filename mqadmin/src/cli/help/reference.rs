@@ -1,4 +1,5 @@
-//! Writes `docs/reference/commands.md` from the declarations of the commands.
+//! Generates `docs/reference/commands.md` from the declarations of `mqadmin`'s commands, and tests that the page is up
+//! to date.
 
 use std::fmt::Write as _;
 
@@ -62,7 +63,7 @@ fn option_table(options: &[&Arg]) -> String {
     table
 }
 
-/// The names, and the options that are required.
+/// The usage line: the command, its positional arguments and its required options.
 fn synopsis(name: &str, options: &[&Arg]) -> String {
     let mut line = name.to_owned();
     for arg in options {

@@ -69,7 +69,7 @@ pub(crate) fn flatten_answers<A, T, I: IntoIterator<Item = T>>(
 async fn list_corrupt_records(cx: &Context, args: &MastersArgs) -> Outcome {
     let brokers = args.target.masters_or_all(cx).await?;
     let (answers, missing) = cx
-        .each(&brokers, |addr| cx.admin.damaged_records(addr))
+        .fan_out(&brokers, |addr| cx.admin.damaged_records(addr))
         .await?;
     let records = flatten_answers(answers, |list| list.records);
     let report = Report::default().columns(
@@ -100,7 +100,7 @@ async fn list_corrupt_records(cx: &Context, args: &MastersArgs) -> Outcome {
 async fn list_mixed_subscriptions(cx: &Context, args: &MastersArgs) -> Outcome {
     let brokers = args.target.masters_or_all(cx).await?;
     let (answers, missing) = cx
-        .each(&brokers, |addr| cx.admin.mixed_subscriptions(addr))
+        .fan_out(&brokers, |addr| cx.admin.mixed_subscriptions(addr))
         .await?;
     let members = flatten_answers(answers, |found| {
         let groups = found.groups.into_iter();
@@ -128,7 +128,9 @@ async fn list_mixed_subscriptions(cx: &Context, args: &MastersArgs) -> Outcome {
 
 async fn list_long_polls(cx: &Context, args: &MastersArgs) -> Outcome {
     let brokers = args.target.masters_or_all(cx).await?;
-    let (answers, missing) = cx.each(&brokers, |addr| cx.admin.held_pulls(addr)).await?;
+    let (answers, missing) = cx
+        .fan_out(&brokers, |addr| cx.admin.held_pulls(addr))
+        .await?;
     let pulls = flatten_answers(answers, |mut list| {
         list.pulls.sort_by(|a, b| a.queue.cmp(&b.queue));
         list.pulls
@@ -153,7 +155,9 @@ async fn list_long_polls(cx: &Context, args: &MastersArgs) -> Outcome {
 
 async fn list_locks(cx: &Context, args: &MastersArgs) -> Outcome {
     let brokers = args.target.masters_or_all(cx).await?;
-    let (answers, missing) = cx.each(&brokers, |addr| cx.admin.queue_locks(addr)).await?;
+    let (answers, missing) = cx
+        .fan_out(&brokers, |addr| cx.admin.queue_locks(addr))
+        .await?;
     let locks = flatten_answers(answers, |mut list| {
         list.locks.sort_by(|a, b| a.queue.cmp(&b.queue));
         list.locks

@@ -54,7 +54,7 @@ async fn wait(cx: &Context, args: &ClusterWaitArgs) -> Outcome {
 }
 
 async fn why_not_ready(cx: &Context, args: &ClusterWaitArgs, min_brokers: usize) -> Option<String> {
-    let registered = match cx.places(args.cluster.as_deref()).await {
+    let registered = match cx.list_brokers(args.cluster.as_deref()).await {
         Ok(registered) if registered.len() >= min_brokers => registered,
         Ok(registered) => {
             return Some(format!(

@@ -10,7 +10,7 @@ use minimq_common::properties_file::PropertiesFile;
 use minimq_protocol::internal::health::NEEDS_NO_SLAVE;
 use serde_json::json;
 
-use crate::connection::context::{Context, Place};
+use crate::connection::context::{BrokerAddress, Context};
 use crate::failure::{Failure, cannot};
 use crate::options::values::{refuse_without, variant};
 use crate::output::report::{Colour, Report};
@@ -175,7 +175,7 @@ async fn settings_of(cx: &Context, addr: &str) -> minimq_client::Result<BTreeMap
 async fn compare(cx: &Context, args: &ConfigCheckArgs) -> Outcome {
     let members = cx.members(args.cluster.as_deref()).await?;
     let (settings, missing) = cx
-        .each_place(&members, |member| settings_of(cx, &member.addr))
+        .fan_out_to_brokers(&members, |member| settings_of(cx, &member.addr))
         .await;
     if settings.is_empty() {
         return Err(Failure::NotFound(format!(
@@ -206,7 +206,7 @@ async fn compare(cx: &Context, args: &ConfigCheckArgs) -> Outcome {
     Ok(report.missing(missing))
 }
 
-fn findings(settings: &[(&Place, BTreeMap<String, String>)]) -> Vec<Finding> {
+fn findings(settings: &[(&BrokerAddress, BTreeMap<String, String>)]) -> Vec<Finding> {
     let mut found = Vec::new();
     let clusters: BTreeSet<&str> = settings
         .iter()
@@ -251,7 +251,7 @@ fn findings(settings: &[(&Place, BTreeMap<String, String>)]) -> Vec<Finding> {
             && !is(NEEDS_NO_SLAVE, "true")
             && !settings
                 .iter()
-                .any(|(other, _)| other.broker == member.broker && other.id != 0)
+                .any(|(other, _)| other.broker_name == member.broker_name && other.id != 0)
         {
             add(
                 "brokerRole=SYNC_MASTER and no slave is registered".to_owned(),
@@ -285,9 +285,9 @@ mod tests {
 
     #[test]
     fn differences_and_lonely_masters_are_found() {
-        let member = |broker: &str, id, addr: &str| Place {
+        let member = |broker: &str, id, addr: &str| BrokerAddress {
             cluster: "C".to_owned(),
-            broker: broker.to_owned(),
+            broker_name: broker.to_owned(),
             id,
             addr: addr.to_owned(),
         };

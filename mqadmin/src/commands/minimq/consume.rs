@@ -248,7 +248,7 @@ async fn has_failed_messages(cx: &Context, group: &str) -> bool {
     for topic in [name::dlq_topic(group), name::retry_topic(group)] {
         if let Ok(route) = cx.admin.topic_route(&topic).await {
             let ends = cx
-                .all(&route.readable, |queue| cx.admin.max_offset(queue))
+                .map_concurrently(&route.readable, |queue| cx.admin.max_offset(queue))
                 .await;
             if ends.iter().flatten().any(|end| *end > 0) {
                 return true;

@@ -386,7 +386,7 @@ async fn unknown_group_warning(
 ) -> Option<String> {
     let mut known = BTreeSet::new();
     for answer in cx
-        .all(&deployed.brokers, |broker| cx.admin.groups(&broker.addr))
+        .map_concurrently(&deployed.brokers, |broker| cx.admin.groups(&broker.addr))
         .await
     {
         known.extend(answer.ok()?.subscription_group_table.into_keys());

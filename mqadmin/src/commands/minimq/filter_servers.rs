@@ -107,7 +107,7 @@ async fn list(cx: &Context, args: &FilterListArgs) -> Outcome {
         None => filter_servers(cx).await?,
     };
     let (done, missing) = cx
-        .each(&servers, |addr| cx.admin.filter_stats(addr))
+        .fan_out(&servers, |addr| cx.admin.filter_stats(addr))
         .await?;
     let (mut rows, mut json) = (Vec::new(), Vec::new());
     // Without the brokers' answer, the list still has all filters that run.

@@ -201,10 +201,10 @@ async fn import(cx: &Context, args: &ImportMetadataArgs) -> Outcome {
     }
     let (topics, groups) = (&topics, &groups);
     let (done, mut missing) = cx
-        .each(recipients, |addr| async move {
+        .fan_out(recipients, |addr| async move {
             let present = &cx.admin.full_topics(addr).await?.topic_config_table;
             let set_topics = cx
-                .all(topics, async |topic| match catalog {
+                .map_concurrently(topics, async |topic| match catalog {
                     Some(catalog) => place_topic(cx, catalog, active, topic).await,
                     None => set_topic(cx, addr, topic, present.get(&topic.topic_name)).await,
                 })
@@ -220,7 +220,7 @@ async fn import(cx: &Context, args: &ImportMetadataArgs) -> Outcome {
                 warn_of_group(cx, known.get(&group.group_name), group);
                 Ok(())
             };
-            let set_groups = cx.all(groups, &set_group).await;
+            let set_groups = cx.map_concurrently(groups, &set_group).await;
             let names = topics
                 .iter()
                 .map(|topic| ("topic", &topic.topic_name))

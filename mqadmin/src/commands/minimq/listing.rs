@@ -106,7 +106,9 @@ async fn groups(cx: &Context, args: &GroupListArgs) -> Outcome {
     if cx.is_on_terminal() && !args.all {
         return groups_with_lag(cx, &brokers).await;
     }
-    let (done, missing) = cx.each(&brokers, |addr| cx.admin.full_groups(addr)).await?;
+    let (done, missing) = cx
+        .fan_out(&brokers, |addr| cx.admin.full_groups(addr))
+        .await?;
     let groups = flatten_answers(done, |found| found.subscription_group_table.into_values());
     let report = Report::default().columns(
         &groups,
@@ -134,7 +136,9 @@ async fn groups(cx: &Context, args: &GroupListArgs) -> Outcome {
 
 async fn accounts(cx: &Context, args: &MastersArgs) -> Outcome {
     let brokers = args.target.masters_or_all(cx).await?;
-    let result = cx.each(&brokers, |addr| cx.admin.access_rules(addr)).await;
+    let result = cx
+        .fan_out(&brokers, |addr| cx.admin.access_rules(addr))
+        .await;
     let (done, missing) = match result {
         Err(Failure::Client(error)) if is_foreign(&error) => {
             return Err(Failure::Refused(format!(

@@ -83,14 +83,14 @@ const COLUMNS: &[Column<Quota>] = &[
 async fn status(cx: &Context, args: &QuotaStatusArgs) -> Outcome {
     let (quotas, missing) = if args.target.broker.is_some() {
         // Ignore errors: a broker given by its address must work without a name server.
-        let registered = cx.places(None).await.unwrap_or_default();
+        let registered = cx.list_brokers(None).await.unwrap_or_default();
         quotas_at(cx, &args.target.members(cx).await?, &registered).await?
     } else {
         let cluster = args.target.cluster.as_deref();
         // Called for its side effect: it reports the broker sets without a master, whose quotas are missing from the
         // list.
         cx.masters(cluster).await?;
-        let registered = cx.places(cluster).await?;
+        let registered = cx.list_brokers(cluster).await?;
         let addrs: Vec<String> = registered
             .iter()
             .map(|broker| broker.addr.clone())

@@ -132,7 +132,11 @@ async fn selected_brokers(
     };
     let mut masters = cx.masters(target.cluster.as_deref()).await?;
     let route = cx.admin.topic_route(topic).await?;
-    masters.retain(|master| route.each_broker().any(|(name, _)| name == master.broker));
+    masters.retain(|master| {
+        route
+            .each_broker()
+            .any(|(name, _)| name == master.broker_name)
+    });
     if masters.is_empty() {
         let why = format!(
             "none of these masters has topic {topic}: `mqadmin topic describe {topic}` shows its brokers"
@@ -161,7 +165,9 @@ pub(crate) async fn purge(cx: &Context, args: &PurgeTopicArgs) -> Outcome {
         args.target.as_option()
     ));
     let brokers = selected_brokers(cx, &args.target, Some(topic)).await?;
-    let totals = cx.all(&brokers, |addr| Total::at(cx, addr, topic)).await;
+    let totals = cx
+        .map_concurrently(&brokers, |addr| Total::at(cx, addr, topic))
+        .await;
     let newest = totals
         .iter()
         .flatten()
@@ -170,7 +176,7 @@ pub(crate) async fn purge(cx: &Context, args: &PurgeTopicArgs) -> Outcome {
         .max();
     let newest = newest.unwrap_or(until).min(until);
     let (done, missing) = cx
-        .each(&brokers, |addr| cx.admin.purge_topic(addr, topic, before))
+        .fan_out(&brokers, |addr| cx.admin.purge_topic(addr, topic, before))
         .await?;
     let counts = done
         .iter()
@@ -183,7 +189,7 @@ pub(crate) async fn purge(cx: &Context, args: &PurgeTopicArgs) -> Outcome {
     });
     let purged = Vec::from_iter(done.iter().filter(|(_, count)| *count > 0));
     let spaces = cx
-        .all(&purged, |(addr, _)| space_after_purge(cx, addr, newest))
+        .map_concurrently(&purged, |(addr, _)| space_after_purge(cx, addr, newest))
         .await;
     let space = spaces
         .into_iter()
@@ -248,7 +254,7 @@ const COLUMNS: &[Column<TopicRetention>] = &[
 pub(crate) async fn status(cx: &Context, args: &ArchivesArgs) -> Outcome {
     let brokers = selected_brokers(cx, &args.target, args.topic.as_deref()).await?;
     let (answers, missing) = cx
-        .each(&brokers, |addr| {
+        .fan_out(&brokers, |addr| {
             cx.admin.archive_status(addr, args.topic.as_deref())
         })
         .await?;
@@ -311,7 +317,7 @@ fn add_status(report: Report, addr: &str, status: &ArchiveStatus) -> Report {
 async fn verify(cx: &Context, args: &ArchivesArgs) -> Outcome {
     let brokers = selected_brokers(cx, &args.target, args.topic.as_deref()).await?;
     let (answers, missing) = cx
-        .each(&brokers, |addr| {
+        .fan_out(&brokers, |addr| {
             cx.admin.verify_archive(addr, args.topic.as_deref())
         })
         .await?;
@@ -394,7 +400,7 @@ async fn recover(cx: &Context, args: &ArchiveRecoverArgs) -> Outcome {
     let topic = &args.topic;
     let brokers = selected_brokers(cx, &args.target, Some(topic)).await?;
     let (done, missing) = cx
-        .each(&brokers, |addr| {
+        .fan_out(&brokers, |addr| {
             cx.admin.recover_expired(addr, topic, args.keep)
         })
         .await?;

@@ -183,8 +183,10 @@ async fn check_delay_level(cx: &Context, level: i32) -> Result<(), Failure> {
     if level <= DEFAULT_DELAY_LEVELS {
         return Ok(());
     }
-    let brokers = cx.places(None).await?;
-    let configs = cx.all(&brokers, |broker| config(cx, &broker.addr)).await;
+    let brokers = cx.list_brokers(None).await?;
+    let configs = cx
+        .map_concurrently(&brokers, |broker| config(cx, &broker.addr))
+        .await;
     let levels = configs
         .iter()
         .flatten()
@@ -205,7 +207,7 @@ async fn topic_lacks(cx: &Context, topic: &str, has_setting: fn(&TopicExtras) ->
         Err(error) => return matches!(error, Error::TopicNotFound { .. }),
     };
     let tables = cx
-        .all(&brokers, |(_, addr)| cx.admin.full_topics(addr))
+        .map_concurrently(&brokers, |(_, addr)| cx.admin.full_topics(addr))
         .await;
     tables
         .iter()

@@ -80,38 +80,40 @@ impl Importer<'_> {
         );
         let (producer, failed_queues, messages) = (self.producer, &self.failed_queues, &messages);
         let speed = self.speed;
-        let sent = self.cx.all(&sequences, |(queue, indexes)| async move {
-            let mut outcomes = Vec::new();
-            for &index in indexes
-                .iter()
-                .filter(|_| !queue.is_some_and(|queue| failed_queues.contains(queue)))
-            {
-                let (
-                    message,
-                    MessageOrigin {
-                        id,
-                        born_ms,
-                        queue_id,
-                        ..
-                    },
-                ) = &messages[index];
-                let start = Instant::now();
-                let outcome = producer
-                    .send_copy(*queue, message.clone(), id.as_deref(), *born_ms)
-                    .await;
-                if outcome.is_ok() {
-                    speed
-                        .borrow_mut()
-                        .record(message.body().len(), start.elapsed());
+        let sent = self
+            .cx
+            .map_concurrently(&sequences, |(queue, indexes)| async move {
+                let mut outcomes = Vec::new();
+                for &index in indexes
+                    .iter()
+                    .filter(|_| !queue.is_some_and(|queue| failed_queues.contains(queue)))
+                {
+                    let (
+                        message,
+                        MessageOrigin {
+                            id,
+                            born_ms,
+                            queue_id,
+                            ..
+                        },
+                    ) = &messages[index];
+                    let start = Instant::now();
+                    let outcome = producer
+                        .send_copy(*queue, message.clone(), id.as_deref(), *born_ms)
+                        .await;
+                    if outcome.is_ok() {
+                        speed
+                            .borrow_mut()
+                            .record(message.body().len(), start.elapsed());
+                    }
+                    let blocks_queue = outcome.is_err() && queue_id.is_some();
+                    outcomes.push((index, outcome));
+                    if blocks_queue {
+                        return (outcomes, queue.cloned());
+                    }
                 }
-                let blocks_queue = outcome.is_err() && queue_id.is_some();
-                outcomes.push((index, outcome));
-                if blocks_queue {
-                    return (outcomes, queue.cloned());
-                }
-            }
-            (outcomes, None)
-        });
+                (outcomes, None)
+            });
         let mut results: Vec<_> = messages.iter().map(|_| None).collect();
         for (outcomes, failed_queue) in sent.await {
             self.failed_queues.extend(failed_queue);

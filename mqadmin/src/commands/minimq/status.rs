@@ -68,7 +68,9 @@ struct TopArgs {
 
 pub(crate) const BROKER_COLUMNS: &[Column<BrokerState>] = &[
     ("#Cluster", "cluster", |row| plain_cell(&*row.place.cluster)),
-    ("#Broker", "broker", |row| plain_cell(&*row.place.broker)),
+    ("#Broker", "broker", |row| {
+        plain_cell(&*row.place.broker_name)
+    }),
     ("", "id", |row| plain_cell(row.place.id)),
     ("#Role", "role", |row| plain_cell(row.role())),
     ("#Addr", "addr", |row| plain_cell(&*row.place.addr)),

@@ -123,7 +123,7 @@ async fn tail(cx: &Context, args: &TailArgs) -> Outcome {
         )));
     }
     let ends = cx
-        .all(&route.readable, |queue| cx.admin.max_offset(queue))
+        .map_concurrently(&route.readable, |queue| cx.admin.max_offset(queue))
         .await;
     let (mut batch, mut rewind) = (Vec::new(), args.last);
     if dialect::is_plain() && args.last > 0 {

@@ -144,7 +144,7 @@ pub(crate) async fn recall(cx: &Context, args: &TimerRecallArgs) -> Outcome {
             ));
         }
     };
-    let answers = cx.all(&handles, async |handle| match handle {
+    let answers = cx.map_concurrently(&handles, async |handle| match handle {
         Some(handle) => Ok(cx.admin.recall(handle).await?),
         None => Err(Failure::Refused(
             "a message cannot be recalled: its producer gave it no id".to_owned(),

@@ -103,7 +103,9 @@ async fn describe(cx: &Context, args: &DescribeArgs) -> Outcome {
     let args = &args.broker;
     let (settings, origins) = broker_keys::describe(cx, &args.target(), listing).await?;
     let mut members = broker_states(cx).await?;
-    members.retain(|member| member.place.broker == args.broker || member.place.addr == args.broker);
+    members.retain(|member| {
+        member.place.broker_name == args.broker || member.place.addr == args.broker
+    });
     let table = members_table(&members).lines(members.iter().filter_map(BrokerState::notice));
     let mut sections = vec![("members", table)];
     if let Some(master) = members.iter().find(|member| member.place.id == 0) {

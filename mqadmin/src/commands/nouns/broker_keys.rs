@@ -43,7 +43,7 @@ pub(super) async fn describe(
 ) -> Result<(Report, Option<BTreeMap<String, String>>), Failure> {
     let brokers = target.members(cx).await?;
     let (configs, _) = cx
-        .each(&brokers, |addr| cx.admin.broker_config(addr))
+        .fan_out(&brokers, |addr| cx.admin.broker_config(addr))
         .await?;
     let [(addr, text)] = &configs[..] else {
         return Ok((config_report(configs, &[]), None));
@@ -113,7 +113,7 @@ async fn outdated_broker<'c>(
 ) -> Result<Option<&'c String>, Failure> {
     let brokers = Vec::from_iter(catalog.sets.values().flat_map(|set| set.brokers.values()));
     let answers = cx
-        .all(&brokers, |addr| cx.admin.catalog_standing(addr))
+        .map_concurrently(&brokers, |addr| cx.admin.catalog_standing(addr))
         .await;
     for (addr, answer) in brokers.into_iter().zip(answers) {
         match answer {
@@ -209,10 +209,10 @@ async fn alter_locally(cx: &Context, target: &Target, settings: &[Setting]) -> O
         update_config(cx, &args).await
     });
     let mut report = report.await?;
-    for (addr, answer) in brokers
-        .iter()
-        .zip(cx.all(&brokers, |addr| key_origins(&cx.admin, addr)).await)
-    {
+    for (addr, answer) in brokers.iter().zip(
+        cx.map_concurrently(&brokers, |addr| key_origins(&cx.admin, addr))
+            .await,
+    ) {
         for (key, origin) in answer
             .ok()
             .flatten()
@@ -251,7 +251,7 @@ async fn change_each<'k, V>(
 async fn settings_of(cx: &Context, target: &Target) -> Result<Vec<Settings>, Failure> {
     let members = target.members(cx).await?;
     let (configs, _) = cx
-        .each(&members, |addr| cx.admin.broker_config(addr))
+        .fan_out(&members, |addr| cx.admin.broker_config(addr))
         .await?;
     let settings = |text: &str| {
         pairs(text)

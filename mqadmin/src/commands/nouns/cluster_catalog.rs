@@ -148,8 +148,8 @@ async fn join(cx: &Context, JoinArgs { set, prefer }: &JoinArgs) -> Outcome {
 }
 
 async fn read_candidate(cx: &Context, set: &str) -> Result<Candidate, Failure> {
-    let mut members = cx.places(None).await?;
-    members.retain(|member| member.broker == set);
+    let mut members = cx.list_brokers(None).await?;
+    members.retain(|member| member.broker_name == set);
     Candidate::read(cx, &members).await?.ok_or_else(|| {
         Failure::NotFound(format!("no master of {set} is registered: start it first. `mqadmin cluster status` shows the sets"))
     })

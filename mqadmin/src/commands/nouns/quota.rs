@@ -118,7 +118,9 @@ async fn change_account(cx: &Context, name: &str, changes: &Changes, target: &Ta
     };
     let read = async |cx: &Context| {
         let brokers = args.target.keepers(cx, Needs::Master).await?;
-        let (answers, _) = cx.each(&brokers, |addr| account_quotas(cx, addr)).await?;
+        let (answers, _) = cx
+            .fan_out(&brokers, |addr| account_quotas(cx, addr))
+            .await?;
         Ok(Vec::from_iter(
             answers
                 .iter()

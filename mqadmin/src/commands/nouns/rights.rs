@@ -11,7 +11,7 @@ use minimq_protocol::body::{AclInfo, PolicyEntryInfo, PolicyInfo};
 use super::optional_cluster;
 use crate::commands::rocketmq::users::{change_everywhere, check_exists};
 use crate::commands::shared::replaced_acl_entries::normalized;
-use crate::connection::context::{Context, Place};
+use crate::connection::context::{BrokerAddress, Context};
 use crate::connection::target::Target;
 use crate::options::values::{List, WrongValue};
 use crate::queries::settings::policy_type;
@@ -156,7 +156,7 @@ impl RightArgs {
     ) -> Outcome {
         let target = self.target.or_only_cluster(cx).await?;
         // Ignore errors: a broker given by its address must work without a name server.
-        let brokers = cx.places(None).await.unwrap_or_default();
+        let brokers = cx.list_brokers(None).await.unwrap_or_default();
         let change = async |addr: &str| {
             // Read from the master: a lagging slave's entries could bring back a revoked right.
             let present = self
@@ -228,11 +228,11 @@ impl RightArgs {
     }
 }
 
-fn master_of<'p>(brokers: &'p [Place], addr: &str) -> Option<&'p str> {
+fn master_of<'p>(brokers: &'p [BrokerAddress], addr: &str) -> Option<&'p str> {
     let member = brokers.iter().find(|broker| broker.addr == addr)?;
     let master = brokers
         .iter()
-        .find(|broker| broker.broker == member.broker && broker.id == 0)?;
+        .find(|broker| broker.broker_name == member.broker_name && broker.id == 0)?;
     Some(&master.addr)
 }
 

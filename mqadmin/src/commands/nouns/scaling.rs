@@ -9,7 +9,7 @@ use minimq_protocol::internal::catalog::entries::SetState;
 use minimq_protocol::internal::remains::{Remainder, RemainsKind, RemainsQuery};
 use serde_json::json;
 
-use crate::connection::context::{Context, Place};
+use crate::connection::context::{BrokerAddress, Context};
 use crate::failure::Failure;
 use crate::operations::scaling::drain::{self, Direction};
 use crate::operations::scaling::moves::Move;
@@ -155,16 +155,19 @@ async fn retire(cx: &Context, args: &RetireArgs) -> Outcome {
 
 /// The sections of `broker describe` with a set's state and the messages left at its master. Empty unless the set is in
 /// a catalog, the cluster-wide store of settings.
-pub(super) async fn describe_set(cx: &Context, master: &Place) -> Vec<(&'static str, Report)> {
+pub(super) async fn describe_set(
+    cx: &Context,
+    master: &BrokerAddress,
+) -> Vec<(&'static str, Report)> {
     let membership = cx.admin.catalog_standing(&master.addr).await;
     let Some(entry) = membership
         .ok()
-        .and_then(|mut membership| membership.sets.remove(&master.broker))
+        .and_then(|mut membership| membership.sets.remove(&master.broker_name))
     else {
         return Vec::new();
     };
     let state = Report::new(json!(entry.state.as_str()))
-        .line(format!("Set {} is {}.", master.broker, entry.state));
+        .line(format!("Set {} is {}.", master.broker_name, entry.state));
     let mut query = RemainsQuery::default();
     query.with_removed_queues = entry.state == SetState::Retired;
     let remains = cx.admin.count_remains(&master.addr, &query).await;

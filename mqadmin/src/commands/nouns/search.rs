@@ -153,7 +153,7 @@ fn location_json(
     });
     json!({
         "topic": location.topic, "stage": location.stage.as_str(), "due": location.due_ms, "group": location.owner,
-        "groups": Vec::from_iter(groups), "message": record_json(message.record(), &broker.broker, message.body()),
+        "groups": Vec::from_iter(groups), "message": record_json(message.record(), &broker.broker_name, message.body()),
     })
 }
 
@@ -191,7 +191,7 @@ async fn search_queues(cx: &Context, args: &SearchArgs, topic: &str, key: &str) 
     let addrs = Target::default().serving(cx, lookup.topic).await?;
     let route = cx.admin.topic_route(lookup.topic).await?;
     let (answers, missing) = cx
-        .each(&addrs, async |addr| {
+        .fan_out(&addrs, async |addr| {
             let mut found = cx.admin.query_at(addr, lookup, args.id.is_some()).await?;
             if found.is_empty() && args.id.is_some() {
                 found.extend(by_offset_id(cx, addr, lookup).await);

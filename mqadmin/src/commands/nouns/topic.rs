@@ -272,7 +272,9 @@ fn summary_line(topic: &str, sets: &[SetSettings], sizes: &Report, readers: &Rep
 }
 
 async fn sizes_section(cx: &Context, topic: &str, sets: &[SetSettings]) -> Report {
-    let answers = cx.all(sets, |set| Total::at(cx, &set.addr, topic)).await;
+    let answers = cx
+        .map_concurrently(sets, |set| Total::at(cx, &set.addr, topic))
+        .await;
     let (mut rows, mut missing) = (Vec::new(), Vec::new());
     for (set, answer) in sets.iter().zip(answers) {
         match answer {

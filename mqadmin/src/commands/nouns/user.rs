@@ -90,7 +90,7 @@ async fn alter(cx: &Context, mut args: UpdateUserArgs) -> Outcome {
     let read = async |cx: &Context| {
         let brokers = args.target.keepers(cx, Needs::Master).await?;
         let (users, _) = cx
-            .each(&brokers, |addr| cx.admin.user(addr, &args.username))
+            .fan_out(&brokers, |addr| cx.admin.user(addr, &args.username))
             .await?;
         let users = users.into_iter().filter_map(|(_, user)| user);
         Ok(Vec::from_iter(users.map(|user| of_user(&user))))

@@ -170,7 +170,7 @@ async fn change_rules(
     change: impl AsyncFn(&str) -> Result<(), Error>,
 ) -> Outcome {
     let (brokers, absent) = recipients(cx, target).await?;
-    let (done, missing) = cx.each(&brokers, |addr| change(addr)).await?;
+    let (done, missing) = cx.fan_out(&brokers, |addr| change(addr)).await?;
     let addrs = Vec::from_iter(done.iter().map(|(addr, ())| *addr));
     Ok(Report::new(json)
         .with_field("brokers", json!(addrs))
@@ -213,7 +213,7 @@ async fn delete(cx: &Context, args: &DeleteAclConfigArgs) -> Outcome {
 async fn versions(cx: &Context, target: &Target) -> Outcome {
     let brokers = target.masters(cx).await?;
     let (done, missing) = cx
-        .each(&brokers, |addr| cx.admin.access_version(addr))
+        .fan_out(&brokers, |addr| cx.admin.access_version(addr))
         .await?;
     let mut versions = Vec::new();
     for (_, acl) in &done {

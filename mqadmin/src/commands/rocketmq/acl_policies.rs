@@ -180,7 +180,7 @@ async fn merge_entries(cx: &Context, args: &EntryArgs, operation: &str) -> Outco
     let brokers = args.target.keepers(cx, Needs::AnyMember).await?;
     let mut warnings = BTreeSet::new();
     for before in cx
-        .all(&brokers, |addr| cx.admin.acl(addr, &acl.subject))
+        .map_concurrently(&brokers, |addr| cx.admin.acl(addr, &acl.subject))
         .await
     {
         let before = before.map(Vec::from_iter);
@@ -231,7 +231,7 @@ async fn delete(cx: &Context, args: &DeleteAclArgs) -> Outcome {
 pub(crate) async fn get(cx: &Context, args: &GetAclArgs) -> Outcome {
     let brokers = args.target.masters_or_all(cx).await?;
     let (done, missing) = cx
-        .each(&brokers, |addr| cx.admin.acl(addr, &args.subject))
+        .fan_out(&brokers, |addr| cx.admin.acl(addr, &args.subject))
         .await?;
     Ok(table(&flatten_answers(done, Option::into_iter)).missing(missing))
 }
@@ -239,7 +239,7 @@ pub(crate) async fn get(cx: &Context, args: &GetAclArgs) -> Outcome {
 async fn list_acls(cx: &Context, args: &ListAclArgs) -> Outcome {
     let brokers = args.target.masters_or_all(cx).await?;
     let (done, missing) = cx
-        .each(&brokers, |addr| {
+        .fan_out(&brokers, |addr| {
             cx.admin
                 .acls(addr, args.subject.as_deref(), args.resource.as_deref())
         })
@@ -295,7 +295,7 @@ fn in_brackets(items: &[String]) -> Cell {
 async fn check(cx: &Context, args: &AclCheckArgs) -> Outcome {
     let brokers = args.target.masters_or_all(cx).await?;
     let (verdicts, missing) = cx
-        .each(&brokers, |addr| {
+        .fan_out(&brokers, |addr| {
             cx.admin.check_access(
                 addr,
                 &args.user,

@@ -13,7 +13,7 @@ use crate::commands::minimq::status::{BROKER_COLUMNS, DROPPABLE_BROKER_COLUMNS};
 use crate::commands::shared::formats::key_lines;
 use crate::commands::shared::node_table;
 use crate::commands::shared::repeat::repeat;
-use crate::connection::context::{Context, Place};
+use crate::connection::context::{BrokerAddress, Context};
 use crate::connection::target::Target;
 use crate::dialect;
 use crate::failure::Failure;
@@ -170,7 +170,7 @@ fn unreachable_line(BrokerState { place, figures, .. }: &BrokerState) -> Option<
     let error = figures.as_ref().err()?;
     Some(format!(
         "broker {} at {}: {error}",
-        place.broker, place.addr
+        place.broker_name, place.addr
     ))
 }
 
@@ -183,7 +183,7 @@ async fn cluster_table(cx: &Context, args: &ClusterListArgs) -> Outcome {
             .filter_map(|node| unreachable_line(&node.broker));
         return Ok(node_table::text(&state).missing(missing));
     }
-    let addresses = cx.places(args.cluster.as_deref()).await?;
+    let addresses = cx.list_brokers(args.cluster.as_deref()).await?;
     let rows = states_of(cx, addresses).await;
     let missing = rows.iter().filter_map(unreachable_line);
     // The text shows either rates or totals. JSON always has both.
@@ -195,7 +195,7 @@ async fn cluster_table(cx: &Context, args: &ClusterListArgs) -> Outcome {
             plain_cell(&*state.place.cluster)
         }),
         ("#Broker Name", "broker", |state| {
-            plain_cell(&*state.place.broker).colour_row_if(state.figures.is_err(), Colour::Red)
+            plain_cell(&*state.place.broker_name).colour_row_if(state.figures.is_err(), Colour::Red)
         }),
         ("", "reached", |state| plain_cell(state.figures.is_ok())),
         (rates("#BID"), "id", |state| plain_cell(state.place.id)),
@@ -252,7 +252,7 @@ async fn cluster_table(cx: &Context, args: &ClusterListArgs) -> Outcome {
 async fn status(cx: &Context, args: &MembersArgs) -> Outcome {
     let brokers = args.target.members(cx).await?;
     let (done, missing) = cx
-        .each(&brokers, |addr| cx.admin.broker_runtime(addr))
+        .fan_out(&brokers, |addr| cx.admin.broker_runtime(addr))
         .await?;
     let (mut json, mut report) = (serde_json::Map::new(), Report::default());
     let prefix_with_addr = args.target.broker.is_none();
@@ -275,18 +275,18 @@ async fn get_config(cx: &Context, args: &MembersArgs) -> Outcome {
         args.target.broker.as_deref(),
         args.target.cluster.as_deref(),
     ) {
-        (None, Some(cluster)) => cx.places(Some(cluster)).await?,
+        (None, Some(cluster)) => cx.list_brokers(Some(cluster)).await?,
         _ => Vec::new(),
     };
     let (done, missing) = cx
-        .each(&brokers, |addr| cx.admin.broker_config(addr))
+        .fan_out(&brokers, |addr| cx.admin.broker_config(addr))
         .await?;
     Ok(config_report(done, &addresses).missing(missing))
 }
 
 /// Prints the settings of each server, given as (address, properties text). The title of a server that is among
 /// `addresses` includes its role.
-pub(crate) fn config_report(configs: Vec<(&str, String)>, addresses: &[Place]) -> Report {
+pub(crate) fn config_report(configs: Vec<(&str, String)>, addresses: &[BrokerAddress]) -> Report {
     let (mut json, mut report) = (serde_json::Map::new(), Report::default());
     for (addr, text) in configs {
         let table = pairs(&text);
@@ -307,14 +307,16 @@ pub(crate) fn config_report(configs: Vec<(&str, String)>, addresses: &[Place]) -
 
 /// The title above a broker's settings, as Apache RocketMQ's mqadmin prints it. With `-c` it also names the master of a
 /// slave.
-fn title(addr: &str, addresses: &[Place]) -> String {
+fn title(addr: &str, addresses: &[BrokerAddress]) -> String {
     let Some(this_broker) = addresses.iter().find(|address| address.addr == addr) else {
         return addr.to_owned();
     };
     if this_broker.id == 0 {
         return format!("Master: {addr}");
     }
-    let master = |address: &&Place| address.broker == this_broker.broker && address.id == 0;
+    let master = |address: &&BrokerAddress| {
+        address.broker_name == this_broker.broker_name && address.id == 0
+    };
     let master = addresses
         .iter()
         .find(master)
@@ -352,12 +354,12 @@ pub(crate) async fn update_config(cx: &Context, args: &UpdateBrokerConfigArgs) -
         .is_some_and(|broker| broker.contains(':'));
     // Slaves get a new retention time too, or a failover would undo the change.
     let members = if args.update_all_broker || is_retention_time && !is_one_member {
-        cx.places(None).await?
+        cx.list_brokers(None).await?
     } else {
         Vec::new()
     };
     let update = |addr| cx.admin.update_broker_config(addr, &settings);
-    let (done, mut missing) = cx.each(&brokers, update).await?;
+    let (done, mut missing) = cx.fan_out(&brokers, update).await?;
     let mut addrs: Vec<&str> = done.iter().map(|(addr, ())| *addr).collect();
     for slave in slaves_of(&addrs, &members) {
         match update(slave).await {
@@ -378,17 +380,17 @@ pub(crate) async fn update_config(cx: &Context, args: &UpdateBrokerConfigArgs) -
     )
 }
 
-fn slaves_of<'m>(masters: &[&str], members: &'m [Place]) -> Vec<&'m str> {
-    let is_master = |member: &&Place| masters.contains(&member.addr.as_str());
+fn slaves_of<'m>(masters: &[&str], members: &'m [BrokerAddress]) -> Vec<&'m str> {
+    let is_master = |member: &&BrokerAddress| masters.contains(&member.addr.as_str());
     let sets = Vec::from_iter(
         members
             .iter()
             .filter(is_master)
-            .map(|master| &master.broker),
+            .map(|master| &master.broker_name),
     );
     let slaves = members
         .iter()
-        .filter(|member| !is_master(member) && sets.contains(&&member.broker));
+        .filter(|member| !is_master(member) && sets.contains(&&member.broker_name));
     slaves.map(|slave| slave.addr.as_str()).collect()
 }
 
@@ -414,9 +416,9 @@ async fn resolve_set_name(cx: &Context, broker: &str) -> Result<String, Failure>
     if !broker.contains(':') {
         return Ok(broker.to_owned());
     }
-    let addresses = cx.places(None).await?;
+    let addresses = cx.list_brokers(None).await?;
     let found = addresses.into_iter().find(|address| address.addr == broker);
-    found.map(|address| address.broker).ok_or_else(|| {
+    found.map(|address| address.broker_name).ok_or_else(|| {
         Failure::NotFound(format!(
             "no broker is registered at {broker}; `mqadmin cluster list` shows the brokers"
         ))
@@ -431,7 +433,7 @@ async fn change_write_permission(cx: &Context, args: &WritePermArgs, add: bool) 
     let verb = if add { "add" } else { "wipe" };
     let servers = cx.admin.name_servers();
     let (done, missing) = cx
-        .each(&servers, |server| async move {
+        .fan_out(&servers, |server| async move {
             if add {
                 cx.admin.add_write_permission(server, broker).await
             } else {
@@ -467,9 +469,9 @@ mod tests {
 
     #[test]
     fn settings_of_a_cluster_say_who_is_master_and_whose_slave() {
-        let place = |id, addr: &str| Place {
+        let place = |id, addr: &str| BrokerAddress {
             cluster: "C".to_owned(),
-            broker: "broker-a".to_owned(),
+            broker_name: "broker-a".to_owned(),
             id,
             addr: addr.to_owned(),
         };

@@ -59,7 +59,7 @@ async fn clean(cx: &Context, args: &CleanArgs, cleanup: Cleanup) -> Outcome {
         return Err(Failure::NotFound("no broker is registered".to_owned()));
     }
     let (done, missing) = cx
-        .each(&brokers, |addr| async move {
+        .fan_out(&brokers, |addr| async move {
             match cleanup {
                 Cleanup::ExpiredQueues => cx.admin.clean_expired_queues(addr).await,
                 Cleanup::UnusedTopics => cx.admin.clean_unused_topics(addr).await,

@@ -11,7 +11,7 @@ use minimq_protocol::body::ReplicasInfo;
 use serde_json::json;
 
 use super::missing_users::UsersOfSet;
-use crate::connection::context::{Context, Place};
+use crate::connection::context::{BrokerAddress, Context};
 use crate::failure::Failure;
 use crate::options::values::refuse_without;
 use crate::output::report::Report;
@@ -267,18 +267,18 @@ async fn wait_for_new_master(
 /// The address of the set's most up-to-date slave, by epoch and then by end offset. The epoch comes first because a
 /// longer log may end with records that its master has lost.
 async fn most_up_to_date_slave(cx: &Context, broker: &str) -> Result<String, Failure> {
-    let members = cx.places(None).await?;
-    if members.iter().all(|member| member.broker != broker) {
+    let members = cx.list_brokers(None).await?;
+    if members.iter().all(|member| member.broker_name != broker) {
         return Err(Failure::NotFound(format!(
             "no broker set is called {broker}: name a set, or a slave as host:port (`mqadmin cluster list` shows both)"
         )));
     }
-    let slaves: Vec<Place> = members
+    let slaves: Vec<BrokerAddress> = members
         .into_iter()
-        .filter(|member| member.broker == broker && member.id != 0)
+        .filter(|member| member.broker_name == broker && member.id != 0)
         .collect();
     let tables = cx
-        .all(&slaves, |member| cx.admin.broker_runtime(&member.addr))
+        .map_concurrently(&slaves, |member| cx.admin.broker_runtime(&member.addr))
         .await;
     let ends = slaves.iter().zip(tables).filter_map(|(member, table)| {
         let stat = |key| table.as_ref().ok().map(|table| number(table, key));

@@ -11,7 +11,7 @@ use minimq_protocol::body::{FullGroup, FullTopic};
 use minimq_protocol::{name, version};
 use serde_json::{Map, Value, json};
 
-use crate::connection::context::{Context, Place};
+use crate::connection::context::{BrokerAddress, Context};
 use crate::connection::target::Target;
 use crate::failure::cannot;
 use crate::output::report::Report;
@@ -153,7 +153,7 @@ async fn metadata(cx: &Context, args: &ExportMetadataArgs) -> Outcome {
     let (only_topics, only_groups) = (args.topic, args.subscription_group);
     let brokers = args.target.masters(cx).await?;
     let (done, missing) = cx
-        .each(&brokers, |addr| async move {
+        .fan_out(&brokers, |addr| async move {
             let topics = match only_groups {
                 true => BTreeMap::new(),
                 false => topics_at(cx, addr, args.special_topic).await?,
@@ -215,15 +215,15 @@ async fn metadata(cx: &Context, args: &ExportMetadataArgs) -> Outcome {
 async fn configs(cx: &Context, args: &ExportClusterArgs) -> Outcome {
     let cluster = Some(args.cluster.as_str());
     let masters = cx.masters(cluster).await?;
-    let mut slaves = cx.places(cluster).await?;
+    let mut slaves = cx.list_brokers(cluster).await?;
     slaves.retain(|member| member.id != 0);
     let (configs, missing) = cx
-        .each_place(&masters, |member| config(cx, &member.addr))
+        .fan_out_to_brokers(&masters, |member| config(cx, &member.addr))
         .await;
     let mut brokers = Map::new();
     for (member, mut settings) in configs {
         settings.retain(|key, _| EXPORTED_SETTINGS.contains(&key.as_str()));
-        brokers.insert(member.broker.clone(), json!(settings));
+        brokers.insert(member.broker_name.clone(), json!(settings));
     }
     let value = json!({
         "brokerConfigs": brokers,
@@ -244,7 +244,7 @@ struct Totals {
 }
 
 /// Returns one broker's metrics as JSON, and its contribution to the cluster's totals.
-async fn metrics_of(cx: &Context, member: &Place) -> Result<(Value, Totals), Error> {
+async fn metrics_of(cx: &Context, member: &BrokerAddress) -> Result<(Value, Totals), Error> {
     let admin = &cx.admin;
     let addr = member.addr.as_str();
     let runtime = admin.broker_runtime(addr).await?;
@@ -259,7 +259,7 @@ async fn metrics_of(cx: &Context, member: &Place) -> Result<(Value, Totals), Err
     let delayed = rate("SCHEDULE_TOPIC_XXXX").await;
     let names: Vec<&String> = groups.keys().collect();
     let members = cx
-        .all(&names, |group| {
+        .map_concurrently(&names, |group| {
             admin.consumer_connections(group, Some(addr))
         })
         .await;
@@ -328,7 +328,7 @@ async fn metrics_of(cx: &Context, member: &Place) -> Result<(Value, Totals), Err
 async fn metrics(cx: &Context, args: &ExportClusterArgs) -> Outcome {
     let masters = cx.masters(Some(args.cluster.as_str())).await?;
     let (answers, missing) = cx
-        .each_place(&masters, |member| metrics_of(cx, member))
+        .fan_out_to_brokers(&masters, |member| metrics_of(cx, member))
         .await;
     let (mut report, mut totals) = (Map::new(), Totals::default());
     for (member, (value, broker_totals)) in answers {
@@ -338,7 +338,7 @@ async fn metrics(cx: &Context, args: &ExportClusterArgs) -> Outcome {
         for (key, value) in broker_totals.day {
             *totals.day.entry(key).or_default() += value;
         }
-        report.insert(member.broker.clone(), value);
+        report.insert(member.broker_name.clone(), value);
     }
     let value = json!({
         "evaluateReport": report,

@@ -133,21 +133,26 @@ async fn show_config(cx: &Context, args: &GetConsumerConfigArgs) -> Outcome {
     let group = &args.group;
     let masters = cx.masters(None).await?;
     let (answers, missing) = cx
-        .each_place(&masters, |master| cx.admin.full_group(&master.addr, group))
+        .fan_out_to_brokers(&masters, |master| cx.admin.full_group(&master.addr, group))
         .await;
     let (mut json, mut report) = (Vec::new(), Report::default().missing(missing));
     for (master, found) in answers {
         let Some(found) = found else { continue };
         let value = json_of(&found);
         let rule = "=".repeat(29);
-        report = report.line(format!("{rule}{}:{}{rule}", master.cluster, master.broker));
+        report = report.line(format!(
+            "{rule}{}:{}{rule}",
+            master.cluster, master.broker_name
+        ));
         for (key, value) in value.as_object().into_iter().flatten() {
             let text = value
                 .as_str()
                 .map_or_else(|| value.to_string(), str::to_owned);
             report = report.line(format!("{key:<40}=  {text}"));
         }
-        json.push(json!({ "cluster": master.cluster, "broker": master.broker, "config": value }));
+        json.push(
+            json!({ "cluster": master.cluster, "broker": master.broker_name, "config": value }),
+        );
     }
     if json.is_empty() && report.not_done().is_empty() {
         return Err(Failure::NotFound(format!(

@@ -202,7 +202,7 @@ async fn status(cx: &Context, args: &ConsumerStatusArgs) -> Outcome {
         }
     };
     let answers = cx
-        .all(&ids, |id| cx.admin.running_info(group, id, args.jstack))
+        .map_concurrently(&ids, |id| cx.admin.running_info(group, id, args.jstack))
         .await;
     let mut report = Report::default();
     let mut infos: BTreeMap<&str, ConsumerRunningInfo> = BTreeMap::new();

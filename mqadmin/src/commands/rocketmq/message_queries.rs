@@ -270,7 +270,7 @@ impl fmt::Display for UnknownTracks {
 pub(crate) async fn tracks(cx: &Context, message: &Delivery) -> Result<Vec<Track>, UnknownTracks> {
     let tracks = cx.admin.message_tracks(message).await;
     let tracks = tracks.map_err(UnknownTracks)?;
-    let with_states = cx.all(&tracks, async |track| Track {
+    let with_states = cx.map_concurrently(&tracks, async |track| Track {
         group: track.group.clone(),
         state: state_name(track.state, failed(cx, message, track).await),
         error: track.error.clone(),
@@ -422,7 +422,7 @@ async fn find_by_any_id(
         )));
     }
     let found = cx
-        .all(&topics, |topic| cx.admin.message_by_unique_id(topic, id))
+        .map_concurrently(&topics, |topic| cx.admin.message_by_unique_id(topic, id))
         .await;
     let (found, failed): (Vec<_>, Vec<_>) = found.into_iter().partition(Result::is_ok);
     // Prefer the copy in the real topic: a message may first wait in a system topic.
@@ -460,10 +460,10 @@ async fn check_cluster(
     let id = message.record().message_id();
     let registered = registered_broker_of(&cx.admin, id).await;
     let host = registered.unwrap_or_else(|| id.host.to_string());
-    let brokers = cx.places(Some(cluster)).await?;
+    let brokers = cx.list_brokers(Some(cluster)).await?;
     if brokers
         .iter()
-        .any(|broker| broker.addr == host || broker.broker == message.queue().broker_name)
+        .any(|broker| broker.addr == host || broker.broker_name == message.queue().broker_name)
     {
         return Ok(());
     }
@@ -529,7 +529,7 @@ async fn look_up(
         .serving(cx, lookup.topic)
         .await?;
     let (done, missing) = cx
-        .each(&addrs, |addr| cx.admin.query_at(addr, lookup, unique))
+        .fan_out(&addrs, |addr| cx.admin.query_at(addr, lookup, unique))
         .await?;
     let mut found: Vec<Delivery> = done.into_iter().flat_map(|(_, found)| found).collect();
     found.sort_by_key(|message| (message.stored_ms(), message.queue_offset()));

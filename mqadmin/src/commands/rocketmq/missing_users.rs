@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::connection::context::{Context, Place};
+use crate::connection::context::{BrokerAddress, Context};
 use crate::failure::cause::is_denied;
 use crate::output::text;
 
@@ -26,16 +26,16 @@ pub(super) struct UsersOfSet {
 impl UsersOfSet {
     /// `broker` is the name of the set, or the address of a member. Members that do not answer, or have no users, are left out.
     pub(super) async fn read(cx: &Context, broker: &str) -> Self {
-        let registered = cx.places(None).await.unwrap_or_default();
+        let registered = cx.list_brokers(None).await.unwrap_or_default();
         let member = registered.iter().find(|address| address.addr == broker);
-        let name = member.map_or(broker, |address| &address.broker);
-        let members: Vec<&Place> = registered
+        let name = member.map_or(broker, |address| &address.broker_name);
+        let members: Vec<&BrokerAddress> = registered
             .iter()
-            .filter(|address| address.broker == name)
+            .filter(|address| address.broker_name == name)
             .collect();
         let admin = cx.admin.clone().timeout(TIMEOUT);
         let answers = cx
-            .all(&members, |address| admin.users(&address.addr, None))
+            .map_concurrently(&members, |address| admin.users(&address.addr, None))
             .await;
         let mut set = Self::default();
         for (address, answer) in members.iter().zip(answers) {

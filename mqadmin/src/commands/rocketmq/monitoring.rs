@@ -90,7 +90,7 @@ async fn run_round(cx: &Context, lag_threshold: i64) -> Result<bool, Failure> {
         );
     }
     let mixed = cx
-        .all(&masters, |master| {
+        .map_concurrently(&masters, |master| {
             cx.admin.mixed_subscriptions(&master.addr)
         })
         .await;

@@ -99,7 +99,7 @@ async fn delete(cx: &Context, args: &DeleteKvConfigArgs) -> Outcome {
 async fn get_config(cx: &Context) -> Outcome {
     let servers = cx.admin.name_servers();
     let (done, missing) = cx
-        .each(&servers, |server| cx.admin.name_server_config(server))
+        .fan_out(&servers, |server| cx.admin.name_server_config(server))
         .await?;
     Ok(config_report(done, &[]).missing(missing))
 }
@@ -109,7 +109,7 @@ async fn update_config(cx: &Context, args: &UpdateNamesrvConfigArgs) -> Outcome 
     let settings = BTreeMap::from([(key.to_owned(), value.to_owned())]);
     let servers = cx.admin.name_servers();
     let (done, missing) = cx
-        .each(&servers, |server| async {
+        .fan_out(&servers, |server| async {
             // The name server accepts unknown keys without an error, so check the key first.
             let known = pairs(&cx.admin.name_server_config(server).await?).contains_key(key);
             if known {

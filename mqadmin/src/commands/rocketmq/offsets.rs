@@ -237,7 +237,7 @@ async fn clone_offsets(cx: &Context, args: &CloneGroupOffsetArgs) -> Outcome {
     let addrs: Vec<String> = brokers.into_iter().map(|(_, addr)| addr).collect();
     check_source(cx, &addrs, (from, topic), offline).await?;
     let (_, missing) = cx
-        .each(&addrs, |addr| {
+        .fan_out(&addrs, |addr| {
             cx.admin
                 .clone_offsets_at(addr, from, to, Some(topic), offline)
         })
@@ -257,7 +257,7 @@ async fn check_source(
 ) -> Result<(), Failure> {
     let key = format!("{topic}@{group}");
     let tables = cx
-        .all(addrs, |addr| cx.admin.all_consumer_offsets(addr))
+        .map_concurrently(addrs, |addr| cx.admin.all_consumer_offsets(addr))
         .await;
     if tables
         .into_iter()

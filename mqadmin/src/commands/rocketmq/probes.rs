@@ -137,9 +137,12 @@ async fn broker_topic_queues(
 async fn send_status(cx: &Context, args: &SendMsgStatusArgs) -> Outcome {
     let broker = args.broker.as_str();
     let size = args.message_size;
-    let known = cx.places(None).await?;
-    if !known.iter().any(|member| member.broker == broker) {
-        let mut names: Vec<&str> = known.iter().map(|member| member.broker.as_str()).collect();
+    let known = cx.list_brokers(None).await?;
+    if !known.iter().any(|member| member.broker_name == broker) {
+        let mut names: Vec<&str> = known
+            .iter()
+            .map(|member| member.broker_name.as_str())
+            .collect();
         names.dedup();
         return Err(Failure::NotFound(format!(
             "no broker {broker}; known: {}",
@@ -242,7 +245,7 @@ async fn round(cx: &Context, args: &ClusterRtArgs) -> Outcome {
     let producer = producer(cx).await?;
     let (mut rows, mut missing) = (Vec::new(), Vec::new());
     for member in &masters {
-        let queues = broker_topic_queues(&producer, &member.broker).await;
+        let queues = broker_topic_queues(&producer, &member.broker_name).await;
         let (mut succeeded, mut failed, mut sum) = (0u32, 0u32, 0.0);
         match queues {
             Ok(queues) => {
@@ -252,7 +255,7 @@ async fn round(cx: &Context, args: &ClusterRtArgs) -> Outcome {
                         Ok(_) => succeeded += 1,
                         Err(error) => {
                             if failed == 0 {
-                                missing.push(format!("{}: {error}", member.broker));
+                                missing.push(format!("{}: {error}", member.broker_name));
                             }
                             failed += 1;
                         }
@@ -262,7 +265,7 @@ async fn round(cx: &Context, args: &ClusterRtArgs) -> Outcome {
                     }
                 }
             }
-            Err(failure) => missing.push(format!("{}: {}", member.broker, failure.describe())),
+            Err(failure) => missing.push(format!("{}: {}", member.broker_name, failure.describe())),
         }
         let counted = (amount as f64 - 1.0).max(1.0);
         let rt = sum / counted;
@@ -276,7 +279,9 @@ async fn round(cx: &Context, args: &ClusterRtArgs) -> Outcome {
             ("#Cluster Name", "cluster", |(p, ..)| {
                 plain_cell(&*p.cluster)
             }),
-            ("#Broker Name", "broker", |(p, ..)| plain_cell(&*p.broker)),
+            ("#Broker Name", "broker", |(p, ..)| {
+                plain_cell(&*p.broker_name)
+            }),
             ("#RT", "rtMs", |(_, rt, ..)| {
                 formatted_cell(*rt, format!("{rt:.2}"))
             }),
@@ -293,7 +298,10 @@ async fn round(cx: &Context, args: &ClusterRtArgs) -> Outcome {
             .without_text()
             .lines(rows.iter().map(|(member, rt, .., now)| {
                 let now = crate::output::text::time_or_na(*now);
-                format!("{now}|{room}|{}|{}|{rt:.0}", member.cluster, member.broker)
+                format!(
+                    "{now}|{room}|{}|{}|{rt:.0}",
+                    member.cluster, member.broker_name
+                )
             }))
     } else {
         report

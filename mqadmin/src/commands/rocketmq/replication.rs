@@ -81,7 +81,10 @@ async fn sync_state_sets(cx: &Context, args: &GetSyncStateSetArgs) -> Outcome {
         (Some(broker), _) => vec![broker.to_owned()],
         (None, Some(cluster)) => {
             let members = cx.members(Some(cluster)).await?;
-            members.into_iter().map(|member| member.broker).collect()
+            members
+                .into_iter()
+                .map(|member| member.broker_name)
+                .collect()
         }
         (None, None) => Vec::new(),
     };
@@ -145,7 +148,9 @@ async fn status(cx: &Context, args: &HaStatusArgs) -> Outcome {
             members.into_iter().map(|member| member.addr).collect()
         }
     };
-    let answers = cx.all(&brokers, |addr| cx.admin.replication(addr)).await;
+    let answers = cx
+        .map_concurrently(&brokers, |addr| cx.admin.replication(addr))
+        .await;
     let (mut json, mut states, mut missing) = (Map::new(), Vec::new(), Vec::new());
     for (addr, answer) in brokers.iter().zip(answers) {
         match answer {

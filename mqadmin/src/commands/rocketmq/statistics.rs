@@ -151,7 +151,9 @@ async fn stats_all(cx: &Context, args: &StatsAllArgs) -> Outcome {
         }
     };
     cx.expect_all_sets(Needs::Master).await?;
-    let answers = cx.all(&topics, |topic| stats_of_topic(cx, topic)).await;
+    let answers = cx
+        .map_concurrently(&topics, |topic| stats_of_topic(cx, topic))
+        .await;
     let (mut rows, mut missing) = (Vec::new(), Vec::new());
     for (topic, answer) in topics.iter().zip(answers) {
         let (incoming, groups) = match answer {

@@ -256,7 +256,7 @@ async fn update_permission(cx: &Context, args: &UpdateTopicPermArgs) -> Outcome 
     };
     update.guard_patch(cx, &brokers).await?;
     let (done, mut missing) = cx
-        .each(&brokers, |addr| async move {
+        .fan_out(&brokers, |addr| async move {
             let Some(topic) = cx.admin.topic_config(addr, name).await? else {
                 return Ok(None);
             };
@@ -435,7 +435,7 @@ async fn list(cx: &Context, args: &TopicListArgs) -> Outcome {
     let brokers = if all {
         Vec::new()
     } else {
-        cx.places(None).await?
+        cx.list_brokers(None).await?
     };
     let is_listed = |topic: &String| all || is_of_users(topic, &brokers);
     if let Some(order) = args.sort {
@@ -457,7 +457,7 @@ async fn list(cx: &Context, args: &TopicListArgs) -> Outcome {
     }
     topics.retain(|topic| !is_retry_or_dlq_topic(topic));
     let answers = cx
-        .all(&topics, |topic| async move {
+        .map_concurrently(&topics, |topic| async move {
             let clusters = cx.admin.clusters_of_topic(topic).await?;
             let groups = cx.admin.groups_of_topic(topic).await;
             Ok::<_, Error>((clusters, groups))

@@ -254,7 +254,9 @@ pub(crate) async fn delete(cx: &Context, args: &DeleteUserArgs) -> Outcome {
 pub(crate) async fn get(cx: &Context, args: &GetUserArgs) -> Outcome {
     let name = &args.username;
     let brokers = args.target.masters_or_all(cx).await?;
-    let (done, missing) = cx.each(&brokers, |addr| cx.admin.user(addr, name)).await?;
+    let (done, missing) = cx
+        .fan_out(&brokers, |addr| cx.admin.user(addr, name))
+        .await?;
     let users = flatten_answers(done, Option::into_iter);
     if users.is_empty() && missing.is_empty() {
         return Err(Failure::NotFound(format!(
@@ -267,7 +269,7 @@ pub(crate) async fn get(cx: &Context, args: &GetUserArgs) -> Outcome {
 async fn list_users(cx: &Context, args: &ListUserArgs) -> Outcome {
     let brokers = args.target.masters_or_all(cx).await?;
     let (done, missing) = cx
-        .each(&brokers, |addr| {
+        .fan_out(&brokers, |addr| {
             cx.admin.users(addr, args.filter.as_deref())
         })
         .await?;

@@ -25,7 +25,7 @@ fn columns<'n>(state: &ClusterState) -> Vec<Column<&'n Node>> {
             |node| plain_cell(&*node.broker.place.cluster),
         ),
         (set_heading, "broker", |node| {
-            plain_cell(&*node.broker.place.broker)
+            plain_cell(&*node.broker.place.broker_name)
         }),
         ("#Address", "addr", |node| plain_cell(node.addr())),
         ("", "running", |node| plain_cell(node.is_running())),

@@ -61,7 +61,7 @@ pub(super) fn nodes_table(state: &ClusterState) -> Markup {
         table = table.text("Cluster", |node| &node.broker.place.cluster);
     }
     if are_nodes && state.sets.len() > 1 {
-        table = table.text("Set", |node| &node.broker.place.broker);
+        table = table.text("Set", |node| &node.broker.place.broker_name);
     }
     let table = table
         .nowrap("Role", |node| node.role().unwrap_or("–"))

@@ -20,7 +20,7 @@ pub(super) async fn read(cx: &Context) -> Vec<ClusterSets> {
         .cluster_info_with_catalogs()
         .await
         .unwrap_or_default();
-    let read = cx.all(&clusters, async |cluster| {
+    let read = cx.map_concurrently(&clusters, async |cluster| {
         Some(ClusterSets {
             sets: set_statuses(cx, cluster).await.ok()?,
             cluster: cluster.clone(),

@@ -11,7 +11,7 @@ use ring::rand::{SecureRandom, SystemRandom};
 
 use super::join::{Candidate, unchecked_broker, values_of};
 use super::merge::{CATALOG, Difference, Merge, Source, Values, Variant};
-use crate::connection::context::{Context, places};
+use crate::connection::context::{Context, brokers_in};
 use crate::failure::Failure;
 use crate::queries::catalog::{client, read_if_any, set_statuses};
 use crate::queries::replication::absent_members;
@@ -86,7 +86,7 @@ impl Init<'_> {
         }
         self.publish(cx, &survey, &done.version, merge.values)
             .await?;
-        let admitted = cx.all(&survey.sets, async |set| match done.origin {
+        let admitted = cx.map_concurrently(&survey.sets, async |set| match done.origin {
             Origin::Merged => set.admit_with_late_changes(cx, &done.version).await,
             _ => set.admit(cx, &set.settings.own, &done.version).await,
         });
@@ -110,12 +110,12 @@ impl Init<'_> {
         // First, because this waits for a leader, without which no broker can tell its standing.
         let catalog = read_if_any(&client(cx, self.cluster)).await?;
         let (mut info, _) = cx.admin.cluster_info_with_catalogs().await?;
-        let mut brokers = places(&info, Some(self.cluster))?;
-        brokers.retain(|place| !self.without.contains(&place.broker));
-        let by_set = Vec::from_iter(brokers.chunk_by(|a, b| a.broker == b.broker));
+        let mut brokers = brokers_in(&info, Some(self.cluster))?;
+        brokers.retain(|place| !self.without.contains(&place.broker_name));
+        let by_set = Vec::from_iter(brokers.chunk_by(|a, b| a.broker_name == b.broker_name));
         let mut sets = Vec::new();
         for answer in cx
-            .all(&by_set, |members| Candidate::read(cx, members))
+            .map_concurrently(&by_set, |members| Candidate::read(cx, members))
             .await
         {
             match answer {

@@ -16,7 +16,7 @@ use super::merge::{
     CATALOG, Difference, Merge, Source, Values, Variant, decode_topic, merge_topic,
 };
 use super::{MAX_ATTEMPTS, change};
-use crate::connection::context::{Context, Place};
+use crate::connection::context::{BrokerAddress, Context};
 use crate::failure::Failure;
 use crate::queries::answers::is_foreign;
 use crate::queries::catalog::client;
@@ -26,7 +26,7 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A set, with the settings that its master had when it was asked.
 pub(crate) struct Candidate {
-    pub(crate) master: Place,
+    pub(crate) master: BrokerAddress,
     pub(crate) settings: SetSettings,
 }
 
@@ -48,20 +48,26 @@ pub(super) fn unchecked_broker(who: &str) -> String {
 
 impl Candidate {
     /// `members` are the registered brokers of the set. `None` if none of them is a master.
-    pub(crate) async fn read(cx: &Context, members: &[Place]) -> Result<Option<Self>, Failure> {
-        for Place {
-            broker, id, addr, ..
+    pub(crate) async fn read(
+        cx: &Context,
+        members: &[BrokerAddress],
+    ) -> Result<Option<Self>, Failure> {
+        for BrokerAddress {
+            broker_name,
+            id,
+            addr,
+            ..
         } in members
         {
             match cx.admin.catalog_standing(addr).await {
                 Err(error) if is_foreign(&error) => {
                     return Err(Failure::Refused(format!(
-                        "{broker} at {addr} knows no catalog: upgrade all brokers to mini-MQ 0.1.4 or later first"
+                        "{broker_name} at {addr} knows no catalog: upgrade all brokers to mini-MQ 0.1.4 or later first"
                     )));
                 }
                 Err(error) if error.code().is_none() && *id != 0 => cx
                     .reach
-                    .warn(unchecked_broker(&format!("{broker} ({id}) at {addr}"))),
+                    .warn(unchecked_broker(&format!("{broker_name} ({id}) at {addr}"))),
                 answer => drop(answer?),
             }
         }
@@ -76,7 +82,7 @@ impl Candidate {
     }
 
     pub(super) fn name(&self) -> &str {
-        &self.master.broker
+        &self.master.broker_name
     }
 
     pub(super) fn source(&self) -> Source<'_> {

@@ -33,7 +33,7 @@ pub(crate) async fn change_setting(
         return Ok(confirm(cx, &catalog, subject).await);
     }
     let brokers = target.addrs(cx, needs).await?;
-    let (done, missing) = cx.each(&brokers, |addr| send(addr)).await?;
+    let (done, missing) = cx.fan_out(&brokers, |addr| send(addr)).await?;
     Ok(Applied {
         brokers: done.into_iter().map(|(addr, ())| addr.to_owned()).collect(),
         missing,

@@ -91,7 +91,10 @@ pub(super) fn not_yet<T>(why: String) -> Result<T, Failure> {
 impl<'c> Session<'c> {
     pub(crate) async fn begin(cx: &'c Context, args: &'c ScalingArgs) -> Result<Self, Failure> {
         let cluster = match &args.cluster {
-            Some(cluster) => cx.places(Some(cluster)).await.map(|_| cluster.clone())?,
+            Some(cluster) => cx
+                .list_brokers(Some(cluster))
+                .await
+                .map(|_| cluster.clone())?,
             None => cluster_or_only(cx, None).await?,
         };
         let session = Self {
@@ -260,11 +263,11 @@ impl<'c> Session<'c> {
 
     /// Addresses by the name of their set.
     pub(super) async fn masters(&self) -> Result<BTreeMap<String, String>, Failure> {
-        let places = self.cx.places(Some(&self.cluster)).await?;
+        let places = self.cx.list_brokers(Some(&self.cluster)).await?;
         Ok(places
             .into_iter()
             .filter(|place| place.id == 0)
-            .map(|place| (place.broker, place.addr))
+            .map(|place| (place.broker_name, place.addr))
             .collect())
     }
 

@@ -30,7 +30,7 @@ impl Sources<'_> {
         sets.retain(|set| set.cluster.is_empty() || cluster.is_none_or(|name| name == set.cluster));
         for set in &mut sets {
             set.nodes = registered
-                .extract_if(.., |node| node.broker.place.broker == set.name)
+                .extract_if(.., |node| node.broker.place.broker_name == set.name)
                 .collect();
             if !self.topology.is_retired(&set.name) {
                 self.add_absent_members(set);

@@ -14,7 +14,7 @@ pub(crate) use self::set::BrokerSet;
 use super::overview::{FilterServerState, filter_server_states};
 use super::proxies::{ProxyState, proxy_states};
 use super::replication::elected_sets;
-use crate::connection::context::{Context, places};
+use crate::connection::context::{Context, brokers_in};
 use crate::connection::topology::Topology;
 use crate::failure::Failure;
 
@@ -43,9 +43,9 @@ impl ClusterState {
     pub(crate) async fn read(cx: &Context, cluster: Option<&str>) -> Result<Self, Failure> {
         let registered = async {
             let topology = cx.topology().await?;
-            let places = places(&topology.info, cluster)?;
+            let places = brokers_in(&topology.info, cluster)?;
             let nodes = cx
-                .all(&places, |place| Node::read_registered(cx, place))
+                .map_concurrently(&places, |place| Node::read_registered(cx, place))
                 .await;
             Ok::<_, Failure>((topology, nodes))
         };

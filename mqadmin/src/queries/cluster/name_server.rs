@@ -33,7 +33,8 @@ pub(crate) struct NameServer {
 impl NameServer {
     pub(super) async fn read_all(cx: &Context) -> Vec<Self> {
         let addrs = cx.admin.name_servers();
-        cx.all(&addrs, |addr| Self::read(cx, addr)).await
+        cx.map_concurrently(&addrs, |addr| Self::read(cx, addr))
+            .await
     }
 
     async fn read(cx: &Context, addr: &str) -> Self {

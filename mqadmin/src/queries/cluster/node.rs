@@ -10,7 +10,7 @@ use minimq_protocol::internal::health::{
 };
 
 use super::name_server::NameServer;
-use crate::connection::context::{Context, Place};
+use crate::connection::context::{BrokerAddress, Context};
 use crate::output::report::Colour;
 use crate::queries::brokers::config;
 use crate::queries::health::Health;
@@ -40,7 +40,7 @@ pub(crate) struct Node {
 
 impl Node {
     /// A node that the routes lack, and that was not asked.
-    pub(crate) fn absent(place: Place) -> Self {
+    pub(crate) fn absent(place: BrokerAddress) -> Self {
         Self {
             broker: BrokerState::absent(place),
             is_registered: false,
@@ -52,7 +52,7 @@ impl Node {
         }
     }
 
-    pub(super) async fn read_registered(cx: &Context, place: &Place) -> Self {
+    pub(super) async fn read_registered(cx: &Context, place: &BrokerAddress) -> Self {
         let mut node = Self::absent(place.clone());
         node.is_registered = true;
         node.ask_broker(cx).await;
@@ -78,20 +78,23 @@ impl Node {
     pub(crate) fn name(&self) -> &str {
         self.peer
             .as_ref()
-            .map_or(&self.broker.place.broker, |peer| &peer.name)
+            .map_or(&self.broker.place.broker_name, |peer| &peer.name)
     }
 
     /// Names it in a finding.
     pub(crate) fn title(&self) -> String {
-        let Place {
-            broker, id, addr, ..
+        let BrokerAddress {
+            broker_name,
+            id,
+            addr,
+            ..
         } = &self.broker.place;
         match &self.peer {
-            Some(peer) => format!("node {} ({broker} at {addr})", peer.name),
+            Some(peer) => format!("node {} ({broker_name} at {addr})", peer.name),
             None if !self.is_registered && self.membership.is_none() => {
-                format!("{broker} at {addr}")
+                format!("{broker_name} at {addr}")
             }
-            None => format!("{broker} ({id}) at {addr}"),
+            None => format!("{broker_name} ({id}) at {addr}"),
         }
     }
 

@@ -1,7 +1,7 @@
 //! The nodes that keep copies of one log.
 
 use super::node::Node;
-use crate::connection::context::Place;
+use crate::connection::context::BrokerAddress;
 use crate::queries::brokers::number;
 
 pub(crate) struct BrokerSet {
@@ -42,9 +42,9 @@ impl BrokerSet {
         let known = self.nodes.iter().position(|node| node.addr() == addr);
         let index = known.unwrap_or(self.nodes.len());
         if known.is_none() {
-            self.nodes.push(Node::absent(Place {
+            self.nodes.push(Node::absent(BrokerAddress {
                 cluster: self.cluster.clone(),
-                broker: self.name.clone(),
+                broker_name: self.name.clone(),
                 id,
                 addr: addr.to_owned(),
             }));

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use minimq_protocol::body::ArchiveStatus;
 
 use super::{Finding, Master, Severity, UNWELL, finding};
-use crate::connection::context::{Context, Place};
+use crate::connection::context::{BrokerAddress, Context};
 use crate::output::text;
 use crate::queries::cluster::Node;
 
@@ -16,7 +16,7 @@ pub(super) async fn examine(
     found: &mut Vec<Finding>,
 ) {
     let answers = cx
-        .all(nodes, |node| cx.admin.archive_status(node.addr(), None))
+        .map_concurrently(nodes, |node| cx.admin.archive_status(node.addr(), None))
         .await;
     let mut archives = Vec::new();
     for (node, answer) in nodes.iter().zip(answers) {
@@ -37,7 +37,7 @@ fn trouble(node: &Node, status: &ArchiveStatus, found: &mut Vec<Finding>) {
     let Some(trouble) = &status.trouble else {
         return;
     };
-    let set = &node.broker.place.broker;
+    let set = &node.broker.place.broker_name;
     // The broker's health has the same reason, without a remedy.
     found.retain(|one| !(one.kind == UNWELL && one.reason == *trouble));
     let (kind, remedy) = if status.is_read_only {
@@ -62,13 +62,13 @@ fn trouble(node: &Node, status: &ArchiveStatus, found: &mut Vec<Finding>) {
     ));
 }
 
-fn gaps(place: &Place, status: &ArchiveStatus) -> impl Iterator<Item = Finding> {
+fn gaps(place: &BrokerAddress, status: &ArchiveStatus) -> impl Iterator<Item = Finding> {
     let incomplete = status.topics.iter().filter(|topic| topic.lost_messages > 0);
     incomplete.map(|topic| {
         finding(
             Severity::Warning,
             "gap in the archive",
-            format!("topic {} at {}: {}", topic.topic, place.broker, text::count(topic.lost_messages, "message")),
+            format!("topic {} at {}: {}", topic.topic, place.broker_name, text::count(topic.lost_messages, "message")),
             "they were damaged, were given up, or had left the log before they could be archived, so readers skip them",
             "with archiveWhenDiskFull=HOLD, a broker keeps its log until it is archived; a backup may still have the messages",
         )
@@ -80,7 +80,7 @@ fn different_times(masters: &[(&Master<'_>, ArchiveStatus)], found: &mut Vec<Fin
     for (Master { place, .. }, status) in masters {
         for topic in &status.topics {
             let of_topic = times.entry((&place.cluster, &topic.topic)).or_default();
-            of_topic.insert(&place.broker, topic.hours);
+            of_topic.insert(&place.broker_name, topic.hours);
         }
     }
     // A retry topic gets its time with its first message at each broker.
@@ -89,7 +89,9 @@ fn different_times(masters: &[(&Master<'_>, ArchiveStatus)], found: &mut Vec<Fin
         // A broker does not list a topic that lacks the attribute there.
         for (Master { place, topics, .. }, status) in masters {
             if topics.contains_key(topic) && place.cluster == cluster {
-                hours.entry(&place.broker).or_insert(status.local_hours);
+                hours
+                    .entry(&place.broker_name)
+                    .or_insert(status.local_hours);
             }
         }
         if BTreeSet::from_iter(hours.values()).len() > 1 {

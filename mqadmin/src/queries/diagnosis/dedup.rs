@@ -19,7 +19,7 @@ pub(super) fn examine(masters: &[Master<'_>], found: &mut Vec<Finding>) {
                 topics
                     .entry(name)
                     .or_default()
-                    .insert(&master.place.broker, window);
+                    .insert(&master.place.broker_name, window);
             }
         }
     }

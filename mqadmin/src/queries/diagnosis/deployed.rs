@@ -12,7 +12,11 @@ pub(super) async fn examine(cx: &Context, masters: &[Master<'_>], found: &mut Ve
     let Ok(mut all) = cx.admin.deployed_filters().await else {
         return;
     };
-    let is_examined = |name: &String| masters.iter().any(|master| master.place.broker == *name);
+    let is_examined = |name: &String| {
+        masters
+            .iter()
+            .any(|master| master.place.broker_name == *name)
+    };
     all.brokers
         .retain(|broker| is_examined(&broker.broker_name));
     let foreign = all

@@ -75,13 +75,13 @@ mod tests {
     use minimq_protocol::internal::health::ProblemList;
 
     use super::*;
-    use crate::connection::context::Place;
+    use crate::connection::context::BrokerAddress;
     use crate::queries::health::Health;
 
     fn node(used: &str, limit: Option<&str>) -> Node {
-        let mut node = Node::absent(Place {
+        let mut node = Node::absent(BrokerAddress {
             cluster: "c".into(),
-            broker: "b".into(),
+            broker_name: "b".into(),
             id: 0,
             addr: "b:1".into(),
         });

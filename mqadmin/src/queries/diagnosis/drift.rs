@@ -7,7 +7,7 @@ use minimq_protocol::internal::dedup::WINDOW_ATTRIBUTE;
 
 use super::replicas::differing_accounts;
 use super::{Finding, Master, Severity, finding};
-use crate::connection::context::{Context, Place};
+use crate::connection::context::{BrokerAddress, Context};
 use crate::queries::brokers::config;
 use crate::queries::settings::{self, Settings, account_quotas, differing_keys, value_text};
 use crate::queries::topics::{TIME_KEYS, has_priorities};
@@ -64,13 +64,17 @@ pub(super) async fn examine(cx: &Context, masters: &[Master<'_>], found: &mut Ve
         TOPICS.compare(sets, &Vec::from_iter(masters.iter().map(topics)), found);
         GROUPS.compare(sets, &Vec::from_iter(masters.iter().map(groups)), found);
         QUOTAS.compare(sets, &quotas(cx, sets).await, found);
-        KEYS.compare(sets, &cx.all(sets, |set| keys(cx, set)).await, found);
+        KEYS.compare(
+            sets,
+            &cx.map_concurrently(sets, |set| keys(cx, set)).await,
+            found,
+        );
         accounts(cx, sets, found).await;
     }
 }
 
 impl Drift {
-    fn compare(&self, sets: &[&Place], tables: &[Table], found: &mut Vec<Finding>) {
+    fn compare(&self, sets: &[&BrokerAddress], tables: &[Table], found: &mut Vec<Finding>) {
         let mut first_seen = BTreeMap::new();
         for (set, table) in sets.iter().zip(tables) {
             for (name, own) in table.iter().flatten() {
@@ -90,8 +94,8 @@ impl Drift {
                 let what = format!(
                     "{} {name} at {} and {}: {}",
                     self.noun,
-                    first.broker,
-                    set.broker,
+                    first.broker_name,
+                    set.broker_name,
                     differences.join("; ")
                 );
                 found.push(Finding {
@@ -126,8 +130,10 @@ fn groups(master: &Master<'_>) -> Table {
     Some(groups.keys().cloned().zip(settings).collect())
 }
 
-async fn quotas(cx: &Context, sets: &[&Place]) -> Vec<Table> {
-    let answers = cx.all(sets, |set| account_quotas(cx, &set.addr)).await;
+async fn quotas(cx: &Context, sets: &[&BrokerAddress]) -> Vec<Table> {
+    let answers = cx
+        .map_concurrently(sets, |set| account_quotas(cx, &set.addr))
+        .await;
     let accounts = BTreeSet::from_iter(answers.iter().flatten().flat_map(BTreeMap::keys));
     let tables = answers.iter().map(|answer| {
         let quotas = answer.as_ref().ok()?;
@@ -141,18 +147,18 @@ async fn quotas(cx: &Context, sets: &[&Place]) -> Vec<Table> {
     tables.collect()
 }
 
-async fn keys(cx: &Context, set: &Place) -> Table {
+async fn keys(cx: &Context, set: &BrokerAddress) -> Table {
     let mut keys = config(cx, &set.addr).await.ok()?;
     keys.retain(|key, _| TIME_KEYS.contains(&key.as_str()) || MESSAGE_KEYS.contains(&key.as_str()));
     Some([(set.cluster.clone(), settings::of_attributes(Some(&keys)))].into())
 }
 
-async fn accounts(cx: &Context, sets: &[&Place], found: &mut Vec<Finding>) {
+async fn accounts(cx: &Context, sets: &[&BrokerAddress], found: &mut Vec<Finding>) {
     for (first, set) in differing_accounts(cx, sets).await {
         found.push(finding(
             Severity::Warning,
             "users differ",
-            format!("{} and {} differ in users, passwords, policies or the accounts of aclFile", first.broker, set.broker),
+            format!("{} and {} differ in users, passwords, policies or the accounts of aclFile", first.broker_name, set.broker_name),
             "one set refuses a client that the other admits",
             "compare `mqadmin user list` and `listAcl`. Repeat a deletion that a set has missed; `copyUser` and `copyAcl` fill a new set",
         ));

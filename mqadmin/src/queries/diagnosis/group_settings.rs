@@ -14,7 +14,7 @@ pub(super) fn examine(masters: &[Master<'_>], groups: &[GroupProgress], found: &
                 && groups.as_ref().is_some_and(|all| !all.contains_key(group))
         });
         if let Some(master) = lacking {
-            let what = format!("group {group} at {}", master.place.broker);
+            let what = format!("group {group} at {}", master.place.broker_name);
             let reason = "that broker has one of the group's topics, and its messages wait";
             let remedy = "add the group there with `mqadmin group create GROUP`";
             let missing = finding(Severity::Warning, "group missing", what, reason, remedy);

@@ -190,7 +190,7 @@ async fn members(
         })
         .take(MAX_ASKED)
         .collect();
-    let answers = cx.all(&asked, |group| ask(cx, group)).await;
+    let answers = cx.map_concurrently(&asked, |group| ask(cx, group)).await;
     let mut told = Vec::new();
     for (group, answer) in asked.iter().zip(answers) {
         match answer {
@@ -257,7 +257,7 @@ async fn received_queues<'g>(cx: &Context, groups: &'g [GroupProgress]) -> Recei
         );
     }
     let answers = cx
-        .all(&requests, |(group, master)| {
+        .map_concurrently(&requests, |(group, master)| {
             cx.admin.received_queues_at(master, group)
         })
         .await;
@@ -319,7 +319,9 @@ async fn without_owner(
         .iter()
         .flat_map(|(_, members)| subscribed_topics(members));
     let topics = Vec::from_iter(BTreeSet::from_iter(topics));
-    let routes = cx.all(&topics, |topic| cx.admin.topic_route(topic)).await;
+    let routes = cx
+        .map_concurrently(&topics, |topic| cx.admin.topic_route(topic))
+        .await;
     let routes = BTreeMap::from_iter(topics.into_iter().zip(routes));
     for (group, members) in told {
         // If a group broadcasts, every member has all queues.
@@ -405,7 +407,7 @@ async fn without_progress(
     }
     tokio::time::sleep(stuck).await;
     let answers = cx
-        .all(&suspects, |(group, id, _)| {
+        .map_concurrently(&suspects, |(group, id, _)| {
             cx.admin.running_info(&group.group, id, false)
         })
         .await;
@@ -444,7 +446,7 @@ async fn without_progress(
             ).of_group(group));
         }
     }
-    let blockers = cx.all(&blocked, |(group, queue, offset)| {
+    let blockers = cx.map_concurrently(&blocked, |(group, queue, offset)| {
         blocker(cx, group, queue, *offset)
     });
     found.extend(blockers.await);

@@ -35,7 +35,7 @@ pub(super) fn examine(nodes: &[&Node], found: &mut Vec<Finding>) {
         let (member, config) = (&node.broker.place, &node.config);
         for (key, value) in config.iter().filter(|(key, _)| is_compared(key, config)) {
             values
-                .entry((&member.broker, key))
+                .entry((&member.broker_name, key))
                 .or_default()
                 .insert(&member.addr, value);
         }

@@ -1,14 +1,14 @@
 //! Finds the topics, groups and accounts that a quota limits.
 
 use super::{Finding, Severity, finding};
-use crate::connection::context::{Context, Place};
+use crate::connection::context::{BrokerAddress, Context};
 use crate::output::text;
 use crate::queries::quotas::{Quota, quotas_at};
 
 pub(super) async fn examine(
     cx: &Context,
-    alive: &[&Place],
-    known: &[Place],
+    alive: &[&BrokerAddress],
+    known: &[BrokerAddress],
     found: &mut Vec<Finding>,
 ) {
     let addrs: Vec<String> = alive.iter().map(|place| place.addr.clone()).collect();

@@ -6,7 +6,7 @@ use minimq_protocol::code::{request, response};
 use minimq_protocol::internal::health::{IS_LONE_NODE, NEEDS_NO_SLAVE};
 
 use super::{Finding, Severity, causes, disks, finding};
-use crate::connection::context::{Context, Place};
+use crate::connection::context::{BrokerAddress, Context};
 use crate::queries::brokers::number;
 use crate::queries::cluster::{BrokerSet, ClusterState, Layout, Node};
 use crate::queries::overview::size;
@@ -41,7 +41,7 @@ fn differing_keys(master: &Node, slave: &Node) -> Vec<Finding> {
                 "members differ",
                 format!(
                     "{key} of {} is {at_master} at {}, and {at_slave} at {}",
-                    master.broker.place.broker,
+                    master.broker.place.broker_name,
                     master.addr(),
                     slave.addr()
                 ),
@@ -215,11 +215,11 @@ fn far_behind(master: &Node, slave: &Node) -> Option<Finding> {
 }
 
 /// Master and slaves have one name in one cluster.
-fn same_set(one: &Place, other: &Place) -> bool {
-    (&one.cluster, &one.broker) == (&other.cluster, &other.broker)
+fn same_set(one: &BrokerAddress, other: &BrokerAddress) -> bool {
+    (&one.cluster, &one.broker_name) == (&other.cluster, &other.broker_name)
 }
 
-async fn accounts_digest(cx: &Context, place: &Place) -> Option<String> {
+async fn accounts_digest(cx: &Context, place: &BrokerAddress) -> Option<String> {
     let request = Command::request(request::GET_BROKER_CLUSTER_ACL_INFO);
     let answer = cx.admin.raw(&place.addr, request).await.ok()?;
     // A broker that refuses the account, or has no access control, differs from one that answers.
@@ -232,9 +232,9 @@ async fn accounts_digest(cx: &Context, place: &Place) -> Option<String> {
 /// The brokers whose accounts differ from those of the first that tells them, each as the second of a pair with that one.
 pub(super) async fn differing_accounts<'p>(
     cx: &Context,
-    places: &[&'p Place],
-) -> Vec<(&'p Place, &'p Place)> {
-    let digests = cx.all(places, async |&place| {
+    places: &[&'p BrokerAddress],
+) -> Vec<(&'p BrokerAddress, &'p BrokerAddress)> {
+    let digests = cx.map_concurrently(places, async |&place| {
         Some((place, accounts_digest(cx, place).await?))
     });
     let mut digests = digests.await.into_iter().flatten();
@@ -248,7 +248,7 @@ pub(super) async fn differing_accounts<'p>(
 /// Members whose accounts or white lists are not those of the first of their set, which is the master if there is one.
 pub(super) async fn accounts(
     cx: &Context,
-    alive: &[&Place],
+    alive: &[&BrokerAddress],
     layout: Layout,
     found: &mut Vec<Finding>,
 ) {
@@ -266,7 +266,7 @@ pub(super) async fn accounts(
             found.push(finding(
                 Severity::Warning,
                 "accounts differ",
-                format!("{} ({}) at {} differs from {}", place.broker, place.id, place.addr, first.addr),
+                format!("{} ({}) at {} differs from {}", place.broker_name, place.id, place.addr, first.addr),
                 "accounts of aclFile and white lists are not copied, and users reach only a connected slave: after a failover, deleted accounts may work again and new ones fail",
                 remedy,
             ));

@@ -84,9 +84,9 @@ pub(crate) struct SetForecast {
 
 /// For each set, the member with the least room among those that report it.
 pub(crate) async fn forecasts(cx: &Context) -> Vec<SetForecast> {
-    let members = cx.places(None).await.unwrap_or_default();
+    let members = cx.list_brokers(None).await.unwrap_or_default();
     let answers = cx
-        .all(&members, |member| async move {
+        .map_concurrently(&members, |member| async move {
             let runtime =
                 tokio::time::timeout(TIMEOUT, cx.admin.broker_runtime(&member.addr)).await;
             Forecast::of(&runtime.ok()?.ok()?)
@@ -95,7 +95,7 @@ pub(crate) async fn forecasts(cx: &Context) -> Vec<SetForecast> {
     let mut sets: BTreeMap<String, Forecast> = BTreeMap::new();
     for (member, forecast) in members.into_iter().zip(answers) {
         let Some(forecast) = forecast else { continue };
-        let tightest = sets.entry(member.broker).or_insert(forecast);
+        let tightest = sets.entry(member.broker_name).or_insert(forecast);
         // Only the master counts the sends of the last minute.
         let rate = tightest.bytes_per_second.max(forecast.bytes_per_second);
         if forecast.room_bytes < tightest.room_bytes {

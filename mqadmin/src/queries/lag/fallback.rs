@@ -23,7 +23,7 @@ pub(super) async fn report(cx: &Context, addr: &str, query: &LagQuery) -> Result
         settings.contains_key(group) && (query.topic.is_none() || !topics.is_empty())
     });
     let answers = cx
-        .all(&groups, |(group, topics)| {
+        .map_concurrently(&groups, |(group, topics)| {
             group_report(cx, addr, group, topics)
         })
         .await;

@@ -51,7 +51,8 @@ pub(super) struct Archive<'a> {
 impl<'a> Archive<'a> {
     /// Lists the segments. It is an error if there are none.
     pub(super) async fn open(location: &str, topic: Option<&'a str>) -> Result<Self, Failure> {
-        let storage = Storage::open_for(location, Purpose::Export).map_err(Failure::of_place)?;
+        let storage =
+            Storage::open_for(location, Purpose::Export).map_err(Failure::from_storage_error)?;
         let mut archive = Self {
             storage: storage.clone(),
             topic,
@@ -60,7 +61,11 @@ impl<'a> Archive<'a> {
         };
         let bar = crate::output::terminal::bar("{human_pos} segments found");
         let mut segments = pin!(scan::segments(&storage, topic));
-        while let Some(listed) = segments.try_next().await.map_err(Failure::of_place)? {
+        while let Some(listed) = segments
+            .try_next()
+            .await
+            .map_err(Failure::from_storage_error)?
+        {
             archive
                 .clusters
                 .insert(archive.set_of(&listed.folder).cluster);
@@ -103,7 +108,7 @@ impl<'a> Archive<'a> {
         visitor.bar.set_length(self.bytes);
         let scanned = scan::scan(&self.storage, self.topic, &mut visitor).await;
         visitor.bar.finish_and_clear();
-        scanned.map_err(|error| error.downcast().unwrap_or_else(Failure::of_place))
+        scanned.map_err(|error| error.downcast().unwrap_or_else(Failure::from_storage_error))
     }
 
     pub(super) fn with_faults(&self, mut report: Report, summaries: &[Summary]) -> Report {

@@ -41,7 +41,7 @@ impl fmt::Display for BackupStorage {
 
 impl BackupStorage {
     pub(super) async fn open(path_or_url: &str) -> Result<Self, Failure> {
-        let location = Location::parse(path_or_url).map_err(Failure::of_place)?;
+        let location = Location::parse(path_or_url).map_err(Failure::from_storage_error)?;
         let literal = Self::open_exact(path_or_url);
         // Earlier releases wrote to the percent-encoded path. Such a backup is used where it is.
         let Some(encoded) = location.percent_encoded() else {
@@ -63,7 +63,8 @@ impl BackupStorage {
     fn open_exact(path_or_url: &str) -> Result<Self, Failure> {
         let is_folder = matches!(Location::parse(path_or_url), Ok(Location::Folder(_)));
         Ok(Self {
-            storage: Storage::open_for(path_or_url, Purpose::Backup).map_err(Failure::of_place)?,
+            storage: Storage::open_for(path_or_url, Purpose::Backup)
+                .map_err(Failure::from_storage_error)?,
             folder: is_folder.then(|| path_or_url.into()),
         })
     }
@@ -73,7 +74,7 @@ impl BackupStorage {
             Ok(found) => Ok(!matches!(found, ObjectLookup::Missing)),
             // An account may be limited to one of the two paths.
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(false),
-            Err(error) => Err(Failure::of_place(error)),
+            Err(error) => Err(Failure::from_storage_error(error)),
         }
     }
 
@@ -129,7 +130,7 @@ impl BackupStorage {
         lengths: RangeInclusive<u64>,
     ) -> Result<ObjectLookup, Failure> {
         let found = self.storage.find(name, lengths).await;
-        found.map_err(Failure::of_place)
+        found.map_err(Failure::from_storage_error)
     }
 
     /// Like [`Self::find`], but a length outside of `lengths` is a corruption error. Returns `None` if the file is
@@ -183,7 +184,7 @@ impl BackupStorage {
             .storage
             .list(subfolder)
             .await
-            .map_err(Failure::of_place)?;
+            .map_err(Failure::from_storage_error)?;
         Ok(objects
             .into_iter()
             .map(|object| (object.name, object.length))
@@ -195,7 +196,7 @@ impl BackupStorage {
         self.storage
             .put(name, bytes)
             .await
-            .map_err(Failure::of_place)
+            .map_err(Failure::from_storage_error)
     }
 
     /// Compare-and-swap: writes the file only if it is still `expected` (`None`: still missing). Returns whether the
@@ -208,13 +209,17 @@ impl BackupStorage {
     ) -> Result<bool, Failure> {
         let written = self.storage.put_if(name, bytes.clone(), expected).await;
         // If the answer to a successful write is lost, the retry fails its precondition. So compare the content too.
-        Ok(written.map_err(Failure::of_place)? || self.has_content(name, &bytes).await?)
+        Ok(written.map_err(Failure::from_storage_error)? || self.has_content(name, &bytes).await?)
     }
 
     /// Removes a file. In S3 it is emptied, so that a run needs no permission to delete.
     pub(super) async fn discard(&self, name: &str) -> Result<(), Failure> {
         match self.folder {
-            Some(_) => self.storage.delete(name).await.map_err(Failure::of_place),
+            Some(_) => self
+                .storage
+                .delete(name)
+                .await
+                .map_err(Failure::from_storage_error),
             None => self.put(name, Bytes::new()).await,
         }
     }

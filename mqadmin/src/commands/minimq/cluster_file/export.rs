@@ -78,7 +78,7 @@ fn entry(
         entry["sets"] = sets
             .iter()
             .filter(|set| exists_at(set))
-            .map(|set| &*set.master.broker)
+            .map(|set| &*set.master.broker_name)
             .collect();
     }
     entry
@@ -87,7 +87,7 @@ fn entry(
 async fn topics(cx: &Context, sets: &[SetState]) -> Result<Section, Failure> {
     let copies = |name| {
         sets.iter()
-            .filter_map(move |set| Some((&*set.master.broker, set.topics.get(name)?)))
+            .filter_map(move |set| Some((&*set.master.broker_name, set.topics.get(name)?)))
     };
     let mut names = Vec::from_iter(names_in_any_set(sets, |set| &set.topics));
     names.retain(|name| {
@@ -99,7 +99,9 @@ async fn topics(cx: &Context, sets: &[SetState]) -> Result<Section, Failure> {
         !is_retry_or_dlq_topic(name)
             || copies(name).any(|(_, topic)| reserve_hours(topic).is_some())
     });
-    let orders = cx.all(&names, |name| cx.admin.order_config(name)).await;
+    let orders = cx
+        .map_concurrently(&names, |name| cx.admin.order_config(name))
+        .await;
     let mut section = Section::new();
     for (&name, order) in names.iter().zip(orders) {
         let mut settings = common_settings(

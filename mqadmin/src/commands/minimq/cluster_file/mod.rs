@@ -103,7 +103,7 @@ async fn make_plan(
     };
     // Planning a changed topic takes several requests, so topics are planned concurrently.
     let entries = Vec::from_iter(&file.topics);
-    let parts = cx.all(&entries, |(name, entry)| async {
+    let parts = cx.map_concurrently(&entries, |(name, entry)| async {
         let mut part = Plan::default();
         topics::plan(cx, &mut part, &state, name, entry).await?;
         Ok::<_, Failure>(part)

@@ -12,8 +12,8 @@ use minimq_protocol::internal::attributes::{Owner, RESERVE_TIME};
 
 use super::source::Diagnostic;
 use super::state::SetState;
+use crate::connection::context::BrokerAddress;
 use crate::connection::context::Context;
-use crate::connection::context::Place;
 use crate::connection::topology::CatalogView;
 use crate::operations::catalog::topics::Planned;
 use crate::operations::risks::{Caller, Reaction, Risk};
@@ -34,7 +34,7 @@ pub(super) struct Plan {
 
 pub(super) struct Change {
     /// The master of the set to change, or `None` for a change at the name servers.
-    pub(super) master: Option<Place>,
+    pub(super) master: Option<BrokerAddress>,
     /// Such as `topic Orders`.
     pub(super) subject: String,
     pub(super) is_new: bool,
@@ -70,7 +70,7 @@ impl Change {
     pub(super) fn target_name(&self) -> &str {
         self.master
             .as_ref()
-            .map_or("the name servers", |master| &master.broker)
+            .map_or("the name servers", |master| &master.broker_name)
     }
 }
 
@@ -182,10 +182,10 @@ impl Plan {
     ) -> Vec<&'s SetState> {
         let chosen = Vec::from_iter(
             sets.iter()
-                .filter(|set| names.is_none_or(|names| names.contains(&set.master.broker))),
+                .filter(|set| names.is_none_or(|names| names.contains(&set.master.broker_name))),
         );
         if chosen.is_empty() || names.is_some_and(|names| names.len() > chosen.len()) {
-            let known = Vec::from_iter(sets.iter().map(|set| &*set.master.broker));
+            let known = Vec::from_iter(sets.iter().map(|set| &*set.master.broker_name));
             self.add_error(
                 path,
                 format!("must name one or more of {}", known.join(", ")),

@@ -96,7 +96,7 @@ fn steps_by_master(plan: &Plan) -> BTreeMap<&str, Vec<Step<'_>>> {
         }
         steps[index]
             .sets
-            .extend(placement.map(|_| master.broker.as_str()));
+            .extend(placement.map(|_| master.broker_name.as_str()));
         steps[index].addr = catalog.proposer_among(steps[index].sets.iter().copied());
     }
     by_master

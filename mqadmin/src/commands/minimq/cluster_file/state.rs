@@ -10,7 +10,7 @@ use minimq_protocol::body::{
 };
 
 use super::format::ClusterFile;
-use crate::connection::context::{Context, Place};
+use crate::connection::context::{BrokerAddress, Context};
 use crate::connection::target::Target;
 use crate::connection::topology::CatalogView;
 use crate::failure::Failure;
@@ -28,7 +28,7 @@ pub(super) struct ClusterState {
 #[derive(Clone)]
 pub(super) struct SetState {
     /// The address is empty if the set is down.
-    pub(super) master: Place,
+    pub(super) master: BrokerAddress,
     pub(super) topics: BTreeMap<String, FullTopic>,
     pub(super) groups: BTreeMap<String, FullGroup>,
     pub(super) filters: DeployedFilters,
@@ -53,7 +53,7 @@ impl ClusterState {
     pub(super) fn is_active(&self, set: &SetState) -> bool {
         self.catalog
             .as_ref()
-            .is_none_or(|catalog| catalog.is_active(&set.master.broker))
+            .is_none_or(|catalog| catalog.is_active(&set.master.broker_name))
     }
 
     /// Whether a drain or a resize has given this set's share of a topic to other sets.
@@ -96,15 +96,15 @@ impl ClusterState {
                 .chain(file.groups.values().flat_map(|group| group.filters.keys())),
         );
         let placed: Vec<_> = cx
-            .all(&names, |name| in_catalog(cx, catalog, name))
+            .map_concurrently(&names, |name| in_catalog(cx, catalog, name))
             .await
             .into_iter()
             .collect::<Result<_, _>>()?;
         for (set, _) in stopped {
             let topics = placed.iter().flatten().filter_map(|copies| copies.get(set));
             self.sets.push(SetState {
-                master: Place {
-                    broker: set.clone(),
+                master: BrokerAddress {
+                    broker_name: set.clone(),
                     addr: String::new(),
                     ..template.master.clone()
                 },
@@ -148,7 +148,7 @@ pub(super) async fn read(
         masters.retain(|master| {
             catalog
                 .sets
-                .get(&master.broker)
+                .get(&master.broker_name)
                 .is_some_and(|set| set.state.is_some() && !set.is_retired())
         });
         if file.is_some() {
@@ -179,7 +179,7 @@ pub(super) async fn read(
         sets.push(SetState {
             topics: list_with(cx, addr, topics.map(String::as_str)).await?,
             groups,
-            filters: filters.remove(&master.broker).unwrap_or_default(),
+            filters: filters.remove(&master.broker_name).unwrap_or_default(),
             access: read_access(cx, addr, file).await?,
             max_retention_hours: read_max_retention_hours(cx, addr).await,
             master,
@@ -192,7 +192,7 @@ pub(super) async fn read(
     Ok(state)
 }
 
-async fn masters(cx: &Context, cluster: Option<&str>) -> Result<Vec<Place>, Failure> {
+async fn masters(cx: &Context, cluster: Option<&str>) -> Result<Vec<BrokerAddress>, Failure> {
     let masters = cx.masters(cluster).await?;
     let mut clusters = Vec::from_iter(masters.iter().map(|master| &*master.cluster));
     clusters.dedup();
@@ -207,14 +207,14 @@ async fn masters(cx: &Context, cluster: Option<&str>) -> Result<Vec<Place>, Fail
 
 async fn filters_by_set(
     cx: &Context,
-    masters: &[Place],
+    masters: &[BrokerAddress],
 ) -> Result<BTreeMap<String, DeployedFilters>, Error> {
     let all = match cx.admin.deployed_filters().await {
         Err(error) if is_foreign(&error) => return Ok(BTreeMap::new()),
         answer => answer?,
     };
     for (set, error) in all.missed {
-        if !is_foreign(&error) && masters.iter().any(|master| master.broker == set) {
+        if !is_foreign(&error) && masters.iter().any(|master| master.broker_name == set) {
             return Err(error);
         }
     }

@@ -44,7 +44,7 @@ pub(super) async fn plan(
     let mut write_queues = WriteQueues::new();
     let catalog = state.catalog.as_ref().filter(|_| has_placements(name));
     let id_of = |set: &SetState| match catalog {
-        Some(_) => set.master.broker.clone(),
+        Some(_) => set.master.broker_name.clone(),
         None => set.master.addr.clone(),
     };
     let mut chosen = chosen_sets(plan, state, name, entry);
@@ -76,7 +76,7 @@ pub(super) async fn plan(
             .max_retention_hours
             .filter(|max| reserve_hours(&after) > Some(*max))
         {
-            plan.add_error(&["topics", name, "attributes", "reserve.time"], format!("{} keeps messages for at most {max} hours: give it an archiveLocation, or raise fileReservedTime", set.master.broker));
+            plan.add_error(&["topics", name, "attributes", "reserve.time"], format!("{} keeps messages for at most {max} hours: give it an archiveLocation, or raise fileReservedTime", set.master.broker_name));
         }
         let is_named = entry.sets.is_some() && state.is_active(set);
         if let Some(before) = before.filter(|_| !is_named && state.is_topic_leaving(set, name)) {
@@ -89,7 +89,7 @@ pub(super) async fn plan(
         if (after.write_queue_nums > 0 || !state.is_topic_leaving(set, name))
             && state.is_active(set)
         {
-            write_queues.insert(&*set.master.broker, after.write_queue_nums);
+            write_queues.insert(&*set.master.broker_name, after.write_queue_nums);
         }
         let settings = of_topic(&after);
         after.extras.attributes = signed_changes(
@@ -155,7 +155,7 @@ fn chosen_sets<'s>(
             &path,
             format!(
                 "{} takes no new topics: `mqadmin cluster status` shows its state",
-                set.master.broker
+                set.master.broker_name
             ),
         );
     }

@@ -18,7 +18,7 @@ pub(super) fn plan(cx: &Context, plan: &mut Plan, sets: &[SetState], name: &str,
     if let Some(set) = sets.iter().find(|set| !set.access.authentication_enabled) {
         return plan.add_error(
             &["users", name],
-            format!("{}: {}", set.master.broker, UserError::switched_off()),
+            format!("{}: {}", set.master.broker_name, UserError::switched_off()),
         );
     }
     let set_with_user = sets.iter().find(|set| set.access.users.contains_key(name));
@@ -184,7 +184,10 @@ pub(super) fn plan_quotas(plan: &mut Plan, sets: &[SetState], file: &ClusterFile
             {
                 plan.add_error(
                     &path,
-                    format!("neither the file nor {} has this user", set.master.broker),
+                    format!(
+                        "neither the file nor {} has this user",
+                        set.master.broker_name
+                    ),
                 );
             }
             let mut after = of_attributes(before);
