@@ -10,7 +10,7 @@ use minimq_protocol::body::{
 use minimq_protocol::name;
 use serde_json::Value;
 
-use super::catalog::applied::{Applied, Subject, confirm};
+use super::catalog::applied::{Applied, ChangedEntries, wait_until_applied};
 use super::risks::warn_of_group;
 use super::spreading::Copies;
 use super::topics::{TopicDeleted, delete_in_cluster};
@@ -153,17 +153,17 @@ impl GroupUpdate<'_> {
                 Ok::<_, Error>(group)
             })
             .await?;
-        let Applied { brokers, missing } = match &catalog {
-            Some(catalog) => confirm(cx, catalog, Subject::Group(name)).await,
+        let Applied { brokers, failures } = match &catalog {
+            Some(catalog) => wait_until_applied(cx, catalog, ChangedEntries::Group(name)).await,
             None => Applied {
                 brokers: done.iter().map(|(addr, _)| (*addr).to_owned()).collect(),
-                missing,
+                failures: missing,
             },
         };
         Ok(GroupUpdated {
             brokers,
             last: done.last().map(|(_, group)| group.clone()),
-            missing,
+            missing: failures,
         })
     }
 }
@@ -214,7 +214,11 @@ pub(crate) async fn delete_group(
         }
     }
     if let Some(catalog) = &catalog {
-        missing.extend(confirm(cx, catalog, Subject::Group(group)).await.missing);
+        missing.extend(
+            wait_until_applied(cx, catalog, ChangedEntries::Group(group))
+                .await
+                .failures,
+        );
         missing.dedup();
         if with_offsets {
             // Names the sets that keep their offsets.

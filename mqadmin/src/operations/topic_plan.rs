@@ -6,7 +6,7 @@ use minimq_protocol::body::{FullTopic, TopicConfig};
 use minimq_protocol::internal::remains::RemainsQuery;
 use minimq_protocol::perm::is_writable;
 
-use super::catalog::topics::Planned;
+use super::catalog::topics::PlannedConfigs;
 use super::order::{
     consumed_in_order, is_declared_ordered, may_have_messages, moves_keys, moves_routed_keys,
     writable_queues,
@@ -30,7 +30,7 @@ pub(crate) struct TopicPlan<'p> {
     /// With a catalog, at all sets.
     pub(crate) before: &'p TopicBySet,
     /// The other sets keep their queues.
-    pub(crate) after: &'p Planned,
+    pub(crate) after: &'p PlannedConfigs,
     /// The new `reserve.time`.
     pub(crate) hours: Option<i64>,
 }

@@ -1,6 +1,6 @@
 //! Creates, changes and deletes topics.
 
-use super::catalog::topics::{self as catalog_topics, PlacedTopic, Planned};
+use super::catalog::topics::{self as catalog_topics, PlacedTopic, PlannedConfigs};
 use super::order_config::{self, OtherSets, WriteQueues, with_queues};
 use super::risks::{Caller, Risk};
 use super::shorter_time;
@@ -228,12 +228,14 @@ impl TopicUpdate<'_> {
         plan.guard(cx, self.caller).await?;
         self.keep_unread_queues(cx, &before.masters_of(planned.keys()))
             .await?;
-        let applied = before.place(cx, &mut planned, attributes).await?;
+        let applied = before
+            .apply_placements(cx, &mut planned, attributes)
+            .await?;
         let attributes = match attributes {
             Some(_) => before.attributes_now(cx, name).await,
             None => None,
         };
-        let replaces = target.broker.is_none() && applied.missing.is_empty();
+        let replaces = target.broker.is_none() && applied.failures.is_empty();
         // Leaves out the sets that are down.
         let stored = planned
             .iter()
@@ -247,14 +249,14 @@ impl TopicUpdate<'_> {
         let mut done = TopicUpdated {
             stored: stored.collect(),
             order: None,
-            missing: applied.missing,
+            missing: applied.failures,
         };
         done.change_order(cx, name, step, before.write_queues(&planned), replaces)
             .await;
         Ok(done)
     }
 
-    fn planned_in_catalog(&self, before: &PlacedTopic) -> Result<Planned, Failure> {
+    fn planned_in_catalog(&self, before: &PlacedTopic) -> Result<PlannedConfigs, Failure> {
         if let Some(denial) = before.denial.as_ref().filter(|_| self.patch) {
             return Err(denial.clone().into());
         }
@@ -262,7 +264,7 @@ impl TopicUpdate<'_> {
         let sets = before
             .sets()
             .filter(|(_, own)| own.is_some() || !self.only_existing);
-        let planned = Planned::from_iter(sets.map(|(set, own)| {
+        let planned = PlannedConfigs::from_iter(sets.map(|(set, own)| {
             let base = if self.patch {
                 own.or(model)
             } else {
@@ -579,14 +581,14 @@ pub(super) async fn delete_in_cluster(
 ) -> Result<TopicDeleted, Failure> {
     if let Some(catalog) = catalog {
         let applied = catalog_topics::delete(cx, catalog, topic).await?;
-        let is_complete = applied.missing.is_empty();
+        let is_complete = applied.failures.is_empty();
         return Ok(TopicDeleted {
             topic: topic.to_owned(),
             brokers: applied.brokers,
             whole_cluster: is_complete.then(|| cluster.to_owned()),
             at_name_servers: is_complete,
             warning: None,
-            missing: applied.missing,
+            missing: applied.failures,
         });
     }
     let (done, mut missing) = cx

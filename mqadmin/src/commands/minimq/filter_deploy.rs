@@ -20,7 +20,7 @@ use crate::connection::context::Context;
 use crate::connection::reachability::Needs;
 use crate::dialect;
 use crate::failure::Failure;
-use crate::operations::catalog::applied::{Subject, confirm};
+use crate::operations::catalog::applied::{ChangedEntries, wait_until_applied};
 use crate::options::values::WrongValue;
 use crate::output::columns::{Column, formatted_cell, plain_cell};
 use crate::output::report::{Colour, Report};
@@ -216,13 +216,13 @@ async fn change_report(cx: &Context, mut change: FilterChange, line: &str, remed
                 .missed
                 .retain(|(set, error)| !catalog.sets.contains_key(set) || error.code().is_some());
             lagging.extend(
-                confirm(
+                wait_until_applied(
                     cx,
                     &catalog.asking(master),
-                    Subject::Kinds(&[Kind::Filter, Kind::Attachment]),
+                    ChangedEntries::Kinds(&[Kind::Filter, Kind::Attachment]),
                 )
                 .await
-                .missing,
+                .failures,
             );
         }
     }

@@ -16,7 +16,7 @@ use crate::connection::context::Context;
 use crate::connection::target::Target;
 use crate::connection::topology::CatalogView;
 use crate::failure::{Failure, cannot};
-use crate::operations::catalog::applied::{Applied, Subject, confirm};
+use crate::operations::catalog::applied::{Applied, ChangedEntries, wait_until_applied};
 use crate::operations::catalog::topics::no_active_set;
 use crate::operations::risks::{Caller, is_ignored, warn_of_group};
 use crate::operations::topic_plan::TopicPlan;
@@ -242,8 +242,15 @@ async fn import(cx: &Context, args: &ImportMetadataArgs) -> Outcome {
     let requests = brokers.len() * (topics.len() + groups.len());
     let mut brokers = Vec::from_iter(brokers.into_iter().map(str::to_owned));
     if let Some(catalog) = catalog {
-        Applied { brokers, missing } =
-            confirm(cx, catalog, Subject::Kinds(&[Kind::Topic, Kind::Group])).await;
+        Applied {
+            brokers,
+            failures: missing,
+        } = wait_until_applied(
+            cx,
+            catalog,
+            ChangedEntries::Kinds(&[Kind::Topic, Kind::Group]),
+        )
+        .await;
     }
     let json = json!({ "topics": topics.len(), "groups": groups.len(), "brokers": brokers, "failed": failures.len() });
     let (broker_list, counts) = (

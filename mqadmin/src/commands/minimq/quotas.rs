@@ -10,7 +10,7 @@ use crate::connection::context::Context;
 use crate::connection::reachability::Needs;
 use crate::connection::target::Target;
 use crate::failure::Failure;
-use crate::operations::catalog::applied::{Applied, Subject};
+use crate::operations::catalog::applied::{Applied, ChangedEntries};
 use crate::operations::catalog::change_setting;
 use crate::output::columns::{Column, formatted_cell, plain_cell};
 use crate::output::report::Report;
@@ -105,15 +105,15 @@ pub(crate) async fn update_account(cx: &Context, args: &UpdateAccountQuotaArgs) 
     let changes = &args.attributes;
     attribute_changes(changes).map_err(Failure::Usage)?;
     let send = async |addr: &str| cx.admin.update_account_quota(addr, account, changes).await;
-    let subject = Subject::Kinds(&[Kind::AccountQuota]);
+    let subject = ChangedEntries::Kinds(&[Kind::AccountQuota]);
     let Applied {
         brokers: done,
-        missing,
+        failures,
     } = change_setting(cx, &args.target, Needs::Master, subject, send).await?;
     Ok(Report::new(json!({ "account": account, "brokers": done }))
         .lines(
             done.iter()
                 .map(|addr| format!("changed the quotas of {account} at {addr}")),
         )
-        .missing(missing))
+        .missing(failures))
 }

@@ -16,7 +16,7 @@ use crate::connection::context::Context;
 use crate::connection::target::Target;
 use crate::connection::topology::CatalogView;
 use crate::failure::Failure;
-use crate::operations::catalog::applied::{Applied, Subject, confirm};
+use crate::operations::catalog::applied::{Applied, ChangedEntries, wait_until_applied};
 use crate::operations::shorter_time;
 use crate::options::confirmation;
 use crate::output::columns::plain_cell;
@@ -148,11 +148,11 @@ async fn alter_catalog(
             confirm_retention_change(cx, catalog, key, value).await?;
         }
         set_cluster_key(&cx.admin, &catalog.proposer, key, value.map(String::as_str)).await?;
-        let subject = Subject::BrokerKey(cluster_key(key).unwrap_or(key));
+        let subject = ChangedEntries::BrokerKey(cluster_key(key).unwrap_or(key));
         let Applied {
             brokers: masters,
-            missing,
-        } = confirm(cx, catalog, subject).await;
+            failures,
+        } = wait_until_applied(cx, catalog, subject).await;
         let sets = catalog
             .sets
             .values()
@@ -162,7 +162,7 @@ async fn alter_catalog(
             json!({ "key": key, "value": value.cloned().unwrap_or_default(), "brokers": brokers }),
         )
         .lines(brokers.iter().map(|addr| updated_line(addr)))
-        .missing(missing))
+        .missing(failures))
     });
     Ok(report.await?.line("The catalog has the change, so it also holds for later members and sets, and after a restore."))
 }

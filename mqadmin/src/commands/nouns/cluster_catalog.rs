@@ -15,7 +15,7 @@ use serde_json::json;
 use crate::connection::context::Context;
 use crate::connection::target::{Target, cluster_or_only};
 use crate::failure::Failure;
-use crate::operations::catalog::applied::{Subject, confirm};
+use crate::operations::catalog::applied::{ChangedEntries, wait_until_applied};
 use crate::operations::catalog::init::{Init, Origin};
 use crate::operations::catalog::join::Candidate;
 use crate::operations::catalog::merge::{CATALOG, Difference};
@@ -102,7 +102,7 @@ async fn init(cx: &Context, args: &InitArgs) -> Outcome {
         merge_report(cx, &outcome.version, &outcome.differences, &outcome.joined)
             .line(result)
             .lines(joined)
-            .missing(outcome.missing),
+            .missing(outcome.failures),
     )
 }
 
@@ -123,9 +123,9 @@ async fn join(cx: &Context, JoinArgs { set, prefer }: &JoinArgs) -> Outcome {
     };
     let lagging = match target.catalog(cx).await? {
         Some(catalog) => {
-            confirm(cx, &catalog, Subject::Kinds(Kind::ALL))
+            wait_until_applied(cx, &catalog, ChangedEntries::Kinds(Kind::ALL))
                 .await
-                .missing
+                .failures
         }
         None => Vec::new(),
     };

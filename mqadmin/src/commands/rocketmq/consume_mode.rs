@@ -16,7 +16,7 @@ use crate::output::columns::{Column, formatted_cell, plain_cell};
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
 use crate::connection::reachability::Needs;
-use crate::operations::catalog::applied::{Applied, Subject};
+use crate::operations::catalog::applied::{Applied, ChangedEntries};
 use crate::operations::catalog::change_setting;
 use crate::output::report::Report;
 use crate::output::text;
@@ -84,12 +84,19 @@ pub(crate) async fn set_mode_at(
     let send = async |addr: &str| cx.admin.set_consume_mode(addr, group, topic, share).await;
     let Applied {
         brokers: done,
-        missing,
-    } = change_setting(cx, target, Needs::Master, Subject::Group(group), send).await?;
+        failures,
+    } = change_setting(
+        cx,
+        target,
+        Needs::Master,
+        ChangedEntries::Group(group),
+        send,
+    )
+    .await?;
     Ok(Report::new(json!({ "topic": topic, "group": group, "mode": mode, "brokers": done }))
         .lines(done.iter().map(|addr| dialect::success("set consume mode", addr)))
         .line("Java consumers 5.x with setClientRebalance(false) follow at their next rebalance. Other consumers choose in their code.")
-        .missing(missing))
+        .missing(failures))
 }
 
 pub(super) const COLUMNS: &[Column<ReceivedQueue>] = &[

@@ -15,7 +15,7 @@ use crate::connection::target::Target;
 use crate::dialect;
 use crate::failure::Failure;
 use crate::failure::cause::is_denied;
-use crate::operations::catalog::applied::{Applied, Subject};
+use crate::operations::catalog::applied::{Applied, ChangedEntries};
 use crate::operations::catalog::change_setting;
 use crate::options::values::List;
 use crate::output::columns::plain_cell;
@@ -154,19 +154,19 @@ pub(crate) async fn change_everywhere(
 ) -> Outcome {
     let Applied {
         brokers: addrs,
-        missing,
+        failures,
     } = change_setting(
         cx,
         target,
         Needs::AnyMember,
-        Subject::Kinds(&[Kind::User]),
+        ChangedEntries::Kinds(&[Kind::User]),
         change,
     )
     .await?;
     let lines = addrs.iter().map(|addr| dialect::success(operation, addr));
     Ok(Report::new(json!({ "brokers": addrs }))
         .lines(lines)
-        .missing(missing)
+        .missing(failures)
         .with_warnings(absent_warnings(cx, target).await))
 }
 

@@ -1,4 +1,5 @@
-//! Waits until the sets have applied a change of the catalog, and names those that have not.
+//! Waits until each broker set (a master and its slaves) has applied a change of the catalog, and reports the sets that
+//! have not. The catalog is the cluster-wide store of settings, which the name servers keep and the brokers follow.
 
 use std::time::Duration;
 
@@ -14,22 +15,22 @@ use crate::failure::Failure;
 use crate::queries::catalog::revision;
 use crate::queries::health::Health;
 
-/// Sets obey within a second. The rest is for a busy machine.
+/// Sets normally apply a change within a second. The rest is a margin for busy machines.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(10);
-const POLL_PAUSE: Duration = Duration::from_millis(20);
-/// How often a slave that lacks the change is asked whether its disk is the cause. Waiting is useless then.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// How often a slave that lacks the change is checked for a disk failure, which would make waiting useless.
 const DISK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The entries that a change is about. Others may be pending for reasons of their own.
+/// The catalog entries that a change affects. Other entries may be pending at a broker for unrelated reasons.
 #[derive(Clone, Copy)]
-pub(crate) enum Subject<'n> {
+pub(crate) enum ChangedEntries<'n> {
     Topic(&'n str),
     Group(&'n str),
     BrokerKey(&'n str),
     Kinds(&'n [Kind]),
 }
 
-impl Subject<'_> {
+impl ChangedEntries<'_> {
     fn covers(self, key: &str) -> bool {
         Kind::split(key).is_some_and(|(kind, name)| match self {
             Self::Topic(topic) => matches!(kind, Kind::Topic | Kind::Mark) && name == topic,
@@ -44,24 +45,30 @@ impl Subject<'_> {
 pub(crate) struct Applied {
     /// The addresses of the brokers that have the change. With a catalog, only masters are listed.
     pub(crate) brokers: Vec<String>,
-    pub(crate) missing: Vec<String>,
+    /// A message for each set that serves clients without the change, or could not be checked.
+    pub(crate) failures: Vec<String>,
 }
 
 /// Why a broker is not known to have a change.
-enum Lag {
-    /// It serves no clients, or does not answer.
-    Away(String),
-    /// It serves clients without the change.
+enum NotApplied {
+    /// The broker serves no clients, or does not answer.
+    Unavailable(String),
+    /// The broker serves clients without the change.
     Behind(String),
-    /// It does not tell this account, whose password may just have changed.
+    /// The broker refused the status request. This account's password may just have changed.
     Unknown(Error),
 }
 
-/// To be called when the proposer has made a change. A set that is down gets only a warning, because it catches up before it serves.
-pub(crate) async fn confirm(cx: &Context, catalog: &CatalogView, subject: Subject<'_>) -> Applied {
+/// Waits for all sets to reach the catalog revision of the proposer, the master through which the change was made. A
+/// set that is down causes only a warning, because it catches up before it serves.
+pub(crate) async fn wait_until_applied(
+    cx: &Context,
+    catalog: &CatalogView,
+    changed: ChangedEntries<'_>,
+) -> Applied {
     let mut applied = Applied::default();
     cx.reach.forget(catalog.sets.keys());
-    let wanted = match cx.admin.catalog_standing(&catalog.proposer).await {
+    let target_revision = match cx.admin.catalog_standing(&catalog.proposer).await {
         Ok(report) if !cx.dry_run => revision(&report),
         answer => {
             match answer {
@@ -80,22 +87,22 @@ pub(crate) async fn confirm(cx: &Context, catalog: &CatalogView, subject: Subjec
     };
     let wait = Wait {
         cx,
-        wanted,
-        subject,
+        target_revision,
+        changed,
         deadline: Instant::now() + cx.common.timeout.unwrap_or(APPLY_TIMEOUT),
     };
     let sets = catalog.sets.iter().filter(|(_, set)| !set.is_retired());
-    let lags = join_all(sets.clone().map(|(name, set)| wait.for_set(name, set))).await;
-    for ((name, set), lag) in sets.zip(lags) {
-        match lag {
+    let outcomes = join_all(sets.clone().map(|(name, set)| wait.for_set(name, set))).await;
+    for ((name, set), not_applied) in sets.zip(outcomes) {
+        match not_applied {
             None => applied.brokers.extend(set.master().cloned()),
-            Some(Lag::Away(reason)) => cx.reach.warn(format!(
+            Some(NotApplied::Unavailable(reason)) => cx.reach.warn(format!(
                 "{name} gets the change from the catalog when it is back: {reason}"
             )),
-            Some(Lag::Behind(reason)) => applied.missing.push(format!(
+            Some(NotApplied::Behind(reason)) => applied.failures.push(format!(
                 "the catalog has the change, but {name} serves without it: {reason}"
             )),
-            Some(Lag::Unknown(error)) => applied.missing.push(format!(
+            Some(NotApplied::Unknown(error)) => applied.failures.push(format!(
                 "the catalog has the change, but {name} could not be checked: {error}"
             )),
         }
@@ -105,26 +112,28 @@ pub(crate) async fn confirm(cx: &Context, catalog: &CatalogView, subject: Subjec
 
 struct Wait<'w> {
     cx: &'w Context,
-    wanted: Option<i64>,
-    subject: Subject<'w>,
+    target_revision: Option<i64>,
+    changed: ChangedEntries<'w>,
     deadline: Instant,
 }
 
 impl Wait<'_> {
-    async fn for_set(&self, name: &str, set: &SetView) -> Option<Lag> {
+    /// Waits for the master and then the slaves. `None` if the master has the change; a lagging slave causes only a
+    /// warning.
+    async fn for_set(&self, name: &str, set: &SetView) -> Option<NotApplied> {
         let Some(master) = set.master() else {
             return Some(match set.brokers.is_empty() {
-                true => Lag::Away("none of its brokers is registered".to_owned()),
-                false => Lag::Behind(
+                true => NotApplied::Unavailable("none of its brokers is registered".to_owned()),
+                false => NotApplied::Behind(
                     "its slaves may keep their settings until it has a master".to_owned(),
                 ),
             });
         };
-        if let Some(lag) = self.for_broker(master).await {
-            return Some(lag);
+        if let Some(not_applied) = self.for_broker(master).await {
+            return Some(not_applied);
         }
         for slave in set.brokers.values().filter(|addr| *addr != master) {
-            if let Some(Lag::Behind(reason)) = self.for_broker(slave).await {
+            if let Some(NotApplied::Behind(reason)) = self.for_broker(slave).await {
                 self.cx.reach.warn(format!(
                     "the slave {slave} of {name} lacks the change so far: {reason}"
                 ));
@@ -133,19 +142,24 @@ impl Wait<'_> {
         None
     }
 
-    async fn for_broker(&self, addr: &str) -> Option<Lag> {
+    /// Polls a broker until the deadline. `None` once it has applied the change.
+    async fn for_broker(&self, addr: &str) -> Option<NotApplied> {
         let mut disk_checked = Instant::now();
         loop {
             let report = match self.cx.admin.catalog_standing(addr).await {
                 Ok(report) => report,
-                Err(error) if error.code().is_some() => return Some(Lag::Unknown(error)),
-                Err(error) => return Some(Lag::Away(Failure::describe_error_at(addr, &error))),
+                Err(error) if error.code().is_some() => return Some(NotApplied::Unknown(error)),
+                Err(error) => {
+                    return Some(NotApplied::Unavailable(Failure::describe_error_at(
+                        addr, &error,
+                    )));
+                }
             };
             let follows = matches!(
                 report.standing,
                 CatalogMembership::Member | CatalogMembership::CatchingUp
             );
-            if follows && revision(&report) >= self.wanted {
+            if follows && revision(&report) >= self.target_revision {
                 return self.pending(&report);
             }
             if !follows || Instant::now() >= self.deadline {
@@ -153,27 +167,27 @@ impl Wait<'_> {
                     .trouble
                     .unwrap_or_else(|| "`mqadmin cluster status` shows its progress".to_owned());
                 return Some(if report.serves {
-                    Lag::Behind(reason)
+                    NotApplied::Behind(reason)
                 } else {
-                    Lag::Away(reason)
+                    NotApplied::Unavailable(reason)
                 });
             }
             if !report.is_master && disk_checked.elapsed() >= DISK_CHECK_INTERVAL {
                 disk_checked = Instant::now();
                 let health = Health::of_broker(&self.cx.admin.broker_runtime(addr).await);
                 if let Some(reason) = health.disk_failure() {
-                    return Some(Lag::Behind(reason.to_owned()));
+                    return Some(NotApplied::Behind(reason.to_owned()));
                 }
             }
-            sleep(POLL_PAUSE).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
-    fn pending(&self, report: &MembershipReport) -> Option<Lag> {
+    fn pending(&self, report: &MembershipReport) -> Option<NotApplied> {
         let (key, reason) = report
             .pending
             .iter()
-            .find(|(key, _)| self.subject.covers(key))?;
-        Some(Lag::Behind(format!("{key} is pending: {reason}")))
+            .find(|(key, _)| self.changed.covers(key))?;
+        Some(NotApplied::Behind(format!("{key} is pending: {reason}")))
     }
 }

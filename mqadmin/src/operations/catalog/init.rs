@@ -1,4 +1,6 @@
-//! Makes a cluster's first catalog, rebuilds a lost one, or finishes a run that was interrupted.
+//! `cluster init`: creates a cluster's catalog, the cluster-wide store of settings at the name servers. The first
+//! catalog is merged from the settings of all broker sets (each a master and its slaves). The same operation rebuilds a
+//! lost catalog from the sets' copies, or finishes an interrupted run.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +11,7 @@ use minimq_protocol::internal::catalog::map::{ABSENT, Entry, Version};
 use minimq_protocol::internal::catalog::setting::{Kind, Setting};
 use ring::rand::{SecureRandom, SystemRandom};
 
-use super::join::{Candidate, unchecked_broker, values_of};
+use super::join::{Candidate, unchecked_broker_warning, values_of};
 use super::merge::{CATALOG, Difference, Merge, Source, Values, Variant};
 use crate::connection::context::{Context, brokers_in};
 use crate::failure::Failure;
@@ -20,13 +22,16 @@ const FIRST_REVISION: i64 = 1;
 
 pub(crate) struct Init<'i> {
     pub(crate) cluster: &'i str,
+    /// The sets whose values win a conflict, in order of preference.
     pub(crate) prefer: &'i [String],
+    /// The sets to leave out.
     pub(crate) without: &'i [String],
 }
 
+/// Where the catalog's entries came from.
 pub(crate) enum Origin {
     Merged,
-    /// From the copy of this set, or from what the name servers had left.
+    /// Rebuilt from the named source: a set's copy, or what remained at the name servers.
     Rebuilt(String),
     Existing,
 }
@@ -37,11 +42,11 @@ pub(crate) struct Initialized {
     pub(crate) differences: Vec<Difference>,
     /// The sets that have joined in this run.
     pub(crate) joined: Vec<String>,
-    pub(crate) missing: Vec<String>,
+    pub(crate) failures: Vec<String>,
 }
 
-/// What the cluster has before the run.
-struct Survey {
+/// The state of the cluster before the run.
+struct InitSnapshot {
     sets: Vec<Candidate>,
     /// The sets that the name servers know.
     registered: Vec<String>,
@@ -50,68 +55,71 @@ struct Survey {
 
 impl Init<'_> {
     pub(crate) async fn run(&self, cx: &Context) -> Result<Initialized, Failure> {
-        let survey = self.survey(cx).await?;
-        self.check_names(&survey)?;
-        if let Some(catalog) = survey.intact_catalog() {
-            return Ok(self.finish(cx, &survey.sets, catalog.version.clone()).await);
+        let snapshot = self.take_snapshot(cx).await?;
+        self.check_names(&snapshot)?;
+        if let Some(catalog) = snapshot.intact_catalog() {
+            return Ok(self
+                .finish(cx, &snapshot.sets, catalog.version.clone())
+                .await);
         }
-        let (origin, mut merge) = match survey.newest_copy() {
-            Some(newest) => survey.rebuild(newest, self.prefer)?,
+        let (origin, mut merge) = match snapshot.newest_copy() {
+            Some(newest) => snapshot.rebuild(newest, self.prefer)?,
             None => (
                 Origin::Merged,
                 Merge::of_sets(
-                    &Vec::from_iter(survey.sets.iter().map(Candidate::source)),
+                    &Vec::from_iter(snapshot.sets.iter().map(Candidate::source)),
                     self.prefer,
                 )?,
             ),
         };
-        self.refuse_absent_sets(&survey, &merge.values)?;
+        self.refuse_absent_sets(&snapshot, &merge.values)?;
         merge.refuse_conflicts("--prefer SET")?;
-        for set in &survey.sets {
+        for set in &snapshot.sets {
             merge
                 .values
                 .entry(Kind::Set.key(set.name()))
                 .or_insert_with(|| SetEntry::default().encode());
         }
-        let mut done = Initialized {
+        let mut result = Initialized {
             origin,
-            version: survey.next_version()?,
+            version: snapshot.next_version()?,
             differences: merge.differences,
             joined: Vec::new(),
-            missing: Vec::new(),
+            failures: Vec::new(),
         };
         self.warn_of_absent_brokers(cx).await;
         if cx.dry_run {
-            return Ok(done);
+            return Ok(result);
         }
-        self.publish(cx, &survey, &done.version, merge.values)
+        self.publish(cx, &snapshot, &result.version, merge.values)
             .await?;
-        let admitted = cx.map_concurrently(&survey.sets, async |set| match done.origin {
-            Origin::Merged => set.admit_with_late_changes(cx, &done.version).await,
-            _ => set.admit(cx, &set.settings.own, &done.version).await,
+        let admitted = cx.map_concurrently(&snapshot.sets, async |set| match result.origin {
+            Origin::Merged => set.admit_with_late_changes(cx, &result.version).await,
+            _ => set.admit(cx, &set.settings.own, &result.version).await,
         });
-        for (set, outcome) in survey.sets.iter().zip(admitted.await) {
-            done.record(set.name(), outcome);
+        for (set, outcome) in snapshot.sets.iter().zip(admitted.await) {
+            result.record(set.name(), outcome);
         }
         for set in set_statuses(cx, self.cluster)
             .await?
             .iter()
-            .filter(|set| done.joined.contains(&set.name))
+            .filter(|set| result.joined.contains(&set.name))
         {
             let pending = set.report.iter().flat_map(|report| &report.pending);
-            done.missing.extend(
+            result.failures.extend(
                 pending.map(|(key, reason)| format!("{key} is pending at {}: {reason}", set.name)),
             );
         }
-        Ok(done)
+        Ok(result)
     }
 
-    async fn survey(&self, cx: &Context) -> Result<Survey, Failure> {
-        // First, because this waits for a leader, without which no broker can tell its standing.
+    async fn take_snapshot(&self, cx: &Context) -> Result<InitSnapshot, Failure> {
+        // Read the catalog first: this waits for a name server leader, without which no broker can report its
+        // membership.
         let catalog = read_if_any(&client(cx, self.cluster)).await?;
         let (mut info, _) = cx.admin.cluster_info_with_catalogs().await?;
         let mut brokers = brokers_in(&info, Some(self.cluster))?;
-        brokers.retain(|place| !self.without.contains(&place.broker_name));
+        brokers.retain(|broker| !self.without.contains(&broker.broker_name));
         let by_set = Vec::from_iter(brokers.chunk_by(|a, b| a.broker_name == b.broker_name));
         let mut sets = Vec::new();
         for answer in cx
@@ -133,15 +141,15 @@ impl Init<'_> {
             .cluster_addr_table
             .remove(self.cluster)
             .unwrap_or_default();
-        Ok(Survey {
+        Ok(InitSnapshot {
             sets,
             registered,
             catalog,
         })
     }
 
-    fn check_names(&self, survey: &Survey) -> Result<(), Failure> {
-        let read = Vec::from_iter(survey.sets.iter().map(Candidate::name));
+    fn check_names(&self, snapshot: &InitSnapshot) -> Result<(), Failure> {
+        let read = Vec::from_iter(snapshot.sets.iter().map(Candidate::name));
         if let Some(name) = self
             .prefer
             .iter()
@@ -153,8 +161,8 @@ impl Init<'_> {
             )));
         }
         let is_known = |name: &str| {
-            survey.known_sets().any(|known| known == name)
-                || survey
+            snapshot.known_sets().any(|known| known == name)
+                || snapshot
                     .sets
                     .iter()
                     .any(|set| set.settings.report.sets.contains_key(name))
@@ -167,9 +175,9 @@ impl Init<'_> {
         }
     }
 
-    /// A set that was not read may have the newest settings.
-    fn refuse_absent_sets(&self, survey: &Survey, values: &Values) -> Result<(), Failure> {
-        let mut absent = BTreeSet::from_iter(survey.known_sets());
+    /// Fails if a set could not be read, unless it is retired or left out: it may have the newest settings.
+    fn refuse_absent_sets(&self, snapshot: &InitSnapshot, values: &Values) -> Result<(), Failure> {
+        let mut absent = BTreeSet::from_iter(snapshot.known_sets());
         for (key, value) in values {
             if let Some((Kind::Set, name)) = Kind::split(key) {
                 match SetEntry::decode(value).is_ok_and(|set| set.state == SetState::Retired) {
@@ -180,7 +188,7 @@ impl Init<'_> {
         }
         absent.retain(|name| {
             !self.without.iter().any(|left_out| left_out == name)
-                && survey.sets.iter().all(|set| set.name() != *name)
+                && snapshot.sets.iter().all(|set| set.name() != *name)
         });
         if absent.is_empty() {
             return Ok(());
@@ -201,18 +209,18 @@ impl Init<'_> {
             .await
             .unwrap_or_default()
         {
-            cx.reach.warn(unchecked_broker(&member));
+            cx.reach.warn(unchecked_broker_warning(&member));
         }
     }
 
     async fn publish(
         &self,
         cx: &Context,
-        survey: &Survey,
+        snapshot: &InitSnapshot,
         version: &Version,
         values: Values,
     ) -> Result<(), Failure> {
-        let checks_access = survey
+        let checks_access = snapshot
             .sets
             .iter()
             .any(|set| set.settings.report.checks_access);
@@ -220,7 +228,7 @@ impl Init<'_> {
         let entries = values
             .into_iter()
             .map(|(key, value)| Entry::new(key, ABSENT, value));
-        let replaces = survey
+        let replaces = snapshot
             .catalog
             .as_ref()
             .map(|catalog| catalog.version.clone());
@@ -231,14 +239,15 @@ impl Init<'_> {
         Ok(())
     }
 
-    /// Lets the sets join that have run since before the catalog was made. Any other store may come from a backup.
+    /// Finishes an interrupted run by admitting the sets that have been running since before the catalog was created.
+    /// Other sets must join explicitly, because their stores may come from a backup.
     async fn finish(&self, cx: &Context, sets: &[Candidate], version: Version) -> Initialized {
-        let mut done = Initialized {
+        let mut result = Initialized {
             origin: Origin::Existing,
             version,
             differences: Vec::new(),
             joined: Vec::new(),
-            missing: Vec::new(),
+            failures: Vec::new(),
         };
         for set in sets.iter().filter(|set| !set.is_member()) {
             let outcome = if set.settings.report.serves {
@@ -249,12 +258,12 @@ impl Init<'_> {
                 ))
             };
             let outcome = outcome.map(|joined| {
-                done.version = joined.version;
-                done.differences.extend(joined.differences);
+                result.version = joined.version;
+                result.differences.extend(joined.differences);
             });
-            done.record(set.name(), outcome);
+            result.record(set.name(), outcome);
         }
-        done
+        result
     }
 }
 
@@ -262,7 +271,7 @@ impl Initialized {
     fn record(&mut self, set: &str, outcome: Result<(), Failure>) {
         match outcome {
             Ok(()) => self.joined.push(set.to_owned()),
-            Err(failure) => self.missing.push(format!(
+            Err(failure) => self.failures.push(format!(
                 "{set} has not joined, and needs `mqadmin cluster join {set}`: {}",
                 failure.describe().replace('\n', " ")
             )),
@@ -270,7 +279,7 @@ impl Initialized {
     }
 }
 
-impl Survey {
+impl InitSnapshot {
     fn known_sets(&self) -> impl Iterator<Item = &str> {
         let in_catalog = self
             .catalog
@@ -281,8 +290,13 @@ impl Survey {
     }
 
     fn newest_copy(&self) -> Option<&Candidate> {
-        let with_copy = self.sets.iter().filter(|set| set.applied().is_some());
-        with_copy.rev().max_by_key(|set| revision_of(set.applied()))
+        let with_copy = self
+            .sets
+            .iter()
+            .filter(|set| set.applied_version().is_some());
+        with_copy
+            .rev()
+            .max_by_key(|set| revision_of(set.applied_version()))
     }
 
     /// The catalog of the name servers, unless a new one has to replace it.
@@ -292,7 +306,7 @@ impl Survey {
         let is_followed = self.sets.iter().any(|set| set.has_copy_of(version));
         let is_outdated = match self.newest_copy() {
             Some(_) if is_followed => self.sets.iter().any(|set| set.is_ahead_of(version)),
-            Some(newest) => revision_of(newest.applied()) > version.revision,
+            Some(newest) => revision_of(newest.applied_version()) > version.revision,
             // A first run was killed before any set had joined, and sets may have changed since.
             None => {
                 version.revision == FIRST_REVISION
@@ -302,7 +316,8 @@ impl Survey {
         (!is_outdated).then_some(catalog)
     }
 
-    /// Revisions go on across rebuilds, so that the highest one is the newest even if ids differ.
+    /// A version with a new random id. Revisions keep increasing across rebuilds, so that the highest is the newest
+    /// even if ids differ.
     fn next_version(&self) -> Result<Version, Failure> {
         let mut id = [0; 8];
         SystemRandom::new()
@@ -311,7 +326,7 @@ impl Survey {
         let of_sets = self
             .sets
             .iter()
-            .flat_map(|set| [set.applied(), set.settings.users_version.as_ref()])
+            .flat_map(|set| [set.applied_version(), set.settings.users_version.as_ref()])
             .flatten();
         let highest = of_sets.map(|version| version.revision).max();
         let of_name_servers = revision_of(self.catalog.as_ref().map(|catalog| &catalog.version));
@@ -323,12 +338,14 @@ impl Survey {
 
     fn rebuild(&self, newest: &Candidate, prefer: &[String]) -> Result<(Origin, Merge), Failure> {
         let (source, mut values) = match &self.catalog {
-            Some(left) if left.version.revision > revision_of(newest.applied()) => {
-                ("the name servers", values_of(left.entries.values()))
+            Some(remaining)
+                if remaining.version.revision > revision_of(newest.applied_version()) =>
+            {
+                ("the name servers", values_of(remaining.entries.values()))
             }
             _ => (newest.name(), values_of(&newest.settings.copy)),
         };
-        // Nobody can tell any more which messages a mark was meant for.
+        // Drop the tombstones of deleted topics: after a rebuild, nobody can tell which messages they applied to.
         values.retain(|key, _| {
             !matches!(
                 Kind::split(key),
@@ -341,15 +358,15 @@ impl Survey {
             ..Merge::default()
         };
         for set in &self.sets {
-            match set.applied() {
-                Some(_) => note_outdated(&mut merge, set),
+            match set.applied_version() {
+                Some(_) => record_outdated(&mut merge, set),
                 None => merge.add(set.source(), prefer)?,
             }
         }
         Ok((Origin::Rebuilt(source.to_owned()), merge))
     }
 
-    /// Those of one set only: the users of all sets together would include deleted ones.
+    /// The user entries of the single newest source. A union over all sets would bring deleted users back.
     fn newest_users(&self) -> Values {
         let with_users = self
             .sets
@@ -360,8 +377,8 @@ impl Survey {
             .map(|set| &set.settings);
         let of_set = revision_of(newest.and_then(|settings| settings.users_version.as_ref()));
         let mut values = match &self.catalog {
-            Some(left) if CatalogUsers::last_change(left) > Some(of_set) => {
-                values_of(left.entries.values())
+            Some(remaining) if CatalogUsers::last_change(remaining) > Some(of_set) => {
+                values_of(remaining.entries.values())
             }
             _ => newest
                 .map(|settings| settings.own.clone())
@@ -380,8 +397,8 @@ fn revision_of(version: Option<&Version>) -> i64 {
     version.map_or(ABSENT, |version| version.revision)
 }
 
-/// Lists the settings that a set has from an older copy.
-fn note_outdated(merge: &mut Merge, set: &Candidate) {
+/// Records where the settings that a set has from an older copy of the catalog differ from the rebuilt one.
+fn record_outdated(merge: &mut Merge, set: &Candidate) {
     let entries = merge.values.clone();
     let catalog = Source {
         name: CATALOG,
@@ -395,9 +412,9 @@ fn note_outdated(merge: &mut Merge, set: &Candidate) {
         .filter(|key| is_user(key));
     let copied = set.settings.copy.iter().map(|entry| &entry.key);
     for key in BTreeSet::from_iter(copied.chain(users)) {
-        let Some(own) = Variant::at(set.source(), key) else {
+        let Some(local) = Variant::at(set.source(), key) else {
             if is_user(key) {
-                merge.note(
+                merge.record_difference(
                     key,
                     format!("not at {}", set.name()),
                     Some("the set gets it"),
@@ -405,16 +422,16 @@ fn note_outdated(merge: &mut Merge, set: &Candidate) {
             }
             continue;
         };
-        match Variant::at(catalog, key).map(|shared| shared.compare(&own)) {
+        match Variant::at(catalog, key).map(|shared| shared.compare(&local)) {
             Some(None) => {}
-            Some(Some(detail)) => merge.note(key, detail, Some("taken from catalog")),
+            Some(Some(detail)) => merge.record_difference(key, detail, Some("taken from catalog")),
             None => {
-                let outcome = if own.is_placed_topic() {
+                let outcome = if local.is_placed_topic() {
                     "the set keeps its messages"
                 } else {
                     "left out"
                 };
-                merge.note(
+                merge.record_difference(
                     key,
                     format!("only in the older copy of {}", set.name()),
                     Some(outcome),

@@ -1,4 +1,5 @@
-//! Makes a broker set that has settings of its own a member of the catalog.
+//! `cluster join`: merges the local settings of a broker set (a master and its slaves) into the catalog, the
+//! cluster-wide store of settings, and then makes the set follow the catalog.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -15,13 +16,13 @@ use minimq_protocol::refusal::RefusalKind;
 use super::merge::{
     CATALOG, Difference, Merge, Source, Values, Variant, decode_topic, merge_topic,
 };
-use super::{MAX_ATTEMPTS, change};
+use super::{MAX_ATTEMPTS, edit_catalog};
 use crate::connection::context::{BrokerAddress, Context};
 use crate::failure::Failure;
 use crate::queries::answers::is_foreign;
 use crate::queries::catalog::client;
 
-/// The master applies the whole catalog, and waits for its slaves.
+/// Long, because the master applies the whole catalog and waits for its slaves before it answers.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A set, with the settings that its master had when it was asked.
@@ -42,12 +43,13 @@ pub(super) fn values_of<'e>(entries: impl IntoIterator<Item = &'e Entry>) -> Val
         .collect()
 }
 
-pub(super) fn unchecked_broker(who: &str) -> String {
+pub(super) fn unchecked_broker_warning(who: &str) -> String {
     format!("{who} was not reached. It must run mini-MQ 0.1.4 or later when it returns")
 }
 
 impl Candidate {
-    /// `members` are the registered brokers of the set. `None` if none of them is a master.
+    /// Reads a set's settings, after checking that its registered brokers, `members`, support a catalog. `None` if none
+    /// of them is a master.
     pub(crate) async fn read(
         cx: &Context,
         members: &[BrokerAddress],
@@ -65,13 +67,13 @@ impl Candidate {
                         "{broker_name} at {addr} knows no catalog: upgrade all brokers to mini-MQ 0.1.4 or later first"
                     )));
                 }
-                Err(error) if error.code().is_none() && *id != 0 => cx
-                    .reach
-                    .warn(unchecked_broker(&format!("{broker_name} ({id}) at {addr}"))),
+                Err(error) if error.code().is_none() && *id != 0 => cx.reach.warn(
+                    unchecked_broker_warning(&format!("{broker_name} ({id}) at {addr}")),
+                ),
                 answer => drop(answer?),
             }
         }
-        let Some(master) = members.iter().find(|place| place.id == 0) else {
+        let Some(master) = members.iter().find(|member| member.id == 0) else {
             return Ok(None);
         };
         let settings = cx.admin.settings_of_set(&master.addr).await?;
@@ -92,7 +94,7 @@ impl Candidate {
         }
     }
 
-    pub(super) fn applied(&self) -> Option<&Version> {
+    pub(super) fn applied_version(&self) -> Option<&Version> {
         self.settings.report.applied.as_ref()
     }
 
@@ -104,28 +106,29 @@ impl Candidate {
     }
 
     pub(super) fn has_copy_of(&self, catalog: &Version) -> bool {
-        self.applied()
+        self.applied_version()
             .is_some_and(|applied| applied.id == catalog.id)
     }
 
-    /// Whether it has changes of this catalog that the name servers have lost.
+    /// Whether the set has applied changes of this catalog that the name servers have lost.
     pub(super) fn is_ahead_of(&self, catalog: &Version) -> bool {
         self.has_copy_of(catalog) && self.settings.report.standing == CatalogMembership::Lost
     }
 
-    /// Merges its settings into the catalog, and admits it. A member only skips the deletions that it has not dared to apply.
+    /// Merges the set's settings into the catalog, and admits the set. For a set that is a member already, this only
+    /// skips its pending topic deletions, which it has held back because it has later messages.
     pub(crate) async fn join(&self, cx: &Context, prefer: &[String]) -> Result<Joined, Failure> {
         let cluster = &self.master.cluster;
         if self.settings.report.checks_access {
-            let mut nothing = Read::default();
-            nothing.keys = Some(BTreeSet::new());
+            let mut empty_read = Read::default();
+            empty_read.keys = Some(BTreeSet::new());
             client(cx, cluster)
                 .needs_access_control(true)
-                .read(&nothing)
+                .read(&empty_read)
                 .await?;
         }
         let mut differences = Vec::new();
-        let version = change(cx, cluster, |content, edits| {
+        let version = edit_catalog(cx, cluster, |content, edits| {
             let merge = self.merged_into(content, prefer)?;
             let changed = merge.values.into_iter().filter(|(key, value)| {
                 content
@@ -163,7 +166,7 @@ impl Candidate {
         if self.is_member() {
             for key in self.settings.report.pending.keys() {
                 if let Some((Kind::Mark, topic)) = Kind::split(key) {
-                    merge.note(
+                    merge.record_difference(
                         &Kind::Topic.key(topic),
                         format!("deleted, but {name} has later messages"),
                         Some("the set keeps it"),
@@ -172,11 +175,12 @@ impl Candidate {
             }
         } else {
             merge.add(self.source(), prefer)?;
-            for mark in content.of_kind(Kind::Mark) {
-                let topic = Kind::Topic.key(mark.name());
-                if self.settings.own.contains_key(&topic) && !self.settings.copy.contains(mark) {
+            for tombstone in content.of_kind(Kind::Mark) {
+                let topic = Kind::Topic.key(tombstone.name());
+                if self.settings.own.contains_key(&topic) && !self.settings.copy.contains(tombstone)
+                {
                     let detail = format!("{name} may have messages from before its deletion");
-                    merge.note(&topic, detail, Some("consumers get them"));
+                    merge.record_difference(&topic, detail, Some("consumers get them"));
                 }
             }
         }
@@ -184,14 +188,15 @@ impl Candidate {
         Ok(merge)
     }
 
-    /// Tells the master that this version of the catalog has its settings. It refuses if they are no longer `own`.
+    /// Notifies the master that this version of the catalog includes its settings. The master refuses if its settings
+    /// no longer equal `local`.
     pub(super) async fn admit(
         &self,
         cx: &Context,
-        own: &Values,
+        local: &Values,
         version: &Version,
     ) -> Result<(), Failure> {
-        let join = Join::new(version.clone(), own.clone());
+        let join = Join::new(version.clone(), local.clone());
         let admin = cx.slow_admin(JOIN_TIMEOUT);
         let answer = admin
             .raw(
@@ -212,16 +217,17 @@ impl Candidate {
         }
     }
 
-    /// As [`admit`](Self::admit), to a first catalog. A set takes changes until it learns of that one, and they must not be lost.
+    /// Like [`admit`](Self::admit), for a cluster's first catalog. A set accepts local changes until it learns of the
+    /// catalog, so on a conflict these are copied into the catalog and the admission is retried.
     pub(super) async fn admit_with_late_changes(
         &self,
         cx: &Context,
         version: &Version,
     ) -> Result<(), Failure> {
-        let mut own = self.settings.own.clone();
+        let mut local = self.settings.own.clone();
         let mut version = version.clone();
         for _ in 0..MAX_ATTEMPTS {
-            match self.admit(cx, &own, &version).await {
+            match self.admit(cx, &local, &version).await {
                 Err(Failure::Catalog(refusal)) if refusal.reason == Reason::Conflict => {}
                 outcome => return outcome,
             }
@@ -230,17 +236,17 @@ impl Candidate {
                 name: self.name(),
                 values: &now,
             };
-            version = change(cx, &self.master.cluster, |content, edits| {
-                carry_over(&own, set, content, edits)
+            version = edit_catalog(cx, &self.master.cluster, |content, edits| {
+                carry_over(&local, set, content, edits)
             })
             .await?;
-            own = now;
+            local = now;
         }
         Err(Failure::Refused("its settings keep changing".to_owned()))
     }
 }
 
-/// Edits the catalog as the set's settings have changed since `before`.
+/// Adds to `edits` the changes of the set's settings since `before`.
 fn carry_over(
     before: &Values,
     set: Source<'_>,
@@ -259,16 +265,16 @@ fn carry_over(
         {
             let mut topic = decode_topic(key, &entry.value)?;
             match new.map(|new| decode_topic(key, new)).transpose()? {
-                Some(own) => {
-                    let is_first_use = old.is_none() && own.attributes.is_empty();
-                    merge_topic(&mut topic, own, set.name, !is_first_use);
+                Some(local) => {
+                    let is_first_use = old.is_none() && local.attributes.is_empty();
+                    merge_topic(&mut topic, local, set.name, !is_first_use);
                 }
                 None => drop(topic.sets.remove(set.name)),
             }
             value = (new.is_some() || !topic.sets.is_empty()).then(|| topic.encode());
         }
         if let (Some((Kind::User, _)), None) = (Kind::split(key), new) {
-            // Sets notice the deletion of a user by this entry.
+            // Sets detect the deletion of a user by this counter.
             let mut deletions: UserDeletions = content.get("")?.unwrap_or_default();
             deletions.count += 1;
             edits.set("", &deletions);

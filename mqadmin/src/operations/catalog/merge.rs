@@ -1,4 +1,6 @@
-//! Merges the settings of broker sets into the entries of a catalog, and lists where they differ.
+//! Merges the local settings of broker sets (each a master and its slaves) into the entries of the catalog, the
+//! cluster-wide store of settings, and lists where they differ. The user resolves conflicts with `--prefer`. A topic's
+//! placement is its queue counts and permission at one set.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -16,7 +18,7 @@ use crate::queries::settings::{Settings, differing_keys, of_group, value_text};
 /// Stands for the catalog in `--prefer`.
 pub(crate) const CATALOG: &str = "catalog";
 
-/// By key.
+/// Encoded settings by catalog key.
 pub(super) type Values = BTreeMap<String, Opaque>;
 
 /// The settings of a set, or the entries of the catalog.
@@ -53,7 +55,8 @@ pub(super) struct Merge {
 }
 
 impl Merge {
-    /// For a first catalog, which gets whatever any set has. Of several values, that of the first set in `prefer` wins.
+    /// Builds a first catalog from the union of the sets' settings. If values differ, that of the first set in `prefer`
+    /// wins.
     pub(super) fn of_sets(sets: &[Source<'_>], prefer: &[String]) -> Result<Self, Failure> {
         let mut merge = Self::default();
         for key in BTreeSet::from_iter(sets.iter().flat_map(|set| set.values.keys())) {
@@ -68,14 +71,14 @@ impl Merge {
             if winner.is_placed_topic() {
                 let mut topic = winner.topic()?;
                 for holder in &holders {
-                    let own = holder.topic()?;
-                    topic.sets.extend(own.sets.0);
-                    topic.left.extend(own.left);
+                    let local = holder.topic()?;
+                    topic.sets.extend(local.sets.0);
+                    topic.left.extend(local.left);
                 }
                 value = topic.encode();
             } else if holders.len() < sets.len() && !winner.is_default_group() {
                 let names = Vec::from_iter(holders.iter().map(|holder| holder.source));
-                merge.note(
+                merge.record_difference(
                     key,
                     format!("only at {}", names.join(", ")),
                     Some("all sets get it"),
@@ -86,7 +89,7 @@ impl Merge {
         Ok(merge)
     }
 
-    /// Adds a set to the entries so far. Its store may come from an old backup, so it never brings users in.
+    /// Merges one more set into the entries. The set's store may come from an old backup, so its users are never added.
     pub(super) fn add(&mut self, set: Source<'_>, prefer: &[String]) -> Result<(), Failure> {
         let before = self.values.clone();
         let catalog = Source {
@@ -95,84 +98,89 @@ impl Merge {
         };
         for key in BTreeSet::from_iter(before.keys().chain(set.values.keys())) {
             match (Variant::at(catalog, key), Variant::at(set, key)) {
-                (Some(shared), Some(own)) if own.kind() == Some(Kind::User) => {
-                    if let Some(detail) = shared.compare(&own) {
-                        self.note(key, detail, Some("the catalog's users stay"));
+                (Some(shared), Some(local)) if local.kind() == Some(Kind::User) => {
+                    if let Some(detail) = shared.compare(&local) {
+                        self.record_difference(key, detail, Some("the catalog's users stay"));
                     }
                 }
-                (Some(shared), Some(own)) => self.add_to_entry(shared, own, prefer)?,
-                (None, Some(own)) => self.add_entry(own, prefer),
-                (Some(shared), None) if shared.concerns(set.name)? => {
-                    self.note(key, format!("not at {}", set.name), Some("the set gets it"))
-                }
+                (Some(shared), Some(local)) => self.add_to_entry(shared, local, prefer)?,
+                (None, Some(local)) => self.add_entry(local, prefer),
+                (Some(shared), None) if shared.affects(set.name)? => self.record_difference(
+                    key,
+                    format!("not at {}", set.name),
+                    Some("the set gets it"),
+                ),
                 _ => {}
             }
         }
         Ok(())
     }
 
-    fn add_entry(&mut self, own: Variant<'_>, prefer: &[String]) {
-        // It gets an entry when an operator changes it.
-        if own.is_default_group() {
+    fn add_entry(&mut self, local: Variant<'_>, prefer: &[String]) {
+        // A group with default settings gets an entry only when an operator changes it.
+        if local.is_default_group() {
             return;
         }
         let preferred = prefer
             .iter()
-            .find(|name| [CATALOG, own.source].contains(&name.as_str()));
-        let outcome = match (own.kind(), preferred) {
+            .find(|name| [CATALOG, local.source].contains(&name.as_str()));
+        let outcome = match (local.kind(), preferred) {
             (Some(Kind::User), _) => Some("left out: create it again if it is needed"),
-            // A filter that was detached would drop messages again, at all sets. So could a broker key that was unset.
+            // The user must decide: re-adding a filter that was detached would drop messages at all sets, and so could
+            // a broker key that was unset.
             (Some(Kind::Attachment | Kind::BrokerKey), None) => None,
             (Some(Kind::Attachment | Kind::BrokerKey), Some(name)) if name == CATALOG => {
                 Some("left out")
             }
             _ => {
-                self.values.insert(own.key.to_owned(), own.value.clone());
+                self.values
+                    .insert(local.key.to_owned(), local.value.clone());
                 Some("added")
             }
         };
-        self.note(own.key, format!("only at {}", own.source), outcome);
+        self.record_difference(local.key, format!("only at {}", local.source), outcome);
     }
 
     fn add_to_entry(
         &mut self,
         shared: Variant<'_>,
-        own: Variant<'_>,
+        local: Variant<'_>,
         prefer: &[String],
     ) -> Result<(), Failure> {
-        if own.is_default_group() {
-            if let Some(detail) = shared.compare(&own) {
-                self.note(own.key, detail, Some("taken from catalog"));
+        if local.is_default_group() {
+            if let Some(detail) = shared.compare(&local) {
+                self.record_difference(local.key, detail, Some("taken from catalog"));
             }
             return Ok(());
         }
-        let mut variants = [shared, own];
-        if own.is_placed_topic() && shared.topic()?.sets.contains_key(own.source) {
+        let mut variants = [shared, local];
+        if local.is_placed_topic() && shared.topic()?.sets.contains_key(local.source) {
             variants = variants.map(|variant| Variant {
-                compared_set: Some(own.source),
+                compared_set: Some(local.source),
                 ..variant
             });
         }
         let Some(winner) = self.choose(&variants, prefer) else {
             return Ok(());
         };
-        let value = if own.is_placed_topic() {
+        let value = if local.is_placed_topic() {
             let mut topic = shared.topic()?;
             merge_topic(
                 &mut topic,
-                own.topic()?,
-                own.source,
-                winner.source == own.source,
+                local.topic()?,
+                local.source,
+                winner.source == local.source,
             );
             topic.encode()
         } else {
             winner.value.clone()
         };
-        self.values.insert(own.key.to_owned(), value);
+        self.values.insert(local.key.to_owned(), value);
         Ok(())
     }
 
-    /// The first variant if all are equal, and otherwise the preferred one.
+    /// The first variant if all are equal, and otherwise the preferred one. `None` for a conflict that `prefer` does
+    /// not resolve.
     fn choose<'v>(&mut self, variants: &[Variant<'v>], prefer: &[String]) -> Option<Variant<'v>> {
         let (first, others) = variants.split_first()?;
         let details = Vec::from_iter(others.iter().filter_map(|other| first.compare(other)));
@@ -183,11 +191,11 @@ impl Merge {
             .iter()
             .find_map(|name| variants.iter().find(|variant| variant.source == name));
         let outcome = winner.map(|winner| format!("taken from {}", winner.source));
-        self.note(first.key, details.join("; "), outcome.as_deref());
+        self.record_difference(first.key, details.join("; "), outcome.as_deref());
         winner.copied()
     }
 
-    pub(super) fn note(&mut self, key: &str, detail: String, outcome: Option<&str>) {
+    pub(super) fn record_difference(&mut self, key: &str, detail: String, outcome: Option<&str>) {
         self.differences.push(Difference {
             key: key.to_owned(),
             detail,
@@ -195,7 +203,7 @@ impl Merge {
         });
     }
 
-    /// `choices` are the values of `--prefer` that help.
+    /// Fails if any conflict is unresolved. `choices` is the `--prefer` hint for the error message.
     pub(super) fn refuse_conflicts(&self, choices: &str) -> Result<(), Failure> {
         if self
             .differences
@@ -212,11 +220,12 @@ impl Merge {
     }
 }
 
-/// Gives the set a placement if it has none. If it wins, its placement and attributes replace those of the entry.
-pub(super) fn merge_topic(entry: &mut TopicEntry, own: TopicEntry, set: &str, set_wins: bool) {
+/// Merges a set's local topic into the catalog's entry. The set gets a placement if it is new to the topic. With
+/// `set_wins`, its placement and attributes replace those of the entry.
+pub(super) fn merge_topic(entry: &mut TopicEntry, local: TopicEntry, set: &str, set_wins: bool) {
     let is_new = !entry.sets.contains_key(set) && !entry.left.contains(set);
-    // A resize relies on the placements that it has found.
-    if let Some(placement) = own
+    // Placements must not change while a resize has paused the topic, because the resize relies on them.
+    if let Some(placement) = local
         .sets
         .get(set)
         .filter(|_| (is_new || set_wins) && !entry.is_paused())
@@ -224,9 +233,9 @@ pub(super) fn merge_topic(entry: &mut TopicEntry, own: TopicEntry, set: &str, se
         entry.place(set, *placement);
     }
     if set_wins {
-        entry.attributes = own.attributes;
-        entry.multi_tag = own.multi_tag;
-        entry.sys_flag = own.sys_flag;
+        entry.attributes = local.attributes;
+        entry.multi_tag = local.multi_tag;
+        entry.sys_flag = local.sys_flag;
     }
 }
 
@@ -268,13 +277,14 @@ impl<'v> Variant<'v> {
         matches!(Kind::split(self.key), Some((Kind::Topic, name)) if has_placements(name))
     }
 
-    /// First use creates such a group, so it says nothing about what an operator wants.
+    /// Whether this is a group with default settings. Brokers create such groups automatically, so it says nothing
+    /// about an operator's intent.
     pub(super) fn is_default_group(&self) -> bool {
         self.kind() == Some(Kind::Group) && *self.value == GroupEntry::default().encode()
     }
 
     /// Whether this entry of the catalog changes a set that lacks it.
-    fn concerns(&self, set: &str) -> Result<bool, Failure> {
+    fn affects(&self, set: &str) -> Result<bool, Failure> {
         Ok(match self.kind() {
             Some(Kind::Topic) => self.topic()?.sets.contains_key(set),
             Some(Kind::Group) => !self.is_default_group(),
@@ -359,7 +369,7 @@ mod tests {
     }
 
     /// The entries after the set `b` has joined, unless there is a conflict.
-    fn joined(catalog: &Values, own: &Values, prefer: Option<&str>) -> Option<Values> {
+    fn joined(catalog: &Values, local: &Values, prefer: Option<&str>) -> Option<Values> {
         let mut merge = Merge {
             values: catalog.clone(),
             ..Merge::default()
@@ -368,7 +378,7 @@ mod tests {
             .add(
                 Source {
                     name: "b",
-                    values: own,
+                    values: local,
                 },
                 prefer.map(str::to_owned).as_slice(),
             )
@@ -404,32 +414,32 @@ mod tests {
         let attachment = ("attachment/T@G", r#"{"filter":"f"}"#);
         let user = ("user/kept", r#"{"password":"new"}"#);
         let catalog = values(&[user]);
-        let own = values(&[
+        let local = values(&[
             attachment,
             ("user/kept", r#"{"password":"old"}"#),
             ("user/deleted", "{}"),
         ]);
-        assert_eq!(joined(&catalog, &own, None), None);
+        assert_eq!(joined(&catalog, &local, None), None);
         assert_eq!(
-            joined(&catalog, &own, Some("b")),
+            joined(&catalog, &local, Some("b")),
             Some(values(&[attachment, user]))
         );
-        assert_eq!(joined(&catalog, &own, Some(CATALOG)), Some(catalog));
+        assert_eq!(joined(&catalog, &local, Some(CATALOG)), Some(catalog));
     }
 
     #[test]
     fn a_joining_set_changes_only_its_own_placement() {
         let topic = |value| values(&[("topic/T", value)]);
-        let own = topic(r#"{"sets":{"4,4,6":"b"}}"#);
+        let local = topic(r#"{"sets":{"4,4,6":"b"}}"#);
         let merged = Some(topic(r#"{"sets":{"4,4,6":"b","8,8,6":"a"}}"#));
         assert_eq!(
-            joined(&topic(r#"{"sets":{"8,8,6":"a"}}"#), &own, None),
+            joined(&topic(r#"{"sets":{"8,8,6":"a"}}"#), &local, None),
             merged
         );
         let at_both = topic(r#"{"sets":{"8,8,6":"a b"}}"#);
-        assert_eq!(joined(&at_both, &own, None), None);
-        assert_eq!(joined(&at_both, &own, Some("b")), merged);
+        assert_eq!(joined(&at_both, &local, None), None);
+        assert_eq!(joined(&at_both, &local, Some("b")), merged);
         let moved = topic(r#"{"left":["b"],"sets":{"8,8,6":"a"}}"#);
-        assert_eq!(joined(&moved, &own, None), Some(moved));
+        assert_eq!(joined(&moved, &local, None), Some(moved));
     }
 }

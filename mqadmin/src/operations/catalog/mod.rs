@@ -1,5 +1,9 @@
-//! Changes of a cluster that has a catalog. Most go through one master, which checks them: [`change_setting`] and `topics`. `applied`
-//! then waits for the other sets. `init` and `join` write to the name servers themselves, with the result of `merge`.
+//! Changes to a cluster that has a catalog: the cluster-wide store of settings, which the name servers keep and all
+//! broker sets (each a master and its slaves) follow.
+//!
+//! Most changes go through one master, the proposer, which validates them: see [`change_setting`] and `topics`.
+//! `applied` then waits for the other sets. `init` and `join` write directly to the name servers, with the result of
+//! `merge`.
 
 pub(crate) mod applied;
 pub(crate) mod init;
@@ -11,7 +15,7 @@ use minimq_client::Error;
 use minimq_protocol::internal::catalog::content::{Content, Edits};
 use minimq_protocol::internal::catalog::map::{Reason, Version};
 
-use self::applied::{Applied, Subject, confirm};
+use self::applied::{Applied, ChangedEntries, wait_until_applied};
 use crate::connection::context::Context;
 use crate::connection::reachability::Needs;
 use crate::connection::target::Target;
@@ -25,23 +29,24 @@ pub(crate) async fn change_setting(
     cx: &Context,
     target: &Target,
     needs: Needs,
-    subject: Subject<'_>,
+    changed: ChangedEntries<'_>,
     send: impl AsyncFn(&str) -> Result<(), Error>,
 ) -> Result<Applied, Failure> {
     if let Some(catalog) = target.catalog(cx).await? {
         send(&catalog.proposer).await?;
-        return Ok(confirm(cx, &catalog, subject).await);
+        return Ok(wait_until_applied(cx, &catalog, changed).await);
     }
     let brokers = target.addrs(cx, needs).await?;
-    let (done, missing) = cx.fan_out(&brokers, |addr| send(addr)).await?;
+    let (done, failures) = cx.fan_out(&brokers, |addr| send(addr)).await?;
     Ok(Applied {
         brokers: done.into_iter().map(|(addr, ())| addr.to_owned()).collect(),
-        missing,
+        failures,
     })
 }
 
-/// Reads the catalog and makes the edits, unless this is a dry run. Starts again if another change comes first.
-async fn change(
+/// Reads the catalog and proposes the edits, unless this is a dry run. Retries after a conflict with a concurrent
+/// change.
+async fn edit_catalog(
     cx: &Context,
     cluster: &str,
     mut edit: impl FnMut(&Content, &mut Edits) -> Result<(), Failure>,

@@ -1,4 +1,6 @@
-//! Places and deletes topics through one master, also for the sets that are down.
+//! Creates, changes and deletes topics in a cluster with a catalog (the cluster-wide store of settings). A request to
+//! one master changes the catalog, and so also covers broker sets that are down. A placement is a topic's queue counts
+//! and permission at one set.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,7 +9,7 @@ use minimq_client::Error;
 use minimq_protocol::body::{Attributes, FullTopic, TopicConfig};
 use minimq_protocol::internal::catalog::entries::Placement;
 
-use super::applied::{Applied, Subject, confirm};
+use super::applied::{Applied, ChangedEntries, wait_until_applied};
 use crate::connection::context::Context;
 use crate::connection::target::Target;
 use crate::connection::topology::CatalogView;
@@ -17,17 +19,20 @@ use crate::operations::order_config::WriteQueues;
 use crate::queries::placements::{TopicBySet, has_placements, in_catalog, of_first_use};
 
 const ROUTE_TIMEOUT: Duration = Duration::from_secs(5);
-const ROUTE_POLL: Duration = Duration::from_millis(20);
+const ROUTE_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// What each set is to get, by its name.
-pub(crate) type Planned = BTreeMap<String, TopicConfig>;
+/// The planned topic configuration, by set name.
+pub(crate) type PlannedConfigs = BTreeMap<String, TopicConfig>;
 
 /// A topic before a change.
 pub(crate) struct PlacedTopic {
     pub(crate) catalog: CatalogView,
+    /// The topic's configuration at each set that has it.
     pub(crate) copies: TopicBySet,
+    /// Whether the catalog has an entry for the topic. An auto-created topic has none.
     has_entry: bool,
-    /// Why `copies` is unknown. An account may have the right to create a topic without the right to look.
+    /// The access error that prevented reading the catalog's entry. An account may be allowed to create a topic but not
+    /// to read it.
     pub(crate) denial: Option<Error>,
     target: Target,
 }
@@ -85,8 +90,9 @@ impl PlacedTopic {
         )
     }
 
-    /// For the order configuration after the change. Producers obey that even where a set takes no messages.
-    pub(crate) fn write_queues<'p>(&self, planned: &'p Planned) -> WriteQueues<'p> {
+    /// The write queues for the topic's new order configuration, the fixed list of queues to which producers map keys.
+    /// Inactive sets are omitted, because producers follow that list even where a set takes no messages.
+    pub(crate) fn write_queues<'p>(&self, planned: &'p PlannedConfigs) -> WriteQueues<'p> {
         let active = planned
             .iter()
             .filter(|(set, _)| self.catalog.is_active(set));
@@ -95,15 +101,16 @@ impl PlacedTopic {
             .collect()
     }
 
-    /// The sets of each request. Those whose placement stays are left out, so that a concurrent change of it holds.
-    fn requests<'p>(&self, planned: &'p Planned) -> Vec<Vec<&'p str>> {
+    /// Groups the sets into requests by their new placement. Sets whose placement stays are omitted, so that a
+    /// concurrent change of it is not overwritten.
+    fn requests<'p>(&self, planned: &'p PlannedConfigs) -> Vec<Vec<&'p str>> {
         let mut requests = BTreeMap::<_, Vec<_>>::new();
         for (set, topic) in planned {
             let (old, new) = (
                 self.copies.get(set).map(|copy| Placement::of(copy)),
                 Placement::of(topic),
             );
-            // Only a set itself can refuse to lose queues that have unread messages.
+            // A set that loses read queues gets its own request: only that set can check them for unread messages.
             let asked_alone = old.is_some_and(|old| old.read > new.read).then_some(set);
             if !self.has_entry || old != Some(new) {
                 requests
@@ -118,23 +125,27 @@ impl PlacedTopic {
         requests.into_values().collect()
     }
 
-    /// Takes the sets whose request is refused out of `planned`.
-    pub(crate) async fn place(
+    /// Sends the planned placements and waits until they are applied. Removes from `planned` the sets whose request
+    /// fails.
+    pub(crate) async fn apply_placements(
         &self,
         cx: &Context,
-        planned: &mut Planned,
+        planned: &mut PlannedConfigs,
         attributes: Option<&str>,
     ) -> Result<Applied, Failure> {
-        let wanted = planned.clone();
-        let any = wanted.values().next().ok_or_else(no_active_set)?;
+        let requested = planned.clone();
+        let any = requested.values().next().ok_or_else(no_active_set)?;
         let mut last_asked = None;
         let mut failures = Vec::new();
-        for sets in self.requests(&wanted) {
-            let topic = sets.first().and_then(|set| wanted.get(*set)).unwrap_or(any);
+        for sets in self.requests(&requested) {
+            let topic = sets
+                .first()
+                .and_then(|set| requested.get(*set))
+                .unwrap_or(any);
             let addr = match sets.is_empty() {
                 true => self
                     .catalog
-                    .proposer_among(wanted.keys().map(String::as_str)),
+                    .proposer_among(requested.keys().map(String::as_str)),
                 false => self.catalog.proposer_among(sets.iter().copied()),
             };
             match cx.admin.place_topic(addr, topic, attributes, &sets).await {
@@ -148,14 +159,14 @@ impl PlacedTopic {
         let Some(addr) = last_asked else {
             return Err(failures.remove(0));
         };
-        let mut applied = confirm(
+        let mut applied = wait_until_applied(
             cx,
             &self.catalog.asking(addr),
-            Subject::Topic(&any.topic_name),
+            ChangedEntries::Topic(&any.topic_name),
         )
         .await;
         applied
-            .missing
+            .failures
             .extend(failures.iter().map(Failure::describe));
         Ok(applied)
     }
@@ -173,34 +184,34 @@ pub(crate) async fn delete(
     catalog: &CatalogView,
     topic: &str,
 ) -> Result<Applied, Failure> {
-    let trouble = cx
+    let problem = cx
         .admin
         .delete_topic_at_all_sets(&catalog.proposer, topic)
         .await?;
-    let mut applied = confirm(cx, catalog, Subject::Topic(topic)).await;
-    if applied.missing.is_empty()
+    let mut applied = wait_until_applied(cx, catalog, ChangedEntries::Topic(topic)).await;
+    if applied.failures.is_empty()
         && !cx.dry_run
-        && tokio::time::timeout(ROUTE_TIMEOUT, route_ends(cx, catalog, topic))
+        && tokio::time::timeout(ROUTE_TIMEOUT, wait_for_route_removal(cx, catalog, topic))
             .await
             .is_err()
     {
-        applied.missing.push(format!(
+        applied.failures.push(format!(
             "topic {topic} still has a route: a set lags, or a client has created it again"
         ));
     }
     applied
-        .missing
-        .extend(trouble.map(|trouble| format!("{}: {trouble}", catalog.proposer)));
+        .failures
+        .extend(problem.map(|problem| format!("{}: {problem}", catalog.proposer)));
     Ok(applied)
 }
 
-/// The route goes when the masters have registered again.
-async fn route_ends(cx: &Context, catalog: &CatalogView, topic: &str) {
+/// Waits until the topic's route lists no set of this cluster, which happens when the masters register again.
+async fn wait_for_route_removal(cx: &Context, catalog: &CatalogView, topic: &str) {
     while cx.admin.topic_route(topic).await.is_ok_and(|route| {
         route
             .each_broker()
             .any(|(set, _)| catalog.sets.contains_key(set))
     }) {
-        tokio::time::sleep(ROUTE_POLL).await;
+        tokio::time::sleep(ROUTE_POLL_INTERVAL).await;
     }
 }

@@ -13,7 +13,7 @@ use super::session::{ScalingArgs, Session, not_yet};
 use super::survey::Survey;
 use crate::connection::context::Context;
 use crate::failure::Failure;
-use crate::operations::catalog::topics::Planned;
+use crate::operations::catalog::topics::PlannedConfigs;
 use crate::options::values::{List, within};
 use crate::output::report;
 use crate::queries::remains::summary;
@@ -78,7 +78,7 @@ pub(crate) async fn resize_to(
     cx: &Context,
     cluster: &str,
     topic: &str,
-    planned: &Planned,
+    planned: &PlannedConfigs,
 ) -> Result<(), Failure> {
     report::warn(&format!(
         "topic {topic} is ordered, so this takes the steps of `mqadmin topic resize`. That command has the options for them"

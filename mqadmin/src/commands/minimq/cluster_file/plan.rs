@@ -15,7 +15,7 @@ use super::state::SetState;
 use crate::connection::context::BrokerAddress;
 use crate::connection::context::Context;
 use crate::connection::topology::CatalogView;
-use crate::operations::catalog::topics::Planned;
+use crate::operations::catalog::topics::PlannedConfigs;
 use crate::operations::risks::{Caller, Reaction, Risk};
 use crate::options::times::whole_hours;
 use crate::queries::settings::{Settings, differing_keys, value_text};
@@ -28,7 +28,7 @@ pub(super) struct Plan {
     /// Changes that may lose messages, and so need `--allow-loss`.
     pub(super) losses: Vec<Diagnostic>,
     /// The ordered topics whose queues change. They are resized before any other change.
-    pub(super) resizes: BTreeMap<String, Planned>,
+    pub(super) resizes: BTreeMap<String, PlannedConfigs>,
     pub(super) catalog: Option<CatalogView>,
 }
 

@@ -19,7 +19,7 @@ use super::plan::{Change, Plan, Request};
 use crate::commands::minimq::compile_notice::CompileProgress;
 use crate::connection::context::Context;
 use crate::failure::Failure;
-use crate::operations::catalog::applied::{Subject, confirm};
+use crate::operations::catalog::applied::{ChangedEntries, wait_until_applied};
 use crate::operations::order_config;
 use crate::operations::topics::changes_text;
 use crate::queries::placements::has_placements;
@@ -111,13 +111,13 @@ pub(super) async fn send<'c>(cx: &Context, plan: &'c Plan) -> SendOutcome<'c> {
     if let Some(catalog) = plan.catalog.as_ref().filter(|_| !sent.applied.is_empty()) {
         // Entries that are still pending are found when `apply` plans again.
         sent.failures.extend(
-            confirm(
+            wait_until_applied(
                 cx,
                 &catalog.asking(sent.last_master_addr),
-                Subject::Kinds(&[]),
+                ChangedEntries::Kinds(&[]),
             )
             .await
-            .missing,
+            .failures,
         );
     }
     let (set_changes, mut name_server_changes): (Vec<_>, Vec<_>) = plan

@@ -15,7 +15,7 @@ use super::plan::{Plan, Request};
 use super::state::{ClusterState, SetState};
 use crate::connection::context::Context;
 use crate::failure::Failure;
-use crate::operations::catalog::topics::Planned;
+use crate::operations::catalog::topics::PlannedConfigs;
 use crate::operations::order_config::{OtherSets, WriteQueues, with_queues};
 use crate::operations::risks::{Reaction, Risk};
 use crate::operations::topic_plan::TopicPlan;
@@ -39,7 +39,7 @@ pub(super) async fn plan(
         &entry.attributes,
     );
     let template = sets.iter().find_map(|set| set.topics.get(name));
-    let mut planned = Planned::new();
+    let mut planned = PlannedConfigs::new();
     let mut is_resized = false;
     let mut write_queues = WriteQueues::new();
     let catalog = state.catalog.as_ref().filter(|_| has_placements(name));
