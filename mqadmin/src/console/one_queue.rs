@@ -9,7 +9,7 @@ use super::page::{Fields, count, group_link, number, page_url, topic_link};
 use super::site::Site;
 use crate::connection::context::Context;
 use crate::failure::Failure;
-use crate::operations::one_queue::{Position, Step};
+use crate::operations::one_queue::{OffsetChange, Position};
 use crate::options::values::integer;
 use crate::queries::one_queue::named;
 
@@ -46,7 +46,7 @@ pub(super) async fn requested_step<'f>(
     cx: &Context,
     kind: Kind,
     fields: &'f Fields,
-) -> Result<(Position<'f>, Step), Failure> {
+) -> Result<(Position<'f>, OffsetChange), Failure> {
     let position = Position::of(
         cx,
         fields.required("group")?,
@@ -56,11 +56,11 @@ pub(super) async fn requested_step<'f>(
     )
     .await?;
     let step = if kind == Kind::SetOffset {
-        position.step_to(fields.parse("from", integer)?, fields.parse("to", integer)?)?
+        position.plan_move(fields.parse("from", integer)?, fields.parse("to", integer)?)?
     } else {
         let offset = fields.parse("offset", integer)?;
         position
-            .step_past(cx, offset, kind == Kind::DeadLetterOne)
+            .plan_skip(cx, offset, kind == Kind::DeadLetterOne)
             .await?
     };
     Ok((position, step))
@@ -72,7 +72,7 @@ pub(super) async fn preview_effect(
     fields: &Fields,
 ) -> Result<Markup, Failure> {
     let (position, step) = requested_step(&site.cx, kind, fields).await?;
-    let Step { from, to, .. } = step;
+    let OffsetChange { from, to, .. } = step;
     let (group, queue) = (position.group, &position.queue);
     let effect = if kind != Kind::SetOffset {
         html! {

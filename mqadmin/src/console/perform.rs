@@ -13,7 +13,7 @@ use crate::connection::target::Target;
 use crate::failure::Failure;
 use crate::operations::dead_letters::{self, Handling};
 use crate::operations::groups::{self, GroupUpdate};
-use crate::operations::offsets::{Moved, Reset};
+use crate::operations::offsets::{NewOffsets, Reset};
 use crate::operations::risks::Caller;
 use crate::operations::sending::{Sent, TextMessage};
 use crate::operations::topics::{self, TopicUpdate};
@@ -68,7 +68,7 @@ async fn create_topic(cx: &Context, fields: &Fields) -> Result<ActionResult, Fai
     let outcome = update.run(cx, &cluster(fields)?).await?;
     let brokers = text::count(outcome.stored.len(), "broker");
     let sentence = html! { "Topic " (topic_link(name)) " was created on " (brokers) "." };
-    Ok(ActionResult::new(sentence).with_failures(outcome.missing))
+    Ok(ActionResult::new(sentence).with_failures(outcome.failures))
 }
 
 async fn edit_topic(cx: &Context, fields: &Fields) -> Result<ActionResult, Failure> {
@@ -87,7 +87,7 @@ async fn edit_topic(cx: &Context, fields: &Fields) -> Result<ActionResult, Failu
     let outcome = update.run(cx, &cluster(fields)?).await?;
     let brokers = text::count(outcome.stored.len(), "broker");
     let sentence = html! { "Topic " (topic_link(name)) " was changed on " (brokers) "." };
-    Ok(ActionResult::new(sentence).with_failures(outcome.missing))
+    Ok(ActionResult::new(sentence).with_failures(outcome.failures))
 }
 
 async fn delete_topic(cx: &Context, fields: &Fields) -> Result<ActionResult, Failure> {
@@ -97,7 +97,7 @@ async fn delete_topic(cx: &Context, fields: &Fields) -> Result<ActionResult, Fai
     let sentence = html! { "Topic " b { (outcome.topic) } " was deleted from " (brokers) "." };
     Ok(ActionResult::new(sentence)
         .with_warnings(outcome.warning)
-        .with_failures(outcome.missing))
+        .with_failures(outcome.failures))
 }
 
 async fn edit_group(cx: &Context, fields: &Fields) -> Result<ActionResult, Failure> {
@@ -114,7 +114,7 @@ async fn edit_group(cx: &Context, fields: &Fields) -> Result<ActionResult, Failu
     let outcome = update.run(cx, &cluster(fields)?).await?;
     let brokers = text::count(outcome.brokers.len(), "broker");
     let sentence = html! { "Group " (group_link(name)) " was changed on " (brokers) "." };
-    Ok(ActionResult::new(sentence).with_failures(outcome.missing))
+    Ok(ActionResult::new(sentence).with_failures(outcome.failures))
 }
 
 async fn delete_group(cx: &Context, fields: &Fields) -> Result<ActionResult, Failure> {
@@ -125,7 +125,7 @@ async fn delete_group(cx: &Context, fields: &Fields) -> Result<ActionResult, Fai
     let sentence = html! { "Group " b { (name) } " was deleted from " (brokers) "." };
     Ok(ActionResult::new(sentence)
         .with_warnings(outcome.warning)
-        .with_failures(outcome.missing))
+        .with_failures(outcome.failures))
 }
 
 async fn send(cx: &Context, fields: &Fields) -> Result<ActionResult, Failure> {
@@ -160,8 +160,8 @@ async fn reset(cx: &Context, fields: &Fields, time: Option<&str>) -> Result<Acti
         .run(cx, &Target::default())
         .await?;
     let (queues, is_online) = match &outcome.queues {
-        Moved::Online(queues) => (queues.len(), true),
-        Moved::Offline(queues) => (queues.len(), false),
+        NewOffsets::Online(queues) => (queues.len(), true),
+        NewOffsets::Offline(queues) => (queues.len(), false),
     };
     let sentence = html! {
         "Group " (group_link(group))
@@ -170,12 +170,12 @@ async fn reset(cx: &Context, fields: &Fields, time: Option<&str>) -> Result<Acti
     };
     Ok(ActionResult::new(sentence)
         .online(is_online)
-        .with_failures(outcome.missing))
+        .with_failures(outcome.failures))
 }
 
 async fn move_in_queue(cx: &Context, fields: &Fields, kind: Kind) -> Result<ActionResult, Failure> {
     let (position, step) = one_queue::requested_step(cx, kind, fields).await?;
-    position.take(cx, &step).await?;
+    position.apply(cx, &step).await?;
     let queue = &position.queue;
     let sentences = html! {
         @if kind != Kind::SetOffset {
@@ -185,7 +185,7 @@ async fn move_in_queue(cx: &Context, fields: &Fields, kind: Kind) -> Result<Acti
         "Group " (group_link(position.group)) " now continues at offset " (number(step.to)) " in queue " (queue.queue_id)
         " of topic " (topic_link(&queue.topic)) " on " (queue.broker_name) "."
     };
-    Ok(ActionResult::new(sentences).online(position.is_running))
+    Ok(ActionResult::new(sentences).online(position.has_members))
 }
 
 async fn send_again(cx: &Context, fields: &Fields) -> Result<ActionResult, Failure> {
@@ -207,7 +207,7 @@ async fn handle_dead_letters(
     let group = fields.required("group")?;
     let outcome = dead_letters::handle(cx, group, &required_selection(fields)?, handling).await?;
     let letters = count(outcome.count, "dead letter");
-    let left = count(outcome.left, "dead letter");
+    let left = count(outcome.remaining, "dead letter");
     let sentences = match handling {
         Handling::Replay => html! {
             "You sent " (letters) " to group " (group_link(group)) " again. The group has " (left) " left. "
@@ -217,7 +217,7 @@ async fn handle_dead_letters(
             "You discarded " (letters) " of group " (group_link(group)) ". The group has " (left) " left."
         },
     };
-    Ok(ActionResult::new(sentences).with_failures(outcome.missing))
+    Ok(ActionResult::new(sentences).with_failures(outcome.failures))
 }
 
 async fn recall(cx: &Context, fields: &Fields) -> Result<ActionResult, Failure> {

@@ -12,7 +12,7 @@ use crate::connection::context::Context;
 use crate::connection::target::Target;
 use crate::failure::Failure;
 use crate::operations::risks::Caller;
-use crate::operations::shorter_time::Loss;
+use crate::operations::shorter_time::RetentionLoss;
 use crate::operations::topics::TopicUpdate;
 use crate::options::common_args::CommonArgs;
 use crate::options::times;
@@ -152,7 +152,7 @@ impl<'f> RetentionChange<'f> {
             only_existing: true,
             ..TopicUpdate::default()
         };
-        Ok(update.run(cx, &self.target).await?.missing)
+        Ok(update.run(cx, &self.target).await?.failures)
     }
 }
 
@@ -171,7 +171,7 @@ pub(super) async fn preview_effect(cx: &Context, fields: &Fields) -> Result<Mark
     let previews = cx.map_concurrently(&brokers, |addr| {
         cx.admin.preview_attributes(addr, requested.topic, &change)
     });
-    let mut loss = Loss::of(&brokers, previews.await);
+    let mut loss = RetentionLoss::of(&brokers, previews.await);
     let unreached = cx.reach.take_unreached();
     loss.is_unknown |= !unreached.is_empty();
     let details = html! {

@@ -1,4 +1,4 @@
-//! Sends dead letters to their group again, or discards them.
+//! Replays a consumer group's dead letters to the group, or discards them, in batches at each broker.
 
 use std::ops::Range;
 
@@ -12,8 +12,8 @@ use crate::queries::answers::is_foreign;
 use crate::queries::dead_letters::{DeadLetters, Pile, Selection};
 use crate::queries::one_queue::message_at;
 
-/// Dead letters in one request.
-const BATCH: usize = 128;
+/// Maximum number of dead letters, or of offset ranges, in one request.
+const BATCH_SIZE: usize = 128;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Handling {
@@ -23,8 +23,8 @@ pub(crate) enum Handling {
 
 pub(crate) struct Handled {
     pub(crate) count: i64,
-    pub(crate) left: i64,
-    pub(crate) missing: Vec<String>,
+    pub(crate) remaining: i64,
+    pub(crate) failures: Vec<String>,
 }
 
 pub(crate) async fn handle(
@@ -34,22 +34,22 @@ pub(crate) async fn handle(
     handling: Handling,
 ) -> Result<Handled, Failure> {
     cx.expect_sets_of(&name::dlq_topic(group)).await?;
-    // Letters that fail again meanwhile are not among these, so a replay ends.
-    let all = DeadLetters::of(cx, group).await?;
-    let (bar, mut count, mut failures) = (all.bar(), 0, Vec::new());
-    for pile in &all.piles {
-        let done = handle_pile(cx, pile, (group, selection, handling), &bar, &mut count);
-        failures.extend(done.await.err().map(|failure| (&pile.addr, failure)));
+    // The list is read once, so that a replay ends even if replayed messages fail again meanwhile.
+    let dead_letters = DeadLetters::of(cx, group).await?;
+    let (bar, mut count, mut failures) = (dead_letters.bar(), 0, Vec::new());
+    for dlq in &dead_letters.piles {
+        let done = handle_queue(cx, dlq, (group, selection, handling), &bar, &mut count);
+        failures.extend(done.await.err().map(|failure| (&dlq.addr, failure)));
     }
     drop(bar);
     if let Some((_, failure)) = failures.pop_if(|_| count == 0) {
         return Err(failure);
     }
     let is_planned = !cx.admin.planned().is_empty();
-    if count == 0 && !is_planned && !selection.is_all() && all.missing.is_empty() {
-        return Err(all.none_matches(group));
+    if count == 0 && !is_planned && !selection.is_all() && dead_letters.missing.is_empty() {
+        return Err(dead_letters.none_matches(group));
     }
-    let left = all.count() - count;
+    let remaining = dead_letters.count() - count;
 
     let failures = failures.iter().map(|(addr, failure)| {
         format!(
@@ -57,23 +57,26 @@ pub(crate) async fn handle(
             failure.describe_at(addr)
         )
     });
-    let missing = failures.chain(all.missing.iter().cloned()).collect();
+    let failures = failures
+        .chain(dead_letters.missing.iter().cloned())
+        .collect();
     Ok(Handled {
         count,
-        left,
-        missing,
+        remaining,
+        failures,
     })
 }
 
-/// Adds to `count` as it goes, so that it is right after an error too.
-async fn handle_pile(
+/// Handles the selected dead letters at one broker. Adds to `count` after each batch, so that the count is right after
+/// an error too.
+async fn handle_queue(
     cx: &Context,
-    pile: &Pile,
+    dlq: &Pile,
     (group, selection, handling): (&str, &Selection, Handling),
     bar: &ProgressBar,
     count: &mut i64,
 ) -> Result<(), Failure> {
-    let (admin, addr) = (&cx.admin, &pile.addr);
+    let (admin, addr) = (&cx.admin, &dlq.addr);
     let mut send = async |offsets: &[Range<i64>]| {
         *count += match handling {
             _ if offsets.is_empty() => 0,
@@ -82,23 +85,23 @@ async fn handle_pile(
         };
         Ok::<(), Failure>(())
     };
-    // These need not be read, so damaged ones go too.
+    // Discarding everything needs no reads, so corrupt messages are discarded too.
     if handling == Handling::Discard && selection.is_all() {
-        for offsets in pile.open.chunks(BATCH) {
+        for offsets in dlq.open.chunks(BATCH_SIZE) {
             send(offsets).await?;
         }
-        bar.inc(pile.count() as u64);
+        bar.inc(dlq.count() as u64);
         return Ok(());
     }
     let (mut batch, mut size) = (Vec::<Range<i64>>::new(), 0);
-    pile.walk(cx, selection, bar, async |message| {
+    dlq.walk(cx, selection, bar, async |message| {
         let offset = message.queue_offset();
         match batch.last_mut() {
             Some(last) if last.end == offset => last.end += 1,
             _ => batch.push(offset..offset + 1),
         }
         size += 1;
-        if size % BATCH == 0 {
+        if size % BATCH_SIZE == 0 {
             send(&std::mem::take(&mut batch)).await?;
         }
         Ok(true)
@@ -107,24 +110,25 @@ async fn handle_pile(
     send(&batch).await
 }
 
-/// Sends one dead letter to its group again, even if it was handled before. From then on it does not count.
+/// Sends one dead letter to its group again, even if it was replayed or discarded before. Afterwards it counts as
+/// handled.
 pub(crate) async fn send_again(
     cx: &Context,
     group: &str,
     letter: &Delivery,
 ) -> Result<(), Failure> {
     let offset = letter.queue_offset();
-    // The address in the message may be that of a former master.
-    for pile in DeadLetters::of(cx, group).await?.piles {
-        if !pile.open.iter().any(|one| one.contains(&offset)) {
+    // Search the brokers for the message, because the address stored in it may be that of a former master.
+    for dlq in DeadLetters::of(cx, group).await?.piles {
+        if !dlq.open.iter().any(|range| range.contains(&offset)) {
             continue;
         }
-        let there = message_at(cx, &pile.queue, offset).await?;
-        if there.is_some_and(|one| one.offset_id() == letter.offset_id()) {
-            let one = offset..offset + 1;
+        let stored = message_at(cx, &dlq.queue, offset).await?;
+        if stored.is_some_and(|message| message.offset_id() == letter.offset_id()) {
+            let range = offset..offset + 1;
             let sent = cx
                 .admin
-                .replay_dead_letters(&pile.addr, group, std::slice::from_ref(&one));
+                .replay_dead_letters(&dlq.addr, group, std::slice::from_ref(&range));
             match sent.await {
                 Err(error) if is_foreign(&error) => break,
                 other => return Ok(other.map(drop)?),

@@ -1,4 +1,5 @@
-//! Creates, changes and deletes consumer groups.
+//! Creates, changes and deletes consumer groups. In a cluster with a catalog (the cluster-wide store of settings), an
+//! update goes to one master, the proposer; otherwise it goes to each master of the target.
 
 use std::sync::Arc;
 
@@ -74,7 +75,7 @@ pub(crate) fn retry_policy(text: &str) -> Result<RetryPolicy, Failure> {
     };
     let given: Value = serde_json::from_str(text).map_err(|error| wrong(&error))?;
     let policy = RetryPolicy::from_json(text.as_bytes()).map_err(|error| wrong(&error))?;
-    // The reader skips unknown members and cuts fractions off.
+    // The parser silently skips unknown fields and truncates fractions, so compare its result with the input.
     let understood = json_of(&policy);
     if understood != given {
         return Err(wrong(&format!("only {understood} is understood")));
@@ -84,13 +85,13 @@ pub(crate) fn retry_policy(text: &str) -> Result<RetryPolicy, Failure> {
 
 pub(crate) struct GroupUpdated {
     pub(crate) brokers: Vec<String>,
-    /// What the last of them was sent.
+    /// The configuration that was sent to the last broker.
     pub(crate) last: Option<FullGroup>,
-    pub(crate) missing: Vec<String>,
+    pub(crate) failures: Vec<String>,
 }
 
 impl GroupUpdate<'_> {
-    /// Leaves the attributes as they are.
+    /// Returns `full` with this update's settings applied, except for the attributes.
     pub(crate) fn applied_to(&self, mut full: FullGroup) -> FullGroup {
         let (group, extras) = (Arc::make_mut(&mut full.base), &mut full.extras);
         group.consume_enable = self.consume_enable.unwrap_or(group.consume_enable);
@@ -131,10 +132,10 @@ impl GroupUpdate<'_> {
         if patch && catalog.is_none() {
             copies.refuse_blind_patch(&format!("group {name}"))?;
         }
-        let (done, missing) = cx
+        let (done, failures) = cx
             .fan_out(&brokers, |addr| async move {
                 let base = if patch {
-                    copies.at(addr)?.or(copies.model())
+                    copies.at(addr)?.or(copies.template())
                 } else {
                     copies.elsewhere.as_ref()
                 };
@@ -142,7 +143,7 @@ impl GroupUpdate<'_> {
                     base.cloned()
                         .unwrap_or_else(|| SubscriptionGroupConfig::new(name).into()),
                 );
-                // A request has the changes of attributes, not those that the group has.
+                // A request carries attribute changes (`+key`, `-key`), not the group's complete attributes.
                 group.extras.attributes = copies
                     .attribute_changes(addr, self.attributes.as_ref(), |group| {
                         group.extras.attributes.as_ref()
@@ -157,23 +158,23 @@ impl GroupUpdate<'_> {
             Some(catalog) => wait_until_applied(cx, catalog, ChangedEntries::Group(name)).await,
             None => Applied {
                 brokers: done.iter().map(|(addr, _)| (*addr).to_owned()).collect(),
-                failures: missing,
+                failures,
             },
         };
         Ok(GroupUpdated {
             brokers,
             last: done.last().map(|(_, group)| group.clone()),
-            missing: failures,
+            failures,
         })
     }
 }
 
 pub(crate) struct GroupDeleted {
     pub(crate) brokers: Vec<String>,
-    /// Its retry and dead-letter topics.
+    /// The group's retry and dead-letter topics.
     pub(crate) topics: Vec<TopicDeleted>,
     pub(crate) warning: Option<String>,
-    pub(crate) missing: Vec<String>,
+    pub(crate) failures: Vec<String>,
 }
 
 pub(crate) async fn delete_group(
@@ -194,8 +195,8 @@ pub(crate) async fn delete_group(
     if target.cluster.is_some() && catalog.is_none() {
         cx.admin.check_name_server_access().await?;
     }
-    // Also with a catalog each set is asked, because it keeps offsets and the groups of first use for itself.
-    let (done, mut missing) = cx
+    // Even with a catalog, each master is asked: offsets and auto-created groups are local to its broker set.
+    let (done, mut failures) = cx
         .fan_out(&brokers, |addr| {
             cx.admin.delete_group(addr, group, with_offsets)
         })
@@ -206,22 +207,22 @@ pub(crate) async fn delete_group(
         for topic in [name::retry_topic(group), name::dlq_topic(group)] {
             match delete_in_cluster(cx, &topic, cluster, &brokers, catalog.as_ref()).await {
                 Ok(mut deleted) => {
-                    missing.append(&mut deleted.missing);
+                    failures.append(&mut deleted.failures);
                     topics.push(deleted);
                 }
-                Err(failure) => missing.push(format!("topic {topic}: {}", failure.describe())),
+                Err(failure) => failures.push(format!("topic {topic}: {}", failure.describe())),
             }
         }
     }
     if let Some(catalog) = &catalog {
-        missing.extend(
+        failures.extend(
             wait_until_applied(cx, catalog, ChangedEntries::Group(group))
                 .await
                 .failures,
         );
-        missing.dedup();
+        failures.dedup();
         if with_offsets {
-            // Names the sets that keep their offsets.
+            // Called for its side effect: it records the sets without a master, which keep their offsets, as unreached.
             target.masters(cx).await?;
         }
     }
@@ -229,6 +230,6 @@ pub(crate) async fn delete_group(
         brokers: done.iter().map(|(addr, _)| (*addr).to_owned()).collect(),
         topics,
         warning,
-        missing,
+        failures,
     })
 }

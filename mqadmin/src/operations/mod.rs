@@ -1,5 +1,6 @@
-//! Changes of a cluster that have several callers. An operation takes typed values and returns what it has done; commands and console
-//! put that into words. `missing` has a line for each part that was not done.
+//! Operations that change a cluster, shared by `mqadmin`'s commands and the web console. An operation takes typed
+//! values and returns what it has done, which the caller formats. The `failures` of a result hold a message for each
+//! part that was not done.
 
 pub(crate) mod catalog;
 pub(crate) mod dead_letters;

@@ -1,4 +1,5 @@
-//! Moves a group to a point in time.
+//! Resets a consumer group's offsets in a topic to a point in time. Brokers push the new offsets to the connected
+//! members; if there are none, the stored offsets are changed directly.
 
 use minimq_client::MessageQueue;
 use minimq_client::admin::QueueReset;
@@ -17,16 +18,17 @@ pub(crate) struct Reset<'r> {
     pub(crate) timestamp: i64,
     /// Whether offsets may move forward too.
     pub(crate) force: bool,
+    /// Whether the members use RocketMQ's C++ client.
     pub(crate) for_cpp: bool,
 }
 
 pub(crate) struct ResetDone {
-    pub(crate) queues: Moved,
-    pub(crate) missing: Vec<String>,
+    pub(crate) queues: NewOffsets,
+    pub(crate) failures: Vec<String>,
 }
 
-pub(crate) enum Moved {
-    /// The members were told these offsets.
+pub(crate) enum NewOffsets {
+    /// The connected members were sent these offsets.
     Online(Vec<(MessageQueue, i64)>),
     /// No member is connected.
     Offline(Vec<QueueReset>),
@@ -43,7 +45,7 @@ impl<'r> Reset<'r> {
         }
     }
 
-    /// No target means all brokers of the topic.
+    /// Performs the reset. An empty `target` means all brokers of the topic.
     pub(crate) async fn run(self, cx: &Context, target: &Target) -> Result<ResetDone, Failure> {
         let Self {
             group,
@@ -52,7 +54,8 @@ impl<'r> Reset<'r> {
             force,
             for_cpp,
         } = self;
-        // A repeat must neither move the other sets again, nor skip what has arrived since.
+        // The retry command suggested for an unreached broker set names that set and a fixed time. It must neither
+        // reset the other sets again, nor skip messages that have arrived since.
         let time = if timestamp == times::LATEST {
             text::now_ms()
         } else {
@@ -65,7 +68,7 @@ impl<'r> Reset<'r> {
             format!("resetOffsetByTime -g {group} -t {topic} -s {time} -f {force}{cpp} -b SET")
         });
         let addrs = target.serving(cx, topic).await?;
-        let (done, mut missing) = cx
+        let (done, mut failures) = cx
             .fan_out(&addrs, |addr| async move {
                 let answer = if for_cpp {
                     cx.admin
@@ -86,8 +89,8 @@ impl<'r> Reset<'r> {
         if done.iter().all(|(_, table)| table.is_some()) {
             let tables = done.into_iter().filter_map(|(_, table)| table);
             return Ok(ResetDone {
-                queues: Moved::Online(tables.flatten().collect()),
-                missing,
+                queues: NewOffsets::Online(tables.flatten().collect()),
+                failures,
             });
         }
         // No member is connected, so change the offsets at the brokers.
@@ -95,12 +98,17 @@ impl<'r> Reset<'r> {
         let route = cx.admin.topic_route(topic).await?;
         let (done, failed) = cx
             .fan_out(&addrs, |addr| {
-                let is_there = |queue: &&MessageQueue| {
+                let is_at_broker = |queue: &&MessageQueue| {
                     route
                         .each_broker()
                         .any(|broker| broker == (&*queue.broker_name, addr))
                 };
-                let queues: Vec<_> = route.readable.iter().filter(is_there).cloned().collect();
+                let queues: Vec<_> = route
+                    .readable
+                    .iter()
+                    .filter(is_at_broker)
+                    .cloned()
+                    .collect();
                 async move {
                     cx.admin
                         .reset_queues_offline(&queues, group, timestamp, force)
@@ -109,10 +117,10 @@ impl<'r> Reset<'r> {
             })
             .await?;
         let resets = done.into_iter().flat_map(|(_, resets)| resets).collect();
-        missing.extend(failed);
+        failures.extend(failed);
         Ok(ResetDone {
-            queues: Moved::Offline(resets),
-            missing,
+            queues: NewOffsets::Offline(resets),
+            failures,
         })
     }
 }

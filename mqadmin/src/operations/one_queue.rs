@@ -1,4 +1,5 @@
-//! The position of a group in one queue, and how to move it.
+//! Reads a consumer group's position in a single queue, and changes it: sets the offset, skips a message, or moves a
+//! message to the dead letters.
 
 use std::ops::RangeInclusive;
 
@@ -10,8 +11,8 @@ use crate::failure::Failure;
 use crate::options::values::check_range;
 use crate::queries::one_queue::{first_unfinished, message_at};
 
-/// A move that was checked against the group's position.
-pub(crate) struct Step {
+/// An offset change that was validated against the group's position.
+pub(crate) struct OffsetChange {
     pub(crate) from: i64,
     pub(crate) to: i64,
     /// The one message that is skipped, if it can be read.
@@ -23,17 +24,20 @@ pub(crate) struct Step {
 pub(crate) struct Position<'p> {
     pub(crate) group: &'p str,
     pub(crate) queue: MessageQueue,
-    /// From its offset to its next message. Those between do not match its filter, or have expired.
-    at: RangeInclusive<i64>,
-    /// The ends of the queue.
-    pub(crate) ends: RangeInclusive<i64>,
-    pub(crate) is_running: bool,
-    /// Whether it receives single messages. The broker then moves it at once.
+    /// From the group's committed offset to the offset of its next message. Messages in between do not match its
+    /// filter, or have expired.
+    current: RangeInclusive<i64>,
+    /// The queue's minimum and maximum offsets.
+    pub(crate) bounds: RangeInclusive<i64>,
+    pub(crate) has_members: bool,
+    /// Whether the group receives and acknowledges messages one by one, instead of pulling. An offset change then takes
+    /// effect at once.
     pub(crate) receives: bool,
 }
 
 impl<'p> Position<'p> {
-    /// Asks the members first: the broker learns their progress seconds later.
+    /// Reads the position. What a connected member reports takes precedence, because the broker learns its progress
+    /// seconds later.
     pub(crate) async fn of(
         cx: &Context,
         group: &'p str,
@@ -58,37 +62,37 @@ impl<'p> Position<'p> {
             other => other?.connection_set,
         };
         let received = cx.admin.received_queues_at(&addr, group).await?;
-        if let Some(one) = received.iter().find(|one| one.queue == queue) {
-            let (at, ends) = (
-                one.oldest_offset..=one.oldest_offset,
+        if let Some(progress) = received.iter().find(|progress| progress.queue == queue) {
+            let (current, bounds) = (
+                progress.oldest_offset..=progress.oldest_offset,
                 min..=stored.broker_offset,
             );
             return Ok(Self {
                 group,
                 queue,
-                at,
-                ends,
-                is_running: !members.is_empty(),
+                current,
+                bounds,
+                has_members: !members.is_empty(),
                 receives: true,
             });
         }
-        let told = cx.map_concurrently(&members, |member| {
+        let answers = cx.map_concurrently(&members, |member| {
             cx.admin.running_info(group, &member.client_id, false)
         });
-        let (mut held, mut silent) = (None, None);
-        for answer in told.await {
+        let (mut member_state, mut member_error) = (None, None);
+        for answer in answers.await {
             match answer {
-                Ok(mut info) => held = held.or(info.mq_table.remove(&queue)),
-                Err(error) => silent = Some(error),
+                Ok(mut info) => member_state = member_state.or(info.mq_table.remove(&queue)),
+                Err(error) => member_error = Some(error),
             }
         }
-        let at = match (held, silent) {
-            (Some(held), _) if held.dropped => {
+        let current = match (member_state, member_error) {
+            (Some(member_state), _) if member_state.dropped => {
                 return Err(Failure::Refused(format!(
                     "a member of group {group} is leaving that queue or moving in it: look again in half a minute"
                 )));
             }
-            (Some(held), _) => held.commit_offset..=first_unfinished(&held),
+            (Some(member_state), _) => member_state.commit_offset..=first_unfinished(&member_state),
             (None, Some(error)) => {
                 return Err(Failure::Refused(format!(
                     "a member of group {group} does not tell where it is; stop it first: {error}"
@@ -99,42 +103,42 @@ impl<'p> Position<'p> {
         Ok(Self {
             group,
             queue,
-            at,
-            ends: min..=stored.broker_offset,
-            is_running: !members.is_empty(),
+            current,
+            bounds: min..=stored.broker_offset,
+            has_members: !members.is_empty(),
             receives: false,
         })
     }
 
-    fn elsewhere(&self, offset: i64) -> Failure {
+    fn offset_mismatch(&self, offset: i64) -> Failure {
         Failure::Refused(format!(
             "group {} is at offset {} of that queue, not at {offset}: nothing was changed",
             self.group,
-            self.at.end()
+            self.current.end()
         ))
     }
 
     /// The offset of the group's next message.
     pub(crate) fn offset(&self) -> i64 {
-        *self.at.end()
+        *self.current.end()
     }
 
-    /// The step past the message at which the group stands.
-    pub(crate) async fn step_past(
+    /// Plans to skip the message at `offset`. Fails unless that is the group's next message.
+    pub(crate) async fn plan_skip(
         &self,
         cx: &Context,
         offset: i64,
         makes_dead_letter: bool,
-    ) -> Result<Step, Failure> {
-        if offset != *self.at.end() {
-            return Err(self.elsewhere(offset));
+    ) -> Result<OffsetChange, Failure> {
+        if offset != *self.current.end() {
+            return Err(self.offset_mismatch(offset));
         }
-        if offset >= *self.ends.end() {
+        if offset >= *self.bounds.end() {
             return Err(Failure::NotFound(format!(
                 "no message waits at offset {offset}: the group is at the end of that queue"
             )));
         }
-        Ok(Step {
+        Ok(OffsetChange {
             from: offset,
             to: offset + 1,
             skipped: message_at(cx, &self.queue, offset).await?,
@@ -142,12 +146,12 @@ impl<'p> Position<'p> {
         })
     }
 
-    pub(crate) fn step_to(&self, from: i64, to: i64) -> Result<Step, Failure> {
-        check_range(to, &self.ends).map_err(|wrong| wrong.of("--to"))?;
-        if !self.at.contains(&from) {
-            return Err(self.elsewhere(from));
+    pub(crate) fn plan_move(&self, from: i64, to: i64) -> Result<OffsetChange, Failure> {
+        check_range(to, &self.bounds).map_err(|wrong| wrong.of("--to"))?;
+        if !self.current.contains(&from) {
+            return Err(self.offset_mismatch(from));
         }
-        Ok(Step {
+        Ok(OffsetChange {
             from: self.offset(),
             to,
             skipped: None,
@@ -155,15 +159,15 @@ impl<'p> Position<'p> {
         })
     }
 
-    pub(crate) async fn take(&self, cx: &Context, step: &Step) -> Result<(), Failure> {
+    pub(crate) async fn apply(&self, cx: &Context, change: &OffsetChange) -> Result<(), Failure> {
         let Self { group, queue, .. } = self;
-        if step.makes_dead_letter {
+        if change.makes_dead_letter {
             cx.admin
-                .move_to_dead_letters(group, queue, step.from)
+                .move_to_dead_letters(group, queue, change.from)
                 .await?;
         } else {
             cx.admin
-                .move_queue_offset(group, queue, step.from, step.to)
+                .move_queue_offset(group, queue, change.from, change.to)
                 .await?;
         }
         Ok(())

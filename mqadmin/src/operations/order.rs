@@ -10,7 +10,8 @@ use minimq_protocol::perm;
 use super::risks::Risk;
 use crate::connection::context::Context;
 
-/// The number of queues that take messages, by set or by the address of its master.
+/// The number of writable queues, keyed by the name of a broker set (a master and its slaves) or by the address of its
+/// master.
 pub(crate) type WritableQueues<'a> = BTreeMap<&'a str, i32>;
 
 pub(crate) fn writable_queues(topic: &TopicConfig) -> i32 {
@@ -51,7 +52,8 @@ pub(super) async fn consumed_in_order(
     Ok(topics)
 }
 
-/// To be called before all topics of these masters are opened or closed for producers.
+/// Warns about each ordered topic whose keys would move. Call it before the write permission of these masters is
+/// changed.
 pub(crate) async fn warn_of_write_permission(cx: &Context, masters: &[String], is_writable: bool) {
     let tables = cx
         .map_concurrently(masters, |addr| cx.admin.full_topics(addr))
@@ -86,6 +88,7 @@ pub(crate) async fn warn_of_write_permission(cx: &Context, masters: &[String], i
     .await;
 }
 
+/// Like `moves_keys`, with the topic's current route as the state before. `planned` is keyed by address.
 pub(super) async fn moves_routed_keys(
     cx: &Context,
     topic: &str,
@@ -106,7 +109,7 @@ pub(super) async fn moves_routed_keys(
     moves_keys(before, planned)
 }
 
-/// The sets that `planned` does not name stay as they are.
+/// Whether the planned change maps keys to other queues. Sets that `planned` does not name stay as they are.
 pub(super) fn moves_keys<'a>(mut before: WritableQueues<'a>, planned: &WritableQueues<'a>) -> bool {
     let mut after = before.clone();
     after.extend(planned);
@@ -123,5 +126,5 @@ pub(super) async fn may_have_messages(cx: &Context, topic: &str) -> bool {
     stats
         .offset_table
         .into_iter()
-        .any(|(_, ends)| ends.min_offset < ends.max_offset)
+        .any(|(_, offsets)| offsets.min_offset < offsets.max_offset)
 }

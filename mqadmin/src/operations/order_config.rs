@@ -1,4 +1,6 @@
-//! Makes the order configuration of a topic follow its queues. It is a list such as `broker-a:4;broker-b:4` at the name servers.
+//! Edits and validates a topic's order configuration: a list of broker sets and queue counts, such as
+//! `broker-a:4;broker-b:4`, stored at the name servers. Producers map message keys to this fixed list, so it must be
+//! updated when the topic's queues change.
 
 use std::collections::BTreeMap;
 
@@ -9,31 +11,32 @@ use crate::failure::Failure;
 use crate::output::text;
 use crate::queries::placements::in_catalog;
 
-/// By the name of a set.
+/// The number of write queues, by set name.
 pub(crate) type WriteQueues<'s> = BTreeMap<&'s str, i32>;
 
-/// What becomes of the parts of the sets that a change does not name.
+/// What happens to the entries of the sets that a change does not name.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum OtherSets {
     Keep,
     Remove,
 }
 
-/// Each set with its number of queues. Name servers store nothing else.
-pub(crate) fn parts(order_config: &str) -> impl Iterator<Item = (&str, i32)> {
+/// Parses a configuration into set names and queue counts. Name servers store only entries of this form.
+pub(crate) fn parse_order_config(order_config: &str) -> impl Iterator<Item = (&str, i32)> {
     order_config.split(';').filter_map(|part| {
         let (set, queues) = part.split_once(':')?;
         Some((set, queues.parse().ok()?))
     })
 }
 
-/// The parts keep their places, which decide the queue of a key.
+/// Returns the configuration with new queue counts. Existing entries keep their order, which decides the queue of a
+/// key.
 pub(crate) fn with_queues(
     order_config: &str,
     mut write_queues: WriteQueues<'_>,
     others: OtherSets,
 ) -> String {
-    let mut new = Vec::from_iter(parts(order_config).filter_map(|(set, old)| {
+    let mut new = Vec::from_iter(parse_order_config(order_config).filter_map(|(set, old)| {
         let kept = (others == OtherSets::Keep).then_some(old);
         Some((set, write_queues.remove(set).or(kept)?))
     }));
@@ -41,8 +44,9 @@ pub(crate) fn with_queues(
     Vec::from_iter(new.iter().map(|(set, count)| format!("{set}:{count}"))).join(";")
 }
 
-/// Producers obey a configuration even where it names no queue of the topic, and those sends fail. Only a catalog knows that for
-/// certain: without one, a set may just be down.
+/// Checks that a configuration names only queues that exist: producers follow it regardless, and those sends would
+/// fail. A mismatch is an error if the cluster's catalog lists the topic's sets, and otherwise a warning, because a set
+/// may just be down.
 pub(crate) async fn check_queues(
     cx: &Context,
     topic: &str,
@@ -63,20 +67,20 @@ pub(crate) async fn check_queues(
         if let Ok(Some(copies)) = in_catalog(cx, &catalog, topic).await {
             is_certain = true;
             known.extend(
-                copies
-                    .into_iter()
-                    .map(|(set, own)| (set, own.read_queue_nums.max(own.write_queue_nums))),
+                copies.into_iter().map(|(set, config)| {
+                    (set, config.read_queue_nums.max(config.write_queue_nums))
+                }),
             );
         }
     }
-    for (set, wanted) in parts(order_config) {
-        let has = match known.get(set) {
-            None if wanted > 0 => "no queues".to_owned(),
-            Some(&count) if wanted > count => format!("only {}", text::count(count, "queue")),
+    for (set, configured) in parse_order_config(order_config) {
+        let actual = match known.get(set) {
+            None if configured > 0 => "no queues".to_owned(),
+            Some(&count) if configured > count => format!("only {}", text::count(count, "queue")),
             _ => continue,
         };
         let problem = format!(
-            "topic {topic} has {has} at {set}, so sends to {set}:{wanted} would fail: `mqadmin topic describe {topic}` shows its queues"
+            "topic {topic} has {actual} at {set}, so sends to {set}:{configured} would fail: `mqadmin topic describe {topic}` shows its queues"
         );
         if is_certain {
             return Err(Failure::Refused(problem));
@@ -86,7 +90,7 @@ pub(crate) async fn check_queues(
     Ok(())
 }
 
-/// Sets it at every name server. `None` removes it.
+/// Stores the configuration at every name server. `None` removes it.
 pub(crate) async fn store(cx: &Context, topic: &str, value: Option<&str>) -> Result<(), Error> {
     match value {
         Some(value) => cx.admin.set_order_config(topic, value, true).await,

@@ -1,5 +1,5 @@
-//! The changes of topics and groups that brokers accept, although they cost messages, break their order or do not work as written.
-//! [`Risk::reaction`] says what each kind of command does about them.
+//! Risky changes of topics and groups: brokers accept them, although they lose messages, break their order or do not
+//! work as written. [`Risk::reaction`] says what each kind of command does about a risk.
 
 use minimq_protocol::body::{FullGroup, RetryPolicy};
 
@@ -9,21 +9,22 @@ use crate::output::text;
 /// The kind of command that makes a change.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum Caller {
-    /// Such as `updateTopic`, which behaves as in RocketMQ.
+    /// A one-word command such as `updateTopic`, which behaves as in RocketMQ.
     #[default]
     Flat,
-    /// Such as `topic alter`.
+    /// A noun-verb command such as `topic alter`.
     Verb,
     #[cfg_attr(not(feature = "console"), expect(dead_code))]
     Console,
     Import,
+    /// `mqadmin apply`, which makes the cluster match a YAML file (the cluster file).
     Apply,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Reaction {
     Warn,
-    /// `apply` can be told to go on, with `--allow-loss`.
+    /// The change is refused. For `apply`, `--allow-loss` overrides this.
     Refuse,
     /// The change is made by the steps of `topic resize`.
     Resize,
@@ -42,13 +43,13 @@ pub(crate) enum Risk {
     )]
     HiddenMessages { summary: String },
     #[error("messages would no longer be kept for {}", text::hours(*old_hours))]
-    ShorterTime { old_hours: i64 },
+    ShorterRetention { old_hours: i64 },
     #[error(
         "reserve.time={hours} does not keep messages for ever, but only for fileReservedTime: give a long time such as 36500d"
     )]
-    NoUnlimitedTime { hours: i64 },
+    NoUnlimitedRetention { hours: i64 },
     #[error("{set} is down or does not tell, and may keep messages for longer now")]
-    UnknownTime { set: String },
+    UnknownRetention { set: String },
     #[error("this changes the writable queues of an ordered topic, so a new message can pass an earlier one with the same key. To keep the order, {}",
         if *has_catalog { "use `mqadmin topic resize`" } else { "pause its producers until its groups have no lag. With a catalog, `topic resize` and `broker drain` do that" })]
     MovedKeys { has_catalog: bool },
@@ -75,12 +76,12 @@ impl Risk {
         use Caller::{Apply, Console, Import, Verb};
         match (self, caller) {
             (Self::MovedKeys { has_catalog: true }, Verb | Apply) => Reaction::Resize,
-            // A page cannot wait for a resize.
+            // A web page cannot wait for a resize to finish.
             (Self::MovedKeys { has_catalog: true }, Console) => Reaction::Refuse,
             (
                 Self::MovedKeys { .. }
                 | Self::NoOrderConfig
-                | Self::NoUnlimitedTime { .. }
+                | Self::NoUnlimitedRetention { .. }
                 | Self::ClosedOrderedSet { .. }
                 | Self::StillPaused
                 | Self::UnorderedGroup,
@@ -92,24 +93,26 @@ impl Risk {
         }
     }
 
-    /// Whether it is harmless in an empty topic.
+    /// Whether the risk affects only stored messages, and so is harmless in an empty topic.
     pub(super) fn concerns_stored_messages(&self) -> bool {
         matches!(
             self,
-            Self::FewerQueues { .. } | Self::ShorterTime { .. } | Self::UnknownTime { .. }
+            Self::FewerQueues { .. }
+                | Self::ShorterRetention { .. }
+                | Self::UnknownRetention { .. }
         )
     }
 
-    /// The keys of a cluster file that lead from a topic or group to the cause.
+    /// The path of the setting that causes the risk, below its topic or group in a cluster file.
     pub(crate) fn keys(&self) -> &'static [&'static str] {
         match self {
             Self::UnreadQueues { .. } | Self::MovedKeys { .. } | Self::StillPaused => {
                 &["writeQueueNums"]
             }
             Self::FewerQueues { .. } | Self::HiddenMessages { .. } => &["readQueueNums"],
-            Self::ShorterTime { .. } | Self::UnknownTime { .. } | Self::NoUnlimitedTime { .. } => {
-                &["attributes", "reserve.time"]
-            }
+            Self::ShorterRetention { .. }
+            | Self::UnknownRetention { .. }
+            | Self::NoUnlimitedRetention { .. } => &["attributes", "reserve.time"],
             Self::ClosedOrderedSet { .. } => &["perm"],
             Self::NoOrderConfig => &["order"],
             Self::NoRetryQueue => &["retryQueueNums"],
@@ -118,7 +121,7 @@ impl Risk {
         }
     }
 
-    /// What the group had `before` is no new risk.
+    /// The risks that a change of a group introduces. Those that the group had `before` are omitted.
     pub(crate) fn of_group(before: Option<&FullGroup>, after: &FullGroup) -> Vec<Self> {
         let is_new = |holds: fn(&FullGroup) -> bool| holds(after) && !before.is_some_and(holds);
         let mut risks = Vec::new();
@@ -141,11 +144,12 @@ impl Risk {
     }
 }
 
+/// Whether a policy has exponential settings that are ignored because it lacks a type.
 pub(crate) fn is_ignored(policy: &RetryPolicy) -> bool {
     policy.kind.is_none() && policy.exponential.is_some()
 }
 
-/// For all commands but `apply`.
+/// Warns about each risk of a group change. Used by all commands except `apply`.
 pub(crate) fn warn_of_group(cx: &Context, before: Option<&FullGroup>, after: &FullGroup) {
     for risk in Risk::of_group(before, after) {
         cx.reach.warn(format!("group {}: {risk}", after.group_name));

@@ -1,4 +1,4 @@
-//! Sends one message.
+//! Sends one text message for a command or the web console, optionally with a trace record.
 
 use std::time::Instant;
 
@@ -30,7 +30,7 @@ pub(crate) struct Sent {
 }
 
 /// Adds keys that are separated by blanks, and a tag unless it is empty.
-pub(crate) fn labelled(message: Message, keys: &str, tag: &str) -> Message {
+pub(crate) fn with_keys_and_tag(message: Message, keys: &str, tag: &str) -> Message {
     let message = keys.split_whitespace().fold(message, Message::key);
     if tag.is_empty() {
         message
@@ -52,7 +52,7 @@ impl TextMessage<'_> {
             tag,
             ..
         } = *self;
-        let message = labelled(Message::new(topic, body.to_owned()), keys, tag);
+        let message = with_keys_and_tag(Message::new(topic, body.to_owned()), keys, tag);
         let producer = cx.client.producer(PRODUCER_GROUP).build().await?;
         let (started, begin) = (text::now_ms(), Instant::now());
         let receipt = match &self.queue {

@@ -1,4 +1,5 @@
-//! Finds out whether a time gets shorter. On a terminal, says what that would remove, and asks.
+//! Detects changes that shorten message retention, such as a lower `reserve.time` attribute of a topic. On a terminal,
+//! shows how many messages that would delete and asks for confirmation.
 
 use minimq_client::Error;
 use minimq_protocol::body::FullTopic;
@@ -22,7 +23,7 @@ pub(crate) async fn shortened_from(
     if let Some(before) = reserve_hours(topic).filter(|before| hours.max(0) < *before) {
         return Ok(Some(before));
     }
-    // Only the broker knows a time that comes from its keys or from the archive.
+    // Only the broker knows a retention that comes from its configuration or from the archive.
     let change = format!("+reserve.time={hours}");
     match cx
         .admin
@@ -34,7 +35,7 @@ pub(crate) async fn shortened_from(
     }
 }
 
-/// Asks unless the `preview` of every broker shows that no time gets shorter.
+/// Asks the user for confirmation, unless every broker's `preview` shows that no retention gets shorter.
 pub(crate) async fn confirm<'a, F>(
     cx: &Context,
     brokers: &'a [String],
@@ -46,7 +47,7 @@ where
     if !confirmation::is_wanted(&cx.common) {
         return Ok(());
     }
-    let loss = Loss::of(brokers, cx.map_concurrently(brokers, preview).await);
+    let loss = RetentionLoss::of(brokers, cx.map_concurrently(brokers, preview).await);
     for line in &loss.by_broker {
         warn(line);
     }
@@ -54,16 +55,16 @@ where
         .map_or(Ok(()), |summary| confirmation::ask(&summary))
 }
 
-/// What a change of a time would remove.
+/// The messages that a change of retention would delete.
 #[derive(Default)]
-pub(crate) struct Loss {
-    /// A line for each broker at which a time gets shorter, or which cannot tell.
+pub(crate) struct RetentionLoss {
+    /// A line for each broker at which a retention gets shorter, or whose preview failed.
     pub(crate) by_broker: Vec<String>,
     pub(crate) is_unknown: bool,
     messages: i64,
 }
 
-impl Loss {
+impl RetentionLoss {
     pub(crate) fn of(
         brokers: &[String],
         previews: Vec<Result<PreviewExpiryResponse, Error>>,
@@ -91,7 +92,7 @@ impl Loss {
         loss
     }
 
-    /// `None` if no time gets shorter.
+    /// One sentence about the loss. `None` if no retention gets shorter.
     pub(crate) fn summary(&self) -> Option<String> {
         if self.is_unknown {
             return Some(

@@ -1,4 +1,5 @@
-//! Finds the settings that a topic or group takes along to a set that lacks it.
+//! Reads the existing copies of a topic's or group's settings from the masters. When an update creates the topic or
+//! group at a further broker set (a master and its slaves), an existing copy serves as the template.
 
 use std::collections::BTreeMap;
 
@@ -13,8 +14,9 @@ use crate::queries::by_name::{Entry, find};
 pub(super) struct Copies<T> {
     /// By the address of each master that is to be changed.
     at_targets: BTreeMap<String, Result<Option<T>, Error>>,
-    /// From another set of the cluster, if no target has it.
+    /// A copy from another set of the cluster. Read only if no target has one.
     pub(super) elsewhere: Option<T>,
+    /// Whether every set that was needed has answered.
     is_complete: bool,
 }
 
@@ -28,7 +30,7 @@ impl<T: Entry> Copies<T> {
             at_targets: targets.iter().cloned().zip(answers).collect(),
             elsewhere: None,
         };
-        if copies.model().is_none() && copies.is_lacking() {
+        if copies.template().is_none() && copies.is_absent_at_a_target() {
             let others = other_masters(cx, targets).await;
             copies.is_complete &= others.iter().all(Option::is_some);
             let others = Vec::from_iter(others.into_iter().flatten());
@@ -57,19 +59,20 @@ impl<T: Entry> Copies<T> {
     }
 
     /// The copy from which a new one is made.
-    pub(super) fn model(&self) -> Option<&T> {
+    pub(super) fn template(&self) -> Option<&T> {
         self.all().next()
     }
 
-    pub(super) fn is_lacking(&self) -> bool {
+    pub(super) fn is_absent_at_a_target(&self) -> bool {
         self.at_targets
             .values()
             .any(|answer| matches!(answer, Ok(None)))
     }
 
-    /// A patch would create it with defaults, and a repeat would not mend that.
+    /// Fails if no copy was found but an unreached set may have one. A patch would then create the topic or group with
+    /// defaults, and repeating the command later would not correct that.
     pub(super) fn refuse_blind_patch(&self, what: &str) -> Result<(), Failure> {
-        if self.is_lacking() && self.model().is_none() && !self.is_complete {
+        if self.is_absent_at_a_target() && self.template().is_none() && !self.is_complete {
             return Err(Failure::NotFoundSoFar(format!(
                 "nothing is changed, because no set that answers has the settings of {what}"
             )));
@@ -77,21 +80,21 @@ impl<T: Entry> Copies<T> {
         Ok(())
     }
 
-    /// The signed changes of attributes for one master. A new copy gets those of the model too. A removal that only other sets need is
-    /// left out, so that a command which has missed a set can be repeated.
+    /// The attribute changes (`+key`, `-key`) for one master. A new copy also gets the template's attributes. A removal
+    /// that only other sets need is omitted, so that a command that missed a set can be repeated.
     pub(super) fn attribute_changes(
         &self,
         addr: &str,
         requested: Option<&Attributes>,
         attributes_of: fn(&T) -> Option<&Attributes>,
     ) -> Option<Attributes> {
-        let Ok(own) = self.at(addr) else {
+        let Ok(local) = self.at(addr) else {
             return requested.cloned();
         };
         let mut changes = requested.cloned().unwrap_or_default();
         let inherited = self
-            .model()
-            .filter(|_| own.is_none())
+            .template()
+            .filter(|_| local.is_none())
             .and_then(attributes_of);
         for (key, value) in inherited.into_iter().flatten() {
             if !changes.contains_key(&format!("-{key}")) {
@@ -105,7 +108,7 @@ impl<T: Entry> Copies<T> {
                 return true;
             };
             let has_key = |copy: &T| attributes_of(copy).is_some_and(|all| all.contains_key(key));
-            own.is_some_and(has_key) || !self.all().any(has_key)
+            local.is_some_and(has_key) || !self.all().any(has_key)
         });
         (requested.is_some() || !changes.is_empty()).then_some(changes)
     }
@@ -113,7 +116,7 @@ impl<T: Entry> Copies<T> {
 
 /// The master of each other set of the cluster, if it has one.
 async fn other_masters(cx: &Context, targets: &[String]) -> Vec<Option<String>> {
-    // A broker that is given by its address needs no name server.
+    // Errors are ignored: a command that names a broker by its address must work without a name server.
     let info = cx
         .admin
         .cluster_info_with_absent_sets()

@@ -1,4 +1,5 @@
-//! The planned change of one topic, and its risks. `apply`, the verbs, the flat commands, imports and the console all make one.
+//! Evaluates the risks of a planned change to one topic, such as lost messages or a broken order. `mqadmin`'s commands
+//! and the web console build a `TopicPlan` before they send a change.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +12,7 @@ use super::order::{
     consumed_in_order, is_declared_ordered, may_have_messages, moves_keys, moves_routed_keys,
     writable_queues,
 };
-use super::order_config::parts;
+use super::order_config::parse_order_config;
 use super::risks::{Caller, Reaction, Risk};
 use super::scaling::resize::resize_to;
 use super::shorter_time::shortened_from;
@@ -23,21 +24,25 @@ use crate::queries::placements::TopicBySet;
 use crate::queries::remains::summary;
 use crate::queries::topics::reserve_hours;
 
-/// With a catalog a set is known by its name, because it may be down. Without one it is known by the address of its master.
+/// A topic's configuration at each broker set (a master and its slaves) before and after a change.
+///
+/// In a cluster with a catalog (the cluster-wide store of settings), the maps are keyed by set name, because a set may
+/// be down. Otherwise they are keyed by the master's address.
 pub(crate) struct TopicPlan<'p> {
     pub(crate) name: &'p str,
     pub(crate) catalog: Option<&'p CatalogView>,
-    /// With a catalog, at all sets.
+    /// The current configuration. With a catalog, it covers all sets.
     pub(crate) before: &'p TopicBySet,
-    /// The other sets keep their queues.
+    /// The planned configuration. Sets that are not listed keep their queues.
     pub(crate) after: &'p PlannedConfigs,
-    /// The new `reserve.time`.
+    /// The new retention (`reserve.time`), if the change sets one.
     pub(crate) hours: Option<i64>,
 }
 
 impl TopicPlan<'_> {
-    /// Warns, refuses or resizes. The plan may then be sent.
-    pub(crate) async fn guard(&self, cx: &Context, caller: Caller) -> Result<(), Failure> {
+    /// Reacts to each risk: warns, refuses, or performs an order-preserving resize. On success, the caller may send the
+    /// change.
+    pub(crate) async fn handle_risks(&self, cx: &Context, caller: Caller) -> Result<(), Failure> {
         let name = self.name;
         let risks = self.risks(cx).await;
         let resizes = risks
@@ -94,7 +99,7 @@ impl TopicPlan<'_> {
             }
         }
         for (set, before) in self.before {
-            risks.extend(self.shorter_time(cx, set, before).await);
+            risks.extend(self.shorter_retention(cx, set, before).await);
         }
         if let Some(hours @ (-1 | 0)) = self.hours
             && self
@@ -102,7 +107,7 @@ impl TopicPlan<'_> {
                 .values()
                 .all(|before| reserve_hours(before) != Some(hours))
         {
-            risks.push(Risk::NoUnlimitedTime { hours });
+            risks.push(Risk::NoUnlimitedRetention { hours });
         }
         risks.extend(self.closed_ordered_sets(cx).await);
         if self.is_paused(cx).await {
@@ -123,6 +128,7 @@ impl TopicPlan<'_> {
             .map_or(Some(set), |catalog| catalog.master_of(set))
     }
 
+    /// The risk that messages remain in the queues from `first_queue` on, which would no longer be read.
     async fn hidden_messages(&self, cx: &Context, set: &str, first_queue: i32) -> Option<Risk> {
         let mut query = RemainsQuery::default();
         query.first_queues = Some(BTreeMap::from([(self.name.to_owned(), first_queue)]));
@@ -133,7 +139,12 @@ impl TopicPlan<'_> {
         })
     }
 
-    async fn shorter_time(&self, cx: &Context, set: &String, before: &FullTopic) -> Option<Risk> {
+    async fn shorter_retention(
+        &self,
+        cx: &Context,
+        set: &String,
+        before: &FullTopic,
+    ) -> Option<Risk> {
         let hours = self.hours?;
         // With a catalog, attributes concern all sets.
         let is_changed = self.catalog.is_some() || self.after.contains_key(set);
@@ -143,13 +154,14 @@ impl TopicPlan<'_> {
         if let Some(master) = self.master_of(set)
             && let Ok(old_hours) = shortened_from(cx, master, before, hours).await
         {
-            return old_hours.map(|old_hours| Risk::ShorterTime { old_hours });
+            return old_hours.map(|old_hours| Risk::ShorterRetention { old_hours });
         }
         let is_longer = reserve_hours(before).is_some_and(|old| (1..hours).contains(&old));
-        (!is_longer).then(|| Risk::UnknownTime { set: set.clone() })
+        (!is_longer).then(|| Risk::UnknownRetention { set: set.clone() })
     }
 
-    /// Stock producers obey an order configuration even where a set takes no messages.
+    /// A risk for each set that becomes unwritable while the topic's order configuration (its fixed list of queues)
+    /// still names it. RocketMQ producers keep sending to such a set.
     async fn closed_ordered_sets(&self, cx: &Context) -> Vec<Risk> {
         let was_open = |set: &str| {
             self.before
@@ -173,8 +185,8 @@ impl TopicPlan<'_> {
             .ok()
             .flatten()
             .unwrap_or_default();
-        let closed =
-            parts(&config).filter(|&(set, queues)| queues > 0 && was_open(set) && is_closed(set));
+        let closed = parse_order_config(&config)
+            .filter(|&(set, queues)| queues > 0 && was_open(set) && is_closed(set));
         closed
             .map(|(set, _)| Risk::ClosedOrderedSet {
                 set: set.to_owned(),

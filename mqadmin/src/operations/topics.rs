@@ -1,4 +1,6 @@
-//! Creates, changes and deletes topics.
+//! Creates, changes and deletes topics. In a cluster with a catalog (the cluster-wide store of settings), one master
+//! makes the change for all broker sets; otherwise each master is asked. An update also maintains the topic's order
+//! configuration: the fixed list of queues, stored at the name servers, to which producers map keys.
 
 use super::catalog::topics::{self as catalog_topics, PlacedTopic, PlannedConfigs};
 use super::order_config::{self, OtherSets, WriteQueues, with_queues};
@@ -77,20 +79,20 @@ pub(crate) fn permission(text: &str) -> Result<i32, WrongValue> {
 pub(crate) struct TopicUpdated {
     pub(crate) stored: Vec<StoredTopic>,
     pub(crate) order: Option<OrderChange>,
-    pub(crate) missing: Vec<String>,
+    pub(crate) failures: Vec<String>,
 }
 
 /// A topic as one broker has it now.
 pub(crate) struct StoredTopic {
     pub(crate) addr: String,
     pub(crate) topic: TopicConfig,
-    /// Known only if they were changed.
+    /// The topic's attributes. Known only if they were changed.
     pub(crate) attributes: Option<Attributes>,
 }
 
 pub(crate) struct OrderChange {
     pub(crate) value: String,
-    /// Otherwise the brokers that the value does not name keep their parts.
+    /// Whether `value` replaced the whole configuration. If not, the sets that it does not name kept their entries.
     pub(crate) replaces: bool,
 }
 
@@ -102,7 +104,7 @@ pub(crate) fn new_topic(name: &str) -> TopicConfig {
     }
 }
 
-/// The attributes of `after` that are new or different, as a request names them.
+/// The attributes of `after` that are new or different, with the `+` prefix that a request needs.
 pub(crate) fn signed_changes(
     before: Option<&Attributes>,
     after: Option<Attributes>,
@@ -116,7 +118,7 @@ pub(crate) fn signed_changes(
     .filter(|changes| !changes.is_empty())
 }
 
-/// Signed changes of attributes, as a request has them.
+/// Formats attribute changes for a request: `+key=value,-key`.
 pub(crate) fn changes_text(changes: &Attributes) -> String {
     let parts = changes.iter().map(|(key, value)| {
         if value.is_empty() {
@@ -134,8 +136,8 @@ impl TopicUpdate<'_> {
         topic.write_queue_nums = self.write_queues.unwrap_or(topic.write_queue_nums);
         topic.perm = self.perm.unwrap_or(topic.perm);
         topic.order = self.order.unwrap_or(topic.order);
-        for (wanted, bit) in [(self.unit, UNIT), (self.has_unit_sub, HAS_UNIT_SUB)] {
-            match wanted {
+        for (requested, bit) in [(self.unit, UNIT), (self.has_unit_sub, HAS_UNIT_SUB)] {
+            match requested {
                 Some(true) => topic.topic_sys_flag |= bit,
                 Some(false) => topic.topic_sys_flag &= !bit,
                 None => {}
@@ -144,10 +146,10 @@ impl TopicUpdate<'_> {
         topic
     }
 
-    /// What the broker at `addr` is to get.
+    /// The configuration to send to the broker at `addr`.
     fn planned(&self, copies: &Copies<FullTopic>, addr: &str) -> Result<TopicConfig, Error> {
         let base = if self.patch {
-            copies.at(addr)?.or(copies.model())
+            copies.at(addr)?.or(copies.template())
         } else {
             copies
                 .elsewhere
@@ -162,7 +164,7 @@ impl TopicUpdate<'_> {
     }
 
     /// Gives the warnings of [`run`](Self::run), for a caller that patches the existing copies itself.
-    pub(crate) async fn guard_patch(
+    pub(crate) async fn check_patch_risks(
         &self,
         cx: &Context,
         masters: &[String],
@@ -170,10 +172,10 @@ impl TopicUpdate<'_> {
         let copies = Copies::<FullTopic>::read(cx, masters, self.name).await;
         let mut holders = masters.to_vec();
         holders.retain(|addr| matches!(copies.at(addr), Ok(Some(_))));
-        self.guard_at(cx, &copies, &holders).await
+        self.check_risks_at(cx, &copies, &holders).await
     }
 
-    async fn guard_at(
+    async fn check_risks_at(
         &self,
         cx: &Context,
         copies: &Copies<FullTopic>,
@@ -188,7 +190,7 @@ impl TopicUpdate<'_> {
             after: &masters.iter().filter_map(after).collect(),
             hours: hours_in(self.attributes.as_deref()),
         };
-        plan.guard(cx, self.caller).await
+        plan.handle_risks(cx, self.caller).await
     }
 
     pub(crate) async fn run(&self, cx: &Context, target: &Target) -> Result<TopicUpdated, Failure> {
@@ -210,13 +212,13 @@ impl TopicUpdate<'_> {
     ) -> Result<TopicUpdated, Failure> {
         let (name, attributes) = (self.name, self.attributes.as_deref());
         let mut planned = self.planned_in_catalog(before)?;
-        refuse_unlimited_time(attributes, before.copies.values())?;
-        let spreads =
+        refuse_unlimited_retention(attributes, before.copies.values())?;
+        let adds_sets =
             !before.copies.is_empty() && planned.keys().any(|set| !before.copies.contains_key(set));
-        let step = self.order_step(cx, spreads).await?;
-        // Attributes concern all sets, also with -b.
+        let step = self.order_step(cx, adds_sets).await?;
+        // Attributes apply to all sets, even if `-b` names a single broker.
         let holders = before.masters_of(before.copies.keys());
-        self.confirm_shorter_time(cx, &holders, holders.len() < before.copies.len())
+        self.confirm_shorter_retention(cx, &holders, holders.len() < before.copies.len())
             .await?;
         let plan = TopicPlan {
             name,
@@ -225,8 +227,8 @@ impl TopicUpdate<'_> {
             after: &planned,
             hours: hours_in(attributes),
         };
-        plan.guard(cx, self.caller).await?;
-        self.keep_unread_queues(cx, &before.masters_of(planned.keys()))
+        plan.handle_risks(cx, self.caller).await?;
+        self.check_unread_queues(cx, &before.masters_of(planned.keys()))
             .await?;
         let applied = before
             .apply_placements(cx, &mut planned, attributes)
@@ -249,7 +251,7 @@ impl TopicUpdate<'_> {
         let mut done = TopicUpdated {
             stored: stored.collect(),
             order: None,
-            missing: applied.failures,
+            failures: applied.failures,
         };
         done.change_order(cx, name, step, before.write_queues(&planned), replaces)
             .await;
@@ -260,16 +262,16 @@ impl TopicUpdate<'_> {
         if let Some(denial) = before.denial.as_ref().filter(|_| self.patch) {
             return Err(denial.clone().into());
         }
-        let model = before.copies.values().next();
+        let template = before.copies.values().next();
         let sets = before
             .sets()
-            .filter(|(_, own)| own.is_some() || !self.only_existing);
-        let planned = PlannedConfigs::from_iter(sets.map(|(set, own)| {
+            .filter(|(_, local)| local.is_some() || !self.only_existing);
+        let planned = PlannedConfigs::from_iter(sets.map(|(set, local)| {
             let base = if self.patch {
-                own.or(model)
+                local.or(template)
             } else {
-                model.filter(|topic| {
-                    has_priorities(topic) && before.sets().all(|(_, own)| own.is_none())
+                template.filter(|topic| {
+                    has_priorities(topic) && before.sets().all(|(_, local)| local.is_none())
                 })
             };
             (set.to_owned(), self.based_on(base))
@@ -281,7 +283,7 @@ impl TopicUpdate<'_> {
     }
 
     /// Refuses to take queues with messages from a topic that no group has read yet. Brokers protect only the groups that they know.
-    async fn keep_unread_queues(&self, cx: &Context, masters: &[String]) -> Result<(), Failure> {
+    async fn check_unread_queues(&self, cx: &Context, masters: &[String]) -> Result<(), Failure> {
         if self.patch && self.read_queues.is_none() {
             return Ok(());
         }
@@ -318,7 +320,7 @@ impl TopicUpdate<'_> {
         Ok(())
     }
 
-    async fn confirm_shorter_time(
+    async fn confirm_shorter_retention(
         &self,
         cx: &Context,
         masters: &[String],
@@ -331,7 +333,7 @@ impl TopicUpdate<'_> {
         else {
             return Ok(());
         };
-        // The console has asked in the browser. It may run on a terminal at which nobody sits.
+        // The web console has already asked in the browser, and its terminal may be unattended.
         if self.caller == Caller::Console {
             return Ok(());
         }
@@ -346,14 +348,18 @@ impl TopicUpdate<'_> {
         .await
     }
 
-    /// Fails if the name servers would refuse the step.
-    async fn order_step(&self, cx: &Context, spreads: bool) -> Result<Option<OrderStep>, Failure> {
+    /// Decides what to do with the order configuration. Fails early if the name servers would refuse that.
+    async fn order_step(
+        &self,
+        cx: &Context,
+        adds_sets: bool,
+    ) -> Result<Option<OrderStep>, Failure> {
         let step = match self.order {
             Some(true) => OrderStep::Set,
             Some(false) if self.removes_order_config => OrderStep::Remove,
             Some(false) => OrderStep::Report,
             // If the topic remains ordered, its order configuration must be changed to the new queues.
-            None if self.patch && (self.write_queues.is_some() || spreads) => OrderStep::Set,
+            None if self.patch && (self.write_queues.is_some() || adds_sets) => OrderStep::Set,
             None => return Ok(None),
         };
         if self.order != Some(true) && cx.admin.order_config(self.name).await?.is_none() {
@@ -380,33 +386,33 @@ impl TopicUpdate<'_> {
             let route = cx.admin.topic_route(name).await?.data;
             let holders = || route.broker_datas.iter();
             brokers
-                .retain(|addr| holders().any(|one| one.broker_addrs.values().any(|a| a == addr)));
+                .retain(|addr| holders().any(|set| set.broker_addrs.values().any(|a| a == addr)));
             if brokers.is_empty() {
                 return Err(lacks_topic(self.name));
             }
         }
         let copies = &Copies::<FullTopic>::read(cx, &brokers, name).await;
-        refuse_unlimited_time(
+        refuse_unlimited_retention(
             changes,
             brokers.iter().filter_map(|addr| copies.at(addr).ok()?),
         )?;
-        self.keep_unread_queues(cx, &brokers).await?;
+        self.check_unread_queues(cx, &brokers).await?;
         if patch {
             copies.refuse_blind_patch(&format!("topic {name}"))?;
         }
-        self.guard_at(cx, copies, &brokers).await?;
-        let spreads = copies.is_lacking() && copies.model().is_some();
-        let step = self.order_step(cx, spreads).await?;
-        self.confirm_shorter_time(cx, &brokers, false).await?;
+        self.check_risks_at(cx, copies, &brokers).await?;
+        let adds_sets = copies.is_absent_at_a_target() && copies.template().is_some();
+        let step = self.order_step(cx, adds_sets).await?;
+        self.confirm_shorter_retention(cx, &brokers, false).await?;
         let requested = changes
             .map(attribute_changes)
             .transpose()
             .map_err(Failure::Usage)?;
-        let places = match step {
+        let registered = match step {
             Some(OrderStep::Set) => cx.list_brokers(None).await?,
             _ => Vec::new(),
         };
-        let (done, missing) = cx
+        let (done, failures) = cx
             .fan_out(&brokers, |addr| {
                 let changes = copies.attribute_changes(addr, requested.as_ref(), |topic| {
                     topic.extras.attributes.as_ref()
@@ -430,17 +436,18 @@ impl TopicUpdate<'_> {
             })
             .await?;
         let stored = Vec::from_iter(done.into_iter().map(|(_, stored)| stored));
-        // The configuration is replaced only if the whole cluster was reached. Otherwise the other brokers keep their parts.
+        // The order configuration is replaced only if the whole cluster was reached. Otherwise the other sets keep
+        // their entries.
         let replaces =
-            target.broker.is_none() && missing.is_empty() && cx.reach.unreached_count() == 0;
-        let queues = WriteQueues::from_iter(places.iter().filter_map(|place| {
-            let stored = stored.iter().find(|stored| stored.addr == place.addr)?;
-            Some((place.broker_name.as_str(), stored.topic.write_queue_nums))
+            target.broker.is_none() && failures.is_empty() && cx.reach.unreached_count() == 0;
+        let queues = WriteQueues::from_iter(registered.iter().filter_map(|broker| {
+            let stored = stored.iter().find(|stored| stored.addr == broker.addr)?;
+            Some((broker.broker_name.as_str(), stored.topic.write_queue_nums))
         }));
         let mut done = TopicUpdated {
             stored,
             order: None,
-            missing,
+            failures,
         };
         done.change_order(cx, name, step, queues, replaces).await;
         Ok(done)
@@ -452,7 +459,7 @@ impl TopicUpdate<'_> {
 enum OrderStep {
     Set,
     Remove,
-    /// It stays, although `order` is turned off.
+    /// Report that the configuration stays, although `order` is turned off.
     Report,
 }
 
@@ -479,7 +486,7 @@ impl TopicUpdated {
             )),
         };
         if let Err(problem) = outcome {
-            self.missing.insert(0, problem);
+            self.failures.insert(0, problem);
         }
     }
 }
@@ -522,7 +529,7 @@ fn hours_in(changes: Option<&str>) -> Option<i64> {
 }
 
 /// In Kafka a retention of -1 keeps messages for ever, and in NATS one of 0 does. Here both would delete the topic's archive.
-fn refuse_unlimited_time<'t>(
+fn refuse_unlimited_retention<'t>(
     changes: Option<&str>,
     mut known: impl Iterator<Item = &'t FullTopic>,
 ) -> Result<(), Failure> {
@@ -546,7 +553,7 @@ pub(crate) struct TopicDeleted {
     pub(crate) whole_cluster: Option<String>,
     pub(crate) at_name_servers: bool,
     pub(crate) warning: Option<String>,
-    pub(crate) missing: Vec<String>,
+    pub(crate) failures: Vec<String>,
 }
 
 pub(crate) async fn delete_topic(
@@ -588,7 +595,7 @@ pub(super) async fn delete_in_cluster(
             whole_cluster: is_complete.then(|| cluster.to_owned()),
             at_name_servers: is_complete,
             warning: None,
-            missing: applied.failures,
+            failures: applied.failures,
         });
     }
     let (done, mut missing) = cx
@@ -618,7 +625,7 @@ pub(super) async fn delete_in_cluster(
     }
     missing.extend(
         done.iter()
-            .filter_map(|(addr, trouble)| Some(format!("{addr}: {}", trouble.as_ref()?))),
+            .filter_map(|(addr, problem)| Some(format!("{addr}: {}", problem.as_ref()?))),
     );
     Ok(TopicDeleted {
         topic: topic.to_owned(),
@@ -626,6 +633,6 @@ pub(super) async fn delete_in_cluster(
         whole_cluster: is_complete.then(|| cluster.to_owned()),
         at_name_servers,
         warning: None,
-        missing,
+        failures: missing,
     })
 }

@@ -230,8 +230,8 @@ pub(crate) async fn handle(cx: &Context, args: &HandleArgs, handling: Handling) 
     }
     let Handled {
         count,
-        left,
-        missing,
+        remaining,
+        failures,
     } = dead_letters::handle(cx, group, selection, handling).await?;
     let line = match handling {
         Handling::Replay => format!("Dead letters sent to group {group} again: {count}"),
@@ -245,9 +245,9 @@ pub(crate) async fn handle(cx: &Context, args: &HandleArgs, handling: Handling) 
         format!("The group does not run. They wait in {topic}, which push consumers, receivers and `mqadmin topic consume -g` read. Other pull consumers do not.")
     });
     Ok(
-        Report::new(json!({ "group": group, "count": count, "left": left }))
-            .line(format!("{line}, left: {left}"))
+        Report::new(json!({ "group": group, "count": count, "left": remaining }))
+            .line(format!("{line}, left: {remaining}"))
             .lines(waiting)
-            .missing(missing),
+            .missing(failures),
     )
 }

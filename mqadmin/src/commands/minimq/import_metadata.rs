@@ -131,7 +131,7 @@ async fn check_risks(
         after: &after.collect(),
         hours: reserve_hours(topic),
     };
-    plan.guard(cx, Caller::Import).await
+    plan.handle_risks(cx, Caller::Import).await
 }
 
 async fn set_topic(

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use crate::connection::context::Context;
 use crate::failure::Failure;
-use crate::operations::one_queue::{Position, Step};
+use crate::operations::one_queue::{OffsetChange, Position};
 use crate::options::values::integer;
 use crate::output::report::Report;
 use crate::queries::one_queue::named;
@@ -79,9 +79,9 @@ impl GroupInQueue {
 pub(crate) async fn skip(cx: &Context, args: &SkipMessageArgs) -> Outcome {
     let position = args.queue.position(cx).await?;
     let change = position
-        .step_past(cx, args.offset, args.dead_letter)
+        .plan_skip(cx, args.offset, args.dead_letter)
         .await?;
-    position.take(cx, &change).await?;
+    position.apply(cx, &change).await?;
     let action = if args.dead_letter {
         "Moved to the dead letters"
     } else {
@@ -93,20 +93,20 @@ pub(crate) async fn skip(cx: &Context, args: &SkipMessageArgs) -> Outcome {
 
 pub(crate) async fn set(cx: &Context, args: &SetQueueOffsetArgs) -> Outcome {
     let position = args.queue.position(cx).await?;
-    let change = position.step_to(args.from, args.to)?;
-    position.take(cx, &change).await?;
+    let change = position.plan_move(args.from, args.to)?;
+    position.apply(cx, &change).await?;
     Ok(offset_change_report(&position, &change))
 }
 
-pub(crate) fn offset_change_report(position: &Position<'_>, change: &Step) -> Report {
-    let Step { from, to, .. } = change;
+pub(crate) fn offset_change_report(position: &Position<'_>, change: &OffsetChange) -> Report {
+    let OffsetChange { from, to, .. } = change;
     let id = change.skipped.as_ref().map(Delivery::id);
     let (group, queue) = (position.group, &position.queue);
     let json = json!({
         "group": group, "topic": queue.topic, "broker": queue.broker_name, "queueId": queue.queue_id,
-        "from": from, "to": to, "online": position.is_running, "id": id,
+        "from": from, "to": to, "online": position.has_members, "id": id,
     });
-    let effect = match position.is_running {
+    let effect = match position.has_members {
         true if position.receives => "Its members follow at once.",
         true => "Its member may take 10 s to follow.",
         false => "No member is connected.",

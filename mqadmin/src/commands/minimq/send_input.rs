@@ -14,7 +14,7 @@ use tokio::sync::mpsc;
 use super::message_files::{Lines, MessageSpec, read_whole};
 use super::send_pipeline::MessageOrigin;
 use crate::failure::Failure;
-use crate::operations::sending::labelled;
+use crate::operations::sending::with_keys_and_tag;
 use crate::options::times::{self, Moment};
 use crate::options::values::{OrEmpty, WrongValue, check_range, within};
 
@@ -117,7 +117,7 @@ impl Input {
     fn apply_envelope(&self, message: Message) -> Message {
         let envelope = &self.envelope;
         let [keys, tag] = [&envelope.key, &envelope.tags].map(|text| text.as_deref().unwrap_or(""));
-        let mut message = labelled(message, keys, tag);
+        let mut message = with_keys_and_tag(message, keys, tag);
         for (name, value) in &self.properties {
             message = message.property(name, value);
         }

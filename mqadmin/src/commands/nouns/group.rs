@@ -16,7 +16,7 @@ use crate::connection::context::Context;
 use crate::connection::target::Target;
 use crate::failure::{Failure, FailureKind};
 use crate::operations::groups::{GroupUpdate, delete_group, retry_policy};
-use crate::operations::offsets::{Moved, Reset};
+use crate::operations::offsets::{NewOffsets, Reset};
 use crate::options::times::Moment;
 use crate::options::values::{boolean, integer, within};
 use crate::output::columns::{Column, plain_cell};
@@ -237,7 +237,7 @@ async fn patch(
     let done = update.run(cx, target).await?;
     Ok(
         settings::result_report(Kind::Group, name, result_text, &done.brokers)
-            .missing(done.missing),
+            .missing(done.failures),
     )
 }
 
@@ -255,7 +255,7 @@ async fn delete(cx: &Context, args: &DeleteArgs) -> Outcome {
         settings::result_report(Kind::Group, &args.group, result_text, &done.brokers)
             .found_nothing(done.warning.is_some() && !args.with_offsets)
             .with_warnings(done.warning)
-            .missing(done.missing),
+            .missing(done.failures),
     )
 }
 
@@ -384,12 +384,12 @@ async fn seek(cx: &Context, args: &SeekArgs) -> Outcome {
 fn seek_summary(
     args: &SeekArgs,
     topic: &str,
-    new_offsets: &Moved,
+    new_offsets: &NewOffsets,
     before: &ConsumeStats,
 ) -> String {
     let offsets = match new_offsets {
-        Moved::Online(queues) => Vec::from_iter(queues.iter().map(|(queue, to)| (queue, *to))),
-        Moved::Offline(resets) => {
+        NewOffsets::Online(queues) => Vec::from_iter(queues.iter().map(|(queue, to)| (queue, *to))),
+        NewOffsets::Offline(resets) => {
             Vec::from_iter(resets.iter().map(|reset| (&reset.queue, reset.new_offset)))
         }
     };

@@ -206,7 +206,7 @@ async fn patch(
     let brokers = Vec::from_iter(done.stored.into_iter().map(|stored| stored.addr));
     Ok(
         settings::result_report(Kind::Topic, update.name, result_text, &brokers)
-            .missing(done.missing),
+            .missing(done.failures),
     )
 }
 
@@ -222,7 +222,7 @@ async fn delete(cx: &Context, args: &DeleteArgs) -> Outcome {
         settings::result_report(Kind::Topic, &args.topic, result_text, &done.brokers)
             .found_nothing(done.warning.is_some())
             .with_warnings(done.warning)
-            .missing(done.missing),
+            .missing(done.failures),
     )
 }
 

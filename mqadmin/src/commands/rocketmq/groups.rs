@@ -103,7 +103,7 @@ async fn update(cx: &Context, args: &UpdateSubGroupArgs) -> Outcome {
         Report::new(json!({ "group": args.group, "brokers": done.brokers }))
             .lines(lines)
             .lines(done.last.as_ref().map(describe))
-            .missing(done.missing),
+            .missing(done.failures),
     )
 }
 
@@ -125,7 +125,7 @@ async fn delete(cx: &Context, args: &DeleteSubGroupArgs) -> Outcome {
             .lines(lines)
             .lines(done.topics.iter().flat_map(deletion_lines))
             .with_warnings(done.warning)
-            .missing(done.missing),
+            .missing(done.failures),
     )
 }
 

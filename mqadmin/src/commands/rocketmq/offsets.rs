@@ -12,7 +12,7 @@ use crate::commands::minimq::queue_offset::offset_change_report;
 use crate::connection::context::Context;
 use crate::connection::target::Target;
 use crate::failure::Failure;
-use crate::operations::offsets::{Moved, Reset, ResetDone};
+use crate::operations::offsets::{NewOffsets, Reset, ResetDone};
 use crate::operations::one_queue::Position;
 use crate::options::times::{self, Moment};
 use crate::options::values::{check_range, integer, refuse_without};
@@ -143,9 +143,9 @@ async fn reset_queue(
     let position = Position::of(cx, &args.group, &args.topic, broker, queue_id).await?;
     let requested = match (args.offset, args.timestamp.ms) {
         (Some(offset), _) => {
-            check_range(offset, &position.ends).map_err(|wrong| wrong.of("--offset"))?
+            check_range(offset, &position.bounds).map_err(|wrong| wrong.of("--offset"))?
         }
-        (None, times::LATEST) => *position.ends.end(),
+        (None, times::LATEST) => *position.bounds.end(),
         (None, ms) => cx.admin.search_offset(&position.queue, ms).await?,
     };
     let from = position.offset();
@@ -154,8 +154,8 @@ async fn reset_queue(
     } else {
         requested.min(from)
     };
-    let step = position.step_to(from, to)?;
-    position.take(cx, &step).await?;
+    let step = position.plan_move(from, to)?;
+    position.apply(cx, &step).await?;
     Ok(offset_change_report(&position, &step))
 }
 
@@ -171,10 +171,10 @@ async fn skip(cx: &Context, args: &SkipAccumulatedMessageArgs) -> Outcome {
 }
 
 pub(crate) fn report(heading: Option<String>, done: ResetDone) -> Report {
-    let report = Report::default().lines(heading).missing(done.missing);
+    let report = Report::default().lines(heading).missing(done.failures);
     match done.queues {
-        Moved::Online(queues) => online_report(report, queues),
-        Moved::Offline(queues) => offline_report(report, queues),
+        NewOffsets::Online(queues) => online_report(report, queues),
+        NewOffsets::Offline(queues) => offline_report(report, queues),
     }
 }
 

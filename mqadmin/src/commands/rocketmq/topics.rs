@@ -212,7 +212,7 @@ async fn update(cx: &Context, args: &UpdateTopicArgs) -> Outcome {
             )
             .lines(order)
             .lines(last)
-            .missing(done.missing),
+            .missing(done.failures),
     )
 }
 
@@ -222,7 +222,7 @@ async fn delete(cx: &Context, args: &DeleteTopicArgs) -> Outcome {
     Ok(Report::new(json)
         .lines(deletion_lines(&done))
         .with_warnings(done.warning)
-        .missing(done.missing))
+        .missing(done.failures))
 }
 
 pub(super) fn deletion_lines(done: &TopicDeleted) -> Vec<String> {
@@ -254,7 +254,7 @@ async fn update_permission(cx: &Context, args: &UpdateTopicPermArgs) -> Outcome 
         patch: true,
         ..TopicUpdate::default()
     };
-    update.guard_patch(cx, &brokers).await?;
+    update.check_patch_risks(cx, &brokers).await?;
     let (done, mut missing) = cx
         .fan_out(&brokers, |addr| async move {
             let Some(topic) = cx.admin.topic_config(addr, name).await? else {
@@ -311,7 +311,7 @@ async fn update_permission_in_catalog(
         let is_stored = done.stored.iter().any(|stored| stored.addr == *addr);
         is_stored.then_some((addr.as_str(), topic.perm))
     }));
-    Ok(permission_report(args, &changed).missing(done.missing))
+    Ok(permission_report(args, &changed).missing(done.failures))
 }
 
 /// `changed` has the address of each broker, and the permission that it had.

@@ -13,7 +13,7 @@ use super::routes::wait_for_routes;
 use super::session::{Session, taken_over};
 use super::survey::Survey;
 use crate::failure::Failure;
-use crate::operations::order_config::parts;
+use crate::operations::order_config::parse_order_config;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Direction {
@@ -266,7 +266,7 @@ impl Planner<'_> {
                     .get(topic)
                     .map_or("", String::as_str);
                 is_active && own.write > 0
-                    || parts(config).any(|(set, count)| set == self.set && count > 0)
+                    || parse_order_config(config).any(|(set, count)| set == self.set && count > 0)
             }
             Direction::Resume => {
                 let is_leaving = entry
