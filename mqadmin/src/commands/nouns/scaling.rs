@@ -12,8 +12,8 @@ use serde_json::json;
 use crate::connection::context::{BrokerAddress, Context};
 use crate::failure::Failure;
 use crate::operations::scaling::drain::{self, Direction};
-use crate::operations::scaling::moves::Move;
-use crate::operations::scaling::resize::{self, Wanted};
+use crate::operations::scaling::moves::TopicMove;
+use crate::operations::scaling::resize::{self, ResizeRequest};
 use crate::operations::scaling::retire;
 use crate::operations::scaling::session::{ScalingArgs, Session};
 use crate::options::values::WrongValue;
@@ -57,7 +57,7 @@ pub(super) const RETIRE: CommandSpec = CommandSpec {
 #[derive(Args)]
 struct ResizeArgs {
     #[command(flatten)]
-    wanted: Wanted,
+    wanted: ResizeRequest,
     /// Undoes a resize while its topic is paused
     #[arg(long, conflicts_with_all = ["queues", "sets", "ordered", "ignore_group", "ignore_unread", "max_lag"])]
     abort: bool,
@@ -128,13 +128,13 @@ async fn resize(cx: &Context, args: &ResizeArgs) -> Outcome {
 
 async fn drain_or_resume(cx: &Context, args: &SetArgs, direction: Direction) -> Outcome {
     let session = args.begin_session(cx).await?;
-    let moves = drain::turn(&session, &args.set, direction).await?;
+    let moves = drain::drain_or_resume(&session, &args.set, direction).await?;
     let report = headline(cx, "set", &args.set, direction.state().as_str())
         .section("topics", moves_table(&moves));
     Ok(match direction {
         Direction::Drain => report.section(
             "left",
-            remains_table(&retire::count(&session, &args.set).await?),
+            remains_table(&retire::count_remains(&session, &args.set).await?),
         ),
         Direction::Resume => report,
     })
@@ -189,7 +189,7 @@ fn headline(cx: &Context, noun: &str, name: &str, result: &str) -> Report {
     })
 }
 
-fn moves_table(moves: &[Move]) -> Report {
+fn moves_table(moves: &[TopicMove]) -> Report {
     let table = Report::default().columns(
         moves,
         &[

@@ -1,4 +1,8 @@
-//! Takes producers away from a set, and brings them back.
+//! `broker drain` and `broker resume`: moves producers away from a broker set (a master and its slaves), or back to it,
+//! by editing the catalog, the cluster-wide store of settings.
+//!
+//! A topic that only the drained set can serve gets a placement (queue counts and permission) at another set. Sends to
+//! an ordered topic are paused while its keys move to other queues.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,11 +11,11 @@ use minimq_protocol::internal::catalog::entries::{
 };
 use minimq_protocol::perm;
 
-use super::moves::{Move, busy};
+use super::moves::{TopicMove, paused_error};
 use super::reopen::reopen;
 use super::routes::wait_for_routes;
 use super::session::{Session, taken_over};
-use super::survey::Survey;
+use super::survey::TopicsSnapshot;
 use crate::failure::Failure;
 use crate::operations::order_config::parse_order_config;
 
@@ -31,26 +35,26 @@ impl Direction {
 
     /// Whether an ordered topic with these placements needs no change.
     fn is_reached(self, set: &str, placements: &Placements) -> bool {
-        placements.get(set).is_some_and(|own| own.write > 0) == (self == Self::Resume)
+        placements.get(set).is_some_and(|local| local.write > 0) == (self == Self::Resume)
     }
 }
 
-/// Returns the changes of topics.
-pub(crate) async fn turn(
+/// Drains or resumes a set. Returns the topic changes that this required.
+pub(crate) async fn drain_or_resume(
     session: &Session<'_>,
     set: &str,
     direction: Direction,
-) -> Result<Vec<Move>, Failure> {
+) -> Result<Vec<TopicMove>, Failure> {
     check_sets(session, set, direction)?;
     if !session.cx.dry_run {
         session
-            .open_unswitched(&|_, resize| {
+            .unpause_unswitched(&|_, resize| {
                 resize.for_set.as_deref() == Some(set) && !direction.is_reached(set, &resize.to)
             })
             .await?;
     }
     session.wait_for_set(set).await?;
-    if direction == Direction::Resume && session.set(set)?.state == SetState::Retired {
+    if direction == Direction::Resume && session.set_entry(set)?.state == SetState::Retired {
         reopen(session, set).await?;
     }
     let mut moves = plan(session, set, direction).await?;
@@ -62,35 +66,35 @@ pub(crate) async fn turn(
         Direction::Drain => format!("broker resume {set}"),
         Direction::Resume => format!("broker drain {set}"),
     };
-    let stopped = |failure| session.with_paused_topics(failure, &undo);
-    take_steps(session, set, direction, &moves)
+    let with_undo_hint = |failure| session.with_paused_topics(failure, &undo);
+    execute_moves(session, set, direction, &moves)
         .await
-        .map_err(stopped)?;
+        .map_err(with_undo_hint)?;
     if direction == Direction::Drain {
-        // The set took new topics until it was draining.
+        // Plan again: the set accepted new topics until its state became draining.
         let late = plan(session, set, direction).await?;
-        take_steps(session, set, direction, &late)
+        execute_moves(session, set, direction, &late)
             .await
-            .map_err(stopped)?;
+            .map_err(with_undo_hint)?;
         moves.extend(late);
     }
     Ok(moves)
 }
 
-/// Whether no active set can stand in for this one.
+/// Whether `set` has the topic with these placements, and no other active set can take over its sends.
 pub(super) fn is_only_set(session: &Session<'_>, set: &str, placements: &Placements) -> bool {
     let takes_sends =
         |placement: &Placement| placement.write > 0 && perm::is_writable(placement.perm);
-    placements.get(set).is_some_and(|own| {
+    placements.get(set).is_some_and(|local| {
         let mut others = placements
             .iter()
             .filter(|(other, _)| *other != set && session.is_active(other));
-        !others.any(|(_, placement)| takes_sends(placement) || !takes_sends(own))
+        !others.any(|(_, placement)| takes_sends(placement) || !takes_sends(local))
     })
 }
 
 fn check_sets(session: &Session<'_>, set: &str, direction: Direction) -> Result<(), Failure> {
-    let state = session.set(set)?.state;
+    let state = session.set_entry(set)?.state;
     if direction == Direction::Resume {
         return Ok(());
     }
@@ -113,7 +117,7 @@ fn no_other_set(set: &str) -> Failure {
     ))
 }
 
-/// Refuses a topic of the set that something else has paused.
+/// Fails if another command has paused this topic of the set.
 fn check_pause(set: &str, topic: &str, entry: &TopicEntry) -> Result<(), Failure> {
     match entry
         .resize
@@ -121,7 +125,7 @@ fn check_pause(set: &str, topic: &str, entry: &TopicEntry) -> Result<(), Failure
         .filter(|resize| entry.is_paused() && resize.for_set.as_deref() != Some(set))
     {
         Some(resize) if entry.sets.contains_key(set) || resize.to.contains_key(set) => {
-            Err(busy(topic, resize))
+            Err(paused_error(topic, resize))
         }
         _ => Ok(()),
     }
@@ -131,12 +135,12 @@ async fn plan(
     session: &Session<'_>,
     set: &str,
     direction: Direction,
-) -> Result<Vec<Move>, Failure> {
-    let survey = Survey::take(session).await?;
+) -> Result<Vec<TopicMove>, Failure> {
+    let snapshot = TopicsSnapshot::take(session).await?;
     if let Some(topic) = session
         .ordered_topics
         .iter()
-        .find(|topic| !survey.topics.contains_key(*topic))
+        .find(|topic| !snapshot.topics.contains_key(*topic))
     {
         return Err(Failure::NotFound(format!(
             "no topic {topic}: `mqadmin topic list` shows the topics"
@@ -144,89 +148,91 @@ async fn plan(
     }
     if direction == Direction::Drain && session.is_active(set) {
         session
-            .wait_until_applied(&stopped_stand_ins(session, set, &survey), &[])
+            .wait_until_applied(&stopped_alternative_sets(session, set, &snapshot), &[])
             .await?;
     }
-    let others = survey
+    let others = snapshot
         .running
         .keys()
         .filter(|other| *other != set && session.is_active(other));
     let queues_at = |set| {
-        survey
+        snapshot
             .topics
             .values()
             .filter_map(|entry| entry.sets.get(set))
-            .map(|own| i64::from(own.write))
+            .map(|local| i64::from(local.write))
             .sum()
     };
     let mut planner = Planner {
         session,
         set,
         direction,
-        survey: &survey,
+        snapshot: &snapshot,
         queues: others
             .map(|other| (other.as_str(), queues_at(other)))
             .collect(),
     };
     let mut moves = Vec::new();
-    for (topic, entry) in &survey.topics {
+    for (topic, entry) in &snapshot.topics {
         check_pause(set, topic, entry)?;
         moves.extend(planner.plan(topic, entry)?);
     }
     Ok(moves)
 }
 
-/// The other sets of the topics that only this set can take at the moment.
-fn stopped_stand_ins<'s>(
+/// The sets without a master that share a topic for which `set` is the only running, writable set.
+fn stopped_alternative_sets<'s>(
     session: &Session<'_>,
     set: &str,
-    survey: &'s Survey,
+    snapshot: &'s TopicsSnapshot,
 ) -> BTreeSet<&'s str> {
-    let mut stopped = BTreeSet::new();
-    for entry in survey.topics.values() {
+    let mut stopped_sets = BTreeSet::new();
+    for entry in snapshot.topics.values() {
         let mut sets = session.write_queues(&entry.sets);
         if sets.remove(set).is_some()
-            && !sets.keys().any(|other| survey.running.contains_key(*other))
+            && !sets
+                .keys()
+                .any(|other| snapshot.running.contains_key(*other))
         {
-            stopped.extend(sets.into_keys());
+            stopped_sets.extend(sets.into_keys());
         }
     }
-    stopped
+    stopped_sets
 }
 
 struct Planner<'p> {
     session: &'p Session<'p>,
     set: &'p str,
     direction: Direction,
-    survey: &'p Survey,
-    /// The write queues of the sets that can take topics.
+    snapshot: &'p TopicsSnapshot,
+    /// The total number of write queues at each set that can take over topics.
     queues: BTreeMap<&'p str, i64>,
 }
 
 impl Planner<'_> {
-    fn plan(&mut self, topic: &str, entry: &TopicEntry) -> Result<Option<Move>, Failure> {
+    fn plan(&mut self, topic: &str, entry: &TopicEntry) -> Result<Option<TopicMove>, Failure> {
         let Self {
             session,
             set,
             direction,
             ..
         } = *self;
-        let Some(own) = entry.sets.get(set).copied() else {
+        let Some(local) = entry.sets.get(set).copied() else {
             return Ok(None);
         };
         let unfinished = entry.resize.as_ref().filter(|_| entry.is_paused());
         let mut to = unfinished.map_or(&entry.sets, |resize| &resize.to).clone();
         let needs_other_set = direction == Direction::Drain && is_only_set(session, set, &to);
         if needs_other_set {
-            self.place_elsewhere(topic, entry, own, &mut to)?;
+            self.place_elsewhere(topic, entry, local, &mut to)?;
         }
         let pauses = unfinished.is_some()
-            || self.survey.is_ordered(topic)
-                && (needs_other_set || self.moves_keys(topic, entry, own));
+            || self.snapshot.is_ordered(topic)
+                && (needs_other_set || self.moves_keys(topic, entry, local));
         if !pauses && !needs_other_set {
             return Ok(None);
         }
-        let mut change = Move::new(session, topic, entry, to, pauses)?;
+        let mut change = TopicMove::new(session, topic, entry, to, pauses)?;
         let resize = &mut change.resize;
         resize.for_set = Some(set.to_owned());
         if unfinished.is_some()
@@ -242,30 +248,33 @@ impl Planner<'_> {
             if unfinished.is_none() && !session.is_active(set) {
                 resize
                     .from
-                    .insert(set.to_owned(), Placement { write: 0, ..own });
+                    .insert(set.to_owned(), Placement { write: 0, ..local });
             }
             if !direction.is_reached(set, &resize.to) {
                 let write = if direction == Direction::Drain {
                     0
                 } else {
-                    own.read
+                    local.read
                 };
-                resize.to.insert(set.to_owned(), Placement { write, ..own });
+                resize
+                    .to
+                    .insert(set.to_owned(), Placement { write, ..local });
             }
         }
         Ok(Some(change))
     }
 
-    fn moves_keys(&self, topic: &str, entry: &TopicEntry, own: Placement) -> bool {
+    /// Whether draining or resuming the set changes the queue to which producers map a key of this topic.
+    fn moves_keys(&self, topic: &str, entry: &TopicEntry, local: Placement) -> bool {
         let is_active = self.session.is_active(self.set);
         match self.direction {
             Direction::Drain => {
                 let config = self
-                    .survey
+                    .snapshot
                     .order_configs
                     .get(topic)
                     .map_or("", String::as_str);
-                is_active && own.write > 0
+                is_active && local.write > 0
                     || parse_order_config(config).any(|(set, count)| set == self.set && count > 0)
             }
             Direction::Resume => {
@@ -273,7 +282,7 @@ impl Planner<'_> {
                     .resize
                     .as_ref()
                     .is_some_and(|resize| !resize.to.contains_key(self.set));
-                !is_active && !is_leaving && own.read > 0
+                !is_active && !is_leaving && local.read > 0
             }
         }
     }
@@ -282,42 +291,43 @@ impl Planner<'_> {
         &mut self,
         topic: &str,
         entry: &TopicEntry,
-        own: Placement,
+        local: Placement,
         placements: &mut Placements,
     ) -> Result<(), Failure> {
         let emptiest = self.queues.iter_mut().min_by_key(|(other, queues)| {
-            let is_unfit = !self.survey.running[**other].suits(topic, entry);
+            let is_unfit = !self.snapshot.running[**other].can_host(topic, entry);
             (is_unfit, placements.contains_key(**other), **queues)
         });
         let (other, queues) = emptiest.ok_or_else(|| no_other_set(self.set))?;
-        *queues += i64::from(own.write);
+        *queues += i64::from(local.write);
         let read = placements
             .get(*other)
             .map_or(0, |old| old.read)
-            .max(own.read);
-        placements.insert((*other).to_owned(), Placement { read, ..own });
+            .max(local.read);
+        placements.insert((*other).to_owned(), Placement { read, ..local });
         Ok(())
     }
 }
 
-async fn take_steps(
+async fn execute_moves(
     session: &Session<'_>,
     set: &str,
     direction: Direction,
-    moves: &[Move],
+    moves: &[TopicMove],
 ) -> Result<(), Failure> {
     session.switch(moves).await?;
     set_state(session, set, direction).await?;
     // Each set has a topic of its own name with one queue, which shows whether a name server knows its state.
     let own_queues = BTreeMap::from_iter((direction == Direction::Resume).then_some((set, 1)));
     wait_for_routes(session, &BTreeMap::from([(set, own_queues)])).await?;
-    let seals = direction == Direction::Drain && !session.set(set)?.sealed;
-    if seals || moves.iter().any(Move::pauses) {
-        session.spread_routes(moves).await?;
+    // A sealed set refuses sends, so producers must have the new routes first.
+    let seals = direction == Direction::Drain && !session.set_entry(set)?.sealed;
+    if seals || moves.iter().any(TopicMove::pauses) {
+        session.propagate_routes(moves).await?;
     }
     session
-        .change(&|edits| {
-            let mut entry = session.set(set)?;
+        .edit_catalog(&|edits| {
+            let mut entry = session.set_entry(set)?;
             if entry.state != direction.state() {
                 return Err(taken_over(set));
             }
@@ -328,13 +338,13 @@ async fn take_steps(
         })
         .await?;
     session.wait_for_set(set).await?;
-    session.open(moves).await
+    session.unpause(moves).await
 }
 
 async fn set_state(session: &Session<'_>, set: &str, direction: Direction) -> Result<(), Failure> {
     session
-        .change(&|edits| {
-            let entry = session.set(set)?;
+        .edit_catalog(&|edits| {
+            let entry = session.set_entry(set)?;
             if entry.state == direction.state() {
                 return Ok(());
             }

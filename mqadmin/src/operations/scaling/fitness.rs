@@ -1,4 +1,6 @@
-//! Whether a set can do what a topic's settings ask for. Archives and filter servers belong to each set, not to the catalog.
+//! Checks whether a broker set (a master and its slaves) can host a topic: whether it can keep messages for the topic's
+//! retention time, and run the filters attached to it. Sets can differ, because archives and filter servers are
+//! configured per set.
 
 use std::collections::BTreeSet;
 
@@ -9,21 +11,22 @@ use minimq_protocol::internal::catalog::sets::MembershipReport;
 use super::session::Session;
 use crate::failure::Failure;
 
-pub(super) struct Fitness {
+pub(super) struct SetCapabilities {
     set: String,
-    longest_hours: Option<i64>,
+    /// The longest retention that the set supports, if it is limited.
+    max_retention_hours: Option<i64>,
     /// The topics with filters that the set cannot run.
     unfilterable: BTreeSet<String>,
 }
 
-impl Fitness {
-    pub(super) async fn ask(
+impl SetCapabilities {
+    pub(super) async fn query(
         session: &Session<'_>,
         set: &str,
         master: &str,
     ) -> Result<Self, Failure> {
         let MembershipReport {
-            longest_hours,
+            longest_hours: max_retention_hours,
             lacks_filter_server,
             ..
         } = session.cx.admin.catalog_standing(master).await?;
@@ -35,17 +38,17 @@ impl Fitness {
         }
         Ok(Self {
             set: set.to_owned(),
-            longest_hours,
+            max_retention_hours,
             unfilterable,
         })
     }
 
-    pub(super) fn suits(&self, topic: &str, entry: &TopicEntry) -> bool {
+    pub(super) fn can_host(&self, topic: &str, entry: &TopicEntry) -> bool {
         self.check_retention(topic, entry).is_ok() && self.check_filters(topic).is_ok()
     }
 
     pub(super) fn check_retention(&self, topic: &str, entry: &TopicEntry) -> Result<(), Failure> {
-        match (entry.reserved_hours(), self.longest_hours) {
+        match (entry.reserved_hours(), self.max_retention_hours) {
             (Some(hours), Some(longest)) if hours > longest => Err(Failure::Refused(format!(
                 "topic {topic} keeps its messages for {hours} hours, but set {} has no archive, and keeps its log for {longest}: restart it \
                  with archiveLocation, or raise its fileReservedTime",

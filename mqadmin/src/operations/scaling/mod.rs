@@ -1,6 +1,8 @@
-//! Changes the queues and sets of topics without breaking their order, and empties sets. `docs/operate/scale.md` has the steps.
+//! Resizes topics without breaking their message order, and drains and retires broker sets (each a master and its
+//! slaves). `docs/operate/scale.md` describes the steps.
 //!
-//! Each step is stored in the catalog before it takes effect, and may be repeated. Brokers only obey the entries.
+//! `mqadmin` drives the process. Each step is stored in the catalog, the cluster-wide store of settings, before it
+//! takes effect, and can be repeated. Brokers only apply the catalog's entries.
 
 pub(crate) mod drain;
 mod fitness;

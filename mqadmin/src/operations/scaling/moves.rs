@@ -1,4 +1,9 @@
-//! The steps that give topics other placements. All topics of one command share their waits.
+//! Moves topics to new placements, which are their queue counts and permission at each broker set. Progress is stored
+//! in each topic's entry in the catalog, the cluster-wide store of settings.
+//!
+//! An ordered topic is paused (`Closed`), gets its new write queues (`Switched`), and is unpaused when its groups have
+//! consumed the old queues. Other topics switch at once. Removed queues stay readable (`Shrinking`). All topics of one
+//! command take each step together, so that they share the waits.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,39 +12,39 @@ use minimq_protocol::internal::catalog::entries::{
 };
 use minimq_protocol::internal::remains::{Remainder, Remains, RemainsQuery};
 
-use super::fitness::Fitness;
+use super::fitness::SetCapabilities;
 use super::routes::{KeyMapping, check_name_servers, store_order_configs, wait_for_routes};
 use super::session::{Session, not_yet, taken_over};
 use crate::failure::Failure;
 use crate::output::report;
 use crate::queries::remains::summary;
 
-/// The change of one topic.
-pub(crate) struct Move {
+/// The planned change of one topic's placements.
+pub(crate) struct TopicMove {
     pub(crate) topic: String,
-    /// The entry from which it was planned.
-    seen: TopicEntry,
-    /// Whether the catalog has that entry. A topic that first use has created has none.
+    /// The topic's entry when the move was planned.
+    base_entry: TopicEntry,
+    /// Whether the catalog has that entry. An auto-created topic has none.
     has_entry: bool,
-    /// With the step at which this run begins.
+    /// The resize record to store, with the step at which this run begins.
     pub(super) resize: Resize,
 }
 
-impl Move {
-    /// A new resize, or the rest of the one that has paused the topic.
+impl TopicMove {
+    /// Plans a new resize, or continues the one that has paused the topic.
     pub(super) fn new(
         session: &Session<'_>,
         topic: &str,
-        seen: &TopicEntry,
+        base_entry: &TopicEntry,
         to: Placements,
         pauses: bool,
     ) -> Result<Self, Failure> {
-        let resize = seen
+        let resize = base_entry
             .resize
             .clone()
-            .filter(|_| seen.is_paused())
+            .filter(|_| base_entry.is_paused())
             .unwrap_or_else(|| Resize {
-                from: seen.sets.clone(),
+                from: base_entry.sets.clone(),
                 step: if pauses {
                     ResizeStep::Closed
                 } else {
@@ -49,7 +54,7 @@ impl Move {
             });
         Ok(Self {
             topic: topic.to_owned(),
-            seen: seen.clone(),
+            base_entry: base_entry.clone(),
             has_entry: session.get::<TopicEntry>(topic)?.is_some(),
             resize: Resize {
                 to,
@@ -67,7 +72,7 @@ impl Move {
         self.resize.step == ResizeStep::Aborting
     }
 
-    /// The placements in the end.
+    /// The final placements: the old ones if the move is being aborted.
     pub(crate) fn target(&self) -> &Placements {
         if self.aborts() {
             &self.resize.from
@@ -76,14 +81,14 @@ impl Move {
         }
     }
 
-    /// The target, with the queues that go still readable.
+    /// The target placements, with the queues to be removed still readable.
     pub(super) fn switched(&self) -> Placements {
         with_readable(self.target(), &self.resize.from)
     }
 
-    /// The old placements, with the queues that come already readable.
+    /// The old placements, with the queues to be added already readable.
     fn widened(&self) -> Placements {
-        with_readable(&self.seen.sets, self.target())
+        with_readable(&self.base_entry.sets, self.target())
     }
 
     fn grows(&self) -> bool {
@@ -91,8 +96,9 @@ impl Move {
     }
 
     fn grows_at(&self, set: &str) -> bool {
-        let write_queues = |placements: &Placements| placements.get(set).map_or(0, |own| own.write);
-        write_queues(self.target()) > write_queues(&self.seen.sets)
+        let write_queues =
+            |placements: &Placements| placements.get(set).map_or(0, |local| local.write);
+        write_queues(self.target()) > write_queues(&self.base_entry.sets)
     }
 
     /// The sets that have the topic before or afterwards.
@@ -108,22 +114,22 @@ impl Move {
     fn entry(&self, session: &Session<'_>) -> Result<TopicEntry, Failure> {
         session
             .get(&self.topic)?
-            .or_else(|| (!self.has_entry).then(|| self.seen.clone()))
+            .or_else(|| (!self.has_entry).then(|| self.base_entry.clone()))
             .ok_or_else(|| taken_over(&self.topic))
     }
 
     /// Whether no other command has changed the placements since this change was planned.
     fn is_based_on(&self, entry: &TopicEntry) -> bool {
-        entry.resize == self.seen.resize
-            && (entry.sets == self.seen.sets || entry.sets == self.widened())
+        entry.resize == self.base_entry.resize
+            && (entry.sets == self.base_entry.sets || entry.sets == self.widened())
     }
 
     pub(super) fn shrinks(&self) -> bool {
         self.switched() != *self.target()
     }
 
-    /// The entry's resize once sends go on.
-    fn rest(&self) -> Option<Resize> {
+    /// The resize record to keep once sends resume. `None` unless queues remain to be removed.
+    fn remaining_resize(&self) -> Option<Resize> {
         self.shrinks().then(|| Resize {
             step: ResizeStep::Shrinking,
             ..self.resize.clone()
@@ -136,10 +142,10 @@ impl Move {
         } = &self.resize;
         let mut queues = session.write_queues(self.target());
         // A set that is resumed becomes active only after the switch.
-        let own = for_set
+        let local = for_set
             .as_deref()
             .and_then(|set| Some((set, self.target().get(set)?.write)));
-        queues.extend(own.filter(|(_, count)| *count > 0));
+        queues.extend(local.filter(|(_, count)| *count > 0));
         let loses_a_set = from
             .keys()
             .chain(to.keys())
@@ -152,20 +158,20 @@ impl Move {
     }
 }
 
-/// Adds the queues of `others` for consumers only.
+/// Adds the queues of `others` to `placements` as read-only queues.
 fn with_readable(placements: &Placements, others: &Placements) -> Placements {
     let mut placements = placements.clone();
     for (set, other) in others.iter() {
-        let own = placements
+        let local = placements
             .entry(set.clone())
             .or_insert(Placement { write: 0, ..*other });
-        own.read = own.read.max(other.read);
+        local.read = local.read.max(other.read);
     }
     placements
 }
 
-/// Refuses a topic that another kind of command has paused.
-pub(super) fn busy(topic: &str, resize: &Resize) -> Failure {
+/// The error for a topic that another command has paused.
+pub(super) fn paused_error(topic: &str, resize: &Resize) -> Failure {
     Failure::Refused(match &resize.for_set {
         Some(set) => format!(
             "topic {topic} is paused for set {set}: first finish `mqadmin broker drain {set}` or `mqadmin broker resume {set}`"
@@ -190,22 +196,23 @@ pub(super) fn replace_placements(entry: &mut TopicEntry, placements: &Placements
 
 impl Session<'_> {
     /// Pauses the ordered topics, and gives all topics their new write counts.
-    pub(super) async fn switch(&self, moves: &[Move]) -> Result<(), Failure> {
+    pub(super) async fn switch(&self, moves: &[TopicMove]) -> Result<(), Failure> {
         self.wait_until_applied(&sets_of(moves), &[]).await?;
-        self.until(async || self.check(moves).await).await?;
+        self.retry(async || self.check_preconditions(moves).await)
+            .await?;
         self.prepare_broadcasters(moves).await?;
         self.claim(moves).await?;
-        let paused = Vec::from_iter(moves.iter().filter(|one| one.pauses()));
-        for one in paused.iter().filter(|one| !one.aborts()) {
+        let paused = Vec::from_iter(moves.iter().filter(|topic_move| topic_move.pauses()));
+        for topic_move in paused.iter().filter(|topic_move| !topic_move.aborts()) {
             report::warn(&format!(
                 "sends to {} are paused, and stay so if this command is interrupted",
-                one.topic
+                topic_move.topic
             ));
         }
-        let topics = Vec::from_iter(moves.iter().map(|one| one.topic.as_str()));
+        let topics = Vec::from_iter(moves.iter().map(|topic_move| topic_move.topic.as_str()));
         self.wait_until_applied(&sets_of(moves), &[]).await?;
         // From here on, producers may have seen the new queues, and an abort has to wait for them too.
-        self.edit_own(&paused, &|_, entry| {
+        self.edit_owned(&paused, &|_, entry| {
             if let Some(resize) = entry
                 .resize
                 .as_mut()
@@ -215,10 +222,11 @@ impl Session<'_> {
             }
         })
         .await?;
-        // Before the routes: producers read the order configuration when their route changes.
+        // Store the order configurations (the fixed queue lists for keys) first: producers read them when their route
+        // changes.
         self.store_key_mappings(moves).await?;
-        self.edit_own(&paused, &|one, entry| {
-            replace_placements(entry, &one.switched())
+        self.edit_owned(&paused, &|topic_move, entry| {
+            replace_placements(entry, &topic_move.switched())
         })
         .await?;
         self.wait_until_applied(&sets_of(moves), &topics).await?;
@@ -226,29 +234,30 @@ impl Session<'_> {
     }
 
     /// Waits until all producers use the new queues.
-    pub(super) async fn spread_routes(&self, moves: &[Move]) -> Result<(), Failure> {
+    pub(super) async fn propagate_routes(&self, moves: &[TopicMove]) -> Result<(), Failure> {
         loop {
             self.wait_for_new_routes(moves).await?;
             self.wait_for_clients(self.args.route_wait, "producers to fetch the new routes")
                 .await?;
-            // A command that was taken over may have written its order configuration late.
+            // Check again: an earlier command, whose resize this one has taken over, may have written its order
+            // configuration late.
             if !self.store_key_mappings(moves).await? {
                 return Ok(());
             }
         }
     }
 
-    /// Lets the sends to each topic go on as soon as its groups have no lag.
-    pub(super) async fn open(&self, moves: &[Move]) -> Result<(), Failure> {
-        let mut paused = Vec::from_iter(moves.iter().filter(|one| one.pauses()));
+    /// Resumes the sends to each paused topic as soon as its groups have no lag.
+    pub(super) async fn unpause(&self, moves: &[TopicMove]) -> Result<(), Failure> {
+        let mut paused = Vec::from_iter(moves.iter().filter(|topic_move| topic_move.pauses()));
         while !paused.is_empty() {
             let ready = self
-                .until(async || {
+                .retry(async || {
                     let lag = self.lag(&paused).await?;
                     let lagging =
                         BTreeSet::from_iter(lag.iter().filter_map(|item| item.topic.as_ref()));
                     let ready =
-                        Vec::from_iter(paused.extract_if(.., |one| !lagging.contains(&one.topic)));
+                        Vec::from_iter(paused.extract_if(.., |topic_move| !lagging.contains(&topic_move.topic)));
                     if ready.is_empty() {
                         return not_yet(format!(
                             "the old queues are not consumed (see --ignore-group and --ignore-unread): {}",
@@ -258,21 +267,23 @@ impl Session<'_> {
                     Ok(ready)
                 })
                 .await?;
-            self.finish_own(&ready, &|one, entry| entry.resize = one.rest())
-                .await?;
+            self.finish_owned(&ready, &|topic_move, entry| {
+                entry.resize = topic_move.remaining_resize()
+            })
+            .await?;
         }
         self.wait_until_applied(&sets_of(moves), &[]).await
     }
 
-    /// Opens the paused topics that `is_meant` chooses, if nothing else about them has changed yet.
-    pub(super) async fn open_unswitched(
+    /// Cancels the resize of each selected topic that is paused but has not switched its queues yet.
+    pub(super) async fn unpause_unswitched(
         &self,
-        is_meant: &dyn Fn(&str, &Resize) -> bool,
+        is_selected: &dyn Fn(&str, &Resize) -> bool,
     ) -> Result<(), Failure> {
-        self.change(&|edits| {
+        self.edit_catalog(&|edits| {
             for (topic, mut entry) in self.all::<TopicEntry>()? {
                 if entry.resize.take().is_some_and(|resize| {
-                    resize.step == ResizeStep::Closed && is_meant(&topic, &resize)
+                    resize.step == ResizeStep::Closed && is_selected(&topic, &resize)
                 }) {
                     edits.set(&topic, &entry);
                 }
@@ -282,9 +293,9 @@ impl Session<'_> {
         .await
     }
 
-    /// For a dry run, which does not wait.
-    pub(super) async fn warn_of_obstacle(&self, moves: &[Move]) {
-        if let Err(failure) = self.check(moves).await {
+    /// In a dry run, warns about what a real run would have to wait for.
+    pub(super) async fn warn_of_obstacle(&self, moves: &[TopicMove]) {
+        if let Err(failure) = self.check_preconditions(moves).await {
             report::warn(&format!(
                 "warning: the command would wait: {}",
                 failure.describe()
@@ -293,16 +304,20 @@ impl Session<'_> {
     }
 
     /// Fails if these changes cannot begin yet.
-    async fn check(&self, moves: &[Move]) -> Result<(), Failure> {
-        let mut open = Vec::from_iter(moves.iter().filter(|one| !one.seen.is_paused()));
-        // A topic that is paused already must not wait for them.
-        if !open.is_empty() && open.len() == moves.len() {
+    async fn check_preconditions(&self, moves: &[TopicMove]) -> Result<(), Failure> {
+        let mut unpaused = Vec::from_iter(
+            moves
+                .iter()
+                .filter(|topic_move| !topic_move.base_entry.is_paused()),
+        );
+        // Skip the name server check if a topic is paused already: waiting would prolong the pause.
+        if !unpaused.is_empty() && unpaused.len() == moves.len() {
             check_name_servers(self).await?;
         }
-        self.check_fitness(&open).await?;
-        open.retain(|one| one.pauses());
+        self.check_capabilities(&unpaused).await?;
+        unpaused.retain(|topic_move| topic_move.pauses());
         let (mut running, lag): (Vec<_>, Vec<_>) = self
-            .lag(&open)
+            .lag(&unpaused)
             .await?
             .into_iter()
             .partition(|item| item.has_members);
@@ -328,20 +343,20 @@ impl Session<'_> {
         ))
     }
 
-    async fn check_fitness(&self, moves: &[&Move]) -> Result<(), Failure> {
+    async fn check_capabilities(&self, moves: &[&TopicMove]) -> Result<(), Failure> {
         let mut by_set = BTreeMap::new();
-        for one in moves {
-            for set in one.sets().filter(|set| !self.is_lost(set)) {
+        for topic_move in moves {
+            for set in topic_move.sets().filter(|set| !self.is_skipped(set)) {
                 if !by_set.contains_key(set) {
                     by_set.insert(
                         set,
-                        Fitness::ask(self, set, &self.master(set).await?).await?,
+                        SetCapabilities::query(self, set, &self.master(set).await?).await?,
                     );
                 }
-                // Also at the old sets: the switch would wait in vain for one that cannot apply the topic's entry.
-                by_set[set].check_retention(&one.topic, &one.seen)?;
-                if one.grows_at(set) {
-                    by_set[set].check_filters(&one.topic)?;
+                // Check the old sets too: the switch would wait in vain for a set that cannot apply the topic's entry.
+                by_set[set].check_retention(&topic_move.topic, &topic_move.base_entry)?;
+                if topic_move.grows_at(set) {
+                    by_set[set].check_filters(&topic_move.topic)?;
                 }
             }
         }
@@ -349,30 +364,30 @@ impl Session<'_> {
     }
 
     /// A broadcasting member starts at the end of a queue that it does not know, so it has to find the new ones while they are empty.
-    async fn prepare_broadcasters(&self, moves: &[Move]) -> Result<(), Failure> {
+    async fn prepare_broadcasters(&self, moves: &[TopicMove]) -> Result<(), Failure> {
         let mut growing = Vec::from_iter(
             moves
                 .iter()
-                .filter(|one| one.grows() && !one.seen.is_paused()),
+                .filter(|topic_move| topic_move.grows() && !topic_move.base_entry.is_paused()),
         );
         let topics = self
-            .until(async || self.unconsumed(&growing).await)
+            .retry(async || self.unconsumed(&growing).await)
             .await?
             .broadcast_topics;
-        growing.retain(|one| topics.contains(&one.topic));
+        growing.retain(|topic_move| topics.contains(&topic_move.topic));
         if growing.is_empty() {
             return Ok(());
         }
-        // Only the members keep their offsets, so no broker knows of a stopped one.
+        // Broadcasting members keep their offsets locally, so no broker knows of a stopped member.
         self.cx.reach.warn("a broadcasting group reads the topic: its stopped members miss what the new queues get until they start".to_owned());
-        self.change(&|edits| {
-            for one in &growing {
-                let mut entry = one.entry(self)?;
-                if !one.is_based_on(&entry) {
-                    return Err(taken_over(&one.topic));
+        self.edit_catalog(&|edits| {
+            for topic_move in &growing {
+                let mut entry = topic_move.entry(self)?;
+                if !topic_move.is_based_on(&entry) {
+                    return Err(taken_over(&topic_move.topic));
                 }
-                replace_placements(&mut entry, &one.widened());
-                edits.set(&one.topic, &entry);
+                replace_placements(&mut entry, &topic_move.widened());
+                edits.set(&topic_move.topic, &entry);
             }
             Ok(())
         })
@@ -382,7 +397,7 @@ impl Session<'_> {
             &Vec::from_iter(topics.iter().map(String::as_str)),
         )
         .await?;
-        // A stock member fetches its route, and rebalances up to 20 s later.
+        // A RocketMQ consumer fetches its route, and rebalances up to 20 s later.
         self.wait_for_clients(
             self.args.route_wait.saturating_mul(2),
             "broadcasting groups to find the new queues",
@@ -390,51 +405,54 @@ impl Session<'_> {
         .await
     }
 
-    /// Stores the first step. A topic without order is switched at once.
-    async fn claim(&self, moves: &[Move]) -> Result<(), Failure> {
-        self.change(&|edits| {
-            for one in moves {
-                let current = one.entry(self)?;
+    /// Stores the first step of each move, with this run as its owner. An unordered topic is switched at once.
+    async fn claim(&self, moves: &[TopicMove]) -> Result<(), Failure> {
+        self.edit_catalog(&|edits| {
+            for topic_move in moves {
+                let current = topic_move.entry(self)?;
                 let mut entry = TopicEntry {
-                    resize: Some(one.resize.clone()),
+                    resize: Some(topic_move.resize.clone()),
                     ..current.clone()
                 };
-                if !one.pauses() {
-                    replace_placements(&mut entry, &one.switched());
-                    entry.resize = one.rest();
+                if !topic_move.pauses() {
+                    replace_placements(&mut entry, &topic_move.switched());
+                    entry.resize = topic_move.remaining_resize();
                 }
-                if current != entry && !one.is_based_on(&current) {
-                    return Err(taken_over(&one.topic));
+                if current != entry && !topic_move.is_based_on(&current) {
+                    return Err(taken_over(&topic_move.topic));
                 }
-                edits.set(&one.topic, &entry);
+                edits.set(&topic_move.topic, &entry);
             }
             Ok(())
         })
         .await?;
-        let owned = moves.iter().filter(|one| one.pauses() || one.shrinks());
-        self.owned
+        let owned = moves
+            .iter()
+            .filter(|topic_move| topic_move.pauses() || topic_move.shrinks());
+        self.owned_topics
             .borrow_mut()
-            .extend(owned.map(|one| one.topic.clone()));
+            .extend(owned.map(|topic_move| topic_move.topic.clone()));
         Ok(())
     }
 
-    async fn edit_own(
+    /// Edits the entries of these topics. Fails if another command has taken over a resize.
+    async fn edit_owned(
         &self,
-        moves: &[&Move],
-        edit: &dyn Fn(&Move, &mut TopicEntry),
+        moves: &[&TopicMove],
+        edit: &dyn Fn(&TopicMove, &mut TopicEntry),
     ) -> Result<(), Failure> {
-        self.change(&|edits| {
-            // A full catalog must not keep a topic paused.
+        self.edit_catalog(&|edits| {
+            // Mark the edit as urgent: the catalog's size limit must not keep a topic paused.
             edits.is_urgent = true;
-            for one in moves {
+            for topic_move in moves {
                 let mut entry: TopicEntry = self
-                    .get(&one.topic)?
-                    .ok_or_else(|| taken_over(&one.topic))?;
+                    .get(&topic_move.topic)?
+                    .ok_or_else(|| taken_over(&topic_move.topic))?;
                 if self.owns(&entry) {
-                    edit(one, &mut entry);
-                    edits.set(&one.topic, &entry);
-                } else if entry.resize.is_some() || entry.sets != *one.target() {
-                    return Err(taken_over(&one.topic));
+                    edit(topic_move, &mut entry);
+                    edits.set(&topic_move.topic, &entry);
+                } else if entry.resize.is_some() || entry.sets != *topic_move.target() {
+                    return Err(taken_over(&topic_move.topic));
                 }
             }
             Ok(())
@@ -442,35 +460,39 @@ impl Session<'_> {
         .await
     }
 
-    /// For an edit that may end the resize, and with it this run's claim.
-    pub(super) async fn finish_own(
+    /// Like `edit_owned`, for an edit that may end the resize. Stops tracking this run's ownership first.
+    pub(super) async fn finish_owned(
         &self,
-        moves: &[&Move],
-        edit: &dyn Fn(&Move, &mut TopicEntry),
+        moves: &[&TopicMove],
+        edit: &dyn Fn(&TopicMove, &mut TopicEntry),
     ) -> Result<(), Failure> {
-        for one in moves {
-            self.owned.borrow_mut().remove(&one.topic);
+        for topic_move in moves {
+            self.owned_topics.borrow_mut().remove(&topic_move.topic);
         }
-        self.edit_own(moves, edit).await
+        self.edit_owned(moves, edit).await
     }
 
-    async fn store_key_mappings(&self, moves: &[Move]) -> Result<bool, Failure> {
+    /// Stores the order configurations of the paused topics. Returns whether any had to be changed.
+    async fn store_key_mappings(&self, moves: &[TopicMove]) -> Result<bool, Failure> {
         let mappings = moves
             .iter()
-            .filter(|one| one.pauses())
-            .map(|one| one.key_mapping(self));
+            .filter(|topic_move| topic_move.pauses())
+            .map(|topic_move| topic_move.key_mapping(self));
         store_order_configs(self, &Vec::from_iter(mappings)).await
     }
 
-    async fn wait_for_new_routes(&self, moves: &[Move]) -> Result<(), Failure> {
-        let routes = moves
-            .iter()
-            .map(|one| (one.topic.as_str(), self.write_queues(one.target())));
+    async fn wait_for_new_routes(&self, moves: &[TopicMove]) -> Result<(), Failure> {
+        let routes = moves.iter().map(|topic_move| {
+            (
+                topic_move.topic.as_str(),
+                self.write_queues(topic_move.target()),
+            )
+        });
         wait_for_routes(self, &routes.collect()).await
     }
 
-    /// The messages that later ones could pass.
-    async fn lag(&self, moves: &[&Move]) -> Result<Vec<Remainder>, Failure> {
+    /// The unconsumed messages that new ones could overtake, except those that the options ignore.
+    async fn lag(&self, moves: &[&TopicMove]) -> Result<Vec<Remainder>, Failure> {
         let mut lag = self.unconsumed(moves).await?.items;
         lag.retain(|item| match &item.group {
             Some(group) => !self.args.ignore_group.contains(group),
@@ -479,12 +501,16 @@ impl Session<'_> {
         Ok(lag)
     }
 
-    /// Asks the sets that had these topics before. An abort needs no answer, because each key gets its old queue.
-    async fn unconsumed(&self, moves: &[&Move]) -> Result<Remains, Failure> {
+    /// Counts unconsumed messages at the topics' old sets. Aborted moves are skipped, because each key returns to its
+    /// old queue.
+    async fn unconsumed(&self, moves: &[&TopicMove]) -> Result<Remains, Failure> {
         let mut by_set = BTreeMap::<&str, BTreeMap<String, i32>>::new();
-        for one in moves.iter().filter(|one| !one.aborts()) {
-            for set in one.resize.from.keys() {
-                by_set.entry(set).or_default().insert(one.topic.clone(), 0);
+        for topic_move in moves.iter().filter(|topic_move| !topic_move.aborts()) {
+            for set in topic_move.resize.from.keys() {
+                by_set
+                    .entry(set)
+                    .or_default()
+                    .insert(topic_move.topic.clone(), 0);
             }
         }
         let mut all = Remains::default();
@@ -500,6 +526,6 @@ impl Session<'_> {
     }
 }
 
-fn sets_of(moves: &[Move]) -> BTreeSet<&str> {
-    moves.iter().flat_map(Move::sets).collect()
+fn sets_of(moves: &[TopicMove]) -> BTreeSet<&str> {
+    moves.iter().flat_map(TopicMove::sets).collect()
 }

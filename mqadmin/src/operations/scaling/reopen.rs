@@ -1,4 +1,5 @@
-//! Makes the messages readable that a set gave up when it retired.
+//! When a retired broker set (a master and its slaves) is resumed, makes the messages that it abandoned at its
+//! retirement readable again.
 
 use std::collections::BTreeMap;
 
@@ -8,15 +9,16 @@ use minimq_protocol::internal::catalog::entries::{
 use minimq_protocol::internal::limits::MAX_QUEUES;
 use minimq_protocol::internal::remains::{Remainder, RemainsQuery};
 
-use super::moves::busy;
+use super::moves::paused_error;
 use super::session::{Session, taken_over};
 use crate::failure::Failure;
 use crate::output::report;
 use crate::queries::remains::summary;
 
-/// Each topic with such messages becomes as if a resize were taking it away from the set: its queues there are read, but take no sends.
+/// Gives each topic with abandoned messages read-only queues at the set. The catalog records this as an unfinished
+/// resize that is removing these queues.
 pub(super) async fn reopen(session: &Session<'_>, set: &str) -> Result<(), Failure> {
-    let abandoned = count(session, set, None).await?;
+    let abandoned = count_remains(session, set, None).await?;
     if abandoned.is_empty() {
         return Ok(());
     }
@@ -32,22 +34,22 @@ pub(super) async fn reopen(session: &Session<'_>, set: &str) -> Result<(), Failu
         let may_belong = |item: &Remainder| item.topic.as_ref().is_none_or(|name| *name == topic);
         if entry.left.contains(set)
             && abandoned.iter().any(may_belong)
-            && let Some(model) = entry.sets.values().max_by_key(|other| other.read)
+            && let Some(template) = entry.sets.values().max_by_key(|other| other.read)
         {
-            let read = enough_queues(session, set, &topic, model.read.max(1)).await?;
+            let read = enough_queues(session, set, &topic, template.read.max(1)).await?;
             placements.insert(
                 topic,
                 Placement {
                     read,
                     write: 0,
-                    ..*model
+                    ..*template
                 },
             );
         }
     }
     session
-        .change(&|edits| {
-            if session.set(set)?.state != SetState::Retired {
+        .edit_catalog(&|edits| {
+            if session.set_entry(set)?.state != SetState::Retired {
                 return Err(taken_over(set));
             }
             for (topic, placement) in &placements {
@@ -59,9 +61,9 @@ pub(super) async fn reopen(session: &Session<'_>, set: &str) -> Result<(), Failu
                     ..Resize::default()
                 });
                 if resize.step != ResizeStep::Shrinking {
-                    return Err(busy(topic, resize));
+                    return Err(paused_error(topic, resize));
                 }
-                // A run that still waits would take the placement away again.
+                // Take over the resize: a command that is still waiting on it would remove the queues again.
                 resize.owner = session.owner;
                 resize.from.insert(set.to_owned(), *placement);
                 entry.place(set, *placement);
@@ -72,7 +74,8 @@ pub(super) async fn reopen(session: &Session<'_>, set: &str) -> Result<(), Failu
         .await
 }
 
-/// Nothing records how many queues the set had, and a timer may wait for one that is still empty. Too many do no harm.
+/// A queue count that covers all of the topic's messages at the set, found by doubling `queues`. The former count is
+/// not recorded, and a timed message may be due in a queue that is still empty. Too many queues do no harm.
 async fn enough_queues(
     session: &Session<'_>,
     set: &str,
@@ -80,7 +83,7 @@ async fn enough_queues(
     mut queues: i32,
 ) -> Result<i32, Failure> {
     while queues < MAX_QUEUES {
-        let beyond = count(
+        let beyond = count_remains(
             session,
             set,
             Some(BTreeMap::from([(topic.to_owned(), queues)])),
@@ -95,7 +98,8 @@ async fn enough_queues(
     Ok(queues)
 }
 
-async fn count(
+/// Counts the messages left at the set. `first_queues` limits the count to some topics, each from a queue id on.
+async fn count_remains(
     session: &Session<'_>,
     set: &str,
     first_queues: Option<BTreeMap<String, i32>>,
@@ -104,6 +108,6 @@ async fn count(
     query.first_queues = first_queues;
     query.with_removed_queues = true;
     session
-        .until(async || Ok(session.remains(set, &query).await?.items))
+        .retry(async || Ok(session.remains(set, &query).await?.items))
         .await
 }

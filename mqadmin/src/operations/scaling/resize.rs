@@ -1,4 +1,6 @@
-//! Changes the queues and sets of one topic.
+//! `topic resize`: changes a topic's placements, which are its queue counts at each broker set (a master and its
+//! slaves). Sends to an ordered topic are paused during the switch, and removed queues stay readable until they are
+//! consumed. Progress is stored in the cluster's catalog, so an interrupted resize can be continued or aborted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -8,9 +10,9 @@ use minimq_protocol::internal::catalog::entries::{Placement, Placements, ResizeS
 use minimq_protocol::internal::limits::MAX_QUEUES;
 use minimq_protocol::internal::remains::{Remainder, RemainsQuery};
 
-use super::moves::{Move, busy, replace_placements};
+use super::moves::{TopicMove, paused_error, replace_placements};
 use super::session::{ScalingArgs, Session, not_yet};
-use super::survey::Survey;
+use super::survey::TopicsSnapshot;
 use crate::connection::context::Context;
 use crate::failure::Failure;
 use crate::operations::catalog::topics::PlannedConfigs;
@@ -22,7 +24,7 @@ use crate::queries::remains::summary;
 const NEW_SET_WAIT: Duration = Duration::from_secs(60);
 
 #[derive(Args)]
-pub(crate) struct Wanted {
+pub(crate) struct ResizeRequest {
     /// The topic
     pub(crate) topic: String,
     /// Queues on each set
@@ -37,8 +39,8 @@ pub(crate) struct Wanted {
 }
 
 pub(crate) struct Resized {
-    pub(crate) change: Move,
-    /// What keeps the old queues readable.
+    pub(crate) change: TopicMove,
+    /// The messages left in the old queues, which stay readable because of them.
     remains: Vec<Remainder>,
 }
 
@@ -49,12 +51,15 @@ impl Resized {
     }
 }
 
-pub(crate) async fn resize(session: &Session<'_>, wanted: &Wanted) -> Result<Resized, Failure> {
-    let topic = &wanted.topic;
-    for set in BTreeSet::from_iter(wanted.sets.iter().flat_map(List::non_empty)) {
+pub(crate) async fn resize(
+    session: &Session<'_>,
+    request: &ResizeRequest,
+) -> Result<Resized, Failure> {
+    let topic = &request.topic;
+    for set in BTreeSet::from_iter(request.sets.iter().flat_map(List::non_empty)) {
         let entry = session
-            .until_within(NEW_SET_WAIT.min(session.args.wait), async || {
-                session.set(set)
+            .retry_within(NEW_SET_WAIT.min(session.args.wait), async || {
+                session.set_entry(set)
             })
             .await?;
         if !session.is_active(set) {
@@ -64,11 +69,11 @@ pub(crate) async fn resize(session: &Session<'_>, wanted: &Wanted) -> Result<Res
             )));
         }
     }
-    run_to(session, topic, |survey, entry| {
-        let to = target(session, entry, wanted)?;
+    plan_and_run(session, topic, |snapshot, entry| {
+        let to = target_placements(session, entry, request)?;
         let moves_keys = session.write_queues(&entry.sets) != session.write_queues(&to);
-        let pauses = moves_keys && (wanted.ordered || survey.is_ordered(topic));
-        Move::new(session, topic, entry, to, pauses)
+        let pauses = moves_keys && (request.ordered || snapshot.is_ordered(topic));
+        TopicMove::new(session, topic, entry, to, pauses)
     })
     .await
 }
@@ -88,14 +93,14 @@ pub(crate) async fn resize_to(
     }
     let args = ScalingArgs::implied(cluster);
     let session = &Session::begin(cx, &args).await?;
-    let resized = run_to(session, topic, |_, entry| {
+    let resized = plan_and_run(session, topic, |_, entry| {
         let mut to = entry.sets.clone();
         to.extend(
             planned
                 .iter()
                 .map(|(set, topic)| (set.clone(), Placement::of(topic))),
         );
-        Move::new(session, topic, entry, to, true)
+        TopicMove::new(session, topic, entry, to, true)
     });
     resized
         .await?
@@ -104,18 +109,18 @@ pub(crate) async fn resize_to(
         .map_or(Ok(()), Err)
 }
 
-async fn run_to(
+async fn plan_and_run(
     session: &Session<'_>,
     topic: &str,
-    plan: impl FnOnce(&Survey, &TopicEntry) -> Result<Move, Failure>,
+    plan: impl FnOnce(&TopicsSnapshot, &TopicEntry) -> Result<TopicMove, Failure>,
 ) -> Result<Resized, Failure> {
-    // Only a running master can tell that a group consumes in order.
+    // Wait for the topic's masters: only a running master can report that a group consumes in order.
     let known = session.get::<TopicEntry>(topic)?.unwrap_or_default();
     session
         .wait_until_applied(&known.sets.keys().map(String::as_str).collect(), &[])
         .await?;
-    let survey = Survey::take(session).await?;
-    let entry = survey
+    let snapshot = TopicsSnapshot::take(session).await?;
+    let entry = snapshot
         .topics
         .get(topic)
         .filter(|entry| !entry.sets.is_empty());
@@ -124,12 +129,12 @@ async fn run_to(
             "no topic {topic} that can be resized: `mqadmin topic list` shows the topics"
         ))
     })?;
-    let change = plan(&survey, entry)?;
+    let change = plan(&snapshot, entry)?;
     let to = &change.resize.to;
     if let Some(resize) = entry.resize.as_ref().filter(|_| entry.is_paused())
         && (resize.to != *to || resize.for_set.is_some() || resize.step == ResizeStep::Aborting)
     {
-        return Err(busy(topic, resize));
+        return Err(paused_error(topic, resize));
     }
     warn_of_priorities(topic, entry, to);
     match run(session, change).await {
@@ -138,7 +143,8 @@ async fn run_to(
     }
 }
 
-/// A resize that gives up must not leave the producers waiting. Returns its failure, with what has become of the pause.
+/// Aborts a failed resize if this run has paused the topic, so that producers do not keep waiting. Returns `failure`,
+/// extended by the result of the abort.
 async fn undo_own_pause(session: &Session<'_>, topic: &str, failure: Failure) -> Failure {
     let entry = session.get::<TopicEntry>(topic).ok().flatten();
     if !entry.is_some_and(|entry| entry.is_paused() && session.owns(&entry)) {
@@ -148,15 +154,20 @@ async fn undo_own_pause(session: &Session<'_>, topic: &str, failure: Failure) ->
     let why = failure.describe();
     Failure::Refused(match abort(session, topic).await {
         Ok(_) => format!("{why}. The resize is undone, and sends to {topic} go on"),
-        Err(second) => format!(
+        Err(abort_failure) => format!(
             "{why}. The resize could not be undone: {}",
-            second.describe()
+            abort_failure.describe()
         ),
     })
 }
 
 fn warn_of_priorities(topic: &str, entry: &TopicEntry, to: &Placements) {
-    let count = |sets: &Placements| sets.values().map(|own| own.write).max().unwrap_or(0);
+    let count = |sets: &Placements| {
+        sets.values()
+            .map(|placement| placement.write)
+            .max()
+            .unwrap_or(0)
+    };
     let (old, new) = (count(&entry.sets), count(to));
     if old != new
         && entry
@@ -178,13 +189,13 @@ pub(crate) async fn abort(session: &Session<'_>, topic: &str) -> Result<Resized,
         )));
     };
     if resize.for_set.is_some() {
-        return Err(busy(topic, resize));
+        return Err(paused_error(topic, resize));
     }
-    let mut change = Move::new(session, topic, &entry, resize.to.clone(), true)?;
+    let mut change = TopicMove::new(session, topic, &entry, resize.to.clone(), true)?;
     change.resize.step = ResizeStep::Aborting;
     if resize.step == ResizeStep::Closed && !session.cx.dry_run {
         session
-            .open_unswitched(&|name, current| name == topic && current == resize)
+            .unpause_unswitched(&|name, current| name == topic && current == resize)
             .await?;
         if session
             .get::<TopicEntry>(topic)?
@@ -202,22 +213,22 @@ pub(crate) async fn abort(session: &Session<'_>, topic: &str) -> Result<Resized,
         .map_err(|failure| session.with_paused_topics(failure, &undo))
 }
 
-fn target(
+fn target_placements(
     session: &Session<'_>,
     entry: &TopicEntry,
-    wanted: &Wanted,
+    request: &ResizeRequest,
 ) -> Result<Placements, Failure> {
     let mut to = entry
         .resize
         .as_ref()
         .map_or(&entry.sets, |resize| &resize.to)
         .clone();
-    if wanted.queues.is_none() && wanted.sets.is_none() {
+    if request.queues.is_none() && request.sets.is_none() {
         return match entry.resize {
             Some(_) => Ok(to),
             None => Err(Failure::Usage(format!(
                 "no resize of {} is under way: give --queues, --sets or both",
-                wanted.topic
+                request.topic
             ))),
         };
     }
@@ -227,35 +238,38 @@ fn target(
         .copied()
         .max_by_key(|placement| (placement.write, placement.perm))
         .unwrap_or(Placement::NONE);
-    let sets = match &wanted.sets {
+    let sets = match &request.sets {
         Some(sets) => {
             to.clear();
             BTreeSet::from_iter(sets.non_empty())
         }
         None => session.write_queues(&old).into_keys().collect(),
     };
-    if sets.is_empty() || wanted.queues.unwrap_or(largest.write) == 0 {
+    if sets.is_empty() || request.queues.unwrap_or(largest.write) == 0 {
         return Err(Failure::Usage(format!(
             "topic {} would have no queue that takes messages: give --queues and --sets",
-            wanted.topic
+            request.topic
         )));
     }
     for set in sets {
-        let model = old.get(set).filter(|own| own.write > 0).unwrap_or(&largest);
-        let queues = wanted.queues.unwrap_or(model.write);
+        let template = old
+            .get(set)
+            .filter(|placement| placement.write > 0)
+            .unwrap_or(&largest);
+        let queues = request.queues.unwrap_or(template.write);
         to.insert(
             set.to_owned(),
             Placement {
                 read: queues,
                 write: queues,
-                perm: model.perm,
+                perm: template.perm,
             },
         );
     }
     Ok(to)
 }
 
-async fn run(session: &Session<'_>, change: Move) -> Result<Resized, Failure> {
+async fn run(session: &Session<'_>, change: TopicMove) -> Result<Resized, Failure> {
     let moves = std::slice::from_ref(&change);
     let mut remains = Vec::new();
     if session.cx.dry_run {
@@ -263,9 +277,9 @@ async fn run(session: &Session<'_>, change: Move) -> Result<Resized, Failure> {
     } else {
         session.switch(moves).await?;
         if change.pauses() || change.shrinks() {
-            session.spread_routes(moves).await?;
+            session.propagate_routes(moves).await?;
         }
-        session.open(moves).await?;
+        session.unpause(moves).await?;
         if change.shrinks() {
             remains = shrink(session, &change).await?;
         }
@@ -273,11 +287,11 @@ async fn run(session: &Session<'_>, change: Move) -> Result<Resized, Failure> {
     Ok(Resized { change, remains })
 }
 
-/// Takes the old queues away, or returns what is left in them. It waits only for running groups.
-async fn shrink(session: &Session<'_>, change: &Move) -> Result<Vec<Remainder>, Failure> {
+/// Removes the old queues, or returns the messages left in them. Waits only for groups that have connected members.
+async fn shrink(session: &Session<'_>, change: &TopicMove) -> Result<Vec<Remainder>, Failure> {
     let switched = change.switched();
     if let Some(set) = session
-        .lost_sets
+        .skipped_sets
         .iter()
         .find(|set| switched.get(*set) != change.target().get(*set))
     {
@@ -286,7 +300,7 @@ async fn shrink(session: &Session<'_>, change: &Move) -> Result<Vec<Remainder>, 
         )));
     }
     let remains = session
-        .until(async || {
+        .retry(async || {
             let mut remains = Vec::new();
             for (set, placement) in switched.iter() {
                 let kept = change.target().get(set).map_or(0, |kept| kept.read);
@@ -307,7 +321,7 @@ async fn shrink(session: &Session<'_>, change: &Move) -> Result<Vec<Remainder>, 
         .await?;
     if remains.is_empty() {
         session
-            .finish_own(&[change], &|change, entry| {
+            .finish_owned(&[change], &|change, entry| {
                 replace_placements(entry, change.target());
                 entry.resize = None;
             })

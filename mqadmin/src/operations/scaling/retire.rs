@@ -1,32 +1,34 @@
-//! Takes a drained set out of its cluster.
+//! `broker retire`: removes a drained broker set (a master and its slaves) from its cluster. Marks the set as retired
+//! in the catalog, the cluster-wide store of settings, and removes its queues from all topics.
 
 use std::collections::BTreeSet;
 
 use minimq_protocol::internal::catalog::entries::{SetEntry, SetState, TopicEntry};
 use minimq_protocol::internal::remains::{Remainder, RemainsKind, RemainsQuery};
 
-use super::drain::{Direction, is_only_set, turn};
-use super::moves::busy;
+use super::drain::{Direction, drain_or_resume, is_only_set};
+use super::moves::paused_error;
 use super::session::{Session, taken_over};
 use crate::failure::Failure;
 use crate::queries::remains::summary;
 
-/// Returns the messages that were given up.
+/// Retires the set. Fails if it still has messages of a kind that is not in `abandoned`. Returns the messages that were
+/// given up.
 pub(crate) async fn retire(
     mut session: Session<'_>,
     set: &str,
     abandoned: &BTreeSet<RemainsKind>,
 ) -> Result<Vec<Remainder>, Failure> {
-    let was_retired = session.set(set)?.state == SetState::Retired;
+    let was_retired = session.set_entry(set)?.state == SetState::Retired;
     if !session.masters().await?.contains_key(set) {
         if !was_retired && abandoned.len() < RemainsKind::ALL.len() {
             return Err(Failure::Unreached(format!(
                 "set {set} has no master that could tell what is left: start it, or give up its messages with --abandon all"
             )));
         }
-        session.lost_sets.insert(set.to_owned());
+        session.skipped_sets.insert(set.to_owned());
         if !was_retired {
-            turn(&session, set, Direction::Drain).await?;
+            drain_or_resume(&session, set, Direction::Drain).await?;
         }
         if session.cx.dry_run {
             return Ok(Vec::new());
@@ -41,14 +43,14 @@ pub(crate) async fn retire(
     if was_retired && !has_placements {
         return Ok(Vec::new());
     }
-    let mut remains = count(session, set).await?;
+    let mut remains = count_remains(session, set).await?;
     if session.cx.dry_run {
         return check_abandoned(set, &remains, abandoned).map(|()| remains);
     }
     if check_abandoned(set, &remains, abandoned).is_ok() {
         set_state(session, set, SetState::Retired).await?;
-        // Until now the set has taken retries that consumers sent to it.
-        remains = count(session, set).await?;
+        // Count again: until it was retired, the set accepted messages that consumers sent back for a retry.
+        remains = count_remains(session, set).await?;
     }
     if let Err(failure) = check_abandoned(set, &remains, abandoned) {
         set_state(session, set, SetState::Draining).await?;
@@ -64,7 +66,7 @@ fn check_drained(session: &Session<'_>, set: &str) -> Result<(), Failure> {
             "{why}: run `mqadmin broker drain {set}` first"
         )))
     };
-    if !session.set(set)?.sealed {
+    if !session.set_entry(set)?.sealed {
         return undrained(format!("set {set} still takes messages"));
     }
     for (topic, entry) in session.all::<TopicEntry>()? {
@@ -73,7 +75,7 @@ fn check_drained(session: &Session<'_>, set: &str) -> Result<(), Failure> {
             .as_ref()
             .filter(|_| entry.is_paused() && entry.sets.contains_key(set))
         {
-            return Err(busy(&topic, resize));
+            return Err(paused_error(&topic, resize));
         }
         if is_only_set(session, set, &entry.sets) {
             return undrained(format!("only set {set} has topic {topic}"));
@@ -82,10 +84,14 @@ fn check_drained(session: &Session<'_>, set: &str) -> Result<(), Failure> {
     Ok(())
 }
 
-pub(crate) async fn count(session: &Session<'_>, set: &str) -> Result<Vec<Remainder>, Failure> {
+/// Counts the messages left at the set, once it has caught up with the catalog.
+pub(crate) async fn count_remains(
+    session: &Session<'_>,
+    set: &str,
+) -> Result<Vec<Remainder>, Failure> {
     session.wait_for_set(set).await?;
     session
-        .until(async || Ok(session.remains(set, &RemainsQuery::default()).await?.items))
+        .retry(async || Ok(session.remains(set, &RemainsQuery::default()).await?.items))
         .await
 }
 
@@ -113,14 +119,14 @@ fn check_abandoned(
 
 async fn set_state(session: &Session<'_>, set: &str, state: SetState) -> Result<(), Failure> {
     session
-        .change(&|edits| {
+        .edit_catalog(&|edits| {
             check_drained(session, set)?;
             edits.needs_same_revision = true;
             edits.set(
                 set,
                 &SetEntry {
                     state,
-                    ..session.set(set)?
+                    ..session.set_entry(set)?
                 },
             );
             Ok(())
@@ -130,17 +136,17 @@ async fn set_state(session: &Session<'_>, set: &str, state: SetState) -> Result<
 
 async fn remove_placements(session: &Session<'_>, set: &str) -> Result<(), Failure> {
     session
-        .change(&|edits| {
-            if session.set(set)?.state != SetState::Retired {
+        .edit_catalog(&|edits| {
+            if session.set_entry(set)?.state != SetState::Retired {
                 return Err(taken_over(set));
             }
             edits.is_urgent = true;
-            // What an earlier store had is given up now.
+            // Clear `wiped`: whatever an earlier, lost store of this set held is given up now.
             edits.set(
                 set,
                 &SetEntry {
                     wiped: false,
-                    ..session.set(set)?
+                    ..session.set_entry(set)?
                 },
             );
             for (topic, mut entry) in session.all::<TopicEntry>()? {
@@ -148,7 +154,7 @@ async fn remove_placements(session: &Session<'_>, set: &str) -> Result<(), Failu
                     entry.leave(set);
                     if let Some(resize) = &mut entry.resize {
                         resize.to.remove(set);
-                        // A run that still waits would put the placement back.
+                        // Take over the resize: a command that is still waiting on it would put the set's queues back.
                         resize.owner = session.owner;
                     }
                     entry.resize.take_if(|resize| resize.to == entry.sets);

@@ -1,6 +1,9 @@
-//! What producers get from the name servers. Each has its own routes, so all of them are asked, also those
-//! that the command line does not name. A change begins only if all of them give out routes. One that fails later is passed over,
-//! because producers get nothing from it either, and sends may be paused.
+//! During a resize or drain, checks and updates what producers get from the name servers: routes, and order
+//! configurations (the fixed list of queues to which producers map a topic's keys).
+//!
+//! Each name server has its own routes, so all are asked, including those that the command line does not name. A change
+//! starts only if all of them serve routes. A name server that fails later is skipped, because producers get nothing
+//! from it either, and sends may be paused meanwhile.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -16,19 +19,20 @@ use crate::operations::order_config::{OtherSets, WriteQueues, with_queues};
 
 const ORDER_NAMESPACE: &str = "ORDER_TOPIC_CONFIG";
 
-/// By topic.
+/// Order configurations by topic.
 pub(super) type OrderConfigs = BTreeMap<String, String>;
 
 /// The queues to which producers are to map the keys of a topic.
 pub(super) struct KeyMapping<'m> {
     pub(super) topic: &'m str,
     pub(super) queues: WriteQueues<'m>,
-    /// A producer with strict order takes a set that has left the route for one that is down. Only an order configuration corrects that.
+    /// Whether a broker set stops taking the topic's sends. A strictly ordered producer assumes that a set missing from
+    /// the route is merely down; only an order configuration corrects that.
     pub(super) loses_a_set: bool,
 }
 
 impl KeyMapping<'_> {
-    /// `None` if the topic needs none.
+    /// The new order configuration. `None` if the topic needs none.
     fn order_config(&self, old: Option<&String>) -> Option<String> {
         let old = old.map(String::as_str).or(self.loses_a_set.then_some(""))?;
         Some(with_queues(old, self.queues.clone(), OtherSets::Remove))
@@ -53,9 +57,11 @@ pub(super) async fn order_configs(session: &Session<'_>) -> Result<OrderConfigs,
 async fn order_configs_at(session: &Session<'_>, server: &str) -> Result<OrderConfigs, Failure> {
     let request =
         Command::request(request::GET_KVLIST_BY_NAMESPACE).with_ext("namespace", ORDER_NAMESPACE);
-    Ok(ask(session, server, request, KvTable::from_json)
-        .await?
-        .table)
+    Ok(
+        call_name_server(session, server, request, KvTable::from_json)
+            .await?
+            .table,
+    )
 }
 
 /// Waits until all name servers give out the new order configurations. Returns whether one had to be changed.
@@ -84,7 +90,7 @@ pub(super) async fn store_order_configs(
                     .with_ext("namespace", ORDER_NAMESPACE)
                     .with_ext("key", topic)
                     .with_ext("value", config);
-                ask(session, &server, request, |_| Ok(())).await?;
+                call_name_server(session, &server, request, |_| Ok(())).await?;
             }
             if let Some((topic, _)) = lacking().await?.first() {
                 return not_yet(format!(
@@ -94,7 +100,7 @@ pub(super) async fn store_order_configs(
         }
         Ok(())
     };
-    session.until(store).await?;
+    session.retry(store).await?;
     Ok(has_changed)
 }
 
@@ -105,20 +111,20 @@ pub(super) async fn wait_for_routes(
 ) -> Result<(), Failure> {
     let check = async || {
         for server in working_name_servers(session).await? {
-            for (topic, wanted) in topics {
-                check_route(session, &server, topic, wanted.clone()).await?;
+            for (topic, expected) in topics {
+                check_route(session, &server, topic, expected.clone()).await?;
             }
         }
         Ok(())
     };
-    session.until(check).await
+    session.retry(check).await
 }
 
 async fn check_route(
     session: &Session<'_>,
     server: &str,
     topic: &str,
-    mut wanted: WriteQueues<'_>,
+    mut expected: WriteQueues<'_>,
 ) -> Result<(), Failure> {
     let route = route_at(session, server, topic).await?;
     let counts = route
@@ -127,14 +133,15 @@ async fn check_route(
         .map(|queues| (queues.broker_name.as_str(), queues.write_queue_nums));
     // Another cluster may have a topic of this name.
     let mut found: WriteQueues<'_> = counts
-        .filter(|(set, count)| *count > 0 && session.set(set).is_ok())
+        .filter(|(set, count)| *count > 0 && session.set_entry(set).is_ok())
         .collect();
-    // A lost set is missing from the routes, or a slave keeps its old queues there.
-    found.retain(|set, _| !session.is_lost(set));
-    wanted.retain(|set, _| !session.is_lost(set));
-    if found != wanted {
+    // Ignore the sets skipped for having no master: they are missing from the routes, or a slave keeps their old queues
+    // there.
+    found.retain(|set, _| !session.is_skipped(set));
+    expected.retain(|set, _| !session.is_skipped(set));
+    if found != expected {
         return not_yet(format!(
-            "the name server {server} gives {topic} the queues {found:?}, not {wanted:?}"
+            "the name server {server} gives {topic} the queues {found:?}, not {expected:?}"
         ));
     }
     Ok(())
@@ -146,10 +153,10 @@ async fn route_at(
     topic: &str,
 ) -> Result<TopicRouteData, Failure> {
     let request = Command::request(request::GET_ROUTEINFO_BY_TOPIC).with_ext("topic", topic);
-    ask(session, server, request, TopicRouteData::from_json).await
+    call_name_server(session, server, request, TopicRouteData::from_json).await
 }
 
-/// Those that give out routes. Fails if none does.
+/// The name servers that serve routes. Fails if none does.
 async fn working_name_servers(session: &Session<'_>) -> Result<Vec<String>, Failure> {
     let (mut working, mut failures) = (Vec::new(), Vec::new());
     for server in name_servers(session).await {
@@ -184,15 +191,16 @@ async fn name_servers(session: &Session<'_>) -> BTreeSet<String> {
             );
         }
     }
-    // The members may know each other by addresses that this machine does not reach.
+    // Use the peer list only if it has more servers: the peers may know each other by addresses that this machine
+    // cannot reach.
     if members.len() > servers.len() {
         servers.extend(members);
     }
     servers
 }
 
-/// "Not found" gives the default.
-async fn ask<T: Default>(
+/// Sends a request to a name server and decodes the answer. Returns `T::default()` for "not found".
+async fn call_name_server<T: Default>(
     session: &Session<'_>,
     server: &str,
     request: Command,

@@ -1,4 +1,6 @@
-//! One run of a command: its view of the catalog, its changes, and its waits.
+//! `Session`: one run of a scaling command (resize, drain, resume or retire). It caches the catalog, the cluster-wide
+//! store of settings, edits it with retries on conflict, and waits for broker sets (each a master and its slaves) to
+//! apply the edits.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,10 +22,10 @@ use crate::options::times;
 use crate::output::report;
 use crate::queries::catalog;
 
-const FIRST_PAUSE: Duration = Duration::from_millis(20);
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
-/// The least time between two lines about one wait.
-const PROGRESS_PERIOD: Duration = Duration::from_secs(2);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
+const MAX_BACKOFF: Duration = Duration::from_secs(1);
+/// Minimum time between two progress lines of one wait.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 const MAX_ATTEMPTS: usize = 100;
 const MAX_LAG: u32 = 1_000;
 
@@ -53,7 +55,8 @@ pub(crate) struct ScalingArgs {
 }
 
 impl ScalingArgs {
-    /// For commands that have none of these options. They give up sooner, since their users expect no long wait.
+    /// The defaults for commands that resize implicitly and have none of these options. The timeout is shorter, since
+    /// their users expect no long wait.
     pub(super) fn implied(cluster: &str) -> Self {
         Self {
             cluster: Some(cluster.to_owned()),
@@ -71,19 +74,20 @@ pub(crate) struct Session<'c> {
     pub(super) cx: &'c Context,
     pub(super) args: &'c ScalingArgs,
     pub(super) cluster: String,
-    /// Marks the resizes that this run drives.
+    /// A random id of this run, stored in each resize that it drives. Another command takes a resize over by replacing
+    /// the id.
     pub(super) owner: i64,
-    /// Their topics.
-    pub(super) owned: RefCell<BTreeSet<String>>,
-    /// The sets that nothing waits for.
-    pub(super) lost_sets: BTreeSet<String>,
+    /// The topics whose resizes this run owns.
+    pub(super) owned_topics: RefCell<BTreeSet<String>>,
+    /// Sets without a master that no step waits for, such as those of `--without`.
+    pub(super) skipped_sets: BTreeSet<String>,
     /// The topics that count as ordered even if nothing shows it.
     pub(crate) ordered_topics: &'c [String],
     client: CatalogClient,
     content: RefCell<Content>,
 }
 
-/// Why a wait goes on.
+/// The error with which an attempt of `Session::retry` says what it is still waiting for.
 pub(super) fn not_yet<T>(why: String) -> Result<T, Failure> {
     Err(Failure::Refused(why))
 }
@@ -103,14 +107,14 @@ impl<'c> Session<'c> {
             client: catalog::client(cx, &cluster),
             cluster,
             owner: RandomState::new().hash_one(()) as i64,
-            owned: RefCell::default(),
-            lost_sets: args.without.iter().cloned().collect(),
+            owned_topics: RefCell::default(),
+            skipped_sets: args.without.iter().cloned().collect(),
             ordered_topics: &[],
             content: RefCell::default(),
         };
         session.refresh().await?;
         for set in &args.without {
-            session.set(set)?;
+            session.set_entry(set)?;
             if session.masters().await?.contains_key(set) {
                 return Err(Failure::Refused(format!(
                     "set {set} has a master: leave it out of --without"
@@ -120,7 +124,7 @@ impl<'c> Session<'c> {
         Ok(session)
     }
 
-    /// Reads the catalog's changes. Fails if another command has taken over.
+    /// Updates the cached catalog. Fails if another command has taken over a resize of this run.
     pub(super) async fn refresh(&self) -> Result<(), Failure> {
         let mut read = Read::default();
         read.known =
@@ -133,7 +137,7 @@ impl<'c> Session<'c> {
             )));
         }
         self.content.borrow_mut().update(update);
-        for topic in self.owned.borrow().iter() {
+        for topic in self.owned_topics.borrow().iter() {
             if !self.get(topic)?.is_some_and(|entry| self.owns(&entry)) {
                 return Err(taken_over(topic));
             }
@@ -160,7 +164,7 @@ impl<'c> Session<'c> {
             .collect()
     }
 
-    pub(super) fn set(&self, name: &str) -> Result<SetEntry, Failure> {
+    pub(super) fn set_entry(&self, name: &str) -> Result<SetEntry, Failure> {
         self.get(name)?.ok_or_else(|| {
             Failure::NotFound(format!(
                 "the catalog has no set {name}: `mqadmin cluster status` shows its sets"
@@ -169,11 +173,12 @@ impl<'c> Session<'c> {
     }
 
     pub(super) fn is_active(&self, set: &str) -> bool {
-        self.set(set)
+        self.set_entry(set)
             .is_ok_and(|entry| entry.state == SetState::Active)
     }
 
-    /// The write counts that routes show for these placements.
+    /// The number of write queues that routes show for each set, given a topic's queues per set. Inactive sets have
+    /// none.
     pub(super) fn write_queues<'p>(&self, placements: &'p Placements) -> BTreeMap<&'p str, i32> {
         let counts = placements
             .iter()
@@ -183,8 +188,8 @@ impl<'c> Session<'c> {
             .collect()
     }
 
-    /// Makes the edits that follow from the current entries, until there are none.
-    pub(super) async fn change(
+    /// Runs `edit` on the current catalog and proposes its edits, repeating until it changes nothing more.
+    pub(super) async fn edit_catalog(
         &self,
         edit: &dyn Fn(&mut Edits) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
@@ -213,36 +218,37 @@ impl<'c> Session<'c> {
         ))
     }
 
-    /// Repeats `attempt` until it succeeds, and shows why it does not.
-    pub(super) async fn until<T>(
+    /// Repeats `attempt` with backoff until it succeeds, access is denied or `--wait` has passed. Prints what it is
+    /// waiting for.
+    pub(super) async fn retry<T>(
         &self,
         attempt: impl AsyncFnMut() -> Result<T, Failure>,
     ) -> Result<T, Failure> {
-        self.until_within(self.args.wait, attempt).await
+        self.retry_within(self.args.wait, attempt).await
     }
 
-    pub(super) async fn until_within<T>(
+    pub(super) async fn retry_within<T>(
         &self,
         limit: Duration,
         mut attempt: impl AsyncFnMut() -> Result<T, Failure>,
     ) -> Result<T, Failure> {
-        let begun = Instant::now();
-        let mut pause = FIRST_PAUSE;
-        let mut shown = String::new();
-        let mut shown_at = begun;
+        let started = Instant::now();
+        let mut backoff = INITIAL_BACKOFF;
+        let mut last_printed = String::new();
+        let mut printed_at = started;
         loop {
             let why = match attempt().await {
-                Err(failure) if !failure.is_denied() && begun.elapsed() < limit => {
+                Err(failure) if !failure.is_denied() && started.elapsed() < limit => {
                     failure.describe()
                 }
                 outcome => return outcome,
             };
-            if why != shown && shown_at.elapsed() >= PROGRESS_PERIOD {
+            if why != last_printed && printed_at.elapsed() >= PROGRESS_INTERVAL {
                 report::warn(&format!("waiting: {why}"));
-                (shown, shown_at) = (why, Instant::now());
+                (last_printed, printed_at) = (why, Instant::now());
             }
-            tokio::time::sleep(pause).await;
-            pause = LONGEST_PAUSE.min(pause * 2);
+            tokio::time::sleep(backoff).await;
+            backoff = MAX_BACKOFF.min(backoff * 2);
             self.refresh().await?;
         }
     }
@@ -253,21 +259,21 @@ impl<'c> Session<'c> {
         purpose: &str,
     ) -> Result<(), Failure> {
         report::warn(&format!("waiting {} s for {purpose}", time.as_secs()));
-        let begun = Instant::now();
-        while let Some(left) = time.checked_sub(begun.elapsed()) {
-            tokio::time::sleep(left.min(LONGEST_PAUSE)).await;
+        let started = Instant::now();
+        while let Some(left) = time.checked_sub(started.elapsed()) {
+            tokio::time::sleep(left.min(MAX_BACKOFF)).await;
             self.refresh().await?;
         }
         Ok(())
     }
 
-    /// Addresses by the name of their set.
+    /// The addresses of the masters, by set name.
     pub(super) async fn masters(&self) -> Result<BTreeMap<String, String>, Failure> {
-        let places = self.cx.list_brokers(Some(&self.cluster)).await?;
-        Ok(places
+        let brokers = self.cx.list_brokers(Some(&self.cluster)).await?;
+        Ok(brokers
             .into_iter()
-            .filter(|place| place.id == 0)
-            .map(|place| (place.broker_name, place.addr))
+            .filter(|broker| broker.id == 0)
+            .map(|broker| (broker.broker_name, broker.addr))
             .collect())
     }
 
@@ -279,26 +285,26 @@ impl<'c> Session<'c> {
         })
     }
 
-    pub(super) fn is_lost(&self, set: &str) -> bool {
-        self.lost_sets.contains(set)
+    pub(super) fn is_skipped(&self, set: &str) -> bool {
+        self.skipped_sets.contains(set)
     }
 
-    /// Waits until the masters of these sets obey the entries of these topics, and their own.
+    /// Waits until the master of each of these sets has applied the entries of these topics, and its set's own entry.
     pub(super) async fn wait_until_applied(
         &self,
         sets: &BTreeSet<&str>,
         topics: &[&str],
     ) -> Result<(), Failure> {
-        let wanted = self.content.borrow().version.clone();
-        for set in sets.iter().filter(|set| !self.is_lost(set)) {
-            self.until(async || {
+        let target = self.content.borrow().version.clone();
+        for set in sets.iter().filter(|set| !self.is_skipped(set)) {
+            self.retry(async || {
                 let report = self
                     .cx
                     .admin
                     .catalog_standing(&self.master(set).await?)
                     .await?;
                 let has_revision = report.applied.is_some_and(|applied| {
-                    applied.id == wanted.id && applied.revision >= wanted.revision
+                    applied.id == target.id && applied.revision >= target.revision
                 });
                 if !(report.is_master && report.is_caught_up && has_revision) {
                     let why = report
@@ -325,12 +331,13 @@ impl<'c> Session<'c> {
         self.wait_until_applied(&BTreeSet::from([set]), &[]).await
     }
 
+    /// Counts the messages that are left at a set. Empty for a skipped set.
     pub(super) async fn remains(
         &self,
         set: &str,
         query: &RemainsQuery,
     ) -> Result<Remains, Failure> {
-        if self.is_lost(set) {
+        if self.is_skipped(set) {
             return Ok(Remains::default());
         }
         Ok(self

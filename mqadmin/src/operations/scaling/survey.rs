@@ -1,4 +1,6 @@
-//! What the catalog does not say about topics: which exist only through first use, and which are consumed in order.
+//! A snapshot of all topics, from which a resize or drain is planned. It adds what the catalog (the cluster-wide store
+//! of settings) does not record: auto-created topics, which topics are consumed in order, and what each broker set
+//! supports.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,7 +8,7 @@ use minimq_protocol::body::TopicFilterType;
 use minimq_protocol::internal::catalog::entries::{Placement, SetState, TopicEntry};
 use minimq_protocol::name;
 
-use super::fitness::Fitness;
+use super::fitness::SetCapabilities;
 use super::routes::{OrderConfigs, order_configs};
 use super::session::Session;
 use crate::failure::Failure;
@@ -14,35 +16,35 @@ use crate::operations::order::consumed_in_order;
 use crate::queries::placements::has_placements;
 
 #[derive(Default)]
-pub(super) struct Survey {
-    /// The catalog's topics, and the entries that the others would have.
+pub(super) struct TopicsSnapshot {
+    /// The catalog's topic entries, and synthesized entries for auto-created topics.
     pub(super) topics: BTreeMap<String, TopicEntry>,
     pub(super) order_configs: OrderConfigs,
-    /// The sets that have a master.
-    pub(super) running: BTreeMap<String, Fitness>,
+    /// The capabilities of each set that has a master and is not retired.
+    pub(super) running: BTreeMap<String, SetCapabilities>,
     consumed_in_order: BTreeSet<String>,
 }
 
-impl Survey {
-    /// Waits for the masters that the name servers list.
+impl TopicsSnapshot {
+    /// Takes the snapshot, retrying until all registered masters have answered.
     pub(super) async fn take(session: &Session<'_>) -> Result<Self, Failure> {
         session
-            .until(async || {
-                let mut survey = Self::default();
-                survey
+            .retry(async || {
+                let mut snapshot = Self::default();
+                snapshot
                     .consumed_in_order
                     .extend(session.ordered_topics.iter().cloned());
-                survey.order_configs = order_configs(session).await?;
+                snapshot.order_configs = order_configs(session).await?;
                 for (set, addr) in session.masters().await? {
                     if session
-                        .set(&set)
+                        .set_entry(&set)
                         .is_ok_and(|entry| entry.state != SetState::Retired)
                     {
-                        survey.add_set(session, set, &addr).await?;
+                        snapshot.add_set(session, set, &addr).await?;
                     }
                 }
-                survey.topics.extend(session.all()?);
-                Ok(survey)
+                snapshot.topics.extend(session.all()?);
+                Ok(snapshot)
             })
             .await
     }
@@ -64,9 +66,9 @@ impl Survey {
         addr: &str,
     ) -> Result<(), Failure> {
         let admin = &session.cx.admin;
-        let own_topics = [&set, &session.cluster, &name::reply_topic(&session.cluster)];
+        let system_topics = [&set, &session.cluster, &name::reply_topic(&session.cluster)];
         for (name, topic) in admin.full_topics(addr).await?.topic_config_table {
-            if has_placements(&name) && !own_topics.contains(&&name) {
+            if has_placements(&name) && !system_topics.contains(&&name) {
                 let entry = self.topics.entry(name).or_default();
                 entry.multi_tag = topic.topic_filter_type == TopicFilterType::MultiTag;
                 entry.sys_flag = topic.topic_sys_flag;
@@ -75,8 +77,8 @@ impl Survey {
         }
         self.consumed_in_order
             .extend(consumed_in_order(session.cx, addr).await?);
-        let fitness = Fitness::ask(session, &set, addr).await?;
-        self.running.insert(set, fitness);
+        let capabilities = SetCapabilities::query(session, &set, addr).await?;
+        self.running.insert(set, capabilities);
         Ok(())
     }
 }
