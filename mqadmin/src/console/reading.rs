@@ -32,14 +32,16 @@ impl StatsSnapshot {
     pub(super) async fn take(cx: &Context, roster: &RefCell<Roster>) -> Result<Self, Failure> {
         let time_ms = text::now_ms();
         let brokers = broker_states(cx).await?;
-        let addresses: Vec<BrokerAddress> =
-            brokers.iter().map(|broker| broker.place.clone()).collect();
+        let addresses: Vec<BrokerAddress> = brokers
+            .iter()
+            .map(|broker| broker.address.clone())
+            .collect();
         update_roster(cx, roster).await?;
         let sets_without_master = roster.borrow().sets_without_master(&addresses);
         // Filter servers are found through routes, which name servers may withhold during an outage.
         if brokers
             .iter()
-            .any(|broker| broker.place.id == 0 && broker.state.is_well())
+            .any(|broker| broker.address.id == 0 && broker.state.is_healthy())
             && let Ok(found) = cx.admin.filter_servers().await
         {
             let addrs = found.into_values().flatten();
@@ -59,24 +61,24 @@ impl StatsSnapshot {
     }
 
     fn masters(&self) -> impl Iterator<Item = &BrokerState> {
-        self.brokers.iter().filter(|broker| broker.place.id == 0)
+        self.brokers.iter().filter(|broker| broker.address.id == 0)
     }
 
     /// The address and the stats of each master that has reported them.
     pub(super) fn master_stats(&self) -> impl Iterator<Item = (&str, &StatsTable)> {
         self.masters()
-            .filter_map(|broker| Some((broker.place.addr.as_str(), broker.figures.as_ref().ok()?)))
+            .filter_map(|broker| Some((broker.address.addr.as_str(), broker.stats.as_ref().ok()?)))
     }
 
     /// Whether each broker set (a master and its slaves) has a master that answers.
     pub(super) fn has_all_masters(&self) -> bool {
         !self.brokers.is_empty()
             && self.sets_without_master.is_empty()
-            && self.masters().all(|broker| !broker.state.is_away())
+            && self.masters().all(|broker| !broker.state.is_unreachable())
     }
 
     pub(super) fn has_all_stats(&self) -> bool {
-        self.has_all_masters() && self.masters().all(|broker| broker.figures.is_ok())
+        self.has_all_masters() && self.masters().all(|broker| broker.stats.is_ok())
     }
 
     pub(super) fn has_all_groups(&self) -> bool {
@@ -107,7 +109,7 @@ pub(super) async fn update_roster(
 fn reachable_masters(brokers: &[BrokerState]) -> Vec<String> {
     brokers
         .iter()
-        .filter(|broker| broker.place.id == 0 && !broker.state.is_away())
-        .map(|broker| broker.place.addr.clone())
+        .filter(|broker| broker.address.id == 0 && !broker.state.is_unreachable())
+        .map(|broker| broker.address.addr.clone())
         .collect()
 }

@@ -20,7 +20,7 @@ fn slave_status(node: &Node) -> Option<&HaClientRuntimeInfo> {
 }
 
 fn state_cell(set: &BrokerSet, node: &Node) -> Markup {
-    if node.broker.figures.is_err() {
+    if node.broker.stats.is_err() {
         return badge("bad", node.health().0);
     }
     let info = node.replication.as_ref();
@@ -33,8 +33,10 @@ fn state_cell(set: &BrokerSet, node: &Node) -> Markup {
         return html! { (badge("bad", word)) br; (problem) };
     }
     if node.is_master() {
-        return match info.map_or(set.running() - 1, |info| info.ha_connection_info.len()) {
-            0 if node.reports(IS_LONE_NODE) => badge("good", "OK"),
+        return match info.map_or(set.running_count() - 1, |info| {
+            info.ha_connection_info.len()
+        }) {
+            0 if node.has_stat(IS_LONE_NODE) => badge("good", "OK"),
             0 => badge("warn", "no slave"),
             slaves => {
                 html! { (badge("good", "OK")) " " (count(slaves as i64, "slave")) " connected" }
@@ -42,7 +44,7 @@ fn state_cell(set: &BrokerSet, node: &Node) -> Markup {
         };
     }
     match (
-        node.broker.missing,
+        node.broker.lag_bytes,
         slave_status(node).map_or(0, |info| info.transferred_byte_in_second),
     ) {
         (None, _) if set.master().is_some() => badge("warn", "unknown"),
@@ -90,7 +92,7 @@ fn set_table(set: &BrokerSet, layout: Layout, samples: &Samples) -> impl Render 
 fn durability(set: &BrokerSet) -> Option<&'static str> {
     match set
         .master()
-        .filter(|_| set.running() > 1)?
+        .filter(|_| set.running_count() > 1)?
         .config
         .get("brokerRole")?
         .as_str()

@@ -117,8 +117,8 @@ impl Sample {
     pub(super) fn of(snapshot: &StatsSnapshot) -> Self {
         let mut sample = Self::empty(snapshot.time_ms);
         for broker in &snapshot.brokers {
-            if let Some(bytes) = broker.missing {
-                sample.slaves.insert(broker.place.addr.clone(), bytes);
+            if let Some(bytes) = broker.lag_bytes {
+                sample.slaves.insert(broker.address.addr.clone(), bytes);
             }
         }
         if snapshot.has_all_stats() {

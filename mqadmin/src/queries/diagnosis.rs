@@ -162,14 +162,14 @@ pub(crate) async fn look(
     let state = ClusterState::read(cx, cluster).await?;
     let mut found = of_servers(&state);
     let mut nodes = state.registered();
-    let places = Vec::from_iter(nodes.iter().map(|node| node.broker.place.clone()));
+    let places = Vec::from_iter(nodes.iter().map(|node| node.broker.address.clone()));
     nodes.retain(|node| node.broker_answers());
     for node in &nodes {
         statistics(node, limits, &mut found);
     }
     found.extend(state.filter_servers.iter().flat_map(failing_filters));
     member_keys::examine(&nodes, &mut found);
-    let alive = Vec::from_iter(nodes.iter().map(|node| &node.broker.place));
+    let alive = Vec::from_iter(nodes.iter().map(|node| &node.broker.address));
     replicas::accounts(cx, &alive, state.layout, &mut found).await;
     own_figures(cx, &alive, &mut found).await;
     quotas::examine(cx, &alive, &places, &mut found).await;
@@ -246,10 +246,10 @@ fn unread_queues(masters: &[Master<'_>], found: &mut Vec<Finding>) {
 
 /// Finds what a broker's statistics say about its clock, its topics and its clients.
 fn statistics(node: &Node, limits: Limits, found: &mut Vec<Finding>) {
-    let Ok(stats) = &node.broker.figures else {
+    let Ok(stats) = &node.broker.stats else {
         return;
     };
-    let set = &node.broker.place.broker_name;
+    let set = &node.broker.address.broker_name;
     found.extend(clocks::examine(node, limits.clock));
     dedup::short_windows(&node.title(), stats, found);
     found.extend(losses::listed_in(set, stats).iter().map(lost_messages));

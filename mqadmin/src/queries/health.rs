@@ -1,4 +1,4 @@
-//! Whether servers can do their jobs, as they say it themselves.
+//! A server's health, as the server itself reports it in the answer to a status request.
 
 use std::collections::BTreeMap;
 
@@ -17,25 +17,26 @@ pub(crate) const NEEDS_ACCOUNT: &str = "it answers, but its state needs an admin
 /// The state of a server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Health {
-    /// It has answered, with this list of its problems.
+    /// The server has answered, with this list of its problems.
     Reported(ProblemList),
-    /// It has access control, and does not tell this account.
+    /// Access control has refused the status request.
     NeedsAccount,
-    Away(String),
+    /// The server did not answer. Holds the reason.
+    Unreachable(String),
 }
 
 impl Health {
-    /// From a broker's answer to request 28.
-    pub(crate) fn of_broker(figures: &Result<BTreeMap<String, String>, Error>) -> Self {
-        match figures {
-            Ok(figures) => Self::Reported(ProblemList::from_fields(|key| {
-                figures.get(key).map(String::as_str)
+    /// Reads the health from a broker's runtime stats (`GET_BROKER_RUNTIME_INFO`).
+    pub(crate) fn of_broker(stats: &Result<BTreeMap<String, String>, Error>) -> Self {
+        match stats {
+            Ok(stats) => Self::Reported(ProblemList::from_fields(|key| {
+                stats.get(key).map(String::as_str)
             })),
             Err(error) if is_denied(error) => Self::NeedsAccount,
             Err(error) if error.code().is_some() => {
                 Self::Reported(ProblemList::of_trouble(Some(error.to_string())))
             }
-            Err(error) => Self::Away(error.to_string()),
+            Err(error) => Self::Unreachable(error.to_string()),
         }
     }
 
@@ -49,35 +50,37 @@ impl Health {
         match answer {
             Ok(answer) if is_denied(&refusal(addr, answer)) => Self::NeedsAccount,
             Ok(answer) => Self::Reported(ProblemList::from_fields(|name| answer.ext.get(name))),
-            Err(error) => Self::Away(error.to_string()),
+            Err(error) => Self::Unreachable(error.to_string()),
         }
     }
 
-    pub(crate) fn word(&self) -> &'static str {
+    pub(crate) fn label(&self) -> &'static str {
         match self {
-            Self::Reported(_) if self.is_well() => "OK",
+            Self::Reported(_) if self.is_healthy() => "OK",
             Self::Reported(_) => "TROUBLE",
             Self::NeedsAccount => "NEEDS ACCOUNT",
-            Self::Away(_) => "AWAY",
+            Self::Unreachable(_) => "AWAY",
         }
     }
 
     pub(crate) fn colour(&self) -> Option<Colour> {
         match self {
-            Self::Reported(_) if self.is_well() => self.warnings().next().map(|_| Colour::Yellow),
+            Self::Reported(_) if self.is_healthy() => {
+                self.warnings().next().map(|_| Colour::Yellow)
+            }
             Self::NeedsAccount => Some(Colour::Yellow),
-            Self::Reported(_) | Self::Away(_) => Some(Colour::Red),
+            Self::Reported(_) | Self::Unreachable(_) => Some(Colour::Red),
         }
     }
 
-    /// Why it cannot do its job, or was not examined, in one line.
+    /// One line on why the server is unhealthy or was not examined. `None` if it is healthy.
     pub(crate) fn reason(&self) -> Option<String> {
         match self {
             Self::Reported(list) => {
                 let reasons = Vec::from_iter(list.failures().map(|problem| &*problem.reason));
                 (!reasons.is_empty()).then(|| reasons.join("; "))
             }
-            Self::Away(why) => Some(why.clone()),
+            Self::Unreachable(why) => Some(why.clone()),
             Self::NeedsAccount => Some(NEEDS_ACCOUNT.to_owned()),
         }
     }
@@ -85,16 +88,16 @@ impl Health {
     pub(crate) fn problems(&self) -> &[Problem] {
         match self {
             Self::Reported(list) => &list.problems,
-            Self::NeedsAccount | Self::Away(_) => &[],
+            Self::NeedsAccount | Self::Unreachable(_) => &[],
         }
     }
 
-    /// The reason, if its disk keeps it from being ready.
+    /// The reason, if a disk problem keeps the server from being ready.
     pub(crate) fn disk_failure(&self) -> Option<&str> {
-        let is_it = |problem: &&Problem| {
+        let is_disk_failure = |problem: &&Problem| {
             (problem.kind, problem.impact) == (ProblemKind::Disk, Impact::NotReady)
         };
-        Some(&self.problems().iter().find(is_it)?.reason)
+        Some(&self.problems().iter().find(is_disk_failure)?.reason)
     }
 
     pub(crate) fn warnings(&self) -> impl Iterator<Item = &Problem> {
@@ -103,12 +106,12 @@ impl Health {
             .filter(|problem| problem.impact == Impact::Warning)
     }
 
-    /// Whether it does its whole job. It may have warnings.
-    pub(crate) fn is_well(&self) -> bool {
+    /// Whether the server has answered and reports nothing worse than warnings.
+    pub(crate) fn is_healthy(&self) -> bool {
         self.reason().is_none()
     }
 
-    pub(crate) fn is_away(&self) -> bool {
-        matches!(self, Self::Away(_))
+    pub(crate) fn is_unreachable(&self) -> bool {
+        matches!(self, Self::Unreachable(_))
     }
 }

@@ -1,4 +1,4 @@
-//! The states of brokers and filter servers.
+//! Reads the runtime stats and the health of brokers and filter servers, for status tables and the web console.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,54 +17,55 @@ use crate::output::text;
 /// The present state of a broker.
 #[derive(Clone)]
 pub(crate) struct BrokerState {
-    pub(crate) place: BrokerAddress,
-    pub(crate) figures: Result<BTreeMap<String, String>, String>,
+    pub(crate) address: BrokerAddress,
+    /// The broker's runtime stats by name, or the error of that request.
+    pub(crate) stats: Result<BTreeMap<String, String>, String>,
     pub(crate) state: Health,
-    /// Bytes of its master's log that a slave lacks, if both are there.
-    pub(crate) missing: Option<i64>,
+    /// For a slave, the bytes of commit log by which it is behind its master. `None` unless both have answered.
+    pub(crate) lag_bytes: Option<i64>,
     /// When its answer arrived, ms since 1970.
     pub(crate) time_ms: i64,
 }
 
 impl BrokerState {
-    pub(super) async fn read(cx: &Context, place: &BrokerAddress) -> Self {
-        let answer = cx.admin.broker_runtime(&place.addr).await;
+    pub(super) async fn read(cx: &Context, address: &BrokerAddress) -> Self {
+        let answer = cx.admin.broker_runtime(&address.addr).await;
         Self {
             state: Health::of_broker(&answer),
-            figures: answer.map_err(|error| error.to_string()),
-            ..Self::absent(place.clone())
+            stats: answer.map_err(|error| error.to_string()),
+            ..Self::absent(address.clone())
         }
     }
 
-    pub(super) fn absent(place: BrokerAddress) -> Self {
+    pub(super) fn absent(address: BrokerAddress) -> Self {
         let reason = "the name servers no longer list it";
         Self {
-            place,
-            figures: Err(reason.to_owned()),
-            state: Health::Away(reason.to_owned()),
-            missing: None,
+            address,
+            stats: Err(reason.to_owned()),
+            state: Health::Unreachable(reason.to_owned()),
+            lag_bytes: None,
             time_ms: text::now_ms(),
         }
     }
 
     pub(super) fn log_end(&self) -> Option<i64> {
-        self.figure("commitLogMaxOffset")?.parse().ok()
+        self.stat("commitLogMaxOffset")?.parse().ok()
     }
 
     pub(super) fn measure_lag(&mut self, master_end: Option<i64>) {
-        self.missing = master_end
+        self.lag_bytes = master_end
             .zip(self.log_end())
-            .map(|(master, own)| (master - own).max(0));
+            .map(|(master, slave)| (master - slave).max(0));
     }
 
-    pub(crate) fn disk(&self) -> f64 {
-        self.figures.as_ref().map_or(0.0, disk::usage)
+    pub(crate) fn disk_usage(&self) -> f64 {
+        self.stats.as_ref().map_or(0.0, disk::usage)
     }
 
     pub(crate) fn colour(&self) -> Option<Colour> {
-        match self.disk() {
-            disk if self.state.is_well() && disk >= disk::FULL => Some(Colour::Red),
-            disk if self.state.is_well() && disk >= disk::HIGH => Some(Colour::Yellow),
+        match self.disk_usage() {
+            disk if self.state.is_healthy() && disk >= disk::FULL => Some(Colour::Red),
+            disk if self.state.is_healthy() && disk >= disk::HIGH => Some(Colour::Yellow),
             _ => self.state.colour(),
         }
     }
@@ -72,52 +73,53 @@ impl BrokerState {
     pub(crate) fn health(&self) -> &'static str {
         match self.state {
             _ if self.is_disk_full() => "DISK FULL",
-            _ if self.state.is_well() && self.disk() >= disk::HIGH => "DISK HIGH",
-            _ => self.state.word(),
+            _ if self.state.is_healthy() && self.disk_usage() >= disk::HIGH => "DISK HIGH",
+            _ => self.state.label(),
         }
     }
 
-    /// Whether it refuses messages for lack of room. A broker that does not say so, as RocketMQ's, is judged by the default limit.
+    /// Whether the broker refuses messages for lack of disk space. If it does not report that, as RocketMQ's do not,
+    /// its usage is compared with a default limit.
     pub(super) fn is_disk_full(&self) -> bool {
-        self.figure("diskFull")
-            .map_or_else(|| self.disk() >= disk::FULL, |is| is == "true")
+        self.stat("diskFull")
+            .map_or_else(|| self.disk_usage() >= disk::FULL, |value| value == "true")
     }
 
-    /// What is wrong with it, with its name.
+    /// The broker's name, address and problem. `None` if it is healthy.
     pub(crate) fn notice(&self) -> Option<String> {
         Some(format!(
             "{} at {}: {}",
-            self.place.broker_name,
-            self.place.addr,
+            self.address.broker_name,
+            self.address.addr,
             self.state.reason()?
         ))
     }
 
     pub(crate) fn role(&self) -> String {
-        match self.place.id {
+        match self.address.id {
             0 => "master".to_owned(),
             id => format!("slave {id}"),
         }
     }
 
-    /// Returns a figure of a broker that has answered.
-    pub(crate) fn figure(&self, key: &str) -> Option<&str> {
-        self.figures.as_ref().ok()?.get(key).map(String::as_str)
+    /// One runtime stat, if the broker has reported it.
+    pub(crate) fn stat(&self, key: &str) -> Option<&str> {
+        self.stats.as_ref().ok()?.get(key).map(String::as_str)
     }
 
-    /// A figure that is a whole number, or 0.
+    /// A runtime stat as an integer, or 0.
     pub(crate) fn number(&self, key: &str) -> i64 {
-        self.figures.as_ref().map_or(0, |table| number(table, key))
+        self.stats.as_ref().map_or(0, |table| number(table, key))
     }
 
-    /// A cell whose text is empty if the broker is away.
-    pub(crate) fn measured(&self, value: impl Into<Value>, text: String) -> Cell {
-        formatted_cell(value, self.figures.as_ref().map_or("", |_| &text))
+    /// A table cell whose text is empty if the broker's stats could not be read.
+    pub(crate) fn stat_cell(&self, value: impl Into<Value>, text: String) -> Cell {
+        formatted_cell(value, self.stats.as_ref().map_or("", |_| &text))
     }
 
     pub(crate) fn rate(&self, key: &str) -> Cell {
-        let rate = (self.figures.as_ref()).map_or(0.0, |table| first_rate(table, key));
-        self.measured(rate, format!("{rate:.1}"))
+        let rate = (self.stats.as_ref()).map_or(0.0, |table| first_rate(table, key));
+        self.stat_cell(rate, format!("{rate:.1}"))
     }
 }
 
@@ -129,13 +131,13 @@ pub(crate) async fn broker_states(cx: &Context) -> Result<Vec<BrokerState>, Fail
     Ok(states_of(cx, cx.list_brokers(None).await?).await)
 }
 
-pub(crate) async fn states_of(cx: &Context, places: Vec<BrokerAddress>) -> Vec<BrokerState> {
+pub(crate) async fn states_of(cx: &Context, addresses: Vec<BrokerAddress>) -> Vec<BrokerState> {
     let mut brokers = cx
-        .map_concurrently(&places, |place| BrokerState::read(cx, place))
+        .map_concurrently(&addresses, |address| BrokerState::read(cx, address))
         .await;
-    for set in brokers.chunk_by_mut(|a, b| a.place.broker_name == b.place.broker_name) {
+    for set in brokers.chunk_by_mut(|a, b| a.address.broker_name == b.address.broker_name) {
         if let [master, slaves @ ..] = set
-            && master.place.id == 0
+            && master.address.id == 0
         {
             for slave in slaves {
                 slave.measure_lag(master.log_end());
@@ -185,21 +187,19 @@ pub(crate) async fn filter_server_states(cx: &Context) -> Vec<FilterServerState>
 mod tests {
     use super::*;
 
-    fn health(figures: &[(&str, &str)]) -> &'static str {
-        let figures = figures
-            .iter()
-            .map(|&(key, value)| (key.into(), value.into()));
-        let answer = Ok(figures.collect());
+    fn health(stats: &[(&str, &str)]) -> &'static str {
+        let stats = stats.iter().map(|&(key, value)| (key.into(), value.into()));
+        let answer = Ok(stats.collect());
         let broker = BrokerState {
-            place: BrokerAddress {
+            address: BrokerAddress {
                 cluster: "c".into(),
                 broker_name: "b".into(),
                 id: 0,
                 addr: "127.0.0.1:10911".into(),
             },
             state: Health::of_broker(&answer),
-            figures: answer.map_err(|error| error.to_string()),
-            missing: None,
+            stats: answer.map_err(|error| error.to_string()),
+            lag_bytes: None,
             time_ms: 0,
         };
         broker.health()

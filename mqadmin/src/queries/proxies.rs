@@ -1,4 +1,4 @@
-//! The proxies, as they report to the name servers.
+//! Reads the state of the proxies from the name servers, to which each proxy reports periodically.
 
 use minimq_protocol::Command;
 use minimq_protocol::body::{KnownProxy, ProxyList, ProxyReport};
@@ -10,7 +10,7 @@ use crate::connection::context::Context;
 
 pub(crate) struct ProxyState {
     pub(crate) state: Health,
-    /// The last one. A proxy that is away has no connections and no clients.
+    /// The proxy's last report. The counts of connections and clients are zeroed if it has stopped reporting.
     pub(crate) report: ProxyReport,
 }
 
@@ -19,7 +19,7 @@ impl ProxyState {
         let mut report = known.report;
         let state = if known.is_away {
             (report.connections, report.clients) = (0, 0);
-            Health::Away(format!(
+            Health::Unreachable(format!(
                 "it no longer reports to the name servers; its last report is {} s old",
                 known.silent_ms / 1000
             ))
@@ -32,15 +32,15 @@ impl ProxyState {
     }
 
     pub(crate) fn health(&self) -> &'static str {
-        if self.report.is_stopping && self.state.is_well() {
+        if self.report.is_stopping && self.state.is_healthy() {
             "STOPPING"
         } else {
-            self.state.word()
+            self.state.label()
         }
     }
 }
 
-/// Sorted by address. A name server that is away, or does not know the request, adds none.
+/// All known proxies, sorted by address. Name servers that are unreachable or do not support the request are skipped.
 pub(crate) async fn proxy_states(cx: &Context) -> Vec<ProxyState> {
     let servers = cx.admin.name_servers();
     let answers = cx
@@ -53,8 +53,8 @@ pub(crate) async fn proxy_states(cx: &Context) -> Vec<ProxyState> {
         .filter_map(|answer| ProxyList::from_json(&answer.ok()?.body).ok())
         .flat_map(|list| list.proxies)
         .collect();
-    // A proxy serves as long as it reaches one name server.
-    known.sort_by_cached_key(|one| (one.report.addr.clone(), one.is_away, one.silent_ms));
+    // Keep the freshest report of each proxy: it works as long as it reaches one name server.
+    known.sort_by_cached_key(|proxy| (proxy.report.addr.clone(), proxy.is_away, proxy.silent_ms));
     known.dedup_by(|a, b| a.report.addr == b.report.addr);
     known.into_iter().map(ProxyState::new).collect()
 }

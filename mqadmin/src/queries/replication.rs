@@ -1,4 +1,5 @@
-//! The members of replica sets, as the name servers know them.
+//! Queries the name servers that elect broker masters: which of them is the leader, and which members each broker set
+//! (a master and its slaves) has.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +14,7 @@ use crate::failure::Failure;
 
 const NO_ELECTIONS: &str = "this cluster has no elections. `minimq node` has them, and so has `mqnamesrv` with enableControllerInNamesrv=true";
 
-/// The name server that leads the others. `controllers` lists those to ask, if they are not the usual ones.
+/// The address of the leading name server. `controllers` overrides the list of name servers to ask.
 pub(crate) async fn leader(cx: &Context, controllers: Option<&str>) -> Result<String, Failure> {
     let servers = match controllers {
         Some(list) => minimq_common::names::parse_list(list)
@@ -23,7 +24,7 @@ pub(crate) async fn leader(cx: &Context, controllers: Option<&str>) -> Result<St
     let mut reasons = Vec::new();
     for server in &servers {
         match cx.admin.leading_name_server(server).await {
-            Ok(Some(leader)) if !servers.contains(&leader) && have_other_brokers(cx, server, &leader).await => reasons.push(format!(
+            Ok(Some(leader)) if !servers.contains(&leader) && have_disjoint_brokers(cx, server, &leader).await => reasons.push(format!(
                 "{server} names the leader {leader}, but from here that address leads to another cluster: give -n the address of the gateway (port 8081)"
             )),
             Ok(Some(leader)) => return Ok(leader),
@@ -37,7 +38,7 @@ pub(crate) async fn leader(cx: &Context, controllers: Option<&str>) -> Result<St
 }
 
 /// Whether both name servers know brokers, and have none in common.
-async fn have_other_brokers(cx: &Context, first: &str, second: &str) -> bool {
+async fn have_disjoint_brokers(cx: &Context, first: &str, second: &str) -> bool {
     let brokers_at = async |server: &str| {
         let lookup =
             Command::request(request::GET_BROKER_CLUSTER_INFO).with_ext(FINGERPRINTS_FIELD, "true");
@@ -49,7 +50,7 @@ async fn have_other_brokers(cx: &Context, first: &str, second: &str) -> bool {
     !first.is_empty() && !second.is_empty() && first.is_disjoint(&second)
 }
 
-/// The elected sets, from the leader of these name servers. There are none without elections.
+/// The sets whose masters are elected, as the leader of these name servers reports them. Empty if elections are off.
 pub(super) async fn elected_sets(
     cx: &Context,
     servers: &[String],
@@ -58,14 +59,14 @@ pub(super) async fn elected_sets(
         .map_concurrently(servers, |server| cx.admin.in_sync_sets(server, &[]))
         .await;
     let not_leader = Some(minimq_protocol::code::response::CONTROLLER_NOT_LEADER);
-    let elects = answers.iter().any(|answer| {
+    let has_elections = answers.iter().any(|answer| {
         answer
             .as_ref()
             .is_err_and(|error| error.code() == not_leader)
     });
     Ok(match answers.into_iter().flatten().next() {
         Some(sets) => sets,
-        None if elects => cx.admin.in_sync_sets(&leader(cx, None).await?, &[]).await?,
+        None if has_elections => cx.admin.in_sync_sets(&leader(cx, None).await?, &[]).await?,
         None => BrokerReplicasInfo::default(),
     })
 }
@@ -81,18 +82,19 @@ pub(crate) async fn absent_members(
         return Ok(Vec::new());
     }
     let topology = cx.topology().await?;
-    let places = brokers_in(&topology.info, None)?;
+    let brokers = brokers_in(&topology.info, None)?;
     let mut absent = Vec::new();
     for (name, set) in &sets.replicas_info_table {
-        let registered = || places.iter().filter(|place| place.broker_name == *name);
+        let registered = || brokers.iter().filter(|broker| broker.broker_name == *name);
         if topology.is_retired(name)
-            || registered().any(|place| cluster.is_some_and(|wanted| wanted != place.cluster))
+            || registered()
+                .any(|broker| cluster.is_some_and(|requested| requested != broker.cluster))
         {
             continue;
         }
         for member in set.in_sync_replicas.iter().chain(&set.not_in_sync_replicas) {
             let (id, addr) = (member.broker_id, &member.broker_address);
-            if !registered().any(|place| place.addr == *addr) {
+            if !registered().any(|broker| broker.addr == *addr) {
                 absent.push(format!("{name} ({id}) at {addr}"));
             }
         }

@@ -67,42 +67,47 @@ struct TopArgs {
 }
 
 pub(crate) const BROKER_COLUMNS: &[Column<BrokerState>] = &[
-    ("#Cluster", "cluster", |row| plain_cell(&*row.place.cluster)),
-    ("#Broker", "broker", |row| {
-        plain_cell(&*row.place.broker_name)
+    ("#Cluster", "cluster", |row| {
+        plain_cell(&*row.address.cluster)
     }),
-    ("", "id", |row| plain_cell(row.place.id)),
+    ("#Broker", "broker", |row| {
+        plain_cell(&*row.address.broker_name)
+    }),
+    ("", "id", |row| plain_cell(row.address.id)),
     ("#Role", "role", |row| plain_cell(row.role())),
-    ("#Addr", "addr", |row| plain_cell(&*row.place.addr)),
+    ("#Addr", "addr", |row| plain_cell(&*row.address.addr)),
     ("#Health", "health", |row| {
         plain_cell(row.health()).colour_row(row.colour())
     }),
     ("", "error", |row| plain_cell(row.state.reason())),
     ("#Version", "version", |row| {
-        let full_version = row.figures.as_ref().map(version).unwrap_or_default();
-        formatted_cell(row.figure("brokerVersionDesc"), full_version)
+        let full_version = row.stats.as_ref().map(version).unwrap_or_default();
+        formatted_cell(row.stat("brokerVersionDesc"), full_version)
     }),
     ("", "minimqVersion", |row| {
-        plain_cell(row.figure(MINIMQ_VERSION))
+        plain_cell(row.stat(MINIMQ_VERSION))
     }),
-    ("", "uptime", |row| plain_cell(row.figure("runtime"))),
+    ("", "uptime", |row| plain_cell(row.stat("runtime"))),
     ("#In/s", "inTps", |row| row.rate("putTps")),
     ("#Out/s", "outTps", |row| row.rate("getTransferedTps")),
     ("#Disk", "diskRatio", |row| {
-        row.measured(row.disk(), format!("{:.0}%", row.disk() * 100.0))
+        row.stat_cell(
+            row.disk_usage(),
+            format!("{:.0}%", row.disk_usage() * 100.0),
+        )
     }),
     ("#Behind", "dispatchBehindBytes", |row| {
         let bytes = row.number("dispatchBehindBytes");
-        row.measured(bytes, size(bytes))
+        row.stat_cell(bytes, size(bytes))
     }),
     ("#Not Copied", "copyMissingBytes", |row| {
-        formatted_cell(row.missing, row.missing.map(size).unwrap_or_default())
+        formatted_cell(row.lag_bytes, row.lag_bytes.map(size).unwrap_or_default())
     }),
 ];
 
 /// The columns for text output. The last one, the replication lag, is omitted if there are no slaves.
 fn broker_columns(brokers: &[BrokerState]) -> Vec<Column<BrokerState>> {
-    let has_slaves = brokers.iter().any(|broker| broker.place.id != 0);
+    let has_slaves = brokers.iter().any(|broker| broker.address.id != 0);
     let mut columns = BROKER_COLUMNS[..BROKER_COLUMNS.len() - usize::from(!has_slaves)].to_vec();
     columns.retain(|(_, name, _)| !dialect::is_plain() || *name != "dispatchBehindBytes");
     columns
@@ -202,7 +207,7 @@ const PROXY_COLUMNS: &[Column<ProxyState>] = &[
 ];
 
 fn health_cell(state: &Health) -> Cell {
-    formatted_cell(!state.is_away(), state.word()).colour_row(state.colour())
+    formatted_cell(!state.is_unreachable(), state.label()).colour_row(state.colour())
 }
 
 async fn status(cx: &Context, args: &StatusArgs) -> Outcome {
@@ -326,7 +331,7 @@ async fn top_screen(cx: &Context, args: &TopArgs) -> Outcome {
     let sum = |key: &str| -> f64 {
         let tables = brokers
             .iter()
-            .filter_map(|broker| broker.figures.as_ref().ok());
+            .filter_map(|broker| broker.stats.as_ref().ok());
         tables.map(|table| first_rate(table, key)).sum()
     };
     let (incoming, outgoing) = (sum("putTps"), sum("getTransferedTps"));
@@ -340,7 +345,7 @@ async fn top_screen(cx: &Context, args: &TopArgs) -> Outcome {
     });
     let unreachable = brokers
         .iter()
-        .filter(|broker| broker.figures.is_err())
+        .filter(|broker| broker.stats.is_err())
         .filter_map(BrokerState::notice);
     Ok(Report::new(json)
         .painted(

@@ -104,12 +104,12 @@ async fn describe(cx: &Context, args: &DescribeArgs) -> Outcome {
     let (settings, origins) = broker_keys::describe(cx, &args.target(), listing).await?;
     let mut members = broker_states(cx).await?;
     members.retain(|member| {
-        member.place.broker_name == args.broker || member.place.addr == args.broker
+        member.address.broker_name == args.broker || member.address.addr == args.broker
     });
     let table = members_table(&members).lines(members.iter().filter_map(BrokerState::notice));
     let mut sections = vec![("members", table)];
-    if let Some(master) = members.iter().find(|member| member.place.id == 0) {
-        sections.extend(scaling::describe_set(cx, &master.place).await);
+    if let Some(master) = members.iter().find(|member| member.address.id == 0) {
+        sections.extend(scaling::describe_set(cx, &master.address).await);
     }
     let states = members
         .iter()

@@ -131,7 +131,7 @@ async fn list_clusters(cx: &Context, args: &ClusterListArgs) -> Outcome {
 /// A cell with the rate `key`. Its text adds the queue length and waiting time of the thread pool `pool`.
 fn rate_cell(broker: &BrokerState, key: &str, pool: &str) -> Cell {
     let rate = broker
-        .figures
+        .stats
         .as_ref()
         .map_or(0.0, |table| first_rate(table, key));
     let queue = |what: &str| broker.number(&format!("{pool}ThreadPoolQueue{what}"));
@@ -166,11 +166,11 @@ pub(crate) fn updated_line(addr: &str) -> String {
 }
 
 /// Says why a broker has reported no statistics.
-fn unreachable_line(BrokerState { place, figures, .. }: &BrokerState) -> Option<String> {
-    let error = figures.as_ref().err()?;
+fn unreachable_line(BrokerState { address, stats, .. }: &BrokerState) -> Option<String> {
+    let error = stats.as_ref().err()?;
     Some(format!(
         "broker {} at {}: {error}",
-        place.broker_name, place.addr
+        address.broker_name, address.addr
     ))
 }
 
@@ -192,25 +192,25 @@ async fn cluster_table(cx: &Context, args: &ClusterListArgs) -> Outcome {
     let totals = |heading: &'static str| if more { heading } else { "" };
     let columns: &[Column<BrokerState>] = &[
         ("#Cluster Name", "cluster", |state| {
-            plain_cell(&*state.place.cluster)
+            plain_cell(&*state.address.cluster)
         }),
         ("#Broker Name", "broker", |state| {
-            plain_cell(&*state.place.broker_name).colour_row_if(state.figures.is_err(), Colour::Red)
+            plain_cell(&*state.address.broker_name).colour_row_if(state.stats.is_err(), Colour::Red)
         }),
-        ("", "reached", |state| plain_cell(state.figures.is_ok())),
-        (rates("#BID"), "id", |state| plain_cell(state.place.id)),
+        ("", "reached", |state| plain_cell(state.stats.is_ok())),
+        (rates("#BID"), "id", |state| plain_cell(state.address.id)),
         (rates("#Addr"), "addr", |state| {
-            plain_cell(&*state.place.addr)
+            plain_cell(&*state.address.addr)
         }),
         (rates("#Version"), "version", |state| {
-            let full_version = state.figures.as_ref().map(version).unwrap_or_default();
+            let full_version = state.stats.as_ref().map(version).unwrap_or_default();
             formatted_cell(
-                state.figure("brokerVersionDesc").unwrap_or_default(),
+                state.stat("brokerVersionDesc").unwrap_or_default(),
                 full_version,
             )
         }),
         ("", "minimqVersion", |state| {
-            plain_cell(state.figure(MINIMQ_VERSION))
+            plain_cell(state.stat(MINIMQ_VERSION))
         }),
         (rates("#InTPS(LOAD)"), "inTps", |state| {
             rate_cell(state, "putTps", "send")
@@ -229,7 +229,7 @@ async fn cluster_table(cx: &Context, args: &ClusterListArgs) -> Outcome {
             plain_cell(format!("{hours:.2}"))
         }),
         (rates("#SPACE"), "diskRatio", |state| {
-            let ratio = state.figure("commitLogDiskRatio");
+            let ratio = state.stat("commitLogDiskRatio");
             let ratio = ratio.and_then(|t| t.parse::<f64>().ok()).unwrap_or(0.0);
             formatted_cell(ratio, format!("{ratio:.4}"))
         }),

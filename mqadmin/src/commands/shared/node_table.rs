@@ -22,10 +22,10 @@ fn columns<'n>(state: &ClusterState) -> Vec<Column<&'n Node>> {
         (
             if has_clusters { "#Cluster" } else { "" },
             "cluster",
-            |node| plain_cell(&*node.broker.place.cluster),
+            |node| plain_cell(&*node.broker.address.cluster),
         ),
         (set_heading, "broker", |node| {
-            plain_cell(&*node.broker.place.broker_name)
+            plain_cell(&*node.broker.address.broker_name)
         }),
         ("#Address", "addr", |node| plain_cell(node.addr())),
         ("", "running", |node| plain_cell(node.is_running())),
@@ -38,13 +38,13 @@ fn columns<'n>(state: &ClusterState) -> Vec<Column<&'n Node>> {
         }),
         ("", "inSync", |node| plain_cell(node.is_in_sync())),
         ("#Lag", "lagBytes", |node| {
-            cell_or_dash(node.broker.missing, node.lag_text())
+            cell_or_dash(node.broker.lag_bytes, node.lag_text())
         }),
         ("#Sync Time", "syncMicros", |node| {
             cell_or_dash(node.sync_micros(), node.sync_text())
         }),
         ("#Disk", "diskRatio", |node| {
-            cell_or_dash(node.disk(), node.disk_text())
+            cell_or_dash(node.disk_usage(), node.disk_text())
         }),
         ("#In/s", "", |node| node.broker.rate("putTps")),
         ("#Out/s", "", |node| node.broker.rate("getTransferedTps")),

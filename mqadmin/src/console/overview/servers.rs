@@ -52,16 +52,16 @@ pub(super) fn nodes_table(state: &ClusterState) -> Markup {
     let are_nodes = state.layout == Layout::Nodes;
     let or_dash = |text: Option<String>| text.unwrap_or_else(|| "–".to_owned());
     let rate = |node: &Node, key: &str| {
-        Some(first_rate(node.broker.figures.as_ref().ok()?, key).round() as i64)
+        Some(first_rate(node.broker.stats.as_ref().ok()?, key).round() as i64)
     };
     let mut table = Table::of(&nodes).text(if are_nodes { "Node" } else { "Broker" }, |node| {
         node.name()
     });
     if state.topology.info.cluster_addr_table.len() > 1 {
-        table = table.text("Cluster", |node| &node.broker.place.cluster);
+        table = table.text("Cluster", |node| &node.broker.address.cluster);
     }
     if are_nodes && state.sets.len() > 1 {
-        table = table.text("Set", |node| &node.broker.place.broker_name);
+        table = table.text("Set", |node| &node.broker.address.broker_name);
     }
     let table = table
         .nowrap("Role", |node| node.role().unwrap_or("–"))
@@ -76,12 +76,12 @@ pub(super) fn nodes_table(state: &ClusterState) -> Markup {
         .right_aligned("Sync time", |node| or_dash(node.sync_text()))
         .right_aligned("Disk", |node| {
             html! {
-                @if let Some(used) = node.disk() { meter min="0" max="1" high=(disk::HIGH) optimum="0" value=(format!("{used:.3}")) {} " " }
+                @if let Some(used) = node.disk_usage() { meter min="0" max="1" high=(disk::HIGH) optimum="0" value=(format!("{used:.3}")) {} " " }
                 (or_dash(node.disk_text()))
             }
         })
         .nowrap("Free space", |node| {
-            let forecast = node.broker.figures.as_ref().ok().and_then(Forecast::of);
+            let forecast = node.broker.stats.as_ref().ok().and_then(Forecast::of);
             or_dash(forecast.map(|forecast| forecast.lasts_text()))
         })
         .number("In/s", |node| rate(node, "putTps"))
@@ -96,13 +96,13 @@ pub(super) fn other_servers_table(state: &ClusterState, missing: &[MissingServer
         servers.extend(state.name_servers.iter().map(|server| Server {
             role: "Name server",
             addr: &server.addr,
-            health: health_badge(server.state.colour(), server.state.word()),
+            health: health_badge(server.state.colour(), server.state.label()),
             details: html! {},
         }));
         servers.extend(state.filter_servers.iter().map(|server| Server {
             role: "Filter server",
             addr: &server.addr,
-            health: health_badge(server.state.colour(), server.state.word()),
+            health: health_badge(server.state.colour(), server.state.label()),
             details: html! {
                 @if let Some(stats) = &server.stats { a href="/filters" { (count(stats.filters.len() as i64, "running filter")) } }
             },
@@ -119,7 +119,7 @@ pub(super) fn other_servers_table(state: &ClusterState, missing: &[MissingServer
         addr: &proxy.report.addr,
         health: health_badge(proxy.state.colour(), proxy.health()),
         details: html! {
-            @if !proxy.state.is_away() {
+            @if !proxy.state.is_unreachable() {
                 (count(proxy.report.clients, "client")) ", " (count(proxy.report.connections, "connection")) ", version " (proxy.report.version)
             }
         },

@@ -35,7 +35,7 @@ fn server_problems(overview: &Overview) -> Vec<Problem> {
     {
         if let Some(used) = node
             .disk_text()
-            .filter(|_| node.broker.disk() >= disk::HIGH)
+            .filter(|_| node.broker.disk_usage() >= disk::HIGH)
         {
             problems.push((
                 Severity::Warning,

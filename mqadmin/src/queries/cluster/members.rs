@@ -1,5 +1,8 @@
-//! Finds the members of each set. Routes forget a broker that stops, and elections answer only with a majority, so the `--peers` of the
-//! surviving nodes complete both.
+//! Finds all members of each broker set (a master and its slaves), including those that are down.
+//!
+//! Three sources are combined. The routes forget a broker that stops. The name servers' election state remembers it,
+//! but is available only with a majority. The `--peers` lists, which the surviving nodes report in their `Deployment`,
+//! fill the gaps.
 
 use std::collections::BTreeMap;
 
@@ -30,7 +33,7 @@ impl Sources<'_> {
         sets.retain(|set| set.cluster.is_empty() || cluster.is_none_or(|name| name == set.cluster));
         for set in &mut sets {
             set.nodes = registered
-                .extract_if(.., |node| node.broker.place.broker_name == set.name)
+                .extract_if(.., |node| node.broker.address.broker_name == set.name)
                 .collect();
             if !self.topology.is_retired(&set.name) {
                 self.add_absent_members(set);
@@ -38,8 +41,8 @@ impl Sources<'_> {
         }
         sets.retain(|set| !set.nodes.is_empty() || !self.topology.is_retired(&set.name));
         let nodes = sets.iter_mut().flat_map(|set| &mut set.nodes);
-        let unregistered = nodes.filter(|node| !node.is_registered && may_run(node));
-        join_all(unregistered.map(|node| node.ask_broker(cx))).await;
+        let unregistered = nodes.filter(|node| !node.is_registered && may_be_running(node));
+        join_all(unregistered.map(|node| node.query_broker(cx))).await;
         for set in &mut sets {
             set.measure_lags();
             set.nodes.sort_by(|a, b| a.name().cmp(b.name()));
@@ -86,18 +89,18 @@ impl Sources<'_> {
             .filter_map(Node::deployment)
             .chain(of_name_servers);
         // The lists differ while a set grows or shrinks.
-        let longest = lists
+        let longest_list = lists
             .max_by_key(|list| list.peers.len())
             .unwrap_or_default();
-        for (id, peer) in (0..).zip(&longest.peers) {
+        for (id, peer) in (0..).zip(&longest_list.peers) {
             let name_server = self
                 .name_servers
                 .iter()
                 .find(|server| match &server.deployment {
-                    Some(own) => own.set == set.name && own.id == id,
+                    Some(deployment) => deployment.set == set.name && deployment.id == id,
                     None => peer.name_server.as_ref() == Some(&server.addr),
                 });
-            let addr = advertised_addr(set, &longest, id)
+            let addr = advertised_addr(set, &longest_list, id)
                 .unwrap_or(&peer.broker)
                 .to_owned();
             let node = set.node_at(&addr, id);
@@ -123,31 +126,34 @@ fn add_elected(set: &mut BrokerSet, elected: &ReplicasInfo) {
     }
 }
 
-/// The address under which the set has a peer already. With `brokerIP1`, it differs from the one in the list.
+/// The address under which the set already has the peer with this id. It differs from the address in `--peers` if the
+/// broker sets `brokerIP1`.
 fn advertised_addr<'s>(set: &'s BrokerSet, list: &Deployment, id: i64) -> Option<&'s str> {
     let id_of = |node: &Node| {
         let listed = (0..)
             .zip(&list.peers)
             .find(|(_, peer)| peer.broker == node.addr());
-        let own = node.deployment().map(|own| own.id);
-        own.or(node.membership.map(|member| member.id))
+        let reported_id = node.deployment().map(|reported_id| reported_id.id);
+        reported_id
+            .or(node.membership.map(|member| member.id))
             .or(listed.map(|(id, _)| id))
     };
-    let unnamed_with = |id| {
+    let unmatched_with_id = |id| {
         set.nodes
             .iter()
             .find(|node| node.peer.is_none() && id_of(node) == id)
     };
-    // Without a leader, nobody knows the id of a silent broker. It must not be counted twice.
-    unnamed_with(Some(id))
-        .or_else(|| unnamed_with(None))
+    // Without a leader, the id of an unreachable broker is unknown. Match it anyway, so that it is not counted twice.
+    unmatched_with_id(Some(id))
+        .or_else(|| unmatched_with_id(None))
         .map(Node::addr)
 }
 
-/// A broker without a role is in no route. Asking one that is known to be down would only cost a timeout.
-fn may_run(node: &Node) -> bool {
+/// Whether an unregistered broker is worth querying. It may be running without a role, and so be in no route; but
+/// querying a broker that is known to be down would only cost a timeout.
+fn may_be_running(node: &Node) -> bool {
     match &node.name_server {
-        Some(server) => !server.state.is_away(),
+        Some(server) => !server.state.is_unreachable(),
         None => node.membership.is_none_or(|member| member.is_alive),
     }
 }

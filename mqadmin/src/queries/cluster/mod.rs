@@ -1,4 +1,5 @@
-//! The present state of all servers, by node, including those that are down. The number of requests depends only on that of the servers.
+//! `ClusterState`: a snapshot of all servers of a cluster, including those that are down, for status output and the
+//! diagnosis. The number of requests depends only on the number of servers, not on topics or groups.
 
 mod members;
 mod name_server;
@@ -18,13 +19,14 @@ use crate::connection::context::{Context, brokers_in};
 use crate::connection::topology::Topology;
 use crate::failure::Failure;
 
-/// Which programs a cluster consists of. That decides what its operator can do about a problem.
+/// How a cluster is deployed, which decides the remedies that its operator is offered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Layout {
-    /// Plain `minimq`.
+    /// A single `minimq` process that runs all roles.
     OneProcess,
+    /// `minimq node` processes, each with a broker and possibly a name server.
     Nodes,
-    /// Also assumed if no server says otherwise.
+    /// A separate process for each role, as in RocketMQ. Also assumed if no server reports its deployment.
     SeparateRoles,
 }
 
@@ -32,20 +34,21 @@ pub(crate) struct ClusterState {
     pub(crate) layout: Layout,
     pub(crate) topology: Topology,
     pub(crate) sets: Vec<BrokerSet>,
-    /// Those that this program was given.
+    /// The name servers whose addresses `mqadmin` was given.
     pub(crate) name_servers: Vec<NameServer>,
     pub(crate) filter_servers: Vec<FilterServerState>,
     pub(crate) proxies: Vec<ProxyState>,
 }
 
 impl ClusterState {
-    /// Reads one cluster, or all. Brokers and name servers are asked at once, so that the timeouts for a silent machine overlap.
+    /// Reads one cluster, or all. Brokers and name servers are queried concurrently, so that the timeouts for an
+    /// unreachable machine overlap.
     pub(crate) async fn read(cx: &Context, cluster: Option<&str>) -> Result<Self, Failure> {
         let registered = async {
             let topology = cx.topology().await?;
-            let places = brokers_in(&topology.info, cluster)?;
+            let addresses = brokers_in(&topology.info, cluster)?;
             let nodes = cx
-                .map_concurrently(&places, |place| Node::read_registered(cx, place))
+                .map_concurrently(&addresses, |address| Node::read_registered(cx, address))
                 .await;
             Ok::<_, Failure>((topology, nodes))
         };
@@ -86,7 +89,7 @@ impl ClusterState {
     /// The nodes whose brokers are in the routes, each master before its slaves.
     pub(crate) fn registered(&self) -> Vec<&Node> {
         let mut nodes = Vec::from_iter(self.nodes().filter(|node| node.is_registered));
-        nodes.sort_by(|a, b| a.broker.place.cmp(&b.broker.place));
+        nodes.sort_by(|a, b| a.broker.address.cmp(&b.broker.address));
         nodes
     }
 
@@ -109,21 +112,22 @@ impl ClusterState {
     }
 }
 
-/// Without a majority, name servers withhold routes and elections, and each such request waits for the servers that are down.
+/// Whether the name servers have lost their majority. They then withhold routes and election state, and each such
+/// request waits for the servers that are down.
 fn lack_majority(name_servers: &[NameServer]) -> bool {
-    let away = name_servers
+    let unreachable = name_servers
         .iter()
-        .filter(|server| server.state.is_away())
+        .filter(|server| server.state.is_unreachable())
         .count();
     let mut voters = name_servers
         .iter()
         .filter(|server| server.elections != Elections::Unknown)
         .peekable();
-    // A survivor names its old leader for some seconds.
+    // Count the unreachable servers too: a survivor still reports its old leader for some seconds.
     voters.peek().is_some()
         && voters.all(|server| {
             server.elections == Elections::NoLeader
-                || server.group_size > 1 && away * 2 >= server.group_size
+                || server.group_size > 1 && unreachable * 2 >= server.group_size
         })
 }
 

@@ -1,4 +1,5 @@
-//! The state of a name server.
+//! Reads the state of each name server: its health, its registered brokers, and whether it knows a leader. Name servers
+//! need a leader in order to elect broker masters.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +13,7 @@ use crate::queries::pairs;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Elections {
-    /// The server holds none, or has not answered.
+    /// The server does not take part in elections, or has not answered.
     Unknown,
     NoLeader,
     HasLeader,
@@ -23,10 +24,10 @@ pub(crate) struct NameServer {
     pub(crate) addr: String,
     pub(crate) state: Health,
     pub(crate) elections: Elections,
-    /// The addresses in its routes, or why it gave none.
+    /// The addresses of the brokers registered at this server, or the error of that request.
     pub(crate) brokers: Result<BTreeSet<String>, String>,
     pub(super) deployment: Option<Deployment>,
-    /// The number of name servers that elect together.
+    /// The number of name servers in this server's consensus group.
     pub(super) group_size: usize,
 }
 
@@ -66,7 +67,7 @@ impl NameServer {
     }
 
     pub(super) fn can_vote(&self) -> bool {
-        !self.state.is_away() && self.state.disk_failure().is_none()
+        !self.state.is_unreachable() && self.state.disk_failure().is_none()
     }
 }
 

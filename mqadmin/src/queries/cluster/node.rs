@@ -1,4 +1,5 @@
-//! A broker with all that is known of its machine. With separate roles, a node is only that broker.
+//! The observed state of one node: a broker and, under `minimq node`, the name server in the same process. Where each
+//! role is a separate process, a node is just the broker.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +17,7 @@ use crate::queries::brokers::config;
 use crate::queries::health::Health;
 use crate::queries::overview::{BrokerState, size};
 
-/// A member of an elected set, as the leading name server sees it.
+/// A member of a broker set (a master and its slaves) with an elected master, as the leading name server sees it.
 #[derive(Clone, Copy)]
 pub(crate) struct Membership {
     pub(super) id: i64,
@@ -26,23 +27,23 @@ pub(crate) struct Membership {
 
 pub(crate) struct Node {
     pub(crate) broker: BrokerState,
-    /// Whether the routes have its broker.
+    /// Whether the broker is registered at the name servers.
     pub(crate) is_registered: bool,
-    /// The broker's keys. Empty if it did not give them.
+    /// The broker's configuration. Empty if it could not be read.
     pub(crate) config: BTreeMap<String, String>,
     pub(crate) replication: Option<HaRuntimeInfo>,
     pub(crate) membership: Option<Membership>,
-    /// Its entry in `--peers`.
+    /// The node's entry in the `--peers` option of `minimq node`.
     pub(crate) peer: Option<PeerAddresses>,
     /// The name server in the same process, if this program was given its address.
     pub(crate) name_server: Option<NameServer>,
 }
 
 impl Node {
-    /// A node that the routes lack, and that was not asked.
-    pub(crate) fn absent(place: BrokerAddress) -> Self {
+    /// A node that is not registered and has not been queried.
+    pub(crate) fn absent(address: BrokerAddress) -> Self {
         Self {
-            broker: BrokerState::absent(place),
+            broker: BrokerState::absent(address),
             is_registered: false,
             config: BTreeMap::new(),
             replication: None,
@@ -52,16 +53,16 @@ impl Node {
         }
     }
 
-    pub(super) async fn read_registered(cx: &Context, place: &BrokerAddress) -> Self {
-        let mut node = Self::absent(place.clone());
+    pub(super) async fn read_registered(cx: &Context, address: &BrokerAddress) -> Self {
+        let mut node = Self::absent(address.clone());
         node.is_registered = true;
-        node.ask_broker(cx).await;
+        node.query_broker(cx).await;
         node
     }
 
-    pub(super) async fn ask_broker(&mut self, cx: &Context) {
-        self.broker = BrokerState::read(cx, &self.broker.place).await;
-        if self.broker.figures.is_ok() {
+    pub(super) async fn query_broker(&mut self, cx: &Context) {
+        self.broker = BrokerState::read(cx, &self.broker.address).await;
+        if self.broker.stats.is_ok() {
             let (config, replication) =
                 tokio::join!(config(cx, self.addr()), cx.admin.replication(self.addr()));
             self.config = config.unwrap_or_default();
@@ -71,24 +72,24 @@ impl Node {
 
     /// The broker's address.
     pub(crate) fn addr(&self) -> &str {
-        &self.broker.place.addr
+        &self.broker.address.addr
     }
 
-    /// Its name in `--peers`, or else its broker's.
+    /// The node's name in `--peers`, or else its broker name.
     pub(crate) fn name(&self) -> &str {
         self.peer
             .as_ref()
-            .map_or(&self.broker.place.broker_name, |peer| &peer.name)
+            .map_or(&self.broker.address.broker_name, |peer| &peer.name)
     }
 
-    /// Names it in a finding.
+    /// The text that identifies the node in a diagnosis.
     pub(crate) fn title(&self) -> String {
         let BrokerAddress {
             broker_name,
             id,
             addr,
             ..
-        } = &self.broker.place;
+        } = &self.broker.address;
         match &self.peer {
             Some(peer) => format!("node {} ({broker_name} at {addr})", peer.name),
             None if !self.is_registered && self.membership.is_none() => {
@@ -99,7 +100,7 @@ impl Node {
     }
 
     pub(super) fn deployment(&self) -> Option<Deployment> {
-        Deployment::from_field(self.broker.figure(DEPLOYMENT))
+        Deployment::from_field(self.broker.stat(DEPLOYMENT))
     }
 
     pub(crate) fn name_server_addr(&self) -> Option<&str> {
@@ -107,7 +108,7 @@ impl Node {
     }
 
     pub(crate) fn broker_answers(&self) -> bool {
-        !self.broker.state.is_away()
+        !self.broker.state.is_unreachable()
     }
 
     pub(crate) fn is_running(&self) -> bool {
@@ -115,28 +116,28 @@ impl Node {
             || self
                 .name_server
                 .as_ref()
-                .is_some_and(|server| !server.state.is_away())
+                .is_some_and(|server| !server.state.is_unreachable())
     }
 
     pub(crate) fn is_master(&self) -> bool {
-        self.is_registered && self.broker.place.id == 0
+        self.is_registered && self.broker.address.id == 0
     }
 
-    pub(crate) fn is_elected(&self) -> bool {
+    pub(crate) fn uses_elections(&self) -> bool {
         self.has_setting("enableControllerMode", "true")
     }
 
-    /// Whether, as master, it confirms no send without a slave.
+    /// Whether the broker, as master, needs a slave in order to confirm a send.
     pub(crate) fn needs_slave(&self) -> bool {
-        self.has_setting("brokerRole", "SYNC_MASTER") && !self.reports(NEEDS_NO_SLAVE)
+        self.has_setting("brokerRole", "SYNC_MASTER") && !self.has_stat(NEEDS_NO_SLAVE)
     }
 
     fn has_setting(&self, key: &str, value: &str) -> bool {
-        self.config.get(key).is_some_and(|own| own == value)
+        self.config.get(key).is_some_and(|actual| actual == value)
     }
 
-    pub(crate) fn reports(&self, flag: &str) -> bool {
-        self.broker.figure(flag).is_some()
+    pub(crate) fn has_stat(&self, flag: &str) -> bool {
+        self.broker.stat(flag).is_some()
     }
 
     pub(super) fn has_lost_vote(&self) -> bool {
@@ -147,7 +148,7 @@ impl Node {
                 .map_or(self.is_running(), NameServer::can_vote)
     }
 
-    /// What its broker and its name server report.
+    /// The problems that the node's broker and name server report.
     pub(crate) fn problems(&self) -> impl Iterator<Item = &Problem> {
         let of_name_server = self
             .name_server
@@ -162,12 +163,12 @@ impl Node {
         problems.find(|problem| problem.kind == kind && problem.impact != Impact::Warning)
     }
 
-    /// By the broker's own limit.
+    /// Whether the broker reports that its disk has reached the configured limit.
     pub(crate) fn is_disk_full(&self) -> bool {
-        self.broker.figure("diskFull") == Some("true")
+        self.broker.stat("diskFull") == Some("true")
     }
 
-    /// A broker leaves out the statistics of its store while reading them would block.
+    /// Whether the disk hangs. A broker omits the stats of its store while reading them would block.
     pub(super) fn disk_hangs(&self) -> bool {
         self.failure(ProblemKind::Disk).is_some() && self.broker.log_end().is_none()
     }
@@ -177,7 +178,8 @@ impl Node {
             .map(|member| member.is_in_sync && self.broker_answers())
     }
 
-    /// Whether its set could rely on it after a loss. A slow member rejoins the in-sync set when it is needed.
+    /// Whether the set could rely on this node after losing another. A member with a slow disk counts, because it
+    /// rejoins the in-sync set when it is needed.
     pub(super) fn is_dependable(&self) -> bool {
         let can_store = !self.is_disk_full()
             && !self.disk_hangs()
@@ -190,14 +192,14 @@ impl Node {
         (self.is_registered && self.broker_answers()).then_some(role)
     }
 
-    /// Its state in a word or two, with the colour for anything but health.
+    /// A short status label, and a colour unless the node is healthy.
     pub(crate) fn health(&self) -> (&'static str, Option<Colour>) {
         let has_failure = self
             .problems()
             .any(|problem| problem.impact != Impact::Warning);
         match self.broker.state {
-            Health::Away(_) if self.is_running() => ("TROUBLE", Some(Colour::Red)),
-            Health::Away(_) if !self.is_registered && self.peer.is_none() => {
+            Health::Unreachable(_) if self.is_running() => ("TROUBLE", Some(Colour::Red)),
+            Health::Unreachable(_) if !self.is_registered && self.peer.is_none() => {
                 ("MISSING", Some(Colour::Red))
             }
             _ if self.disk_hangs() => ("DISK HANGS", Some(Colour::Red)),
@@ -209,22 +211,22 @@ impl Node {
 
     pub(crate) fn version(&self) -> Option<&str> {
         self.broker
-            .figure(MINIMQ_VERSION)
-            .or(self.broker.figure("brokerVersionDesc"))
+            .stat(MINIMQ_VERSION)
+            .or(self.broker.stat("brokerVersionDesc"))
     }
 
     pub(crate) fn sync_micros(&self) -> Option<u64> {
-        self.broker.figure(SYNC_MICROS)?.parse().ok()
+        self.broker.stat(SYNC_MICROS)?.parse().ok()
     }
 
-    /// The used part of its disk.
-    pub(crate) fn disk(&self) -> Option<f64> {
-        self.reports("commitLogDiskRatio")
-            .then(|| self.broker.disk())
+    /// The used fraction of the disk, if the broker reports it.
+    pub(crate) fn disk_usage(&self) -> Option<f64> {
+        self.has_stat("commitLogDiskRatio")
+            .then(|| self.broker.disk_usage())
     }
 
     pub(crate) fn lag_text(&self) -> Option<String> {
-        self.broker.missing.map(size)
+        self.broker.lag_bytes.map(size)
     }
 
     pub(crate) fn sync_text(&self) -> Option<String> {
@@ -233,6 +235,7 @@ impl Node {
     }
 
     pub(crate) fn disk_text(&self) -> Option<String> {
-        self.disk().map(|used| format!("{:.0} %", used * 100.0))
+        self.disk_usage()
+            .map(|used| format!("{:.0} %", used * 100.0))
     }
 }

@@ -1,26 +1,26 @@
-//! The nodes that keep copies of one log.
+//! The observed state of a broker set: a master and its slaves, which share a broker name and replicate one commit log.
 
 use super::node::Node;
 use crate::connection::context::BrokerAddress;
 use crate::queries::brokers::number;
 
 pub(crate) struct BrokerSet {
-    /// Empty if only the elections remember the set.
+    /// The cluster's name. Empty if the set is known only from the name servers' election state.
     pub(crate) cluster: String,
     pub(crate) name: String,
-    /// Empty if nobody remembers more than the set's name.
+    /// The members, including those that are down. Empty if only the set's name is known.
     pub(crate) nodes: Vec<Node>,
 }
 
 impl BrokerSet {
-    /// The master of the routes, if it answers.
+    /// The registered master, if it answers.
     pub(crate) fn master(&self) -> Option<&Node> {
         self.nodes
             .iter()
             .find(|node| node.is_master() && node.broker_answers())
     }
 
-    pub(crate) fn running(&self) -> usize {
+    pub(crate) fn running_count(&self) -> usize {
         self.nodes.iter().filter(|node| node.is_running()).count()
     }
 
@@ -34,7 +34,7 @@ impl BrokerSet {
     }
 
     pub(crate) fn lacks_members(&self) -> bool {
-        self.running() < self.required_copies()
+        self.running_count() < self.required_copies()
     }
 
     /// The node with this broker address. It is added as absent if the set lacks it.

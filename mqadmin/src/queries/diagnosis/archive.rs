@@ -20,7 +20,7 @@ pub(super) async fn examine(
         .await;
     let mut archives = Vec::new();
     for (node, answer) in nodes.iter().zip(answers) {
-        let place = &node.broker.place;
+        let place = &node.broker.address;
         // Brokers of RocketMQ and of earlier releases have no archive.
         let Ok(status) = answer else { continue };
         trouble(node, &status, found);
@@ -37,7 +37,7 @@ fn trouble(node: &Node, status: &ArchiveStatus, found: &mut Vec<Finding>) {
     let Some(trouble) = &status.trouble else {
         return;
     };
-    let set = &node.broker.place.broker_name;
+    let set = &node.broker.address.broker_name;
     // The broker's health has the same reason, without a remedy.
     found.retain(|one| !(one.kind == UNWELL && one.reason == *trouble));
     let (kind, remedy) = if status.is_read_only {

@@ -6,7 +6,7 @@ use super::{Finding, Severity, finding};
 use crate::queries::cluster::Node;
 
 pub(super) fn examine(node: &Node, max_skew_s: u64) -> Option<Finding> {
-    let skew_s = clock_difference_s(node.broker.figures.as_ref().ok()?, node.broker.time_ms)?;
+    let skew_s = clock_difference_s(node.broker.stats.as_ref().ok()?, node.broker.time_ms)?;
     (skew_s.unsigned_abs() > max_skew_s).then(|| {
         finding(
             Severity::Warning,

@@ -15,7 +15,7 @@ pub(super) fn examine(node: &Node) -> Option<Finding> {
             .filter(|problem| is_about_disk(node, problem)),
     );
     let reasons = Vec::from_iter(problems.iter().map(|problem| problem.reason.as_str())).join("; ");
-    if let Some(limit) = disk::near_limit(node.broker.disk(), &node.config) {
+    if let Some(limit) = disk::near_limit(node.broker.disk_usage(), &node.config) {
         let what = format!("{}: {} used", node.title(), node.disk_text()?);
         let reason = if reasons.is_empty() {
             format!("at {:.0} % the broker refuses messages", limit * 100.0)
@@ -85,7 +85,7 @@ mod tests {
             id: 0,
             addr: "b:1".into(),
         });
-        node.broker.figures = Ok([("commitLogDiskRatio".into(), used.into())].into());
+        node.broker.stats = Ok([("commitLogDiskRatio".into(), used.into())].into());
         node.config
             .extend(limit.map(|limit| ("diskSpaceWarningLevelRatio".to_owned(), limit.to_owned())));
         node

@@ -32,7 +32,7 @@ const KEY_OF_MINIMQ: &str = "maxHeldPulls";
 pub(super) fn examine(nodes: &[&Node], found: &mut Vec<Finding>) {
     let mut values: BTreeMap<(&str, &str), BTreeMap<&str, &str>> = BTreeMap::new();
     for node in nodes {
-        let (member, config) = (&node.broker.place, &node.config);
+        let (member, config) = (&node.broker.address, &node.config);
         for (key, value) in config.iter().filter(|(key, _)| is_compared(key, config)) {
             values
                 .entry((&member.broker_name, key))

@@ -19,15 +19,15 @@ pub(super) fn examine(state: &ClusterState) -> Vec<Finding> {
         for node in &set.nodes {
             match &node.broker.state {
                 _ if causes::is_lost(state, node) => found.push(lost(state, set, node)),
-                Health::Away(why) if node.is_registered || node.is_running() => {
+                Health::Unreachable(why) if node.is_registered || node.is_running() => {
                     found.push(
                         disks::examine(node)
                             .unwrap_or_else(|| unreachable(state.layout, node, why)),
                     );
                 }
                 // A set without any broker is one finding.
-                Health::Away(_) if set.running() == 0 => {}
-                Health::Away(_) => found.push(unregistered(node)),
+                Health::Unreachable(_) if set.running_count() == 0 => {}
+                Health::Unreachable(_) => found.push(unregistered(node)),
                 health @ Health::NeedsAccount => {
                     found.extend(reported::of_health(&node.title(), health))
                 }
@@ -40,7 +40,7 @@ pub(super) fn examine(state: &ClusterState) -> Vec<Finding> {
 
 fn lost(state: &ClusterState, set: &BrokerSet, node: &Node) -> Finding {
     let is_halted = causes::is_halted(state, set);
-    let effect = if set.running() == 0 {
+    let effect = if set.running_count() == 0 {
         "can neither take nor deliver messages"
     } else if set.lacks_members() {
         "has too few nodes to take messages"
@@ -108,7 +108,7 @@ fn problems(state: &ClusterState, set: &BrokerSet, node: &Node) -> Vec<Finding> 
     });
     let mut found = Vec::from_iter(disks::examine(node));
     found.extend(own.map(|problem| reported::of_problem(&node.title(), problem)));
-    if !node.is_registered && node.broker.state.is_well() {
+    if !node.is_registered && node.broker.state.is_healthy() {
         found.push(unregistered(node));
     }
     found

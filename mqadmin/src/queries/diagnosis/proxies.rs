@@ -7,21 +7,24 @@ use crate::queries::health::Health;
 pub(super) fn examine(state: &ClusterState) -> Vec<Finding> {
     let proxies = &state.proxies;
     // A proxy reports its IP address, and a node has a name, so only their numbers can be compared.
-    let away = proxies.iter().filter(|proxy| proxy.state.is_away()).count();
+    let away = proxies
+        .iter()
+        .filter(|proxy| proxy.state.is_unreachable())
+        .count();
     let are_of_lost_nodes = away <= causes::lost_nodes(state).count();
-    let severity = if proxies.iter().all(|proxy| proxy.state.is_away()) {
+    let severity = if proxies.iter().all(|proxy| proxy.state.is_unreachable()) {
         Severity::Error
     } else {
         Severity::Warning
     };
     let mut found = Vec::new();
     for proxy in proxies {
-        if proxy.state.is_away() && are_of_lost_nodes {
+        if proxy.state.is_unreachable() && are_of_lost_nodes {
             continue;
         }
         let who = format!("proxy {}", proxy.report.addr);
         found.extend(reported::of_health(&who, &proxy.state));
-        if let Health::Away(why) = &proxy.state {
+        if let Health::Unreachable(why) = &proxy.state {
             found.push(finding(
                 severity,
                 "proxy away",

@@ -26,7 +26,7 @@ const FAILOVER_KEYS: [&str; 4] = [
 fn differing_keys(master: &Node, slave: &Node) -> Vec<Finding> {
     // An earlier release does not know all of these keys.
     let is_comparable =
-        |node: &Node| node.is_elected() && node.config.contains_key("quickFailover");
+        |node: &Node| node.uses_elections() && node.config.contains_key("quickFailover");
     if !is_comparable(master) || !is_comparable(slave) {
         return Vec::new();
     }
@@ -41,7 +41,7 @@ fn differing_keys(master: &Node, slave: &Node) -> Vec<Finding> {
                 "members differ",
                 format!(
                     "{key} of {} is {at_master} at {}, and {at_slave} at {}",
-                    master.broker.place.broker_name,
+                    master.broker.address.broker_name,
                     master.addr(),
                     slave.addr()
                 ),
@@ -91,7 +91,7 @@ fn without_master(state: &ClusterState, set: &BrokerSet) -> Option<Finding> {
             .filter(|node| node.is_registered)
             .map(Node::addr),
     );
-    if slaves.is_empty() && set.running() == 0 {
+    if slaves.is_empty() && set.running_count() == 0 {
         let is_in_catalog = state
             .topology
             .catalogs
@@ -157,12 +157,15 @@ fn without_slaves(layout: Layout, set: &BrokerSet, master: &Node) -> Option<Find
             remedy,
         ));
     }
-    if info.map_or(set.running() - 1, |info| info.ha_connection_info.len()) > 0 {
+    if info.map_or(set.running_count() - 1, |info| {
+        info.ha_connection_info.len()
+    }) > 0
+    {
         return None;
     }
     let reason = if master.needs_slave() {
         "no slave copies this SYNC_MASTER: its messages are on one disk only, and sends are refused or answered with SLAVE_NOT_AVAILABLE"
-    } else if master.reports(NEEDS_NO_SLAVE) && !master.reports(IS_LONE_NODE) {
+    } else if master.has_stat(NEEDS_NO_SLAVE) && !master.has_stat(IS_LONE_NODE) {
         "no slave copies it: it takes messages, but they are on one disk only"
     } else {
         return None;
@@ -204,7 +207,7 @@ fn far_behind(master: &Node, slave: &Node) -> Option<Finding> {
         max @ 1.. => max,
         _ => FAR_BEHIND,
     };
-    let missing = slave.broker.missing.filter(|missing| *missing >= max)?;
+    let missing = slave.broker.lag_bytes.filter(|missing| *missing >= max)?;
     Some(finding(
         Severity::Warning,
         "copy far behind",

@@ -18,7 +18,7 @@ pub(super) fn examine(state: &ClusterState) -> Vec<Finding> {
         });
         let is_covered = match node {
             Some(node) => server.brokers.is_ok() || !node.is_running(),
-            None => server.state.is_away() && unmatched.next().is_some(),
+            None => server.state.is_unreachable() && unmatched.next().is_some(),
         };
         if !is_covered {
             found.extend(name_server(state.layout, server));
@@ -44,7 +44,7 @@ fn name_server(layout: Layout, server: &NameServer) -> Vec<Finding> {
             }
         };
         let why = match &server.state {
-            Health::Away(first_error) => first_error,
+            Health::Unreachable(first_error) => first_error,
             _ => why,
         };
         return vec![finding(
@@ -121,7 +121,7 @@ fn filter_server(state: &ClusterState, server: &FilterServerState) -> Vec<Findin
         _ if is_broker_silent => return Vec::new(),
         Layout::Nodes | Layout::OneProcess => "open this port",
     };
-    let Health::Away(why) = &server.state else {
+    let Health::Unreachable(why) = &server.state else {
         return reported::of_health(&who, &server.state);
     };
     let remedy =
