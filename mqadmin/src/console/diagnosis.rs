@@ -13,7 +13,7 @@ use super::prose::sentence;
 use super::site::Site;
 use crate::failure::Failure;
 use crate::output::text;
-use crate::queries::diagnosis::{Diagnosis, Finding, Limits, Severity, look};
+use crate::queries::diagnosis::{Diagnosis, Finding, Limits, Severity, diagnose_cluster};
 
 /// Maximum number of findings of each kind on the page that shows all kinds.
 const MAX_FINDINGS_PER_KIND: usize = 5;
@@ -33,7 +33,7 @@ fn start_diagnosis(site: &Rc<Site>) {
     site.diagnoses.is_outdated.set(false);
     let site = site.clone();
     spawn_local(async move {
-        let found = look(&site.cx.fresh(), None, Limits::DEFAULT).await;
+        let found = diagnose_cluster(&site.cx.fresh(), None, Limits::DEFAULT).await;
         site.diagnoses.last.replace(Some((text::now_ms(), found)));
         site.diagnoses.is_running.set(false);
         site.diagnoses.ended.notify_waiters();
@@ -52,9 +52,9 @@ fn split_at_name<'t>(text: &'t str, name: &str) -> Option<(&'t str, &'t str)> {
 /// The text of a finding, with a link to its group.
 fn finding_text(finding: &Finding) -> Markup {
     let group = finding.group.as_deref();
-    match group.and_then(|group| Some((group, split_at_name(&finding.what, group)?))) {
+    match group.and_then(|group| Some((group, split_at_name(&finding.subject, group)?))) {
         Some((group, (before, after))) => html! { (before) (group_link(group)) bdi { (after) } },
-        None => html! { bdi { (finding.what) } },
+        None => html! { bdi { (finding.subject) } },
     }
 }
 
@@ -95,7 +95,7 @@ fn findings(found: &Diagnosis, fields: &Fields) -> Markup {
         .filter(|finding| requested_kind.is_empty() || finding.kind == requested_kind)
         .collect();
     let order = |finding: &Finding| (finding.severity, finding.kind);
-    all.sort_by(|a, b| (order(a), &a.reason, &a.what).cmp(&(order(b), &b.reason, &b.what)));
+    all.sort_by(|a, b| (order(a), &a.reason, &a.subject).cmp(&(order(b), &b.reason, &b.subject)));
     if !requested_kind.is_empty() {
         let (shown, page_links) = paginate(&all, fields, "/diagnosis", &["kind"]);
         return html! {
@@ -105,7 +105,7 @@ fn findings(found: &Diagnosis, fields: &Fields) -> Markup {
         };
     }
     html! {
-        @if all.is_empty() && found.missing.is_empty() {
+        @if all.is_empty() && found.failures.is_empty() {
             (banner("good", "No problems were found.", html! { p { "The diagnosis checked " (count(found.brokers as i64, found.state.noun())) ", and all groups and filters." } }))
         }
         @for kind in all.chunk_by(|a, b| order(a) == order(b)) {
@@ -144,7 +144,7 @@ pub(super) async fn page(site: &Rc<Site>, fields: &Fields) -> Result<Page, Failu
         }
         Some((_, Err(failure))) => return Ok(Page::failed(failure)),
         Some((ended, Ok(found))) => {
-            page.notices = found.missing.clone();
+            page.notices = found.failures.clone();
             html! {
                 (findings(found, fields))
                 div.actions { a.button href="/diagnosis?again=1" { "Diagnose again" } span.dim { "This diagnosis ran " (age(*ended)) "." } }

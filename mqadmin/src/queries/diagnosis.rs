@@ -1,4 +1,5 @@
-//! Finds the problems of a cluster, and says why they matter and what to do.
+//! The cluster diagnosis, used by `mqadmin` and the web console. It runs the checks of the submodules, and returns a
+//! `Finding` for each problem: what is wrong, why that matters, and what to do.
 
 mod archive;
 mod catalog;
@@ -36,8 +37,8 @@ use crate::output::text;
 
 /// By how many seconds the clocks of a cluster may differ.
 pub const MAX_CLOCK_SKEW_S: i64 = 5;
-/// The kind of finding for a server that reports trouble itself.
-const UNWELL: &str = "cannot do its job";
+/// The kind of finding for a failure that a server reports about itself.
+const KIND_UNHEALTHY: &str = "cannot do its job";
 
 /// Severity of a finding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -51,18 +52,18 @@ pub(crate) enum Severity {
 pub(crate) struct Finding {
     pub(crate) severity: Severity,
     pub(crate) kind: &'static str,
-    pub(crate) what: String,
-    /// The group that it names, if any.
+    pub(crate) subject: String,
+    /// The consumer group that the finding is about, if any.
     pub(crate) group: Option<String>,
     pub(crate) reason: String,
     pub(crate) remedy: String,
     /// The message that blocks a queue of the group.
     pub(crate) blocker: Option<Blocker>,
-    /// Whether [`of_servers`] has found it.
-    pub(crate) is_of_servers: bool,
+    /// Whether the finding comes from `server_findings`.
+    pub(crate) is_server_finding: bool,
 }
 
-/// A message that a member does not finish.
+/// A message that blocks a queue, because its consumer does not finish it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Blocker {
     pub(crate) queue: MessageQueue,
@@ -72,7 +73,7 @@ pub(crate) struct Blocker {
 }
 
 impl Finding {
-    fn of_group(self, group: &str) -> Self {
+    fn with_group(self, group: &str) -> Self {
         let group = Some(group.to_owned());
         Self { group, ..self }
     }
@@ -86,22 +87,23 @@ pub(crate) struct Diagnosis {
     /// Sorted by severity, the worst first.
     pub(crate) findings: Vec<Finding>,
     /// What could not be examined.
-    pub(crate) missing: Vec<String>,
+    pub(crate) failures: Vec<String>,
 }
 
-/// A master with its tables, which several checks read. One that it did not give is empty or `None`.
+/// A master with its topic and group tables, which several checks read. A table that could not be read is empty or
+/// `None`.
 struct Master<'p> {
-    place: &'p BrokerAddress,
+    address: &'p BrokerAddress,
     topics: BTreeMap<String, FullTopic>,
     groups: Option<BTreeMap<String, FullGroup>>,
 }
 
 impl<'p> Master<'p> {
-    async fn read(cx: &Context, place: &'p BrokerAddress) -> Self {
-        let topics = cx.admin.full_topics(&place.addr).await;
-        let groups = cx.admin.full_groups(&place.addr).await;
+    async fn read(cx: &Context, address: &'p BrokerAddress) -> Self {
+        let topics = cx.admin.full_topics(&address.addr).await;
+        let groups = cx.admin.full_groups(&address.addr).await;
         Self {
-            place,
+            address,
             topics: topics.unwrap_or_default().topic_config_table,
             groups: groups.ok().map(|all| all.subscription_group_table),
         }
@@ -111,19 +113,19 @@ impl<'p> Master<'p> {
 fn finding(
     severity: Severity,
     kind: &'static str,
-    what: impl Into<String>,
+    subject: impl Into<String>,
     reason: impl Into<String>,
     remedy: impl Into<String>,
 ) -> Finding {
     Finding {
         severity,
         kind,
-        what: what.into(),
+        subject: subject.into(),
         group: None,
         reason: reason.into(),
         remedy: remedy.into(),
         blocker: None,
-        is_of_servers: false,
+        is_server_finding: false,
     }
 }
 
@@ -154,41 +156,41 @@ fn whole_seconds<const MAX: u64>(text: &str) -> Result<u64, WrongValue> {
 }
 
 /// Examines one cluster, or all.
-pub(crate) async fn look(
+pub(crate) async fn diagnose_cluster(
     cx: &Context,
     cluster: Option<&str>,
     limits: Limits,
 ) -> Result<Diagnosis, Failure> {
     let state = ClusterState::read(cx, cluster).await?;
-    let mut found = of_servers(&state);
+    let mut found = server_findings(&state);
     let mut nodes = state.registered();
-    let places = Vec::from_iter(nodes.iter().map(|node| node.broker.address.clone()));
+    let addresses = Vec::from_iter(nodes.iter().map(|node| node.broker.address.clone()));
     nodes.retain(|node| node.broker_answers());
     for node in &nodes {
-        statistics(node, limits, &mut found);
+        check_stats(node, limits, &mut found);
     }
     found.extend(state.filter_servers.iter().flat_map(failing_filters));
     member_keys::examine(&nodes, &mut found);
     let alive = Vec::from_iter(nodes.iter().map(|node| &node.broker.address));
     replicas::accounts(cx, &alive, state.layout, &mut found).await;
-    own_figures(cx, &alive, &mut found).await;
-    quotas::examine(cx, &alive, &places, &mut found).await;
+    check_records_and_subscriptions(cx, &alive, &mut found).await;
+    quotas::examine(cx, &alive, &addresses, &mut found).await;
     for view in &state.topology.catalogs {
-        if cluster.is_none_or(|name| name == view.cluster) && !causes::lacks_voters(&state) {
+        if cluster.is_none_or(|name| name == view.cluster) && !causes::lacks_quorum(&state) {
             catalog::examine(cx, view, &state, &mut found).await;
         }
     }
-    let masters = Vec::from_iter(alive.iter().filter(|place| place.id == 0));
+    let masters = Vec::from_iter(alive.iter().filter(|address| address.id == 0));
     let masters = cx
-        .map_concurrently(&masters, |place| Master::read(cx, place))
+        .map_concurrently(&masters, |address| Master::read(cx, address))
         .await;
     archive::examine(cx, &nodes, &masters, &mut found).await;
     dedup::examine(&masters, &mut found);
     drift::examine(cx, &masters, &mut found).await;
-    unread_queues(&masters, &mut found);
+    check_unread_queues(&masters, &mut found);
     deployed::examine(cx, &masters, &mut found).await;
     // Groups are found through routes, which nodes without a majority withhold.
-    let missing = if masters.is_empty() || causes::lacks_voters(&state) {
+    let failures = if masters.is_empty() || causes::lacks_quorum(&state) {
         Vec::new()
     } else {
         match groups::examine(cx, &masters, limits, &mut found).await {
@@ -200,40 +202,44 @@ pub(crate) async fn look(
         }
     };
     let mut findings = causes::merge_shared(found);
-    findings.sort_by(|a, b| (a.severity, a.kind, &a.what).cmp(&(b.severity, b.kind, &b.what)));
+    findings
+        .sort_by(|a, b| (a.severity, a.kind, &a.subject).cmp(&(b.severity, b.kind, &b.subject)));
     Ok(Diagnosis {
-        brokers: places.len(),
+        brokers: addresses.len(),
         state,
         findings,
-        missing,
+        failures,
     })
 }
 
-/// The findings that need no further request.
-pub(crate) fn of_servers(state: &ClusterState) -> Vec<Finding> {
-    let mut found = nodes::examine(state);
-    found.extend(replicas::examine(state));
-    found.extend(roles::examine(state));
-    found.extend(proxies::examine(state));
-    for finding in &mut found {
-        finding.is_of_servers = true;
+/// The findings about servers that follow from `state`, without further requests.
+pub(crate) fn server_findings(state: &ClusterState) -> Vec<Finding> {
+    let mut findings = nodes::examine(state);
+    findings.extend(replicas::examine(state));
+    findings.extend(roles::examine(state));
+    findings.extend(proxies::examine(state));
+    for finding in &mut findings {
+        finding.is_server_finding = true;
     }
-    causes::merge_shared(found)
+    causes::merge_shared(findings)
 }
 
 /// Finds topics whose last queues take messages that no consumer reads.
-fn unread_queues(masters: &[Master<'_>], found: &mut Vec<Finding>) {
-    for Master { place, topics, .. } in masters {
+fn check_unread_queues(masters: &[Master<'_>], findings: &mut Vec<Finding>) {
+    for Master {
+        address, topics, ..
+    } in masters
+    {
         for topic in topics.values().filter(|topic| {
             topic.write_queue_nums > topic.read_queue_nums && perm::is_writable(topic.perm)
         }) {
-            found.push(finding(
+            findings.push(finding(
                 Severity::Error,
                 "queues without readers",
                 format!(
                     "topic {} at {}: {} written, {} read",
                     topic.topic_name,
-                    place.broker_name,
+                    address.broker_name,
                     text::count_as(topic.write_queue_nums, "queue is", "queues are"),
                     text::count_as(topic.read_queue_nums, "is", "are")
                 ),
@@ -245,15 +251,15 @@ fn unread_queues(masters: &[Master<'_>], found: &mut Vec<Finding>) {
 }
 
 /// Finds what a broker's statistics say about its clock, its topics and its clients.
-fn statistics(node: &Node, limits: Limits, found: &mut Vec<Finding>) {
+fn check_stats(node: &Node, limits: Limits, findings: &mut Vec<Finding>) {
     let Ok(stats) = &node.broker.stats else {
         return;
     };
     let set = &node.broker.address.broker_name;
-    found.extend(clocks::examine(node, limits.clock));
-    dedup::short_windows(&node.title(), stats, found);
-    found.extend(losses::listed_in(set, stats).iter().map(lost_messages));
-    transactions::examine(set, stats, found);
+    findings.extend(clocks::examine(node, limits.clock));
+    dedup::short_windows(&node.title(), stats, findings);
+    findings.extend(losses::listed_in(set, stats).iter().map(lost_messages));
+    transactions::examine(set, stats, findings);
 }
 
 fn lost_messages(loss: &losses::Loss) -> Finding {
@@ -264,7 +270,7 @@ fn lost_messages(loss: &losses::Loss) -> Finding {
         "they expired, were purged or damaged, or went for a full disk; the broker's log says which",
         "a backup may have them; to lose no more, keep messages for longer, set cleanFileForciblyEnable=false, or delete a group that nobody needs",
     )
-    .of_group(&loss.group)
+    .with_group(&loss.group)
 }
 
 fn failing_filters(server: &FilterServerState) -> impl Iterator<Item = Finding> {
@@ -280,26 +286,31 @@ fn failing_filters(server: &FilterServerState) -> impl Iterator<Item = Finding> 
     })
 }
 
-/// Uses information that only mini-MQ's brokers report.
-async fn own_figures(cx: &Context, alive: &[&BrokerAddress], found: &mut Vec<Finding>) {
+/// Finds corrupt commit log records, and groups whose members subscribe differently. Only mini-MQ's brokers report
+/// these.
+async fn check_records_and_subscriptions(
+    cx: &Context,
+    alive: &[&BrokerAddress],
+    findings: &mut Vec<Finding>,
+) {
     let answers = cx
-        .map_concurrently(alive, |place| async {
-            let damaged = cx.admin.damaged_records(&place.addr).await;
-            let mixed = cx.admin.mixed_subscriptions(&place.addr).await;
-            (damaged, mixed)
+        .map_concurrently(alive, |address| async {
+            let corrupt = cx.admin.damaged_records(&address.addr).await;
+            let mixed = cx.admin.mixed_subscriptions(&address.addr).await;
+            (corrupt, mixed)
         })
         .await;
-    for (place, (damaged, mixed)) in alive.iter().zip(answers) {
-        if let Ok(damaged) = damaged
-            && !damaged.records.is_empty()
+    for (address, (corrupt, mixed)) in alive.iter().zip(answers) {
+        if let Ok(corrupt) = corrupt
+            && !corrupt.records.is_empty()
         {
-            found.push(finding(
+            findings.push(finding(
                 Severity::Error,
                 "damaged records",
                 format!(
                     "{} of the commit log at {}",
-                    text::count(damaged.records.len(), "part"),
-                    place.addr
+                    text::count(corrupt.records.len(), "part"),
+                    address.addr
                 ),
                 "this broker does not deliver their messages",
                 "`mqadmin damagedRecords` shows them. Unless the broker still waits for a copy, look for the messages at another member or in a backup",
@@ -310,14 +321,14 @@ async fn own_figures(cx: &Context, alive: &[&BrokerAddress], found: &mut Vec<Fin
                 .iter()
                 .map(|member| member.client_id.as_str())
                 .collect();
-            found.push(finding(
+            findings.push(finding(
                 Severity::Error,
                 "mixed subscriptions",
-                format!("group {group} at {}: {}", place.addr, ids.join(", ")),
+                format!("group {group} at {}: {}", address.addr, ids.join(", ")),
                 "the broker filters by one subscription for all members, so messages of the others are lost to the group",
                 "give all members the same topics and expressions, or different groups",
             )
-            .of_group(&group));
+            .with_group(&group));
         }
     }
 }

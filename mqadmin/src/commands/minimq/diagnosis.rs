@@ -8,7 +8,7 @@ use crate::connection::context::Context;
 use crate::dialect;
 use crate::output::report::{Colour, Report};
 use crate::output::text;
-use crate::queries::diagnosis::{Blocker, Diagnosis, Limits, Severity, look};
+use crate::queries::diagnosis::{Blocker, Diagnosis, Limits, Severity, diagnose_cluster};
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
 pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
@@ -36,14 +36,14 @@ async fn diagnose(cx: &Context, args: &ClusterDiagnoseArgs) -> Outcome {
         state,
         brokers,
         findings: found,
-        missing,
-    } = look(cx, args.cluster.as_deref(), args.limits).await?;
+        failures,
+    } = diagnose_cluster(cx, args.cluster.as_deref(), args.limits).await?;
     let json: Vec<_> = found
         .iter()
         .map(|finding| {
             let mut json = json!({
                 "severity": match finding.severity { Severity::Error => "error", Severity::Warning => "warning" },
-                "kind": finding.kind, "what": finding.what, "reason": finding.reason, "remedy": finding.remedy,
+                "kind": finding.kind, "what": finding.subject, "reason": finding.reason, "remedy": finding.remedy,
             });
             if let Some(Blocker { queue, offset, id, keys }) = &finding.blocker {
                 json["message"] = json!({
@@ -69,7 +69,7 @@ async fn diagnose(cx: &Context, args: &ClusterDiagnoseArgs) -> Outcome {
         report = report
             .painted(
                 colour,
-                format!("{label} {}: {}", finding.kind, finding.what),
+                format!("{label} {}: {}", finding.kind, finding.subject),
             )
             .line(format!("  why:    {}", finding.reason))
             .line(format!("  remedy: {}", finding.remedy));
@@ -77,7 +77,7 @@ async fn diagnose(cx: &Context, args: &ClusterDiagnoseArgs) -> Outcome {
     if found.is_empty() {
         let checked = text::count(brokers, state.noun());
         let line = match dialect::is_plain() {
-            true if missing.is_empty() => format!("All is well: {checked} checked."),
+            true if failures.is_empty() => format!("All is well: {checked} checked."),
             true => "No problem was found, but the check is incomplete.".to_owned(),
             false => format!(
                 "{} looked at, nothing found",
@@ -93,5 +93,5 @@ async fn diagnose(cx: &Context, args: &ClusterDiagnoseArgs) -> Outcome {
     if errors > 0 && args.check {
         report = report.partly(format!("errors found: {errors}"));
     }
-    Ok(report.missing(missing))
+    Ok(report.missing(failures))
 }

@@ -19,7 +19,7 @@ use crate::output::report::{Colour, Form, Report};
 use crate::output::text;
 use crate::queries::brokers::{first_rate, version};
 use crate::queries::cluster::{ClusterState, Layout, NameServer};
-use crate::queries::diagnosis::of_servers;
+use crate::queries::diagnosis::server_findings;
 use crate::queries::health::Health;
 use crate::queries::overview::{BrokerState, FilterServerState, broker_states, size};
 use crate::queries::progress::{GroupProgress, all_groups};
@@ -262,9 +262,9 @@ async fn status(cx: &Context, args: &StatusArgs) -> Outcome {
     }
     let problem_lines = if dialect::is_plain() {
         Vec::from_iter(
-            of_servers(&state)
+            server_findings(&state)
                 .iter()
-                .map(|found| format!("{}: {}", found.what, found.reason)),
+                .map(|found| format!("{}: {}", found.subject, found.reason)),
         )
     } else {
         Vec::from_iter(problems.into_iter().map(|(_, text)| text))

@@ -21,9 +21,9 @@ type Problem = (Severity, Markup);
 
 fn server_problems(overview: &Overview) -> Vec<Problem> {
     let mut problems = Vec::new();
-    for finding in diagnosis::of_servers(&overview.state) {
+    for finding in diagnosis::server_findings(&overview.state) {
         let text = html! {
-            b { bdi { (finding.what) } ":" } " " (sentence(&finding.reason))
+            b { bdi { (finding.subject) } ":" } " " (sentence(&finding.reason))
             br; span.dim { (sentence(&finding.remedy)) }
         };
         problems.push((finding.severity, text));
@@ -96,7 +96,7 @@ fn group_problems(overview: &Overview) -> Vec<Problem> {
 /// Whether the home page makes the check behind this finding itself, and so has a newer result than the cached
 /// diagnosis.
 fn is_superseded(finding: &Finding) -> bool {
-    finding.is_of_servers
+    finding.is_server_finding
         || [
             "dead letters",
             "group stays behind",
@@ -122,7 +122,7 @@ fn diagnosis_problems(diagnosis: &Diagnosis) -> Vec<Problem> {
         };
         problems.push((severity, text));
     }
-    if let Some(reason) = diagnosis.missing.first() {
+    if let Some(reason) = diagnosis.failures.first() {
         problems.push((
             Severity::Warning,
             html! { "The diagnosis is incomplete: " (without_log_details(reason)) "." },

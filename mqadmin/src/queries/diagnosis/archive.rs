@@ -1,10 +1,11 @@
-//! Finds archives that do not work or have gaps, and topics whose time differs between brokers.
+//! Part of the cluster diagnosis: finds archives (a broker's long-term message storage) that fail or have gaps, and
+//! topics whose retention differs between brokers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use minimq_protocol::body::ArchiveStatus;
 
-use super::{Finding, Master, Severity, UNWELL, finding};
+use super::{Finding, KIND_UNHEALTHY, Master, Severity, finding};
 use crate::connection::context::{BrokerAddress, Context};
 use crate::output::text;
 use crate::queries::cluster::Node;
@@ -13,33 +14,33 @@ pub(super) async fn examine(
     cx: &Context,
     nodes: &[&Node],
     masters: &[Master<'_>],
-    found: &mut Vec<Finding>,
+    findings: &mut Vec<Finding>,
 ) {
     let answers = cx
         .map_concurrently(nodes, |node| cx.admin.archive_status(node.addr(), None))
         .await;
     let mut archives = Vec::new();
     for (node, answer) in nodes.iter().zip(answers) {
-        let place = &node.broker.address;
+        let address = &node.broker.address;
         // Brokers of RocketMQ and of earlier releases have no archive.
         let Ok(status) = answer else { continue };
-        trouble(node, &status, found);
-        if place.id == 0 {
-            found.extend(gaps(place, &status));
-            let master = masters.iter().find(|master| master.place == place);
+        check_archive_error(node, &status, findings);
+        if address.id == 0 {
+            findings.extend(gaps(address, &status));
+            let master = masters.iter().find(|master| master.address == address);
             archives.extend(master.map(|master| (master, status)));
         }
     }
-    different_times(&archives, found);
+    check_retention_differences(&archives, findings);
 }
 
-fn trouble(node: &Node, status: &ArchiveStatus, found: &mut Vec<Finding>) {
-    let Some(trouble) = &status.trouble else {
+fn check_archive_error(node: &Node, status: &ArchiveStatus, findings: &mut Vec<Finding>) {
+    let Some(error) = &status.trouble else {
         return;
     };
     let set = &node.broker.address.broker_name;
-    // The broker's health has the same reason, without a remedy.
-    found.retain(|one| !(one.kind == UNWELL && one.reason == *trouble));
+    // Replace the generic health finding, which has the same reason but no specific remedy.
+    findings.retain(|existing| !(existing.kind == KIND_UNHEALTHY && existing.reason == *error));
     let (kind, remedy) = if status.is_read_only {
         (
             "archive not adopted",
@@ -53,44 +54,50 @@ fn trouble(node: &Node, status: &ArchiveStatus, found: &mut Vec<Finding>) {
             "see that every member of the set can read and write archiveLocation before its disk fills up; `mqadmin archive describe` shows what waits".to_owned(),
         )
     };
-    found.push(finding(
-        Severity::Error,
-        kind,
-        node.title(),
-        trouble,
-        remedy,
-    ));
+    findings.push(finding(Severity::Error, kind, node.title(), error, remedy));
 }
 
-fn gaps(place: &BrokerAddress, status: &ArchiveStatus) -> impl Iterator<Item = Finding> {
+fn gaps(address: &BrokerAddress, status: &ArchiveStatus) -> impl Iterator<Item = Finding> {
     let incomplete = status.topics.iter().filter(|topic| topic.lost_messages > 0);
     incomplete.map(|topic| {
         finding(
             Severity::Warning,
             "gap in the archive",
-            format!("topic {} at {}: {}", topic.topic, place.broker_name, text::count(topic.lost_messages, "message")),
+            format!("topic {} at {}: {}", topic.topic, address.broker_name, text::count(topic.lost_messages, "message")),
             "they were damaged, were given up, or had left the log before they could be archived, so readers skip them",
             "with archiveWhenDiskFull=HOLD, a broker keeps its log until it is archived; a backup may still have the messages",
         )
     })
 }
 
-fn different_times(masters: &[(&Master<'_>, ArchiveStatus)], found: &mut Vec<Finding>) {
-    let mut times: BTreeMap<(&str, &str), BTreeMap<&str, i64>> = BTreeMap::new();
-    for (Master { place, .. }, status) in masters {
+fn check_retention_differences(
+    masters: &[(&Master<'_>, ArchiveStatus)],
+    findings: &mut Vec<Finding>,
+) {
+    let mut retentions: BTreeMap<(&str, &str), BTreeMap<&str, i64>> = BTreeMap::new();
+    for (Master { address, .. }, status) in masters {
         for topic in &status.topics {
-            let of_topic = times.entry((&place.cluster, &topic.topic)).or_default();
-            of_topic.insert(&place.broker_name, topic.hours);
+            let of_topic = retentions
+                .entry((&address.cluster, &topic.topic))
+                .or_default();
+            of_topic.insert(&address.broker_name, topic.hours);
         }
     }
-    // A retry topic gets its time with its first message at each broker.
-    times.retain(|(_, topic), _| !topic.starts_with(minimq_protocol::name::RETRY_PREFIX));
-    for ((cluster, topic), mut hours) in times {
-        // A broker does not list a topic that lacks the attribute there.
-        for (Master { place, topics, .. }, status) in masters {
-            if topics.contains_key(topic) && place.cluster == cluster {
+    // Skip retry topics: each broker sets their retention only when it stores their first message.
+    retentions.retain(|(_, topic), _| !topic.starts_with(minimq_protocol::name::RETRY_PREFIX));
+    for ((cluster, topic), mut hours) in retentions {
+        // The archive status omits a topic that has no retention attribute at that broker, so the broker's default
+        // applies.
+        for (
+            Master {
+                address, topics, ..
+            },
+            status,
+        ) in masters
+        {
+            if topics.contains_key(topic) && address.cluster == cluster {
                 hours
-                    .entry(&place.broker_name)
+                    .entry(&address.broker_name)
                     .or_insert(status.local_hours);
             }
         }
@@ -98,7 +105,7 @@ fn different_times(masters: &[(&Master<'_>, ArchiveStatus)], found: &mut Vec<Fin
             let each = hours
                 .iter()
                 .map(|(broker, hours)| format!("{} at {broker}", text::hours(*hours)));
-            found.push(finding(
+            findings.push(finding(
                 Severity::Warning,
                 "retention differs",
                 format!("topic {topic}: {}", Vec::from_iter(each).join(", ")),

@@ -1,4 +1,6 @@
-//! Examines a cluster's catalog. What keeps a broker from following it is part of that broker's health.
+//! Part of the cluster diagnosis: checks the catalog, the cluster-wide store of settings that the name servers keep and
+//! each broker set (a master and its slaves) applies. A broker's own errors in applying it appear in that broker's
+//! health instead.
 
 use minimq_client::internal::catalog_client;
 use minimq_protocol::internal::catalog::content::Content;
@@ -16,17 +18,17 @@ use crate::queries::catalog::read_if_any;
 use crate::queries::cluster::ClusterState;
 
 const NEARLY_FULL_BYTES: usize = MAX_CATALOG_BYTES / 5 * 4;
-/// A set that follows reports a change within this time, also to a new leader.
+/// A healthy set acknowledges a change within this time, even to a newly elected leader.
 const LAG_TIMEOUT_MS: i64 = 5_000;
 
 pub(super) async fn examine(
     cx: &Context,
     catalog: &CatalogView,
     state: &ClusterState,
-    found: &mut Vec<Finding>,
+    findings: &mut Vec<Finding>,
 ) {
-    too_old_sets(cx, catalog, found).await;
-    if let Err(failure) = examine_at_leader(cx, catalog, state, found).await {
+    too_old_sets(cx, catalog, findings).await;
+    if let Err(failure) = examine_at_leader(cx, catalog, state, findings).await {
         let (severity, kind, reason, remedy) = if failure.is_denied() {
             (
                 Severity::Warning,
@@ -42,7 +44,7 @@ pub(super) async fn examine(
                 "see that more than half of the nodes or name servers run, and reach each other; until then messages flow, but no setting can change",
             )
         };
-        found.push(finding(
+        findings.push(finding(
             severity,
             kind,
             format!("the catalog of {}", catalog.cluster),
@@ -52,14 +54,14 @@ pub(super) async fn examine(
     }
 }
 
-/// Such a broker takes itself for healthy.
-async fn too_old_sets(cx: &Context, catalog: &CatalogView, found: &mut Vec<Finding>) {
+/// Finds sets whose release does not support a catalog. Such a broker reports itself as healthy.
+async fn too_old_sets(cx: &Context, catalog: &CatalogView, findings: &mut Vec<Finding>) {
     for (name, set) in &catalog.sets {
         if let Some(master) = set.master().filter(|_| set.state.is_none())
             && let Err(error) = cx.admin.catalog_standing(master).await
             && is_foreign(&error)
         {
-            found.push(finding(
+            findings.push(finding(
                 Severity::Error,
                 "set outside the catalog",
                 format!("the release of {name} cannot follow a catalog"),
@@ -76,7 +78,7 @@ async fn examine_at_leader(
     cx: &Context,
     catalog: &CatalogView,
     state: &ClusterState,
-    found: &mut Vec<Finding>,
+    findings: &mut Vec<Finding>,
 ) -> Result<(), Failure> {
     let client = catalog_client(&cx.admin, &catalog.cluster);
     let running = state.sets.iter().filter(|set| {
@@ -89,7 +91,7 @@ async fn examine_at_leader(
     query.sets = running.map(|set| set.name.clone()).collect();
     let status = client.status(&query).await?;
     for set in status.lagging {
-        found.push(finding(
+        findings.push(finding(
             Severity::Error,
             "set behind the catalog",
             format!("{set} has not applied the latest change"),
@@ -98,7 +100,7 @@ async fn examine_at_leader(
         ));
     }
     if status.bytes >= NEARLY_FULL_BYTES as i64 {
-        found.push(finding(
+        findings.push(finding(
             Severity::Warning,
             "catalog near its limit",
             format!(
@@ -110,12 +112,12 @@ async fn examine_at_leader(
             "delete those that are no longer used",
         ));
     }
-    partly_deleted_topics(&read_if_any(&client).await?.unwrap_or_default(), found);
+    partly_deleted_topics(&read_if_any(&client).await?.unwrap_or_default(), findings);
     Ok(())
 }
 
-/// A stock tool deletes a topic only at the sets that it reaches.
-fn partly_deleted_topics(content: &Content, found: &mut Vec<Finding>) {
+/// Finds topics that were deleted at only some sets. RocketMQ's tools delete a topic only at the sets that they reach.
+fn partly_deleted_topics(content: &Content, findings: &mut Vec<Finding>) {
     for entry in content.of_kind(Kind::Topic) {
         let Some(topic) = entry
             .decode::<TopicEntry>()
@@ -125,7 +127,7 @@ fn partly_deleted_topics(content: &Content, found: &mut Vec<Finding>) {
             continue;
         };
         let name = entry.name();
-        found.push(finding(
+        findings.push(finding(
             Severity::Warning,
             "topic partly deleted",
             format!("topic {name} was deleted at {}, and is still at {}", Vec::from_iter(topic.deleted_at).join(", "), Vec::from_iter(topic.sets.0.into_keys()).join(", ")),

@@ -1,13 +1,14 @@
-//! Tells causes from their symptoms, so that each cause is one finding.
+//! Part of the cluster diagnosis: separates root causes from their symptoms, so that each cause is reported once. A
+//! node is a `minimq node` process, which runs a broker and possibly a name server.
 
 use minimq_protocol::internal::health::{Impact, Problem, ProblemKind};
 
-use super::{Finding, UNWELL};
+use super::{Finding, KIND_UNHEALTHY};
 use crate::queries::cluster::{BrokerSet, ClusterState, Layout, Node};
 
-/// The kinds of findings in which each server that meets the cause gives the same reason.
-const SHARED: [&str; 5] = [
-    UNWELL,
+/// The kinds of findings for which all servers affected by one cause give the same reason.
+const MERGEABLE_KINDS: [&str; 5] = [
+    KIND_UNHEALTHY,
     "at risk",
     "not examined",
     "archive failing",
@@ -15,18 +16,18 @@ const SHARED: [&str; 5] = [
 ];
 
 /// Joins the findings that differ only in the server that reports them.
-pub(super) fn merge_shared(found: Vec<Finding>) -> Vec<Finding> {
-    let (shared, others): (Vec<_>, Vec<_>) = found
+pub(super) fn merge_shared(findings: Vec<Finding>) -> Vec<Finding> {
+    let (shared, others): (Vec<_>, Vec<_>) = findings
         .into_iter()
-        .partition(|finding| SHARED.contains(&finding.kind));
+        .partition(|finding| MERGEABLE_KINDS.contains(&finding.kind));
     let mut merged: Vec<Finding> = Vec::new();
     for finding in shared {
         match merged
             .iter_mut()
             .find(|first| first.kind == finding.kind && first.reason == finding.reason)
         {
-            Some(first) if first.what.ends_with(&finding.what) => {}
-            Some(first) => first.what += &format!(", {}", finding.what),
+            Some(first) if first.subject.ends_with(&finding.subject) => {}
+            Some(first) => first.subject += &format!(", {}", finding.subject),
             None => merged.push(finding),
         }
     }
@@ -34,7 +35,7 @@ pub(super) fn merge_shared(found: Vec<Finding>) -> Vec<Finding> {
     merged
 }
 
-/// Whether this is a whole `minimq node` that is down. Its finding stands for all its roles.
+/// Whether a whole node is down. A single finding then covers all of its roles.
 pub(super) fn is_lost(state: &ClusterState, node: &Node) -> bool {
     state.layout == Layout::Nodes
         && !node.is_running()
@@ -45,12 +46,13 @@ pub(super) fn lost_nodes(state: &ClusterState) -> impl Iterator<Item = &Node> {
     state.nodes().filter(|node| is_lost(state, node))
 }
 
-/// Whether so many nodes have failed that there is no leader, and so no election and no catalog.
-pub(super) fn lacks_voters(state: &ClusterState) -> bool {
+/// Whether so many nodes are down that the name servers have no majority, and so can neither elect masters nor serve
+/// the catalog of settings.
+pub(super) fn lacks_quorum(state: &ClusterState) -> bool {
     lost_nodes(state).next().is_some() && state.spare_voters().is_none()
 }
 
-/// Whether lost nodes explain why a set has no master, or too few copies.
+/// Whether lost nodes explain why a broker set has no master, or too few replicas.
 pub(super) fn is_halted(state: &ClusterState, set: &BrokerSet) -> bool {
     set.nodes.iter().any(|node| is_lost(state, node))
         && (set.lacks_members() || set.master().is_none())
@@ -61,7 +63,7 @@ pub(super) fn is_symptom(state: &ClusterState, set: &BrokerSet, problem: &Proble
     match problem.kind {
         _ if problem.impact == Impact::Warning => false,
         ProblemKind::Elections | ProblemKind::Catalog => {
-            lacks_voters(state) || is_halted(state, set)
+            lacks_quorum(state) || is_halted(state, set)
         }
         ProblemKind::Sends | ProblemKind::Replication | ProblemKind::Registration => {
             is_halted(state, set)

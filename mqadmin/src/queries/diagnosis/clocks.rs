@@ -1,4 +1,4 @@
-//! Finds brokers whose clocks differ from this machine's.
+//! Part of the cluster diagnosis: finds brokers whose clocks differ from that of the machine that runs `mqadmin`.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +21,7 @@ pub(super) fn examine(node: &Node, max_skew_s: u64) -> Option<Finding> {
     })
 }
 
-/// Reads the seconds of `[ 0 days, 0 hours, 10 minutes, 2 seconds ]`.
+/// Parses an uptime such as `[ 0 days, 0 hours, 10 minutes, 2 seconds ]` into seconds.
 fn uptime_s(text: &str) -> Option<i64> {
     let mut sum = 0;
     let mut words = text.split([' ', ',']).filter(|word| !word.is_empty());
@@ -43,9 +43,9 @@ fn uptime_s(text: &str) -> Option<i64> {
 
 /// How many seconds a broker's clock differs from this machine's. The broker reports its start time and its uptime,
 /// which add up to its present time.
-fn clock_difference_s(figures: &BTreeMap<String, String>, now_ms: i64) -> Option<i64> {
-    let boot: i64 = figures.get("bootTimestamp")?.parse().ok()?;
-    let uptime = uptime_s(figures.get("runtime")?)?;
+fn clock_difference_s(stats: &BTreeMap<String, String>, now_ms: i64) -> Option<i64> {
+    let boot: i64 = stats.get("bootTimestamp")?.parse().ok()?;
+    let uptime = uptime_s(stats.get("runtime")?)?;
     Some((boot - now_ms) / 1000 + uptime)
 }
 
@@ -60,15 +60,15 @@ mod tests {
             Some(93_784)
         );
         assert_eq!(uptime_s("[ 4 weeks ]"), None);
-        let figures = BTreeMap::from([
+        let stats = BTreeMap::from([
             ("bootTimestamp".to_owned(), "1000000000".to_owned()),
             (
                 "runtime".to_owned(),
                 "[ 0 days, 0 hours, 1 minutes, 40 seconds ]".to_owned(),
             ),
         ]);
-        assert_eq!(clock_difference_s(&figures, 1_000_100_000), Some(0));
-        assert_eq!(clock_difference_s(&figures, 1_000_040_000), Some(60));
+        assert_eq!(clock_difference_s(&stats, 1_000_100_000), Some(0));
+        assert_eq!(clock_difference_s(&stats, 1_000_040_000), Some(60));
         assert_eq!(clock_difference_s(&BTreeMap::new(), 0), None);
     }
 }

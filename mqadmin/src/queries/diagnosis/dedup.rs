@@ -1,4 +1,5 @@
-//! Finds topics with `dedup.window` that may store a repeated send twice.
+//! Part of the cluster diagnosis: finds topics that may store a repeated send twice, although they have a deduplication
+//! window (`dedup.window`).
 
 use std::collections::BTreeMap;
 
@@ -7,8 +8,9 @@ use minimq_protocol::perm;
 
 use super::{Finding, Master, Severity, finding};
 
-/// Finds topics that take messages at several broker sets.
-pub(super) fn examine(masters: &[Master<'_>], found: &mut Vec<Finding>) {
+/// Finds deduplicated topics that are writable at several broker sets (each a master and its slaves). A set recognizes
+/// only the repeats of messages that it has stored itself.
+pub(super) fn examine(masters: &[Master<'_>], findings: &mut Vec<Finding>) {
     // For each topic, its window at each set.
     let mut topics = BTreeMap::<&str, BTreeMap<&str, Option<&String>>>::new();
     for master in masters {
@@ -19,7 +21,7 @@ pub(super) fn examine(masters: &[Master<'_>], found: &mut Vec<Finding>) {
                 topics
                     .entry(name)
                     .or_default()
-                    .insert(&master.place.broker_name, window);
+                    .insert(&master.address.broker_name, window);
             }
         }
     }
@@ -28,7 +30,7 @@ pub(super) fn examine(masters: &[Master<'_>], found: &mut Vec<Finding>) {
             continue;
         }
         let names: Vec<&str> = sets.keys().copied().collect();
-        found.push(finding(
+        findings.push(finding(
             Severity::Warning,
             "dedup on several sets",
             format!("topic {topic} has dedup.window, and takes messages at {}", names.join(", ")),
@@ -40,7 +42,7 @@ pub(super) fn examine(masters: &[Master<'_>], found: &mut Vec<Finding>) {
                 .iter()
                 .map(|(set, window)| format!("{} at {set}", window.map_or("none", String::as_str)))
                 .collect();
-            found.push(finding(
+            findings.push(finding(
                 Severity::Warning,
                 "dedup windows differ",
                 format!("topic {topic}: {}", windows.join(", ")),
@@ -51,14 +53,15 @@ pub(super) fn examine(masters: &[Master<'_>], found: &mut Vec<Finding>) {
     }
 }
 
+/// Finds topics for which a broker's stats report a shorter effective window than the configured one.
 pub(super) fn short_windows(
     broker: &str,
-    figures: &BTreeMap<String, String>,
-    found: &mut Vec<Finding>,
+    stats: &BTreeMap<String, String>,
+    findings: &mut Vec<Finding>,
 ) {
-    for (key, seconds) in figures {
+    for (key, seconds) in stats {
         if let Some(topic) = key.strip_prefix(SHORT_WINDOW) {
-            found.push(finding(
+            findings.push(finding(
                 Severity::Warning,
                 "dedup window not held",
                 format!("topic {topic} at {broker}: {seconds} s"),

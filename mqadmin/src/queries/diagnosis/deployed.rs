@@ -1,4 +1,5 @@
-//! Brokers whose deployed filters differ.
+//! Part of the cluster diagnosis: finds masters that differ in their deployed message filters, either in the versions
+//! that they store or in their attachments. An attachment applies a filter to one consumer group and topic.
 
 use super::{Finding, Master, Severity, finding};
 use crate::connection::context::Context;
@@ -7,34 +8,46 @@ use crate::queries::filter_deploy::{attachments, parameters_text, versions};
 
 const KIND: &str = "filters differ";
 
-pub(super) async fn examine(cx: &Context, masters: &[Master<'_>], found: &mut Vec<Finding>) {
+pub(super) async fn examine(cx: &Context, masters: &[Master<'_>], findings: &mut Vec<Finding>) {
     // Brokers that cannot be reached were already reported.
-    let Ok(mut all) = cx.admin.deployed_filters().await else {
+    let Ok(mut filters) = cx.admin.deployed_filters().await else {
         return;
     };
     let is_examined = |name: &String| {
         masters
             .iter()
-            .any(|master| master.place.broker_name == *name)
+            .any(|master| master.address.broker_name == *name)
     };
-    all.brokers
+    filters
+        .brokers
         .retain(|broker| is_examined(&broker.broker_name));
-    let foreign = all
+    let unsupported = filters
         .missed
         .iter()
         .filter(|(name, error)| is_examined(name) && is_foreign(error));
-    let names = all.brokers.iter().map(|broker| &*broker.broker_name);
-    let names = Vec::from_iter(names.chain(foreign.map(|(name, _)| &**name)));
-    let others = |these: &[&str]| {
-        Vec::from_iter(names.iter().copied().filter(|name| !these.contains(name))).join(", ")
+    let names = filters.brokers.iter().map(|broker| &*broker.broker_name);
+    let names = Vec::from_iter(names.chain(unsupported.map(|(name, _)| &**name)));
+    let other_brokers = |excluded: &[&str]| {
+        Vec::from_iter(
+            names
+                .iter()
+                .copied()
+                .filter(|name| !excluded.contains(name)),
+        )
+        .join(", ")
     };
-    for same in attachments(&all).chunk_by(|a, b| {
-        let [a, b] = [a, b].map(|one| &one.sums.attachment);
+    for variants in attachments(&filters).chunk_by(|a, b| {
+        let [a, b] = [a, b].map(|entry| &entry.sums.attachment);
         (&a.group, &a.topic) == (&b.group, &b.topic)
     }) {
-        let having = Vec::from_iter(same.iter().flat_map(|one| &one.brokers).map(String::as_str));
-        let mut parts = Vec::from_iter(same.iter().map(|one| {
-            let attachment = &one.sums.attachment;
+        let holders = Vec::from_iter(
+            variants
+                .iter()
+                .flat_map(|entry| &entry.brokers)
+                .map(String::as_str),
+        );
+        let mut parts = Vec::from_iter(variants.iter().map(|entry| {
+            let attachment = &entry.sums.attachment;
             let settings = format!(
                 "{} on-error={} {:.12}",
                 parameters_text(attachment),
@@ -45,12 +58,14 @@ pub(super) async fn examine(cx: &Context, masters: &[Master<'_>], found: &mut Ve
                 "{} ({}) at {}",
                 attachment.filter(),
                 settings.trim_start(),
-                one.brokers.join(", ")
+                entry.brokers.join(", ")
             )
         }));
-        parts.extend((having.len() < names.len()).then(|| format!("none at {}", others(&having))));
+        parts.extend(
+            (holders.len() < names.len()).then(|| format!("none at {}", other_brokers(&holders))),
+        );
         if parts.len() > 1 {
-            let attachment = &same[0].sums.attachment;
+            let attachment = &variants[0].sums.attachment;
             let what = format!(
                 "group {} for {}: {}",
                 attachment.group,
@@ -62,8 +77,8 @@ pub(super) async fn examine(cx: &Context, masters: &[Master<'_>], found: &mut Ve
                 .brokers_of(&attachment.topic)
                 .await
                 .unwrap_or_default();
-            let (severity, why) = match same.len() > 1
-                || serving.iter().any(|(name, _)| !having.contains(&&**name))
+            let (severity, why) = match variants.len() > 1
+                || serving.iter().any(|(name, _)| !holders.contains(&&**name))
             {
                 true => (
                     Severity::Error,
@@ -75,18 +90,18 @@ pub(super) async fn examine(cx: &Context, masters: &[Master<'_>], found: &mut Ve
                 ),
             };
             let remedy = "repeat `mqadmin filter attach` or `filter detach`. Only brokers of this release keep deployed filters";
-            found.push(finding(severity, KIND, what, why, remedy).of_group(&attachment.group));
+            findings.push(finding(severity, KIND, what, why, remedy).with_group(&attachment.group));
         }
     }
-    for one in versions(&all)
+    for entry in versions(&filters)
         .iter()
-        .filter(|one| one.brokers.len() < names.len())
+        .filter(|entry| entry.brokers.len() < names.len())
     {
-        let (version, having) = (one.version, one.brokers.join(", "));
-        found.push(finding(
+        let (version, holders) = (entry.version, entry.brokers.join(", "));
+        findings.push(finding(
             Severity::Warning,
             KIND,
-            format!("{}@{} ({:.12}) is at {having}, but not at {}", version.name, version.version, version.hash, others(&one.brokers)),
+            format!("{}@{} ({:.12}) is at {holders}, but not at {}", version.name, version.version, version.hash, other_brokers(&entry.brokers)),
             "a command has missed a broker, or the broker is new",
             "`mqadmin filter attach` copies the version that it attaches; `filter delete` removes one that is not needed, or whose number stands for two modules",
         ));

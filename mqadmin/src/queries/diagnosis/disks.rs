@@ -1,4 +1,5 @@
-//! Makes one finding of a disk that is full, slow or hung, however many roles it hinders.
+//! Part of the cluster diagnosis: reports a full, slow or hung disk as a single finding, even if both the broker and
+//! the name server of a node report problems because of it.
 
 use minimq_protocol::internal::health::{Impact, Problem, ProblemKind};
 
@@ -6,7 +7,7 @@ use super::{Finding, Severity, finding, reported};
 use crate::queries::cluster::Node;
 use crate::queries::disk;
 
-const FREE_SPACE: &str = "free disk space, or enlarge the disk. `mqadmin topic top` shows what fills it, and \
+const FREE_SPACE_REMEDY: &str = "free disk space, or enlarge the disk. `mqadmin topic top` shows what fills it, and \
                           `mqadmin cluster alter --set fileReservedTime=HOURS` shortens the retention";
 
 pub(super) fn examine(node: &Node) -> Option<Finding> {
@@ -27,7 +28,7 @@ pub(super) fn examine(node: &Node) -> Option<Finding> {
             "disk near its limit",
             what,
             reason,
-            FREE_SPACE,
+            FREE_SPACE_REMEDY,
         ));
     }
     let impact = problems.iter().map(|problem| problem.impact).min()?;
@@ -36,14 +37,14 @@ pub(super) fn examine(node: &Node) -> Option<Finding> {
         &Problem::new(impact, ProblemKind::Disk, reasons),
     );
     if impact == Impact::Warning {
-        FREE_SPACE.clone_into(&mut found.remedy);
+        FREE_SPACE_REMEDY.clone_into(&mut found.remedy);
     }
     Some(found)
 }
 
 fn is_about_disk(node: &Node, problem: &Problem) -> bool {
     match problem.kind {
-        // The refusal says more than the warning that it will come.
+        // Omit the low-space warning once the full disk already makes the broker refuse sends.
         ProblemKind::Disk if problem.impact == Impact::Warning => {
             !node.is_disk_full() || node.failure(ProblemKind::Sends).is_none()
         }
@@ -53,13 +54,13 @@ fn is_about_disk(node: &Node, problem: &Problem) -> bool {
     }
 }
 
-/// Whether the disk keeps the node from voting or copying.
+/// Whether the disk keeps the node from voting or replicating.
 pub(super) fn has_failed(node: &Node) -> bool {
     node.problems()
         .any(|problem| problem.impact == Impact::NotReady && is_about_disk(node, problem))
 }
 
-/// Whether the finding of the disk stands for this problem.
+/// Whether the disk's finding covers this problem, which then needs no finding of its own.
 pub(super) fn explains(node: &Node, problem: &Problem) -> bool {
     match problem.kind {
         ProblemKind::Disk => true,

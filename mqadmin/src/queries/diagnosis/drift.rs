@@ -1,4 +1,5 @@
-//! Finds settings that differ between the sets of a cluster.
+//! Part of the cluster diagnosis: finds topic, group, quota, broker and user settings that differ between the broker
+//! sets (each a master and its slaves) of a cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +13,7 @@ use crate::queries::brokers::config;
 use crate::queries::settings::{self, Settings, account_quotas, differing_keys, value_text};
 use crate::queries::topics::{TIME_KEYS, has_priorities};
 
-/// Besides the times, the keys of a broker that decide what becomes of a message.
+/// The broker configuration keys, other than retention, that decide how a message is handled.
 const MESSAGE_KEYS: [&str; 5] = [
     "maxMessageSize",
     "messageDelayLevel",
@@ -21,7 +22,7 @@ const MESSAGE_KEYS: [&str; 5] = [
     "transactionTimeOut",
 ];
 
-/// A kind of finding.
+/// The texts of the finding for one category of settings.
 struct Drift {
     kind: &'static str,
     noun: &'static str,
@@ -54,65 +55,78 @@ const KEYS: Drift = Drift {
     remedy: "give all sets the right value in their files, or with `mqadmin cluster alter --set KEY=VALUE`",
 };
 
-/// The settings of one set, by the name of their owner. `None` if it did not tell them, which has a finding of its own.
-type Table = Option<BTreeMap<String, Settings>>;
+/// The settings at one set, by the name of the topic, group, account or cluster. `None` if they could not be read,
+/// which another check reports.
+type SettingsTable = Option<BTreeMap<String, Settings>>;
 
-pub(super) async fn examine(cx: &Context, masters: &[Master<'_>], found: &mut Vec<Finding>) {
-    let clusters = masters.chunk_by(|a, b| a.place.cluster == b.place.cluster);
+pub(super) async fn examine(cx: &Context, masters: &[Master<'_>], findings: &mut Vec<Finding>) {
+    let clusters = masters.chunk_by(|a, b| a.address.cluster == b.address.cluster);
     for masters in clusters.filter(|masters| masters.len() > 1) {
-        let sets = &Vec::from_iter(masters.iter().map(|master| master.place));
-        TOPICS.compare(sets, &Vec::from_iter(masters.iter().map(topics)), found);
-        GROUPS.compare(sets, &Vec::from_iter(masters.iter().map(groups)), found);
-        QUOTAS.compare(sets, &quotas(cx, sets).await, found);
+        let sets = &Vec::from_iter(masters.iter().map(|master| master.address));
+        TOPICS.compare(sets, &Vec::from_iter(masters.iter().map(topics)), findings);
+        GROUPS.compare(sets, &Vec::from_iter(masters.iter().map(groups)), findings);
+        QUOTAS.compare(sets, &quotas(cx, sets).await, findings);
         KEYS.compare(
             sets,
             &cx.map_concurrently(sets, |set| keys(cx, set)).await,
-            found,
+            findings,
         );
-        accounts(cx, sets, found).await;
+        accounts(cx, sets, findings).await;
     }
 }
 
 impl Drift {
-    fn compare(&self, sets: &[&BrokerAddress], tables: &[Table], found: &mut Vec<Finding>) {
+    fn compare(
+        &self,
+        sets: &[&BrokerAddress],
+        tables: &[SettingsTable],
+        findings: &mut Vec<Finding>,
+    ) {
         let mut first_seen = BTreeMap::new();
         for (set, table) in sets.iter().zip(tables) {
-            for (name, own) in table.iter().flatten() {
-                let (first, expected) = *first_seen.entry(name).or_insert((set, own));
+            for (name, actual) in table.iter().flatten() {
+                let (first, expected) = *first_seen.entry(name).or_insert((set, actual));
                 let describe = |key: &String| {
                     format!(
                         "{key} is {} and {}",
                         value_text(expected.get(key)),
-                        value_text(own.get(key))
+                        value_text(actual.get(key))
                     )
                 };
                 let differences =
-                    Vec::from_iter(differing_keys(expected, own).into_iter().map(describe));
+                    Vec::from_iter(differing_keys(expected, actual).into_iter().map(describe));
                 if differences.is_empty() {
                     continue;
                 }
-                let what = format!(
+                let subject = format!(
                     "{} {name} at {} and {}: {}",
                     self.noun,
                     first.broker_name,
                     set.broker_name,
                     differences.join("; ")
                 );
-                found.push(Finding {
+                findings.push(Finding {
                     group: (self.kind == GROUPS.kind).then(|| name.clone()),
-                    ..finding(Severity::Warning, self.kind, what, self.reason, self.remedy)
+                    ..finding(
+                        Severity::Warning,
+                        self.kind,
+                        subject,
+                        self.reason,
+                        self.remedy,
+                    )
                 });
             }
         }
     }
 }
 
-fn topics(master: &Master<'_>) -> Table {
+fn topics(master: &Master<'_>) -> SettingsTable {
     let settings = master.topics.values().map(shared_settings);
     Some(master.topics.keys().cloned().zip(settings).collect())
 }
 
-/// Queue counts and permission are how operators weight and drain sets. The window has a finding of its own.
+/// The topic settings that should be equal at all sets. Queue counts and permission may differ, because operators use
+/// them to weight and drain sets. Another check compares the deduplication window.
 fn shared_settings(topic: &FullTopic) -> Settings {
     let mut settings = settings::of_topic(topic);
     for key in ["readQueueNums", "writeQueueNums", "perm", WINDOW_ATTRIBUTE] {
@@ -124,13 +138,13 @@ fn shared_settings(topic: &FullTopic) -> Settings {
     settings
 }
 
-fn groups(master: &Master<'_>) -> Table {
+fn groups(master: &Master<'_>) -> SettingsTable {
     let groups = master.groups.as_ref()?;
     let settings = groups.values().map(settings::of_group);
     Some(groups.keys().cloned().zip(settings).collect())
 }
 
-async fn quotas(cx: &Context, sets: &[&BrokerAddress]) -> Vec<Table> {
+async fn quotas(cx: &Context, sets: &[&BrokerAddress]) -> Vec<SettingsTable> {
     let answers = cx
         .map_concurrently(sets, |set| account_quotas(cx, &set.addr))
         .await;
@@ -147,15 +161,15 @@ async fn quotas(cx: &Context, sets: &[&BrokerAddress]) -> Vec<Table> {
     tables.collect()
 }
 
-async fn keys(cx: &Context, set: &BrokerAddress) -> Table {
+async fn keys(cx: &Context, set: &BrokerAddress) -> SettingsTable {
     let mut keys = config(cx, &set.addr).await.ok()?;
     keys.retain(|key, _| TIME_KEYS.contains(&key.as_str()) || MESSAGE_KEYS.contains(&key.as_str()));
     Some([(set.cluster.clone(), settings::of_attributes(Some(&keys)))].into())
 }
 
-async fn accounts(cx: &Context, sets: &[&BrokerAddress], found: &mut Vec<Finding>) {
+async fn accounts(cx: &Context, sets: &[&BrokerAddress], findings: &mut Vec<Finding>) {
     for (first, set) in differing_accounts(cx, sets).await {
-        found.push(finding(
+        findings.push(finding(
             Severity::Warning,
             "users differ",
             format!("{} and {} differ in users, passwords, policies or the accounts of aclFile", first.broker_name, set.broker_name),

@@ -1,4 +1,5 @@
-//! Finds problems of consumer groups and their members.
+//! Part of the cluster diagnosis: finds problems of consumer groups and their members. A member either pulls the queues
+//! assigned to it, or "receives": it gets and acknowledges messages one by one (RocketMQ's POP).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -20,24 +21,24 @@ use crate::queries::lag::{self, GroupLag, Scope, Trend};
 use crate::queries::one_queue::{first_unfinished, message_at, named};
 use crate::queries::progress::{GroupProgress, with_members};
 
-/// Limit of the groups whose members are asked for their queues. That takes a request to every member.
-const MAX_ASKED: usize = 200;
+/// Maximum number of groups whose members are asked for their queues, which takes a request to every member.
+const MAX_QUERIED_GROUPS: usize = 200;
 
-/// Finds groups that stay behind or have no consumers, client ids that are used twice, queues without an owner, members that are
-/// stuck, and dead letters.
+/// Finds groups that stay behind or have no consumers, duplicate client ids, queues without an owner, stuck members,
+/// and dead letters. Returns the errors that left the check incomplete.
 pub(super) async fn examine(
     cx: &Context,
     masters: &[Master<'_>],
     limits: Limits,
-    found: &mut Vec<Finding>,
+    findings: &mut Vec<Finding>,
 ) -> Result<Vec<String>, Failure> {
     let [stuck, late] = [limits.stuck, limits.late].map(Duration::from_secs);
-    let addrs = Vec::from_iter(masters.iter().map(|master| master.place.addr.clone()));
-    let (lags, mut missing) = lag::read(cx, &addrs, Scope::All).await?;
-    let groups = with_members(cx, &lags, &mut missing).await;
-    let (dead, uncounted) = dead_letters::counts(cx).await?;
-    missing.extend(uncounted);
-    found.extend(dead.iter().map(|(group, count)| {
+    let addrs = Vec::from_iter(masters.iter().map(|master| master.address.addr.clone()));
+    let (lags, mut failures) = lag::read(cx, &addrs, Scope::All).await?;
+    let groups = with_members(cx, &lags, &mut failures).await;
+    let (dead, dead_letter_errors) = dead_letters::counts(cx).await?;
+    failures.extend(dead_letter_errors);
+    findings.extend(dead.iter().map(|(group, count)| {
         finding(
             Severity::Warning,
             "dead letters",
@@ -45,34 +46,34 @@ pub(super) async fn examine(
             "the group has given up on them, and they expire like all messages",
             "`mqadmin dlq list GROUP` shows why; `dlq replay` sends them again, `dlq discard` gives up on them",
         )
-        .of_group(group)
+        .with_group(group)
     }));
     // Brokers that cannot be reached were already reported.
-    let missing = missing
+    let failures = failures
         .into_iter()
         .filter(|text| {
             masters
                 .iter()
-                .any(|master| text.contains(&master.place.addr))
+                .any(|master| text.contains(&master.address.addr))
         })
         .collect();
-    found.extend(lags.iter().filter_map(|group| lagging(group, late)));
+    findings.extend(lags.iter().filter_map(|group| lagging(group, late)));
     let received = received_queues(cx, &groups).await;
-    receiving(&received, found);
-    group_settings::examine(masters, &groups, found);
-    duplicates(&groups, found);
-    members(cx, &groups, &received, stuck, found).await;
-    Ok(missing)
+    check_receiving_groups(&received, findings);
+    group_settings::examine(masters, &groups, findings);
+    check_duplicate_ids(&groups, findings);
+    check_members(cx, &groups, &received, stuck, findings).await;
+    Ok(failures)
 }
 
 /// At most one finding about a group's lag.
 fn lagging(group: &GroupLag, late: Duration) -> Option<Finding> {
-    let found = if group.members.is_empty() {
+    let lag_finding = if group.members.is_empty() {
         without_consumers(group)
     } else {
         stays_behind(group, late)
     };
-    Some(found?.of_group(&group.group))
+    Some(lag_finding?.with_group(&group.group))
 }
 
 fn without_consumers(GroupLag { group, total, .. }: &GroupLag) -> Option<Finding> {
@@ -110,7 +111,7 @@ fn stays_behind(group: &GroupLag, late: Duration) -> Option<Finding> {
             "add members or speed up their handler; `mqadmin group describe {name}` shows whether a single queue is stuck"
         ),
     };
-    let what = format!(
+    let subject = format!(
         "group {}: a lag of {} in {topic}, whose oldest message has waited {}",
         group.group,
         lag.messages,
@@ -119,14 +120,14 @@ fn stays_behind(group: &GroupLag, late: Duration) -> Option<Finding> {
     Some(finding(
         Severity::Warning,
         "group stays behind",
-        what,
+        subject,
         reason,
         remedy,
     ))
 }
 
 /// Client ids for which a broker has two connections of the same group.
-fn repeated(members: &[Connection]) -> Vec<(String, Vec<String>)> {
+fn duplicate_client_ids(members: &[Connection]) -> Vec<(String, Vec<String>)> {
     let mut addrs: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     for member in members {
         addrs
@@ -146,38 +147,38 @@ fn repeated(members: &[Connection]) -> Vec<(String, Vec<String>)> {
         .collect()
 }
 
-fn duplicates(groups: &[GroupProgress], found: &mut Vec<Finding>) {
+fn check_duplicate_ids(groups: &[GroupProgress], findings: &mut Vec<Finding>) {
     let mut seen = BTreeSet::new();
     for group in groups {
         for (id, addrs) in group
             .connections
             .values()
-            .flat_map(|members| repeated(members))
+            .flat_map(|members| duplicate_client_ids(members))
         {
             if seen.insert((group.group.clone(), id.clone())) {
-                found.push(finding(
+                findings.push(finding(
                     Severity::Error,
                     "duplicate client id",
                     format!("{id} in group {} from {}", group.group, addrs.join(" and ")),
                     "members with one id take the same queues: messages come twice and others never",
                     "give every client an instance name of its own, and containers addresses of their own",
-                ).of_group(&group.group));
+                ).with_group(&group.group));
             }
         }
     }
 }
 
 /// What the members have reported, by client id.
-type Told = BTreeMap<String, ConsumerRunningInfo>;
+type MemberReports = BTreeMap<String, ConsumerRunningInfo>;
 
 /// Asks the connected members of groups for their queues. Finds queues that nobody consumes and members that finish
 /// nothing.
-async fn members(
+async fn check_members(
     cx: &Context,
     groups: &[GroupProgress],
     received: &ReceivedByGroup<'_>,
     stuck: Duration,
-    found: &mut Vec<Finding>,
+    findings: &mut Vec<Finding>,
 ) {
     let asked: Vec<&GroupProgress> = groups
         .iter()
@@ -188,15 +189,17 @@ async fn members(
                     Some(ConsumeType::ConsumePassively | ConsumeType::ConsumePop)
                 )
         })
-        .take(MAX_ASKED)
+        .take(MAX_QUERIED_GROUPS)
         .collect();
-    let answers = cx.map_concurrently(&asked, |group| ask(cx, group)).await;
-    let mut told = Vec::new();
+    let answers = cx
+        .map_concurrently(&asked, |group| query_members(cx, group))
+        .await;
+    let mut reports = Vec::new();
     for (group, answer) in asked.iter().zip(answers) {
         match answer {
             Ok(members) if members.values().any(receives) => {
                 let pulls = members.values().any(|info| !info.mq_table.is_empty());
-                found.extend(pulls.then(|| {
+                findings.extend(pulls.then(|| {
                     finding(
                         Severity::Warning,
                         "pulling and receiving",
@@ -204,12 +207,12 @@ async fn members(
                         "some members pull and others receive, so messages are consumed twice",
                         "let all members consume in the same way",
                     )
-                    .of_group(&group.group)
+                    .with_group(&group.group)
                 }));
             }
-            Ok(members) => told.push((*group, members)),
+            Ok(members) => reports.push((*group, members)),
             Err(error) if is_foreign(&error) => {}
-            Err(error) => found.push(
+            Err(error) => findings.push(
                 finding(
                     Severity::Warning,
                     "member does not answer",
@@ -217,12 +220,12 @@ async fn members(
                     error.to_string(),
                     "`mqadmin consumerStatus -g` asks its members one by one",
                 )
-                .of_group(&group.group),
+                .with_group(&group.group),
             ),
         }
     }
-    without_owner(cx, &told, received, found).await;
-    without_progress(cx, &told, stuck, found).await;
+    without_owner(cx, &reports, received, findings).await;
+    without_progress(cx, &reports, stuck, findings).await;
 }
 
 fn receives(member: &ConsumerRunningInfo) -> bool {
@@ -233,13 +236,13 @@ fn receives(member: &ConsumerRunningInfo) -> bool {
             .contains_key(ConsumerRunningInfo::RECEIVES)
 }
 
-async fn ask(cx: &Context, group: &GroupProgress) -> Result<Told, Error> {
-    let mut told = Told::new();
+async fn query_members(cx: &Context, group: &GroupProgress) -> Result<MemberReports, Error> {
+    let mut reports = MemberReports::new();
     for id in &group.clients {
         let info = cx.admin.running_info(&group.group, id, false).await?;
-        told.insert(id.clone(), info);
+        reports.insert(id.clone(), info);
     }
-    Ok(told)
+    Ok(reports)
 }
 
 /// The queues from which each group receives single messages (RocketMQ's pop).
@@ -272,10 +275,12 @@ async fn received_queues<'g>(cx: &Context, groups: &'g [GroupProgress]) -> Recei
 }
 
 /// Finds groups that receive a topic of type FIFO without order, or that have too many messages in flight.
-fn receiving(received: &ReceivedByGroup<'_>, found: &mut Vec<Finding>) {
+fn check_receiving_groups(received: &ReceivedByGroup<'_>, findings: &mut Vec<Finding>) {
     for (group, queues) in received {
-        let full = queues.iter().filter(|one| one.at_limit && one.waiting > 0);
-        found.extend(BTreeSet::from_iter(full.map(|one| &one.queue.broker_name)).iter().map(|broker| {
+        let full = queues
+            .iter()
+            .filter(|entry| entry.at_limit && entry.waiting > 0);
+        findings.extend(BTreeSet::from_iter(full.map(|entry| &entry.queue.broker_name)).iter().map(|broker| {
             finding(
                 Severity::Warning,
                 "too many in flight",
@@ -283,10 +288,10 @@ fn receiving(received: &ReceivedByGroup<'_>, found: &mut Vec<Finding>) {
                 "it gets no new messages until it acknowledges some",
                 "`mqadmin group describe GROUP` shows the oldest; or raise maxInFlightPerGroup, or maxInFlight for all groups together",
             )
-            .of_group(group)
+            .with_group(group)
         }));
-        let unordered = queues.iter().filter(|one| one.unordered);
-        found.extend(BTreeSet::from_iter(unordered.map(|one| &one.queue.topic)).iter().map(|topic| {
+        let unordered = queues.iter().filter(|entry| entry.unordered);
+        findings.extend(BTreeSet::from_iter(unordered.map(|entry| &entry.queue.topic)).iter().map(|topic| {
             finding(
                 Severity::Warning,
                 "no order",
@@ -294,13 +299,13 @@ fn receiving(received: &ReceivedByGroup<'_>, found: &mut Vec<Finding>) {
                 "the topic is of type FIFO, but only a group that is set to order gets its messages in order",
                 "`mqadmin group alter GROUP --set consumeMessageOrderly=true`, or let the consumers ask for order",
             )
-            .of_group(group)
+            .with_group(group)
         }));
     }
 }
 
 /// The topics that any member subscribes, without retry topics.
-fn subscribed_topics(members: &Told) -> BTreeSet<&str> {
+fn subscribed_topics(members: &MemberReports) -> BTreeSet<&str> {
     let subscriptions = members.values().flat_map(|info| &info.subscription_set);
     subscriptions
         .map(|subscription| subscription.topic.as_str())
@@ -311,11 +316,11 @@ fn subscribed_topics(members: &Told) -> BTreeSet<&str> {
 /// Finds queues of subscribed topics that no member consumes.
 async fn without_owner(
     cx: &Context,
-    told: &[(&GroupProgress, Told)],
+    reports: &[(&GroupProgress, MemberReports)],
     received: &ReceivedByGroup<'_>,
-    found: &mut Vec<Finding>,
+    findings: &mut Vec<Finding>,
 ) {
-    let topics = told
+    let topics = reports
         .iter()
         .flat_map(|(_, members)| subscribed_topics(members));
     let topics = Vec::from_iter(BTreeSet::from_iter(topics));
@@ -323,7 +328,7 @@ async fn without_owner(
         .map_concurrently(&topics, |topic| cx.admin.topic_route(topic))
         .await;
     let routes = BTreeMap::from_iter(topics.into_iter().zip(routes));
-    for (group, members) in told {
+    for (group, members) in reports {
         // If a group broadcasts, every member has all queues.
         if group.model != Some(MessageModel::Clustering) {
             continue;
@@ -338,7 +343,7 @@ async fn without_owner(
                 continue;
             };
             let has_owner = |queue: &MessageQueue| {
-                received.iter().any(|one| one.queue == *queue)
+                received.iter().any(|entry| entry.queue == *queue)
                     || members
                         .values()
                         .any(|info| info.mq_table.contains_key(queue))
@@ -347,13 +352,13 @@ async fn without_owner(
             names.extend(free.map(queue_name));
         }
         if !names.is_empty() {
-            found.push(finding(
+            findings.push(finding(
                 Severity::Warning,
                 "queues without owner",
                 format!("group {}: {}", group.group, names.join(", ")),
                 "no member consumes them, so their messages wait",
                 "it may be a rebalance under way (look again in half a minute); else see that all members subscribe alike and use one allocation",
-            ).of_group(&group.group));
+            ).with_group(&group.group));
         }
     }
 }
@@ -363,7 +368,9 @@ fn queue_name(queue: &MessageQueue) -> String {
 }
 
 /// The queues of which a member has messages.
-fn held(info: &ConsumerRunningInfo) -> impl Iterator<Item = (&MessageQueue, &ProcessQueueInfo)> {
+fn queues_with_messages(
+    info: &ConsumerRunningInfo,
+) -> impl Iterator<Item = (&MessageQueue, &ProcessQueueInfo)> {
     let holds = |queue: &ProcessQueueInfo| {
         !queue.dropped && (queue.cached_msg_count > 0 || queue.transaction_msg_count > 0)
     };
@@ -371,8 +378,8 @@ fn held(info: &ConsumerRunningInfo) -> impl Iterator<Item = (&MessageQueue, &Pro
 }
 
 /// Whether no message of a queue was finished between two reports of its member.
-fn stands_still(before: &ProcessQueueInfo, after: &ProcessQueueInfo, is_ordered: bool) -> bool {
-    // In ordered consumption, a failing message is consumed again and again.
+fn is_stalled(before: &ProcessQueueInfo, after: &ProcessQueueInfo, is_ordered: bool) -> bool {
+    // An ordered consumer retries a failing message in place, so its last consume time advances without progress.
     before.commit_offset == after.commit_offset
         && (is_ordered || before.last_consume_timestamp == after.last_consume_timestamp)
 }
@@ -381,9 +388,9 @@ fn stands_still(before: &ProcessQueueInfo, after: &ProcessQueueInfo, is_ordered:
 /// arrived.
 async fn without_progress(
     cx: &Context,
-    told: &[(&GroupProgress, Told)],
+    reports: &[(&GroupProgress, MemberReports)],
     stuck: Duration,
-    found: &mut Vec<Finding>,
+    findings: &mut Vec<Finding>,
 ) {
     let now_ms = text::now_ms();
     let stuck_ms = i64::try_from(stuck.as_millis()).unwrap_or(i64::MAX);
@@ -392,13 +399,13 @@ async fn without_progress(
         ordered.is_some_and(|word| word == "true")
     };
     let mut suspects = Vec::new();
-    for (group, members) in told {
+    for (group, members) in reports {
         suspects.extend(members.iter().filter_map(|(id, info)| {
-            let rests = |queue: &ProcessQueueInfo| {
+            let may_be_stuck = |queue: &ProcessQueueInfo| {
                 is_ordered(info) || now_ms - queue.last_consume_timestamp >= stuck_ms
             };
-            held(info)
-                .any(|(_, queue)| rests(queue))
+            queues_with_messages(info)
+                .any(|(_, queue)| may_be_stuck(queue))
                 .then_some((*group, id, info))
         }));
     }
@@ -415,21 +422,22 @@ async fn without_progress(
     for ((group, id, before), after) in suspects.iter().zip(answers) {
         // A member that has left meanwhile is not stuck.
         let Ok(after) = after else { continue };
-        let still: Vec<_> = held(&after)
+        let stalled: Vec<_> = queues_with_messages(&after)
             .filter(|(queue, now)| {
-                let same = held(before).find(|(other, _)| other == queue);
-                same.is_some_and(|(_, then)| stands_still(then, now, is_ordered(&after)))
+                let same = queues_with_messages(before).find(|(other, _)| other == queue);
+                same.is_some_and(|(_, then)| is_stalled(then, now, is_ordered(&after)))
             })
             .collect();
-        // Members that broadcast cannot be moved in one queue.
+        // Only clustering groups get a "blocked queue" finding: its remedy, `group skip`, cannot move a broadcasting
+        // member.
         if group.model == Some(MessageModel::Clustering) {
-            let first = still
+            let first = stalled
                 .iter()
                 .map(|(queue, now)| (&group.group, (*queue).clone(), first_unfinished(now)));
             blocked.extend(first);
         }
         let group = &group.group;
-        let queues: Vec<String> = still
+        let queues: Vec<String> = stalled
             .iter()
             .map(|(queue, now)| {
                 let count = now.cached_msg_count.max(now.transaction_msg_count);
@@ -437,24 +445,24 @@ async fn without_progress(
             })
             .collect();
         if !queues.is_empty() {
-            found.push(finding(
+            findings.push(finding(
                 Severity::Warning,
                 "member without progress",
                 format!("{id} in group {group} holds messages: {}", queues.join(", ")),
                 format!("it finished none of them within {} s, and those behind them wait", stuck.as_secs()),
                 "see what its handler waits for: `mqadmin consumerStatus -g GROUP -i CLIENT -s` shows the threads of Java clients",
-            ).of_group(group));
+            ).with_group(group));
         }
     }
     let blockers = cx.map_concurrently(&blocked, |(group, queue, offset)| {
         blocker(cx, group, queue, *offset)
     });
-    found.extend(blockers.await);
+    findings.extend(blockers.await);
 }
 
 /// Names the message that blocks a queue, and the command that takes the group past it.
 async fn blocker(cx: &Context, group: &str, queue: &MessageQueue, offset: i64) -> Finding {
-    // The offset is enough for the remedy.
+    // Ignore read errors: the remedy needs only the offset.
     let message = message_at(cx, queue, offset).await.ok().flatten();
     let message = message.as_ref();
     let [quoted_group, topic, broker] = [group, &queue.topic, &queue.broker_name].map(text::quoted);
@@ -469,7 +477,7 @@ async fn blocker(cx: &Context, group: &str, queue: &MessageQueue, offset: i64) -
         id: message.map(Delivery::id),
         keys: keys.map(str::to_owned).collect(),
     };
-    let found = finding(
+    let blocked_finding = finding(
         Severity::Warning,
         "blocked queue",
         format!(
@@ -482,7 +490,7 @@ async fn blocker(cx: &Context, group: &str, queue: &MessageQueue, offset: i64) -
     );
     Finding {
         blocker: Some(blocker),
-        ..found.of_group(group)
+        ..blocked_finding.with_group(group)
     }
 }
 
@@ -499,7 +507,7 @@ mod tests {
         };
         let members = [member("a", "h:1"), member("a", "h:2"), member("b", "h:3")];
         assert_eq!(
-            repeated(&members),
+            duplicate_client_ids(&members),
             [("a".to_owned(), vec!["h:1".to_owned(), "h:2".to_owned()])]
         );
     }

@@ -1,4 +1,5 @@
-//! Finds broker sets whose members have different keys, so that a failover would change how the set behaves.
+//! Part of the cluster diagnosis: finds broker sets (a master and its slaves) whose members are configured differently,
+//! so that a failover would change how the set behaves.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,13 +9,13 @@ use super::{Finding, Severity, finding};
 use crate::queries::cluster::Node;
 use crate::queries::topics::TIME_KEYS;
 
-/// A cluster can set these keys, but they follow from a member's role, or concern only its log output.
+/// Keys that can be set cluster-wide, but may differ because they depend on a member's role or affect only its logging.
 const MAY_DIFFER: [&str; 3] = [
     "logLevel",
     "brokerHeartbeatInterval",
     "haMaxTimeSlaveNotCatchup",
 ];
-/// No catalog has these keys, but members should agree on them.
+/// Keys that cannot be set cluster-wide, but on which members should agree.
 const STATIC_KEYS: [&str; 7] = [
     "messageDelayLevel",
     "messageIndexEnable",
@@ -24,12 +25,12 @@ const STATIC_KEYS: [&str; 7] = [
     "authorizationEnabled",
     "tls.server.mode",
 ];
-/// The same where any member may be elected. A configured slave often lacks them.
+/// Keys that are compared only if any member may be elected master. A statically configured slave often lacks them.
 const MASTER_KEYS: [&str; 2] = ["flushDiskType", "minInSyncReplicas"];
-/// RocketMQ lacks this key. Its defaults are not ours, so only its times are compared.
+/// A key that identifies a mini-MQ broker. RocketMQ has other defaults, so only its retention keys are compared.
 const KEY_OF_MINIMQ: &str = "maxHeldPulls";
 
-pub(super) fn examine(nodes: &[&Node], found: &mut Vec<Finding>) {
+pub(super) fn examine(nodes: &[&Node], findings: &mut Vec<Finding>) {
     let mut values: BTreeMap<(&str, &str), BTreeMap<&str, &str>> = BTreeMap::new();
     for node in nodes {
         let (member, config) = (&node.broker.address, &node.config);
@@ -42,7 +43,7 @@ pub(super) fn examine(nodes: &[&Node], found: &mut Vec<Finding>) {
     }
     for ((set, key), members) in values {
         if BTreeSet::from_iter(members.values()).len() > 1 {
-            found.push(difference(set, key, &members));
+            findings.push(difference(set, key, &members));
         }
     }
 }

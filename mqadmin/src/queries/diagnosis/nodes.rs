@@ -1,13 +1,14 @@
-//! Finds nodes and brokers that are down, or report problems.
+//! Part of the cluster diagnosis: finds brokers and nodes (`minimq node` processes, which run a broker and possibly a
+//! name server) that are down or report problems.
 
 use super::{Finding, Severity, causes, disks, finding, reported};
 use crate::queries::cluster::{BrokerSet, ClusterState, Layout, Node};
 use crate::queries::health::Health;
 
 pub(super) fn examine(state: &ClusterState) -> Vec<Finding> {
-    let mut found = Vec::new();
+    let mut findings = Vec::new();
     if state.layout != Layout::Nodes && state.registered().is_empty() {
-        found.push(finding(
+        findings.push(finding(
             Severity::Error,
             "no broker",
             "no broker is registered at the name servers",
@@ -18,24 +19,24 @@ pub(super) fn examine(state: &ClusterState) -> Vec<Finding> {
     for set in &state.sets {
         for node in &set.nodes {
             match &node.broker.state {
-                _ if causes::is_lost(state, node) => found.push(lost(state, set, node)),
+                _ if causes::is_lost(state, node) => findings.push(lost(state, set, node)),
                 Health::Unreachable(why) if node.is_registered || node.is_running() => {
-                    found.push(
+                    findings.push(
                         disks::examine(node)
                             .unwrap_or_else(|| unreachable(state.layout, node, why)),
                     );
                 }
-                // A set without any broker is one finding.
+                // The replication check reports a broker set without any running broker, as a single finding.
                 Health::Unreachable(_) if set.running_count() == 0 => {}
-                Health::Unreachable(_) => found.push(unregistered(node)),
+                Health::Unreachable(_) => findings.push(unregistered(node)),
                 health @ Health::NeedsAccount => {
-                    found.extend(reported::of_health(&node.title(), health))
+                    findings.extend(reported::of_health(&node.title(), health))
                 }
-                Health::Reported(_) => found.extend(problems(state, set, node)),
+                Health::Reported(_) => findings.extend(problems(state, set, node)),
             }
         }
     }
-    found
+    findings
 }
 
 fn lost(state: &ClusterState, set: &BrokerSet, node: &Node) -> Finding {
@@ -49,7 +50,7 @@ fn lost(state: &ClusterState, set: &BrokerSet, node: &Node) -> Finding {
     } else {
         "has one copy less"
     };
-    // The whole cluster depends on the name servers of the first set.
+    // Losing a node that runs a name server is an error, because the whole cluster depends on the name servers.
     let is_error = is_halted || node.is_registered || node.name_server_addr().is_some();
     finding(
         if is_error {
@@ -96,20 +97,20 @@ fn unregistered(node: &Node) -> Finding {
 }
 
 fn problems(state: &ClusterState, set: &BrokerSet, node: &Node) -> Vec<Finding> {
-    // A finding about the replicas has this reason, and a better remedy.
-    let of_replication = node
+    // Skip the replication error: the replication check reports it with a better remedy.
+    let replication_error = node
         .replication
         .as_ref()
         .and_then(|info| info.trouble.as_ref());
-    let own = node.problems().filter(|problem| {
+    let unexplained = node.problems().filter(|problem| {
         !disks::explains(node, problem)
             && !causes::is_symptom(state, set, problem)
-            && of_replication != Some(&problem.reason)
+            && replication_error != Some(&problem.reason)
     });
-    let mut found = Vec::from_iter(disks::examine(node));
-    found.extend(own.map(|problem| reported::of_problem(&node.title(), problem)));
+    let mut findings = Vec::from_iter(disks::examine(node));
+    findings.extend(unexplained.map(|problem| reported::of_problem(&node.title(), problem)));
     if !node.is_registered && node.broker.state.is_healthy() {
-        found.push(unregistered(node));
+        findings.push(unregistered(node));
     }
-    found
+    findings
 }

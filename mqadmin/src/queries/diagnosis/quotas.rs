@@ -1,4 +1,5 @@
-//! Finds the topics, groups and accounts that a quota limits.
+//! Part of the cluster diagnosis: finds the topics, groups and accounts that a rate quota has throttled in the last
+//! minute.
 
 use super::{Finding, Severity, finding};
 use crate::connection::context::{BrokerAddress, Context};
@@ -8,13 +9,13 @@ use crate::queries::quotas::{Quota, quotas_at};
 pub(super) async fn examine(
     cx: &Context,
     alive: &[&BrokerAddress],
-    known: &[BrokerAddress],
-    found: &mut Vec<Finding>,
+    registered: &[BrokerAddress],
+    findings: &mut Vec<Finding>,
 ) {
-    let addrs: Vec<String> = alive.iter().map(|place| place.addr.clone()).collect();
-    // A broker that does not answer has a finding of its own.
-    let (quotas, _) = quotas_at(cx, &addrs, known).await.unwrap_or_default();
-    found.extend(
+    let addrs: Vec<String> = alive.iter().map(|broker| broker.addr.clone()).collect();
+    // Ignore errors: another check reports brokers that do not answer.
+    let (quotas, _) = quotas_at(cx, &addrs, registered).await.unwrap_or_default();
+    findings.extend(
         quotas
             .iter()
             .filter(|quota| quota.is_limiting())
@@ -54,7 +55,7 @@ fn describe(quota: &Quota) -> Finding {
         ),
     );
     if usage.kind == "group" {
-        found.of_group(name)
+        found.with_group(name)
     } else {
         found
     }

@@ -1,4 +1,6 @@
-//! What is wrong with the copies of brokers.
+//! Part of the cluster diagnosis: checks replication in each broker set (a master and its slaves). Finds sets without a
+//! master or slaves, slaves that lag or do not replicate, and members that differ in failover settings, accounts or
+//! filter servers.
 
 use minimq_common::acl::DIGEST_FIELD;
 use minimq_protocol::Command;
@@ -11,10 +13,10 @@ use crate::queries::brokers::number;
 use crate::queries::cluster::{BrokerSet, ClusterState, Layout, Node};
 use crate::queries::overview::size;
 
-/// `haSlaveFallbehindMax`, where a broker does not tell it.
-const FAR_BEHIND: i64 = 256 << 20;
+/// The lag limit for a master that does not report `haSlaveFallbehindMax`.
+const DEFAULT_MAX_LAG_BYTES: i64 = 256 << 20;
 
-/// Only the master's values count, so a difference shows only after a failover.
+/// Configuration keys that take effect only at the master, so that a difference shows only after a failover.
 const FAILOVER_KEYS: [&str; 4] = [
     "masterAddress",
     "remotingAccessAddr",
@@ -54,30 +56,30 @@ fn differing_keys(master: &Node, slave: &Node) -> Vec<Finding> {
 }
 
 pub(super) fn examine(state: &ClusterState) -> Vec<Finding> {
-    let mut found = Vec::new();
+    let mut findings = Vec::new();
     for set in state
         .sets
         .iter()
         .filter(|set| !causes::is_halted(state, set))
     {
-        found.extend(without_master(state, set));
-        found.extend(without_filter_server(state, set));
+        findings.extend(without_master(state, set));
+        findings.extend(without_filter_server(state, set));
         let master = set.master();
-        found.extend(master.and_then(|master| without_slaves(state.layout, set, master)));
+        findings.extend(master.and_then(|master| without_slaves(state.layout, set, master)));
         for slave in set
             .nodes
             .iter()
             .filter(|node| !node.is_master() && !disks::has_failed(node))
         {
-            found.extend(
+            findings.extend(
                 master
                     .into_iter()
                     .flat_map(|master| differing_keys(master, slave)),
             );
-            found.extend(not_copying(slave).or_else(|| far_behind(master?, slave)));
+            findings.extend(not_replicating(slave).or_else(|| far_behind(master?, slave)));
         }
     }
-    found
+    findings
 }
 
 fn without_master(state: &ClusterState, set: &BrokerSet) -> Option<Finding> {
@@ -110,7 +112,7 @@ fn without_master(state: &ClusterState, set: &BrokerSet) -> Option<Finding> {
             format!("start its {noun}s; if it has left for good, {removal}"),
         ));
     }
-    let (what, reason) = match slaves.is_empty() {
+    let (subject, reason) = match slaves.is_empty() {
         true => (
             format!("{name} has no broker in the routes"),
             "it takes no messages, and consumers get none",
@@ -129,7 +131,13 @@ fn without_master(state: &ClusterState, set: &BrokerSet) -> Option<Finding> {
         }
         _ => "start its master; if that is lost, `mqadmin broker elect` makes a slave the master",
     };
-    Some(finding(Severity::Error, "no master", what, reason, remedy))
+    Some(finding(
+        Severity::Error,
+        "no master",
+        subject,
+        reason,
+        remedy,
+    ))
 }
 
 fn without_slaves(layout: Layout, set: &BrokerSet, master: &Node) -> Option<Finding> {
@@ -139,8 +147,8 @@ fn without_slaves(layout: Layout, set: &BrokerSet, master: &Node) -> Option<Find
     } else {
         Severity::Warning
     };
-    if let Some(trouble) = info.and_then(|info| info.trouble.as_ref()) {
-        let reason = format!("{trouble}. Its messages are on one disk only");
+    if let Some(error) = info.and_then(|info| info.trouble.as_ref()) {
+        let reason = format!("{error}. Its messages are on one disk only");
         let remedy = match layout {
             Layout::SeparateRoles => {
                 "to have slaves, free that port and start the broker again, or choose another listenPort"
@@ -190,14 +198,14 @@ fn without_slaves(layout: Layout, set: &BrokerSet, master: &Node) -> Option<Find
     ))
 }
 
-fn not_copying(slave: &Node) -> Option<Finding> {
-    let trouble = slave.replication.as_ref()?.trouble.as_ref()?;
+fn not_replicating(slave: &Node) -> Option<Finding> {
+    let error = slave.replication.as_ref()?.trouble.as_ref()?;
     let remedy = "check that it reaches its master, and read the logs of both; until then new messages have one copy less";
     Some(finding(
         Severity::Error,
         "nothing copied",
         slave.title(),
-        trouble,
+        error,
         remedy,
     ))
 }
@@ -205,26 +213,29 @@ fn not_copying(slave: &Node) -> Option<Finding> {
 fn far_behind(master: &Node, slave: &Node) -> Option<Finding> {
     let max = match number(&master.config, "haSlaveFallbehindMax") {
         max @ 1.. => max,
-        _ => FAR_BEHIND,
+        _ => DEFAULT_MAX_LAG_BYTES,
     };
-    let missing = slave.broker.lag_bytes.filter(|missing| *missing >= max)?;
+    let lag_bytes = slave
+        .broker
+        .lag_bytes
+        .filter(|lag_bytes| *lag_bytes >= max)?;
     Some(finding(
         Severity::Warning,
         "copy far behind",
-        format!("{}: {} are missing", slave.title(), size(missing)),
+        format!("{}: {} are missing", slave.title(), size(lag_bytes)),
         "they would be lost with the master's disk, and sends do not wait for this slave",
         "`mqadmin broker replicas -i 5` shows whether it catches up; if not, network or disk of the slave are too slow",
     ))
 }
 
-/// Master and slaves have one name in one cluster.
-fn same_set(one: &BrokerAddress, other: &BrokerAddress) -> bool {
-    (&one.cluster, &one.broker_name) == (&other.cluster, &other.broker_name)
+/// Whether two brokers belong to one set: they have the same cluster and broker name.
+fn same_set(member: &BrokerAddress, other: &BrokerAddress) -> bool {
+    (&member.cluster, &member.broker_name) == (&other.cluster, &other.broker_name)
 }
 
-async fn accounts_digest(cx: &Context, place: &BrokerAddress) -> Option<String> {
+async fn accounts_digest(cx: &Context, broker: &BrokerAddress) -> Option<String> {
     let request = Command::request(request::GET_BROKER_CLUSTER_ACL_INFO);
-    let answer = cx.admin.raw(&place.addr, request).await.ok()?;
+    let answer = cx.admin.raw(&broker.addr, request).await.ok()?;
     // A broker that refuses the account, or has no access control, differs from one that answers.
     match answer.code {
         response::SYSTEM_ERROR | response::NO_PERMISSION => Some(String::new()),
@@ -232,20 +243,21 @@ async fn accounts_digest(cx: &Context, place: &BrokerAddress) -> Option<String> 
     }
 }
 
-/// The brokers whose accounts differ from those of the first that tells them, each as the second of a pair with that one.
+/// Compares each broker's accounts with those of the first broker that answers. Returns `(first, other)` for each
+/// broker that differs.
 pub(super) async fn differing_accounts<'p>(
     cx: &Context,
-    places: &[&'p BrokerAddress],
+    brokers: &[&'p BrokerAddress],
 ) -> Vec<(&'p BrokerAddress, &'p BrokerAddress)> {
-    let digests = cx.map_concurrently(places, async |&place| {
-        Some((place, accounts_digest(cx, place).await?))
+    let digests = cx.map_concurrently(brokers, async |&broker| {
+        Some((broker, accounts_digest(cx, broker).await?))
     });
     let mut digests = digests.await.into_iter().flatten();
     let Some((first, expected)) = digests.next() else {
         return Vec::new();
     };
     let differing = digests.filter(|(_, digest)| *digest != expected);
-    differing.map(|(place, _)| (first, place)).collect()
+    differing.map(|(broker, _)| (first, broker)).collect()
 }
 
 /// Members whose accounts or white lists are not those of the first of their set, which is the master if there is one.
@@ -253,7 +265,7 @@ pub(super) async fn accounts(
     cx: &Context,
     alive: &[&BrokerAddress],
     layout: Layout,
-    found: &mut Vec<Finding>,
+    findings: &mut Vec<Finding>,
 ) {
     let remedy = match layout {
         Layout::Nodes => {
@@ -263,13 +275,13 @@ pub(super) async fn accounts(
             "repeat the changes that it missed with `-c`, see `mqadmin broker replicas`, or give both the same keys and files for access control"
         }
     };
-    let sets = alive.chunk_by(|one, other| same_set(one, other));
+    let sets = alive.chunk_by(|member, other| same_set(member, other));
     for set in sets.filter(|members| members.len() > 1) {
-        for (first, place) in differing_accounts(cx, set).await {
-            found.push(finding(
+        for (first, broker) in differing_accounts(cx, set).await {
+            findings.push(finding(
                 Severity::Warning,
                 "accounts differ",
-                format!("{} ({}) at {} differs from {}", place.broker_name, place.id, place.addr, first.addr),
+                format!("{} ({}) at {} differs from {}", broker.broker_name, broker.id, broker.addr, first.addr),
                 "accounts of aclFile and white lists are not copied, and users reach only a connected slave: after a failover, deleted accounts may work again and new ones fail",
                 remedy,
             ));
@@ -279,13 +291,13 @@ pub(super) async fn accounts(
 
 /// Members without a filter server in a set where another has one.
 fn without_filter_server(state: &ClusterState, set: &BrokerSet) -> Vec<Finding> {
-    let has_one = |node: &Node| {
+    let has_filter_server = |node: &Node| {
         state
             .filter_servers
             .iter()
             .any(|server| server.broker_addr == node.addr())
     };
-    if !set.nodes.iter().any(has_one) {
+    if !set.nodes.iter().any(has_filter_server) {
         return Vec::new();
     }
     let reason = "another member of its set has one; while this one is master, consumers with a WebAssembly filter get nothing";
@@ -296,7 +308,7 @@ fn without_filter_server(state: &ClusterState, set: &BrokerSet) -> Vec<Finding> 
     let lacking = set
         .nodes
         .iter()
-        .filter(|node| node.role().is_some() && !has_one(node));
+        .filter(|node| node.role().is_some() && !has_filter_server(node));
     Vec::from_iter(lacking.map(|node| {
         finding(
             Severity::Warning,

@@ -1,16 +1,16 @@
-//! Turns the problems that servers report themselves into findings.
+//! Part of the cluster diagnosis: turns the problems that servers report about themselves into findings with a remedy.
 
 use minimq_protocol::internal::health::{Impact, Problem, ProblemKind};
 
-use super::{Finding, Severity, UNWELL, finding};
+use super::{Finding, KIND_UNHEALTHY, Severity, finding};
 use crate::queries::health::{Health, NEEDS_ACCOUNT};
 
-pub(super) fn of_health(who: &str, health: &Health) -> Vec<Finding> {
+pub(super) fn of_health(subject: &str, health: &Health) -> Vec<Finding> {
     if *health == Health::NeedsAccount {
         return vec![finding(
             Severity::Error,
             "not examined",
-            who,
+            subject,
             NEEDS_ACCOUNT,
             "use an admin account",
         )];
@@ -19,19 +19,25 @@ pub(super) fn of_health(who: &str, health: &Health) -> Vec<Finding> {
         health
             .problems()
             .iter()
-            .map(|problem| of_problem(who, problem)),
+            .map(|problem| of_problem(subject, problem)),
     )
 }
 
-pub(super) fn of_problem(who: &str, problem: &Problem) -> Finding {
+pub(super) fn of_problem(subject: &str, problem: &Problem) -> Finding {
     let (severity, kind) = match problem.impact {
-        Impact::NotReady | Impact::Degraded => (Severity::Error, UNWELL),
+        Impact::NotReady | Impact::Degraded => (Severity::Error, KIND_UNHEALTHY),
         Impact::Warning => (Severity::Warning, "at risk"),
     };
-    finding(severity, kind, who, &problem.reason, remedy(problem.kind))
+    finding(
+        severity,
+        kind,
+        subject,
+        &problem.reason,
+        remedy(problem.kind),
+    )
 }
 
-/// The next step, in words that hold for every way to run a cluster.
+/// The remedy for a kind of problem, worded to fit every kind of deployment.
 fn remedy(kind: ProblemKind) -> &'static str {
     match kind {
         ProblemKind::Server | ProblemKind::Proxy | ProblemKind::Timers => "read this server's log",

@@ -1,4 +1,5 @@
-//! Finds the problems of name servers and filter servers that the findings of their nodes do not cover.
+//! Part of the cluster diagnosis: finds problems of name servers and filter servers. A server that runs in a node (a
+//! `minimq node` process) is skipped if the node's own findings cover its problem.
 
 use super::{Finding, Severity, causes, disks, finding, reported};
 use crate::queries::cluster::{ClusterState, Elections, Layout, NameServer};
@@ -6,31 +7,32 @@ use crate::queries::health::Health;
 use crate::queries::overview::FilterServerState;
 
 pub(super) fn examine(state: &ClusterState) -> Vec<Finding> {
-    let mut found = disagreements(state);
-    // `-n` may have other names for the nodes than `--peers`.
+    let mut findings = disagreements(state);
+    // `-n` and `--peers` may name a host differently, so an unreachable name server may belong to a lost node to which
+    // it could not be matched.
     let mut unmatched = causes::lost_nodes(state)
         .filter(|node| node.name_server_addr().is_some() && node.name_server.is_none());
     for server in &state.name_servers {
         let node = state.nodes().find(|node| {
             node.name_server
                 .as_ref()
-                .is_some_and(|own| own.addr == server.addr)
+                .is_some_and(|name_server| name_server.addr == server.addr)
         });
         let is_covered = match node {
             Some(node) => server.brokers.is_ok() || !node.is_running(),
             None => server.state.is_unreachable() && unmatched.next().is_some(),
         };
         if !is_covered {
-            found.extend(name_server(state.layout, server));
+            findings.extend(name_server(state.layout, server));
         }
     }
-    found.extend(
+    findings.extend(
         state
             .filter_servers
             .iter()
             .flat_map(|server| filter_server(state, server)),
     );
-    found
+    findings
 }
 
 fn name_server(layout: Layout, server: &NameServer) -> Vec<Finding> {
@@ -84,33 +86,33 @@ fn disagreements(state: &ClusterState) -> Vec<Finding> {
         }
         Layout::SeparateRoles => "see that namesrvAddr of those brokers lists every name server",
     };
-    // Each name server drops a failed node in its own time.
+    // Ignore failed nodes: the name servers drop them at different times.
     let has_failed = |addr: &str| {
         state.nodes().any(|node| {
             node.addr() == addr && (causes::is_lost(state, node) || disks::has_failed(node))
         })
     };
-    let mut found = Vec::new();
-    for (server, own) in routes {
-        let differing = expected.symmetric_difference(own).map(String::as_str);
+    let mut findings = Vec::new();
+    for (server, actual) in routes {
+        let differing = expected.symmetric_difference(actual).map(String::as_str);
         let differing = Vec::from_iter(differing.filter(|addr| !has_failed(addr)));
         if !differing.is_empty() {
-            let what = format!("{server} and {first} differ on {}", differing.join(", "));
+            let subject = format!("{server} and {first} differ on {}", differing.join(", "));
             let reason = "clients of one of them do not see all brokers";
-            found.push(finding(
+            findings.push(finding(
                 Severity::Error,
                 "name servers disagree",
-                what,
+                subject,
                 reason,
                 remedy,
             ));
         }
     }
-    found
+    findings
 }
 
 fn filter_server(state: &ClusterState, server: &FilterServerState) -> Vec<Finding> {
-    let who = format!("filter server {}", server.addr);
+    let subject = format!("filter server {}", server.addr);
     let is_broker_silent = state
         .nodes()
         .any(|node| node.addr() == server.broker_addr && !node.broker_answers());
@@ -122,14 +124,14 @@ fn filter_server(state: &ClusterState, server: &FilterServerState) -> Vec<Findin
         Layout::Nodes | Layout::OneProcess => "open this port",
     };
     let Health::Unreachable(why) = &server.state else {
-        return reported::of_health(&who, &server.state);
+        return reported::of_health(&subject, &server.state);
     };
     let remedy =
         format!("{remedy}; behind mapped ports, give clients and -n the gateway (port 8081)");
     vec![finding(
         Severity::Error,
         "address not reached",
-        who,
+        subject,
         why,
         remedy,
     )]

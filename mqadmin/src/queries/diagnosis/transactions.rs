@@ -1,4 +1,5 @@
-//! Finds open transactions about which a broker can ask no producer.
+//! Part of the cluster diagnosis: finds open transactions whose outcome a broker cannot check, because no producer of
+//! their group is connected.
 
 use std::collections::BTreeMap;
 
@@ -6,10 +7,10 @@ use minimq_protocol::header::UNASKED_TRANSACTIONS;
 
 use super::{Finding, Severity, finding};
 
-pub(super) fn examine(broker: &str, figures: &BTreeMap<String, String>, found: &mut Vec<Finding>) {
-    for (key, count) in figures {
+pub(super) fn examine(broker: &str, stats: &BTreeMap<String, String>, findings: &mut Vec<Finding>) {
+    for (key, count) in stats {
         if let Some(group) = key.strip_prefix(UNASKED_TRANSACTIONS) {
-            found.push(finding(
+            findings.push(finding(
                 Severity::Warning,
                 "transactions without producer",
                 format!("producer group {group} at {broker}: {count} open"),
