@@ -15,7 +15,7 @@ use super::site::Site;
 use crate::failure::Failure;
 use crate::options::values::List;
 use crate::output::text;
-use crate::queries::dead_letters::{DeadLetters, Letter, MOST_LISTED, Selection, counts};
+use crate::queries::dead_letters::{DeadLetters, Letter, MAX_LISTED_LETTERS, Selection, counts};
 
 const PATH: &str = "/dead-letters";
 /// Maximum number of characters of an error in the list. The message's own page shows the full text.
@@ -109,7 +109,7 @@ async fn letters_page(site: &Site, group: &str, fields: &Fields) -> Result<Page,
     // The buttons leave out letters that arrive after this page was made.
     let now = format!("{:.3}", Timestamp::now());
     let dead_letters = DeadLetters::of(cx, group).await?;
-    let last_page = (MOST_LISTED / ROWS_PER_PAGE) as i64;
+    let last_page = (MAX_LISTED_LETTERS / ROWS_PER_PAGE) as i64;
     let page = fields.number("page").unwrap_or(1).clamp(1, last_page);
     let end = page as usize * ROWS_PER_PAGE;
     let found = dead_letters
@@ -160,7 +160,7 @@ async fn letters_page(site: &Site, group: &str, fields: &Fields) -> Result<Page,
             p.dim { "Dead letters that you have sent again or discarded stay in " a href=(page_url("/messages", &[("topic", &name::dlq_topic(group))])) { "the dead-letter topic" } " until they expire." }
         }
     };
-    Ok(Page::new(PATH, format!("Dead letters of {group}"), body).notices(dead_letters.missing))
+    Ok(Page::new(PATH, format!("Dead letters of {group}"), body).notices(dead_letters.failures))
 }
 
 /// What sending the selected letters again, or discarding them, will do.

@@ -12,7 +12,7 @@ use super::page::{
 use super::site::Site;
 use crate::failure::Failure;
 use crate::output::text;
-use crate::queries::answers::is_foreign;
+use crate::queries::answers::is_unsupported_request;
 use crate::queries::filter_deploy::{Attachment, attachments, missed, parameters_text, versions};
 use crate::queries::overview::{filter_servers, size};
 
@@ -21,11 +21,11 @@ const PAGE_PARAMS: [&str; 3] = ["attachments", "versions", "page"];
 
 fn attachments_table(attached: &[Attachment]) -> Table<'_, Attachment> {
     Table::of(attached)
-        .text("Group", |row| group_link(&row.sums.attachment.group))
-        .text("Topic", |row| topic_link(&row.sums.attachment.topic))
+        .text("Group", |row| group_link(&row.totals.attachment.group))
+        .text("Topic", |row| topic_link(&row.totals.attachment.topic))
         .text("Filter", |row| {
-let mismatches = &row.sums.mismatches;
-            let attachment = &row.sums.attachment;
+let mismatches = &row.totals.mismatches;
+            let attachment = &row.totals.attachment;
             let link = page_url("/filter", &[("group", &attachment.group), ("topic", &attachment.topic)]);
             html! {
                 a href=(link) { (attachment.filter()) }
@@ -33,12 +33,12 @@ let mismatches = &row.sums.mismatches;
             }
         })
         .text("Parameters", |row| {
-            html! { bdi { (parameters_text(&row.sums.attachment)) } }
+            html! { bdi { (parameters_text(&row.totals.attachment)) } }
         })
-        .nowrap("On an error", |row| &row.sums.attachment.on_error)
-        .number("Kept", |row| row.sums.kept)
-        .number("Dropped", |row| row.sums.dropped)
-        .right_aligned("Failed", |row| match row.sums.failed {
+        .nowrap("On an error", |row| &row.totals.attachment.on_error)
+        .number("Kept", |row| row.totals.kept)
+        .number("Dropped", |row| row.totals.dropped)
+        .right_aligned("Failed", |row| match row.totals.failed {
             ..=0 => html! { "0" },
             failed => badge("bad", &number(failed)),
         })
@@ -114,21 +114,22 @@ pub(super) async fn attachment(site: &Site, fields: &Fields) -> Result<Page, Fai
     let (group, topic) = (fields.required("group")?, fields.required("topic")?);
     let all = site.cx.admin.deployed_filters().await?;
     let mut found = attachments(&all);
-    found.retain(|row| row.sums.attachment.group == group && row.sums.attachment.topic == topic);
+    found
+        .retain(|row| row.totals.attachment.group == group && row.totals.attachment.topic == topic);
     if found.is_empty() {
         return Err(Failure::NotFound(format!(
             "group {group} has no deployed filter for topic {topic}"
         )));
     }
     for row in &mut found {
-        row.add_notes(&site.cx, &all).await?;
+        row.fetch_logs(&site.cx, &all).await?;
     }
     let table = attachments_table(&found);
     let body = html! {
         @for (at, row) in found.iter().enumerate() {
-            (definition_list(table.row(at).chain([("Attached", time(row.sums.attachment.attached_timestamp))])))
-            (notes("Last failures", &row.sums.failures))
-            (notes("Log", &row.sums.log))
+            (definition_list(table.row(at).chain([("Attached", time(row.totals.attachment.attached_timestamp))])))
+            (notes("Last failures", &row.totals.failures))
+            (notes("Log", &row.totals.log))
         }
         p.dim { "Each master counts from the attachment, or from its own start." }
     };
@@ -185,7 +186,8 @@ pub(super) async fn filters(site: &Site, fields: &Fields) -> Result<Page, Failur
             deployed_section(&all, fields)
         }
         Err(error) => {
-            notices.extend((!is_foreign(&error)).then(|| Failure::from(error).describe()));
+            notices
+                .extend((!is_unsupported_request(&error)).then(|| Failure::from(error).describe()));
             Markup::default()
         }
     };

@@ -28,7 +28,7 @@ use crate::queries::dead_letters::DeadLetters;
 use crate::queries::filter_deploy::attachments_of;
 use crate::queries::lag::{self, GroupLag, LATE_AFTER, Lag, Scope};
 use crate::queries::members::all_connections;
-use crate::queries::progress::{behind, owners};
+use crate::queries::progress::{owners, queue_lag};
 use crate::queries::ranking::Order;
 
 /// The query parameters of a group's page: the group, whether its actions are shown, and the page number of each list.
@@ -242,7 +242,7 @@ pub(super) async fn detail_page(site: &Site, fields: &Fields) -> Result<Page, Fa
         && received.is_empty()
         && attached.as_deref().unwrap_or_default().is_empty();
     let (dead, dead_letter_errors) = match DeadLetters::of(cx, group).await {
-        Ok(letters) => (letters.count(), letters.missing),
+        Ok(letters) => (letters.count(), letters.failures),
         Err(failure @ Failure::Client(Error::GroupNotFound { .. })) if is_unused => {
             return Err(failure);
         }
@@ -251,7 +251,7 @@ pub(super) async fn detail_page(site: &Site, fields: &Fields) -> Result<Page, Fa
     };
 
     let mut queues: Vec<(&MessageQueue, &OffsetWrapper)> = progress.offset_table.iter().collect();
-    queues.sort_by_key(|(_, offsets)| Reverse(behind(offsets)));
+    queues.sort_by_key(|(_, offsets)| Reverse(queue_lag(offsets)));
     let mut topics = Vec::from_iter(lag.topics.clone());
     topics.sort_by_key(|(_, lag)| Reverse(lag.messages));
     let (topics, other_topics) = paginate_list("topics", &topics, fields);
@@ -261,7 +261,7 @@ pub(super) async fn detail_page(site: &Site, fields: &Fields) -> Result<Page, Fa
         .text("Topic", |(queue, _)| topic_link(&queue.topic))
         .text("Queue", |(queue, _)| queue_name(queue))
         .number("Next offset", |(_, offsets)| offsets.consumer_offset)
-        .number("Lag", |(_, offsets)| behind(offsets))
+        .number("Lag", |(_, offsets)| queue_lag(offsets))
         .nowrap("Consumed up to", |(_, offsets)| {
             time(offsets.last_timestamp)
         })
@@ -269,7 +269,12 @@ pub(super) async fn detail_page(site: &Site, fields: &Fields) -> Result<Page, Fa
             clients.get(*queue).map_or("", String::as_str)
         })
         .actions_if(is_managing(fields), |(queue, offsets)| {
-            one_queue::links(group, queue, offsets.consumer_offset, behind(offsets) > 0)
+            one_queue::links(
+                group,
+                queue,
+                offsets.consumer_offset,
+                queue_lag(offsets) > 0,
+            )
         });
     let samples = site.samples.borrow();
     let empty_series = Series::new();

@@ -92,9 +92,9 @@ pub(super) async fn page(site: &Site, fields: &Fields) -> Page {
         (form)
         p role="status" {
             (count(found.messages.len() as i64, "message")) " found."
-            @if found.is_cut { b { " There may be more: \"Stored before\" shows older ones." } }
+            @if found.is_truncated { b { " There may be more: \"Stored before\" shows older ones." } }
         }
         @for located in &found.messages { (card(located)) }
     };
-    Page::new("", TITLE, body).notices(found.missing)
+    Page::new("", TITLE, body).notices(found.unsearched)
 }

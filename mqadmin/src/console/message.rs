@@ -22,7 +22,7 @@ use crate::connection::context::Context;
 use crate::failure::Failure;
 use crate::output::text;
 use crate::queries::body::View;
-use crate::queries::failed_delivery::{Failed, failed};
+use crate::queries::failed_delivery::{FailureOutcome, failure_outcome};
 use crate::queries::locate::group_states;
 use crate::queries::one_queue::message_at;
 
@@ -131,10 +131,12 @@ fn body(message: &Delivery, fields: &Fields) -> Markup {
 
 /// Renders the message's state in one group. Prefers the state that the broker reported in `states`, and falls back to
 /// `track` and `failed`.
-fn state(track: &MessageTrack, failed: Option<Failed>, states: &[GroupState]) -> Markup {
+fn state(track: &MessageTrack, failed: Option<FailureOutcome>, states: &[GroupState]) -> Markup {
     let (kind, word) = match track.state {
-        _ if failed == Some(Failed::DeadLetter) => ("bad", "failed: it is a dead letter"),
-        _ if failed == Some(Failed::Retried) => ("warn", "failed: it was sent back for a retry"),
+        _ if failed == Some(FailureOutcome::DeadLetter) => ("bad", "failed: it is a dead letter"),
+        _ if failed == Some(FailureOutcome::Retried) => {
+            ("warn", "failed: it was sent back for a retry")
+        }
         TrackState::Consumed => ("good", "consumed"),
         TrackState::ConsumedButFiltered => ("", "skipped: the group's filter does not match"),
         TrackState::NotConsumedYet => ("warn", "not consumed yet"),
@@ -178,7 +180,7 @@ pub(super) async fn detail_page(site: &Site, fields: &Fields) -> Result<Page, Fa
         .cx
         .map_concurrently(groups, async |group| {
             let track = site.cx.admin.message_track(&message, group).await;
-            (failed(&site.cx, &message, &track).await, track)
+            (failure_outcome(&site.cx, &message, &track).await, track)
         })
         .await;
     let states = group_states(&site.cx, &message).await;

@@ -14,7 +14,7 @@ use super::search::{DEFAULT_SEARCH_LIMIT, search_queues, selection, with_selecti
 use super::search_form::{input, message_inputs, search_form};
 use super::site::Site;
 use crate::failure::Failure;
-use crate::queries::messages::BROKERS_MOST;
+use crate::queries::messages::MAX_LOOKUP_RESULTS;
 
 /// The pagination cursor of a search by key: the sort key after which the page begins.
 fn parse_cursor(fields: &Fields) -> Option<SortKey> {
@@ -47,7 +47,7 @@ async fn search_by_key_or_id(
         let lookup = MessageLookup {
             topic,
             key,
-            max: BROKERS_MOST as i32,
+            max: MAX_LOOKUP_RESULTS as i32,
             begin_ms: 0,
             end_ms: end_ms.or(selection.until_ms).unwrap_or(i64::MAX),
         };
@@ -56,7 +56,7 @@ async fn search_by_key_or_id(
         super::message::with_id(&site.cx, topic, id).await?
     };
     let is_kept = |message: &Delivery| {
-        selection.keeps(message)
+        selection.matches(message)
             && (key.is_empty() || message.keys().any(|message_key| message_key == key))
     };
     let mut rows: Vec<_> = messages
@@ -67,10 +67,10 @@ async fn search_by_key_or_id(
     rows.sort_by(|(a, _), (b, _)| a.sort_key.cmp(&b.sort_key));
     let mut kept = (0..rows.len()).filter(|at| rows[*at].1);
     let next_page = kept.nth(MESSAGES_PER_PAGE);
-    let has_more = messages.len() >= BROKERS_MOST || next_page.is_some();
+    let has_more = messages.len() >= MAX_LOOKUP_RESULTS || next_page.is_some();
     // The index knows times only to the second, so it may return nothing but messages that were shown already.
     let notice = (has_more && rows.is_empty()).then(|| {
-        format!("A search finds only the newest {BROKERS_MOST} matches of one second. For older ones, enter an earlier time in \"Stored before\".")
+        format!("A search finds only the newest {MAX_LOOKUP_RESULTS} matches of one second. For older ones, enter an earlier time in \"Stored before\".")
     });
     rows.truncate(next_page.unwrap_or(usize::MAX));
     let older = rows.last().filter(|_| has_more).map(|(row, _)| {

@@ -11,7 +11,7 @@ use crate::connection::context::Context;
 use crate::failure::Failure;
 use crate::operations::one_queue::{OffsetChange, Position};
 use crate::options::values::integer;
-use crate::queries::one_queue::named;
+use crate::queries::one_queue::describe_message;
 
 fn link(path: &str, group: &str, queue: &MessageQueue, (name, offset): (&str, i64)) -> String {
     let (id, offset) = (queue.queue_id.to_string(), offset.to_string());
@@ -76,7 +76,7 @@ pub(super) async fn preview_effect(
     let (group, queue) = (position.group, &position.queue);
     let effect = if kind != Kind::SetOffset {
         html! {
-            "The group will skip " b { bdi { (named(step.skipped.as_ref(), from)) } }
+            "The group will skip " b { bdi { (describe_message(step.skipped.as_ref(), from)) } }
             @if step.makes_dead_letter { ", which becomes a dead letter." } @else {
                 ". To keep that message, " a href=(link("/dead-letter-message", group, queue, ("offset", from))) { "move it to the dead letters" } " instead."
             }

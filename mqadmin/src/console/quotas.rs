@@ -38,7 +38,7 @@ fn quotas_table(quotas: &[Quota]) -> Table<'_, Quota> {
             html! { span { (usage.kind) " " (owner) } }
         })
         .nowrap("Quota", |quota| &quota.usage.quota)
-        .text("Broker", Quota::place)
+        .text("Broker", Quota::broker_label)
         .nowrap("State", |quota| match quota.is_limiting() {
             true => badge("warn", "limiting"),
             false => badge("good", "not reached"),

@@ -18,8 +18,8 @@ use crate::options::common_args::CommonArgs;
 use crate::options::times;
 use crate::options::values::WrongValue;
 use crate::output::text;
-use crate::queries::answers::is_foreign;
-use crate::queries::topics::is_of_brokers;
+use crate::queries::answers::is_unsupported_request;
+use crate::queries::topics::is_broker_topic;
 
 /// Returns the "Retention" section, and notices about brokers that did not answer or whose archive is failing.
 pub(super) async fn section(cx: &Context, topic: &str) -> Result<(Markup, Vec<String>), Failure> {
@@ -50,7 +50,7 @@ pub(super) async fn section(cx: &Context, topic: &str) -> Result<(Markup, Vec<St
                     );
                 }
             }
-            Err(error) if is_foreign(error) => {}
+            Err(error) if is_unsupported_request(error) => {}
             Err(error) => notices.push(Failure::describe_error_at(addr, error)),
         }
     }
@@ -138,7 +138,7 @@ impl<'f> RetentionChange<'f> {
 
     /// Updates the topic. Returns a message for each part of the update that failed.
     async fn apply(&self, cx: &Context) -> Result<Vec<String>, Failure> {
-        if is_of_brokers(self.topic, &cx.list_brokers(None).await?) {
+        if is_broker_topic(self.topic, &cx.list_brokers(None).await?) {
             return Err(Failure::Usage(format!(
                 "topic {} belongs to the brokers; the console changes only your own topics",
                 self.topic

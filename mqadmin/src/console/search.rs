@@ -11,7 +11,7 @@ use super::prose::problem;
 use super::site::Site;
 use crate::failure::{Failure, FailureKind};
 use crate::options::values::integer;
-use crate::queries::search::{Found, Search, Stop, readable};
+use crate::queries::search::{Found, Search, Stop, readable_queues};
 use crate::queries::selection::{Content, Selection};
 use crate::queries::where_filter::WhereFilter;
 
@@ -59,7 +59,7 @@ async fn scan_step(
     let selection = selection(fields)?;
     let broker = fields.get("broker");
     let id = fields.parse_optional("queue", integer::<i32>)?;
-    let mut queues = readable(&site.cx, fields.required("topic")?).await?;
+    let mut queues = readable_queues(&site.cx, fields.required("topic")?).await?;
     queues.retain(|queue| {
         (broker.is_empty() || queue.broker_name == broker)
             && id.is_none_or(|id| queue.queue_id == id)
@@ -87,8 +87,8 @@ async fn scan_step(
             should_continue,
         )
         .await?;
-    found.missing.extend(notice);
-    found.missing.extend(selection.take_warning());
+    found.errors.extend(notice);
+    found.errors.extend(selection.take_warning());
     Ok(found)
 }
 
@@ -155,7 +155,7 @@ pub(super) async fn search_queues(site: &Site, fields: &Fields) -> Result<Search
         next_step: continues.then(|| next(&searched.to_string())),
         progress,
         rows: found.matches,
-        notices: found.missing,
+        notices: found.errors,
     })
 }
 
@@ -166,8 +166,8 @@ pub(super) async fn newest(site: &Site, topic: &str, queues: usize) -> (Markup, 
     // The queues share the limit, so each is read only at its end.
     let search = scan_step(site, &fields, NEWEST_COUNT, (queues * NEWEST_COUNT) as i64);
     match tokio::time::timeout(MAX_WAIT, search).await {
-        Ok(Ok(found)) if found.matches.is_empty() => (empty("No message yet."), found.missing),
-        Ok(Ok(found)) => (html! { (table_of(&found.matches)) }, found.missing),
+        Ok(Ok(found)) if found.matches.is_empty() => (empty("No message yet."), found.errors),
+        Ok(Ok(found)) => (html! { (table_of(&found.matches)) }, found.errors),
         Ok(Err(failure)) => (html! { p.empty { (problem(&failure)) } }, Vec::new()),
         Err(_) => (
             empty("The brokers did not send the messages in time."),
@@ -179,7 +179,7 @@ pub(super) async fn newest(site: &Site, topic: &str, queues: usize) -> (Markup, 
 pub(super) async fn tail(site: &Site, fields: &Fields) -> Result<Page, Failure> {
     let topic = fields.required("topic")?;
     let (found, notices) = match scan_step(site, fields, MESSAGES_PER_PAGE, TAIL_LIMIT).await {
-        Ok(found) => (Some((found.matches, found.stop)), found.missing),
+        Ok(found) => (Some((found.matches, found.stop)), found.errors),
         // The tail keeps refreshing through a restart or a failover.
         Err(failure) if failure.kind() != FailureKind::Usage => (None, vec![failure.describe()]),
         Err(failure) => return Err(failure),

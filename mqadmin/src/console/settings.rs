@@ -12,11 +12,11 @@ use super::page::{Fields, Table, count, group_link, page_url, topic_link};
 use super::site::Site;
 use crate::connection::context::BrokerAddress;
 use crate::failure::{Failure, FailureKind};
-use crate::queries::lag::is_shown;
+use crate::queries::lag::is_user_group;
 use crate::queries::members::all_connections;
-use crate::queries::ranking::Total;
+use crate::queries::ranking::TopicTotal;
 use crate::queries::settings::{Settings, of_group, of_topic, value_text};
-use crate::queries::topics::is_of_brokers;
+use crate::queries::topics::is_broker_topic;
 
 enum AllowedValues {
     Numbers(RangeInclusive<i64>),
@@ -117,8 +117,8 @@ impl Change {
         let name = fields.required(noun)?;
         let mut addresses = cx.list_brokers(cluster).await?;
         let is_reserved = match noun {
-            "topic" => is_of_brokers(name, &addresses),
-            _ => !is_shown(name),
+            "topic" => is_broker_topic(name, &addresses),
+            _ => !is_user_group(name),
         };
         if is_reserved {
             return Err(Failure::Usage(format!(
@@ -303,7 +303,7 @@ async fn count_messages(
             stats
                 .offset_table
                 .retain(|queue, _| is_here(&queue.broker_name));
-            Ok(Total::of(&stats).messages)
+            Ok(TopicTotal::of(&stats).messages)
         }
         Err(failure) if failure.kind() == FailureKind::NotFound => Ok(0),
         Err(failure) => Err(failure),

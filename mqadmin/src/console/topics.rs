@@ -15,8 +15,8 @@ use super::search_form::name_search;
 use super::site::Site;
 use crate::failure::Failure;
 use crate::queries::lag::{self, Scope};
-use crate::queries::ranking::{Order, SIZE_NOTE, TopicFigures, Total};
-use crate::queries::topics::{is_of_brokers, is_of_users};
+use crate::queries::ranking::{Order, SIZE_NOTE, TopicSummary, TopicTotal};
+use crate::queries::topics::{is_broker_topic, is_user_topic};
 use crate::queries::{disk, ranking};
 
 pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> {
@@ -25,7 +25,7 @@ pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> 
     let brokers = cx.list_brokers(None).await?;
     let with_system_topics = !fields.get("all").is_empty();
     topics.retain(|topic| {
-        matches_search(topic, fields) && (with_system_topics || is_of_users(topic, &brokers))
+        matches_search(topic, fields) && (with_system_topics || is_user_topic(topic, &brokers))
     });
     topics.sort();
     let (order, sort_links) = sorting(fields, Order::Name, "/topics", &["q", "all"])?;
@@ -39,7 +39,10 @@ pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> 
         .number("Queues", |row| Some(row.total.as_ref()?.queues as i64))
         .number("Messages", |row| Some(row.total.as_ref()?.messages))
         .right_aligned("Stored", |row| {
-            row.total.as_ref().map(Total::size_text).unwrap_or_default()
+            row.total
+                .as_ref()
+                .map(TopicTotal::size_text)
+                .unwrap_or_default()
         })
         .right_aligned("In/s", |row| {
             html! { @if row.total.is_some() { (format!("{:.1}", row.rate())) } }
@@ -66,7 +69,7 @@ pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> 
     Ok(Page::new("/topics", "Topics", body).notices(notices))
 }
 
-fn tiles(total: &Total, summary: Option<&TopicFigures<'_>>) -> Markup {
+fn tiles(total: &TopicTotal, summary: Option<&TopicSummary<'_>>) -> Markup {
     let known = summary.and_then(|summaries| summaries.total.as_ref());
     html! {
         dl.figures {
@@ -92,8 +95,9 @@ pub(super) async fn detail_page(site: &Site, fields: &Fields) -> Result<Page, Fa
     groups.sort_by_key(|group| Reverse(group.total.messages));
     // Brokers do not know the lag of a broadcasting group, so such groups are listed separately.
     let mut groups_without_lag = cx.admin.groups_of_topic(topic).await.unwrap_or_default();
-    groups_without_lag
-        .retain(|other| lag::is_shown(other) && groups.iter().all(|group| group.group != *other));
+    groups_without_lag.retain(|other| {
+        lag::is_user_group(other) && groups.iter().all(|group| group.group != *other)
+    });
     let lists = ["name", "groups", "queues"];
     let (groups, other_groups) =
         paginate_section(Some("groups"), &groups, fields, "/topic", &lists);
@@ -128,13 +132,13 @@ pub(super) async fn detail_page(site: &Site, fields: &Fields) -> Result<Page, Fa
         .right_aligned("Members", super::lag::members);
     let lags = super::lag::columns(lags, |group| &group.total);
     let body = html! {
-        (tiles(&Total::of(&stats), summaries.first()))
+        (tiles(&TopicTotal::of(&stats), summaries.first()))
         div.actions {
             a.button.main href=(page_url("/messages", &[("topic", topic)])) { "Show messages" }
             a.button href=(page_url("/tail", &[("topic", topic)])) { "Live tail" }
             a.button href=(page_url("/timers", &[("topic", topic)])) { "Timed messages" }
             (button("Send a test message", &page_url("/send-message", &[("topic", topic)])))
-            @if !is_of_brokers(topic, &brokers) {
+            @if !is_broker_topic(topic, &brokers) {
                 (button("Change the retention", &page_url("/edit-retention", &[("topic", topic)])))
                 (super::settings::buttons("topic", topic))
             }

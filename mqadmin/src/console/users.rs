@@ -12,7 +12,7 @@ use super::site::Site;
 use crate::failure::Failure;
 use crate::failure::cause::has_no_users;
 use crate::failure::wording::USERS_OFF;
-use crate::queries::answers::is_foreign;
+use crate::queries::answers::is_unsupported_request;
 use crate::queries::settings::policy_type;
 
 /// What the page shows of a user. It omits the password, which RocketMQ brokers include in their answer.
@@ -87,7 +87,7 @@ pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> 
         Ok(with_policies(users, cx.admin.acls(addr, None, None).await?))
     });
     let (answers, missing) = match answers.await {
-        Err(Failure::Client(error)) if is_foreign(&error) || has_no_users(&error) => {
+        Err(Failure::Client(error)) if is_unsupported_request(&error) || has_no_users(&error) => {
             let body = html! { p.empty { (with_code(USERS_OFF)) } };
             return Ok(Page::new("/users", "Users", body));
         }

@@ -8,8 +8,8 @@ use minimq_protocol::name;
 
 use crate::connection::context::Context;
 use crate::failure::Failure;
-use crate::queries::answers::is_foreign;
-use crate::queries::dead_letters::{DeadLetters, Pile, Selection};
+use crate::queries::answers::is_unsupported_request;
+use crate::queries::dead_letters::{DeadLetterQueue, DeadLetters, Selection};
 use crate::queries::one_queue::message_at;
 
 /// Maximum number of dead letters, or of offset ranges, in one request.
@@ -37,7 +37,7 @@ pub(crate) async fn handle(
     // The list is read once, so that a replay ends even if replayed messages fail again meanwhile.
     let dead_letters = DeadLetters::of(cx, group).await?;
     let (bar, mut count, mut failures) = (dead_letters.bar(), 0, Vec::new());
-    for dlq in &dead_letters.piles {
+    for dlq in &dead_letters.queues {
         let done = handle_queue(cx, dlq, (group, selection, handling), &bar, &mut count);
         failures.extend(done.await.err().map(|failure| (&dlq.addr, failure)));
     }
@@ -46,7 +46,7 @@ pub(crate) async fn handle(
         return Err(failure);
     }
     let is_planned = !cx.admin.planned().is_empty();
-    if count == 0 && !is_planned && !selection.is_all() && dead_letters.missing.is_empty() {
+    if count == 0 && !is_planned && !selection.is_all() && dead_letters.failures.is_empty() {
         return Err(dead_letters.none_matches(group));
     }
     let remaining = dead_letters.count() - count;
@@ -58,7 +58,7 @@ pub(crate) async fn handle(
         )
     });
     let failures = failures
-        .chain(dead_letters.missing.iter().cloned())
+        .chain(dead_letters.failures.iter().cloned())
         .collect();
     Ok(Handled {
         count,
@@ -71,7 +71,7 @@ pub(crate) async fn handle(
 /// an error too.
 async fn handle_queue(
     cx: &Context,
-    dlq: &Pile,
+    dlq: &DeadLetterQueue,
     (group, selection, handling): (&str, &Selection, Handling),
     bar: &ProgressBar,
     count: &mut i64,
@@ -87,14 +87,14 @@ async fn handle_queue(
     };
     // Discarding everything needs no reads, so corrupt messages are discarded too.
     if handling == Handling::Discard && selection.is_all() {
-        for offsets in dlq.open.chunks(BATCH_SIZE) {
+        for offsets in dlq.unhandled.chunks(BATCH_SIZE) {
             send(offsets).await?;
         }
         bar.inc(dlq.count() as u64);
         return Ok(());
     }
     let (mut batch, mut size) = (Vec::<Range<i64>>::new(), 0);
-    dlq.walk(cx, selection, bar, async |message| {
+    dlq.scan(cx, selection, bar, async |message| {
         let offset = message.queue_offset();
         match batch.last_mut() {
             Some(last) if last.end == offset => last.end += 1,
@@ -119,8 +119,8 @@ pub(crate) async fn send_again(
 ) -> Result<(), Failure> {
     let offset = letter.queue_offset();
     // Search the brokers for the message, because the address stored in it may be that of a former master.
-    for dlq in DeadLetters::of(cx, group).await?.piles {
-        if !dlq.open.iter().any(|range| range.contains(&offset)) {
+    for dlq in DeadLetters::of(cx, group).await?.queues {
+        if !dlq.unhandled.iter().any(|range| range.contains(&offset)) {
             continue;
         }
         let stored = message_at(cx, &dlq.queue, offset).await?;
@@ -130,7 +130,7 @@ pub(crate) async fn send_again(
                 .admin
                 .replay_dead_letters(&dlq.addr, group, std::slice::from_ref(&range));
             match sent.await {
-                Err(error) if is_foreign(&error) => break,
+                Err(error) if is_unsupported_request(&error) => break,
                 other => return Ok(other.map(drop)?),
             }
         }

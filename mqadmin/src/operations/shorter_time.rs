@@ -10,7 +10,7 @@ use crate::failure::Failure;
 use crate::options::confirmation;
 use crate::output::report::warn;
 use crate::output::text;
-use crate::queries::answers::is_foreign;
+use crate::queries::answers::is_unsupported_request;
 use crate::queries::topics::reserve_hours;
 
 /// The hours for which the topic keeps messages now, if a `reserve.time` of `hours` is shorter.
@@ -30,7 +30,7 @@ pub(crate) async fn shortened_from(
         .preview_attributes(addr, &topic.topic_name, &change)
         .await
     {
-        Err(error) if is_foreign(&error) => Ok(None),
+        Err(error) if is_unsupported_request(&error) => Ok(None),
         answer => answer.map(|preview| (preview.topics > 0).then_some(preview.old_hours)),
     }
 }

@@ -1,4 +1,5 @@
-//! Tells the answers of RocketMQ's servers from those of mini-MQ.
+//! Recognizes the errors with which a RocketMQ server, or an older mini-MQ one, answers a request that it does not
+//! support.
 
 use minimq_client::Error;
 use minimq_protocol::Command;
@@ -6,14 +7,15 @@ use minimq_protocol::code::response;
 
 use crate::failure::cause::is_denied;
 
-/// Whether the error means that the broker does not know the request, because it is not one of mini-MQ.
-pub(crate) fn is_foreign(error: &Error) -> bool {
+/// Whether the server does not know the request code.
+pub(crate) fn is_unsupported_request(error: &Error) -> bool {
     error.code() == Some(response::REQUEST_CODE_NOT_SUPPORTED)
 }
 
-/// Whether the broker may not know a request that any account may send. With access control, only admins may send unknown requests.
-pub(super) fn may_be_unknown(error: &Error) -> bool {
-    is_foreign(error) || is_denied(error)
+/// For a request that any account may send: whether the error may mean that the broker does not support it. A denial
+/// counts, because access control lets only admins send unknown requests.
+pub(super) fn may_be_unsupported(error: &Error) -> bool {
+    is_unsupported_request(error) || is_denied(error)
 }
 
 pub(super) fn refusal(addr: &str, answer: &Command) -> Error {

@@ -37,7 +37,7 @@ impl View {
 }
 
 /// Deeper levels are not indented further, so a small body cannot become a huge text.
-const DEEPEST: usize = 16;
+const MAX_INDENT_DEPTH: usize = 16;
 
 /// Changes only the white space between tokens. Parsing would reorder members and round numbers.
 fn indented(json: &str) -> String {
@@ -58,7 +58,7 @@ fn indented(json: &str) -> String {
         depth = (depth + usize::from(has_opened)).saturating_sub(usize::from(closes));
         if last == ',' || has_opened != closes {
             out.push('\n');
-            out.extend(std::iter::repeat_n("  ", depth.min(DEEPEST)));
+            out.extend(std::iter::repeat_n("  ", depth.min(MAX_INDENT_DEPTH)));
         } else if last == ':' {
             out.push(' ');
         }
@@ -68,7 +68,7 @@ fn indented(json: &str) -> String {
     out
 }
 
-/// Lines of 16 bytes: their position, their digits, and the letters among them.
+/// A hex dump with 16 bytes per line: offset, hex digits and printable characters.
 fn hex(bytes: &[u8]) -> String {
     let mut out = String::new();
     for (number, line) in bytes.chunks(16).enumerate() {

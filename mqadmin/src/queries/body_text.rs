@@ -1,4 +1,4 @@
-//! The body of a message as text.
+//! Formats message bodies as text or hexadecimal, and protocol bodies as JSON, for output.
 
 use std::borrow::Cow;
 
@@ -7,8 +7,8 @@ use serde_json::Value;
 
 use crate::output::text;
 
-/// Most bytes of a binary body in a text. JSON has all of them.
-const BYTES_SHOWN: usize = 256;
+/// Maximum number of bytes of a binary body in text output. JSON output has all of them.
+const MAX_BINARY_BYTES: usize = 256;
 
 /// The body, if it is text that can be shown.
 pub(crate) fn as_text(body: &[u8]) -> Option<&str> {
@@ -21,11 +21,15 @@ pub(crate) fn as_text(body: &[u8]) -> Option<&str> {
 pub(crate) fn body_text(body: &[u8]) -> Cow<'_, str> {
     as_text(body).map_or_else(
         || {
-            let more = if body.len() > BYTES_SHOWN { "…" } else { "" };
+            let more = if body.len() > MAX_BINARY_BYTES {
+                "…"
+            } else {
+                ""
+            };
             format!(
                 "({}, binary) {}{more}",
                 text::count(body.len(), "byte"),
-                to_hex(&body[..body.len().min(BYTES_SHOWN)])
+                to_hex(&body[..body.len().min(MAX_BINARY_BYTES)])
             )
             .into()
         },

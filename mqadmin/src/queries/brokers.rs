@@ -1,11 +1,11 @@
-//! Reads the figures that a broker reports.
+//! Reads a broker's configuration, and parses values from its runtime stats, a table of strings by name.
 
 use std::collections::BTreeMap;
 
 use minimq_client::Error;
 use minimq_protocol::header::MINIMQ_VERSION;
 
-use super::pairs;
+use super::parse_properties;
 use crate::connection::context::Context;
 
 /// The first number of a rate such as "12.3 12.1 11.9".
@@ -17,6 +17,7 @@ pub(crate) fn first_rate(table: &BTreeMap<String, String>, key: &str) -> f64 {
         .unwrap_or(0.0)
 }
 
+/// An integer from the table; 0 if it is absent or malformed.
 pub(crate) fn number(table: &BTreeMap<String, String>, key: &str) -> i64 {
     table
         .get(key)
@@ -24,16 +25,17 @@ pub(crate) fn number(table: &BTreeMap<String, String>, key: &str) -> i64 {
         .unwrap_or(0)
 }
 
-/// The version of RocketMQ whose protocol a broker speaks, and its own. They are one word, because scripts split rows at blanks.
+/// The RocketMQ protocol version that a broker speaks, followed by its mini-MQ version if it has one. The result has no
+/// spaces, because scripts split rows at them.
 pub(crate) fn version(table: &BTreeMap<String, String>) -> String {
     let protocol = table.get("brokerVersionDesc").cloned().unwrap_or_default();
     match table.get(MINIMQ_VERSION) {
-        Some(own) => format!("{protocol}/minimq-{own}"),
+        Some(minimq_version) => format!("{protocol}/minimq-{minimq_version}"),
         None => protocol,
     }
 }
 
 /// A broker's settings by key.
 pub(crate) async fn config(cx: &Context, addr: &str) -> Result<BTreeMap<String, String>, Error> {
-    Ok(pairs(&cx.admin.broker_config(addr).await?))
+    Ok(parse_properties(&cx.admin.broker_config(addr).await?))
 }

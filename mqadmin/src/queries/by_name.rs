@@ -1,5 +1,6 @@
-//! Finds topics and groups at a broker by name. Its lists leave out what the account has no right to list, and a change that took such
-//! an entry for a new one would reset its settings.
+//! Looks up the configuration of a topic or consumer group at a broker by name. The broker's full lists are not enough:
+//! they omit what the account may not list, and an update that mistook such an entry for a new one would reset its
+//! settings.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +11,7 @@ use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{GetSubscriptionGroupConfigRequest, GetTopicConfigRequest};
 use minimq_protocol::json::{self, FromValue};
 
-use super::answers::{is_foreign, refusal};
+use super::answers::{is_unsupported_request, refusal};
 use crate::connection::context::Context;
 use crate::failure::cause::is_denied;
 
@@ -54,7 +55,7 @@ pub(crate) async fn find<T: Entry>(
     addr: &str,
     name: &str,
 ) -> Result<Option<T>, Error> {
-    if !answers_by_name(cx, addr).await? {
+    if !can_get_by_name(cx, addr).await? {
         return Ok(T::list(cx, addr).await?.remove(name));
     }
     match get(cx, addr, name).await {
@@ -66,11 +67,12 @@ pub(crate) async fn find<T: Entry>(
     }
 }
 
-/// RocketMQ, which has no quotas, may create a group when it is asked for one.
-async fn answers_by_name(cx: &Context, addr: &str) -> Result<bool, Error> {
+/// Whether a lookup by name is safe. A RocketMQ broker may create a group when it is asked for one; such a broker is
+/// recognized by not supporting the quota request.
+async fn can_get_by_name(cx: &Context, addr: &str) -> Result<bool, Error> {
     match cx.admin.quotas(addr).await {
         Ok(_) => Ok(true),
-        Err(error) if error.code().is_some() => Ok(!is_foreign(&error)),
+        Err(error) if error.code().is_some() => Ok(!is_unsupported_request(&error)),
         Err(error) => Err(error),
     }
 }
@@ -87,7 +89,7 @@ pub(crate) async fn list_with<T: Entry>(
             .into_iter()
             .filter(|name| !entries.contains_key(*name)),
     );
-    if unlisted.is_empty() || !answers_by_name(cx, addr).await? {
+    if unlisted.is_empty() || !can_get_by_name(cx, addr).await? {
         return Ok(entries);
     }
     let answers = cx

@@ -1,4 +1,5 @@
-//! The settings and attributes of one topic or group at each master, as keys and values.
+//! Reads the settings and attributes of one topic or consumer group from the master of each broker set (a master and
+//! its slaves), as keys and values.
 
 use minimq_client::Error;
 
@@ -7,7 +8,7 @@ use super::settings::{Settings, of_group, of_topic};
 use crate::connection::context::Context;
 use crate::failure::Failure;
 
-/// Flags that `--set` does not take.
+/// Settings that are omitted, because `--set` cannot change them.
 const HIDDEN: [&str; 2] = ["topicSysFlag", "groupSysFlag"];
 
 #[derive(Clone, Copy)]
@@ -26,7 +27,7 @@ pub(crate) struct SetSettings {
 pub(crate) struct SettingsBySet {
     /// The sets that have the topic or group.
     pub(crate) sets: Vec<SetSettings>,
-    pub(crate) missing: Vec<String>,
+    pub(crate) failures: Vec<String>,
 }
 
 impl Kind {
@@ -53,7 +54,8 @@ impl Kind {
         Ok(settings)
     }
 
-    /// A broker learns whether a topic is ordered only at its next registration.
+    /// The settings for which the name servers are authoritative: a topic's `order`, which a broker learns only at its
+    /// next registration.
     pub(crate) async fn settings_at_name_servers(
         self,
         cx: &Context,
@@ -75,29 +77,29 @@ impl Kind {
         name: &str,
         masters: &[String],
     ) -> Result<SettingsBySet, Failure> {
-        let places = cx.list_brokers(None).await?;
-        let (done, missing) = cx
+        let brokers = cx.list_brokers(None).await?;
+        let (done, failures) = cx
             .fan_out(masters, |addr| self.settings_at(cx, addr, name))
             .await?;
         let of_name_servers = self.settings_at_name_servers(cx, name).await?;
         let sets = done.into_iter().filter_map(|(addr, values)| {
             Some(SetSettings {
                 addr: addr.to_owned(),
-                broker: places
+                broker: brokers
                     .iter()
-                    .find(|place| place.addr == addr)
-                    .map_or(addr, |place| &place.broker_name)
+                    .find(|broker| broker.addr == addr)
+                    .map_or(addr, |broker| &broker.broker_name)
                     .to_owned(),
                 values: values?.into_iter().chain(of_name_servers.clone()).collect(),
             })
         });
         Ok(SettingsBySet {
             sets: sets.collect(),
-            missing,
+            failures,
         })
     }
 
-    /// As [`settings`](Self::settings), but at least one master must have it.
+    /// Like [`settings`](Self::settings), but fails if no master has the topic or group.
     pub(crate) async fn existing(
         self,
         cx: &Context,
@@ -112,7 +114,7 @@ impl Kind {
         let failure = Failure::NotFound(format!(
             "there is no {noun} {name}; `mqadmin {noun} list` shows the {noun}s"
         ));
-        Err(if found.missing.is_empty() {
+        Err(if found.failures.is_empty() {
             failure
         } else {
             failure.into_inconclusive()

@@ -1,4 +1,5 @@
-//! Reads a cluster's catalog, and how far each broker set has followed it.
+//! Reads a cluster's catalog (the cluster-wide store of settings at the name servers), and how far each broker set (a
+//! master and its slaves) has applied it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,7 +16,7 @@ use crate::failure::Failure;
 /// Long enough for the name servers to elect a leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// It makes changes also in a dry run.
+/// A client for the cluster's catalog. It ignores `--dry-run`, so callers must check that before they write.
 pub(crate) fn client(cx: &Context, cluster: &str) -> CatalogClient {
     catalog_client(&cx.admin, cluster).retrying_for(cx.common.timeout.unwrap_or(LEADER_TIMEOUT))
 }
@@ -41,15 +42,15 @@ pub(crate) struct SetStatus {
     pub(crate) name: String,
     /// `None` if the catalog does not have the set.
     pub(crate) state: Option<SetState>,
-    /// What its master says, or why that is unknown.
+    /// The catalog status that the set's master reports, or why it could not be read.
     pub(crate) report: Result<MembershipReport, String>,
 }
 
-/// Asks only brokers, so it also works while the catalog is lost.
+/// The status of each set. The catalog itself is not read, so this also works after the name servers have lost it.
 pub(crate) async fn set_statuses(cx: &Context, cluster: &str) -> Result<Vec<SetStatus>, Failure> {
     let (info, _) = cx.admin.cluster_info_with_catalogs().await?;
     let mut masters = brokers_in(&info, Some(cluster))?;
-    masters.retain(|place| place.id == 0);
+    masters.retain(|broker| broker.id == 0);
     let answers = cx.map_concurrently(&masters, async |master| {
         let report = cx.admin.catalog_standing(&master.addr).await;
         (
@@ -83,7 +84,7 @@ pub(crate) async fn set_statuses(cx: &Context, cluster: &str) -> Result<Vec<SetS
     Ok(statuses.collect())
 }
 
-/// Of the broker's copy, whichever catalog that is from.
+/// The revision that the broker has applied. It may belong to an earlier catalog than the current one.
 pub(crate) fn revision(report: &MembershipReport) -> Option<i64> {
     report.applied.as_ref().map(|version| version.revision)
 }
@@ -93,7 +94,7 @@ impl SetStatus {
         self.report.as_ref().ok().and_then(revision)
     }
 
-    pub(crate) fn standing(&self) -> &'static str {
+    pub(crate) fn membership(&self) -> &'static str {
         self.report
             .as_ref()
             .map_or("away", |report| report.standing.as_str())

@@ -1,4 +1,5 @@
-//! Reads and selects the dead letters of a group, sends them again, or discards them.
+//! Reads, counts and filters the dead letters of consumer groups. A dead letter is "handled" once an operator has
+//! replayed or discarded it; it then stays in its topic, but is no longer listed.
 
 use std::cmp::Reverse;
 use std::ops::Range;
@@ -10,7 +11,7 @@ use minimq_protocol::body::FullGroup;
 use minimq_protocol::name;
 use minimq_protocol::properties::name as property;
 
-use super::answers::is_foreign;
+use super::answers::is_unsupported_request;
 use super::by_name::find;
 use crate::connection::context::Context;
 use crate::failure::Failure;
@@ -19,10 +20,9 @@ use crate::options::period::{Period, TimeRange};
 use crate::options::values::List;
 use crate::output::{terminal, text};
 
-/// The most dead letters that are listed.
-pub(crate) const MOST_LISTED: usize = 100_000;
-/// Messages in one pull.
-const PULLED: i32 = 32;
+/// Maximum number of dead letters that are listed.
+pub(crate) const MAX_LISTED_LETTERS: usize = 100_000;
+const PULL_BATCH_SIZE: i32 = 32;
 
 /// Which dead letters are meant. All conditions must hold.
 #[derive(Args)]
@@ -63,44 +63,52 @@ impl Selection {
             && self
                 .key
                 .as_deref()
-                .is_none_or(|key| message.keys().any(|own| own == key))
+                .is_none_or(|key| message.keys().any(|message_key| message_key == key))
             && self.id.as_ref().is_none_or(has_id)
     }
 }
 
-/// The dead letters of a group at one broker that are not handled.
-pub(crate) struct Pile {
+/// A group's dead-letter queue at one broker.
+pub(crate) struct DeadLetterQueue {
     pub(crate) addr: String,
     pub(crate) queue: MessageQueue,
-    pub(crate) open: Vec<Range<i64>>,
+    /// The offset ranges of the unhandled dead letters, in ascending order.
+    pub(crate) unhandled: Vec<Range<i64>>,
 }
 
-impl Pile {
+impl DeadLetterQueue {
     pub(crate) fn count(&self) -> i64 {
-        self.open.iter().map(|one| one.end - one.start).sum()
+        self.unhandled
+            .iter()
+            .map(|range| range.end - range.start)
+            .sum()
     }
 
-    /// Calls `each` with the selected letters, the oldest first, until it returns false. The bar counts the others too.
-    pub(crate) async fn walk(
+    /// Calls `visit` with the selected letters, oldest first, until it returns false. The progress bar counts
+    /// unselected letters too.
+    pub(crate) async fn scan(
         &self,
         cx: &Context,
         selection: &Selection,
         bar: &ProgressBar,
-        mut each: impl AsyncFnMut(Delivery) -> Result<bool, Failure>,
+        mut visit: impl AsyncFnMut(Delivery) -> Result<bool, Failure>,
     ) -> Result<(), Failure> {
         let first_from = |offset: i64| {
-            let at = self.open.partition_point(|one| one.end <= offset);
-            self.open.get(at).map(|one| one.start.max(offset))
+            let at = self.unhandled.partition_point(|range| range.end <= offset);
+            self.unhandled.get(at).map(|range| range.start.max(offset))
         };
         let mut next = 0;
         while let Some(offset) = first_from(next) {
-            let pulled = cx.admin.pull(&self.queue, "*", offset, PULLED).await?;
+            let pulled = cx
+                .admin
+                .pull(&self.queue, "*", offset, PULL_BATCH_SIZE)
+                .await?;
             for message in pulled.messages {
                 if first_from(message.queue_offset()) != Some(message.queue_offset()) {
                     continue;
                 }
                 bar.inc(1);
-                if selection.matches(&message) && !each(message).await? {
+                if selection.matches(&message) && !visit(message).await? {
                     return Ok(());
                 }
             }
@@ -113,21 +121,31 @@ impl Pile {
     }
 }
 
-async fn pile(cx: &Context, group: &str, broker: &str, addr: &str) -> Result<Pile, Error> {
+async fn read_queue(
+    cx: &Context,
+    group: &str,
+    broker: &str,
+    addr: &str,
+) -> Result<DeadLetterQueue, Error> {
     let queue = MessageQueue::new(name::dlq_topic(group), broker, 0);
-    let open = match cx.admin.open_dead_letters(addr, group).await {
-        // Such a broker does not remember which are handled.
-        Err(error) if is_foreign(&error) => {
+    let unhandled = match cx.admin.open_dead_letters(addr, group).await {
+        // A broker without this request does not track handled letters, so all stored ones count.
+        Err(error) if is_unsupported_request(&error) => {
             let kept = cx.admin.min_offset(&queue).await?..cx.admin.max_offset(&queue).await?;
             Vec::from_iter(Some(kept).filter(|kept| !kept.is_empty()))
         }
         other => other?,
     };
     let addr = addr.to_owned();
-    Ok(Pile { addr, queue, open })
+    Ok(DeadLetterQueue {
+        addr,
+        queue,
+        unhandled,
+    })
 }
 
-/// Fails for an unknown group. One that has never had a member has no route, so its settings are looked for too.
+/// Fails for an unknown group. A group that has never had a member has no route, so the masters' settings are checked
+/// too.
 async fn check_group(cx: &Context, group: &str) -> Result<(), Failure> {
     let Err(error) = cx.admin.brokers_of_group(group).await else {
         return Ok(());
@@ -142,45 +160,47 @@ async fn check_group(cx: &Context, group: &str) -> Result<(), Failure> {
 
 /// The dead letters of a group that are not handled.
 pub(crate) struct DeadLetters {
-    pub(crate) piles: Vec<Pile>,
-    /// A line for each broker that did not tell.
-    pub(crate) missing: Vec<String>,
+    pub(crate) queues: Vec<DeadLetterQueue>,
+    /// An error message for each broker that could not be read.
+    pub(crate) failures: Vec<String>,
 }
 
 impl DeadLetters {
     pub(crate) async fn of(cx: &Context, group: &str) -> Result<Self, Failure> {
         let brokers = match cx.admin.brokers_of(&name::dlq_topic(group)).await {
-            // The topic comes with the first dead letter.
+            // The topic is created with the first dead letter.
             Err(Error::TopicNotFound { .. }) => {
                 check_group(cx, group).await?;
                 Vec::new()
             }
             other => other?,
         };
-        let answers = cx.map_concurrently(&brokers, |(broker, addr)| pile(cx, group, broker, addr));
-        let (mut piles, mut missing) = (Vec::new(), Vec::new());
+        let answers = cx.map_concurrently(&brokers, |(broker, addr)| {
+            read_queue(cx, group, broker, addr)
+        });
+        let (mut queues, mut failures) = (Vec::new(), Vec::new());
         for ((_, addr), answer) in brokers.iter().zip(answers.await) {
             match answer {
-                Ok(pile) => piles.push(pile),
-                Err(error) if missing.len() + 1 == brokers.len() => return Err(error.into()),
-                Err(error) => missing.push(Failure::describe_error_at(addr, &error)),
+                Ok(dlq) => queues.push(dlq),
+                Err(error) if failures.len() + 1 == brokers.len() => return Err(error.into()),
+                Err(error) => failures.push(Failure::describe_error_at(addr, &error)),
             }
         }
-        piles.sort_by(|a, b| a.queue.cmp(&b.queue));
-        Ok(Self { piles, missing })
+        queues.sort_by(|a, b| a.queue.cmp(&b.queue));
+        Ok(Self { queues, failures })
     }
 
     pub(crate) fn count(&self) -> i64 {
-        self.piles.iter().map(Pile::count).sum()
+        self.queues.iter().map(DeadLetterQueue::count).sum()
     }
 
-    /// Whether the group has ever had one.
+    /// Whether the group has ever had a dead letter.
     #[cfg(feature = "console")]
     pub(crate) fn has_topic(&self) -> bool {
-        !self.piles.is_empty()
+        !self.queues.is_empty()
     }
 
-    /// How many of them are selected.
+    /// Counts the dead letters that match the selection.
     #[cfg(feature = "console")]
     pub(crate) async fn count_of(
         &self,
@@ -188,33 +208,33 @@ impl DeadLetters {
         selection: &Selection,
     ) -> Result<i64, Failure> {
         let (mut count, bar) = (0, ProgressBar::hidden());
-        for pile in &self.piles {
-            let each = async |_| {
+        for dlq in &self.queues {
+            let visit = async |_| {
                 count += 1;
                 Ok(true)
             };
-            pile.walk(cx, selection, &bar, each).await?;
+            dlq.scan(cx, selection, &bar, visit).await?;
         }
         Ok(count)
     }
 
-    /// The oldest `max` of the selected ones. `keep` takes what is needed of a letter.
+    /// The oldest `max` selected dead letters, each converted by `extract`.
     pub(crate) async fn oldest<T>(
         &self,
         cx: &Context,
         selection: &Selection,
         max: usize,
         bar: &ProgressBar,
-        keep: impl Fn(&Delivery) -> T,
+        extract: impl Fn(&Delivery) -> T,
     ) -> Result<Vec<T>, Failure> {
         let mut letters = Vec::new();
-        for pile in &self.piles {
+        for dlq in &self.queues {
             let enough = letters.len() + max;
-            let each = async |message: Delivery| {
-                letters.push((message.stored_ms(), keep(&message)));
+            let visit = async |message: Delivery| {
+                letters.push((message.stored_ms(), extract(&message)));
                 Ok(letters.len() < enough)
             };
-            pile.walk(cx, selection, bar, each).await?;
+            dlq.scan(cx, selection, bar, visit).await?;
             letters.sort_by_key(|(stored_ms, _)| *stored_ms);
             letters.truncate(max);
         }
@@ -240,31 +260,31 @@ pub(crate) async fn counts(cx: &Context) -> Result<(Vec<(String, i64)>, Vec<Stri
     let topics = cx.admin.topics().await?;
     let groups = topics
         .iter()
-        .filter_map(|one| name::group_of_dlq_topic(one));
+        .filter_map(|topic| name::group_of_dlq_topic(topic));
     let groups: Vec<&str> = groups.collect();
     let answers = cx
         .map_concurrently(&groups, |group| DeadLetters::of(cx, group))
         .await;
-    let (mut counts, mut missing) = (Vec::new(), Vec::new());
+    let (mut counts, mut failures) = (Vec::new(), Vec::new());
     for (group, answer) in groups.iter().zip(answers) {
         match answer {
             Ok(letters) => {
                 counts.push(((*group).to_owned(), letters.count()));
-                missing.extend(letters.missing);
+                failures.extend(letters.failures);
             }
-            // It was deleted meanwhile.
+            // The group was deleted meanwhile.
             Err(Failure::Client(Error::GroupNotFound { .. })) => {}
-            Err(failure) => missing.push(failure.describe()),
+            Err(failure) => failures.push(failure.describe()),
         }
     }
     counts.retain(|(_, count)| *count > 0);
     counts.sort_by_cached_key(|(group, count)| (Reverse(*count), group.clone()));
-    missing.sort();
-    missing.dedup();
-    Ok((counts, missing))
+    failures.sort();
+    failures.dedup();
+    Ok((counts, failures))
 }
 
-/// A line of the list.
+/// What a list shows of a dead letter.
 pub(crate) struct Letter {
     pub(crate) stored_ms: i64,
     pub(crate) broker: String,

@@ -1,4 +1,5 @@
-//! Judges a broker's disk by its figures. mini-MQ's brokers also warn by themselves, but those of RocketMQ only tell their usage.
+//! Evaluates a broker's disk usage from its runtime stats. mini-MQ brokers also warn by themselves, but RocketMQ
+//! brokers only report their usage.
 
 mod forecast;
 mod purge;
@@ -8,18 +9,18 @@ use std::collections::BTreeMap;
 pub(crate) use forecast::{Forecast, forecasts};
 pub(crate) use purge::space_after_purge;
 
-/// A usage from here on is highlighted. Brokers start to delete at 0.75 and refuse messages at 0.90.
+/// Usage at or above this fraction is highlighted. Brokers start to delete at 0.75 and refuse messages at 0.90.
 pub(crate) const HIGH: f64 = 0.75;
 pub(super) const FULL: f64 = 0.88;
 /// A usage this close to the broker's limit is an error.
-const NEAR: f64 = 0.05;
+const LIMIT_MARGIN: f64 = 0.05;
 const DEFAULT_LIMIT: f64 = 0.90;
 
-/// The used part of the fuller disk.
-pub(super) fn usage(figures: &BTreeMap<String, String>) -> f64 {
+/// The used fraction of the commit log's or the consume queues' disk, whichever is higher.
+pub(super) fn usage(stats: &BTreeMap<String, String>) -> f64 {
     ["commitLogDiskRatio", "consumeQueueDiskRatio"]
         .iter()
-        .filter_map(|key| figures.get(*key)?.parse().ok())
+        .filter_map(|key| stats.get(*key)?.parse().ok())
         .fold(0.0, f64::max)
 }
 
@@ -35,5 +36,5 @@ pub(super) fn near_limit(usage: f64, config: &BTreeMap<String, String>) -> Optio
         _ => DEFAULT_LIMIT,
     };
     // A limit of 100 % means that there is none: the broker continues until writing fails.
-    (limit < 1.0 && usage >= limit - NEAR).then_some(limit)
+    (limit < 1.0 && usage >= limit - LIMIT_MARGIN).then_some(limit)
 }

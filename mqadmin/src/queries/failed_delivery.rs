@@ -1,4 +1,5 @@
-//! Whether a group has failed on a message. Its offset passes such a message too, so only the copies tell.
+//! Finds out whether a consumer group has failed to consume a message. The group's offset advances past a failed
+//! message too, so this searches the retry, delay and dead-letter topics for copies of it.
 
 use minimq_client::Delivery;
 use minimq_client::admin::{MessageTrack, TrackState};
@@ -9,30 +10,31 @@ use crate::connection::context::Context;
 
 /// What became of a message that a group has sent back.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Failed {
-    /// The group gets it again, or has got it again.
+pub(crate) enum FailureOutcome {
+    /// The message was redelivered, or waits for redelivery.
     Retried,
     DeadLetter,
 }
 
-pub(crate) async fn failed(
+/// `None` if no copy shows that the group of `track` has failed on the message.
+pub(crate) async fn failure_outcome(
     cx: &Context,
     message: &Delivery,
     track: &MessageTrack,
-) -> Option<Failed> {
+) -> Option<FailureOutcome> {
     if track.state == TrackState::ConsumedButFiltered {
         return None;
     }
     let (id, record) = (message.id(), message.record());
-    // How often the latest copy in a topic has failed.
-    let latest = async |topic: &str, real_topic: Option<&str>| {
+    // The highest retry count among the message's copies in a topic.
+    let max_retries_in = async |topic: &str, real_topic: Option<&str>| {
         // Most groups have no dead letters, and so no such topic.
         let copies = cx
             .admin
             .copies_by_unique_id(topic, &id)
             .await
             .unwrap_or_default();
-        let own = copies.iter().filter(|copy| {
+        let later_copies = copies.iter().filter(|copy| {
             copy.record().reconsume_times() > record.reconsume_times()
                 && copy.property(property::RETRY_TOPIC)
                     == Some(
@@ -42,22 +44,24 @@ pub(crate) async fn failed(
                     )
                 && real_topic.is_none_or(|real| copy.property(property::REAL_TOPIC) == Some(real))
         });
-        own.map(|copy| copy.record().reconsume_times()).max()
+        later_copies
+            .map(|copy| copy.record().reconsume_times())
+            .max()
     };
-    let retries = name::retry_topic(&track.group);
-    let dead = latest(&name::dlq_topic(&track.group), None).await;
+    let retry_topic = name::retry_topic(&track.group);
+    let dead_letter_retries = max_retries_in(&name::dlq_topic(&track.group), None).await;
     for (topic, real_topic) in [
-        (&*retries, None),
-        (name::SCHEDULE_TOPIC, Some(&*retries)),
-        (name::TIMER_TOPIC, Some(&*retries)),
+        (&*retry_topic, None),
+        (name::SCHEDULE_TOPIC, Some(&*retry_topic)),
+        (name::TIMER_TOPIC, Some(&*retry_topic)),
     ] {
-        // A dead letter that was sent again has a copy with as many attempts.
-        if latest(topic, real_topic)
+        // A replayed dead letter has a retry copy with the same count, hence `>=`.
+        if max_retries_in(topic, real_topic)
             .await
-            .is_some_and(|copy| Some(copy) >= dead)
+            .is_some_and(|copy| Some(copy) >= dead_letter_retries)
         {
-            return Some(Failed::Retried);
+            return Some(FailureOutcome::Retried);
         }
     }
-    dead.map(|_| Failed::DeadLetter)
+    dead_letter_retries.map(|_| FailureOutcome::DeadLetter)
 }

@@ -1,4 +1,5 @@
-//! The versions of deployed filters, and the groups that they are attached to.
+//! Merges what each broker reports about deployed message filters into cluster-wide lists of versions and attachments.
+//! An attachment applies a filter (a WebAssembly module or an expression) to one consumer group and topic.
 
 use std::collections::BTreeMap;
 
@@ -6,12 +7,12 @@ use minimq_client::Error;
 use minimq_client::admin::ClusterFilters;
 use minimq_protocol::body::{AttachedFilter, FilterAttachment, FilterNote, FilterVersion};
 
-use super::answers::is_foreign;
+use super::answers::is_unsupported_request;
 use crate::connection::context::Context;
 use crate::failure::Failure;
 use crate::output::text;
 
-/// Empty for an expression, which [`FilterAttachment::filter`] shows.
+/// An attachment's parameters as `name=value` pairs. Empty for an expression, which [`FilterAttachment::filter`] shows.
 pub(crate) fn parameters_text(attachment: &FilterAttachment) -> String {
     if attachment.expression().is_some() {
         return String::new();
@@ -21,7 +22,7 @@ pub(crate) fn parameters_text(attachment: &FilterAttachment) -> String {
     text::one_line(&Vec::from_iter(pairs).join(" "), usize::MAX)
 }
 
-/// A line for each broker that was missed.
+/// An error message for each broker whose request failed.
 pub(crate) fn missed(brokers: &[(String, Error)]) -> Vec<String> {
     let line = |(name, error): &(String, Error)| Failure::describe_error_at(name, error);
     brokers.iter().map(line).collect()
@@ -31,7 +32,7 @@ pub(crate) fn missed(brokers: &[(String, Error)]) -> Vec<String> {
 pub(crate) struct Version<'v> {
     pub(crate) version: &'v FilterVersion,
     pub(crate) brokers: Vec<&'v str>,
-    /// `TOPIC@GROUP`
+    /// The attachments that use this version, each as `TOPIC@GROUP`.
     pub(crate) users: Vec<String>,
 }
 
@@ -50,12 +51,9 @@ pub(crate) fn versions(all: &ClusterFilters) -> Vec<Version<'_>> {
                 .brokers
                 .push(&broker.broker_name);
         }
-        for AttachedFilter {
-            attachment: one, ..
-        } in &broker.filters.attached
-        {
-            let user = format!("{}@{}", one.topic, one.group);
-            let version = found.get_mut(&(&one.name, one.version, &one.hash));
+        for AttachedFilter { attachment, .. } in &broker.filters.attached {
+            let user = format!("{}@{}", attachment.topic, attachment.group);
+            let version = found.get_mut(&(&attachment.name, attachment.version, &attachment.hash));
             if let Some(version) = version.filter(|version| !version.users.contains(&user)) {
                 version.users.push(user);
             }
@@ -64,9 +62,9 @@ pub(crate) fn versions(all: &ClusterFilters) -> Vec<Version<'_>> {
     found.into_values().collect()
 }
 
-/// An attachment, with all brokers that have an equal one. Its figures are their sums.
+/// An attachment, with all brokers that have an identical one. Its counters are summed over these brokers.
 pub(crate) struct Attachment {
-    pub(crate) sums: AttachedFilter,
+    pub(crate) totals: AttachedFilter,
     pub(crate) brokers: Vec<String>,
 }
 
@@ -74,28 +72,28 @@ pub(crate) fn attachments(all: &ClusterFilters) -> Vec<Attachment> {
     let mut found = BTreeMap::new();
     for broker in &all.brokers {
         for attached in &broker.filters.attached {
-            let one = &attached.attachment;
+            let attachment = &attached.attachment;
             let key = (
-                &one.group,
-                &one.topic,
-                one.filter(),
-                &one.hash,
-                &one.parameters,
-                &one.on_error,
+                &attachment.group,
+                &attachment.topic,
+                attachment.filter(),
+                &attachment.hash,
+                &attachment.parameters,
+                &attachment.on_error,
             );
-            let Attachment { sums, brokers } = found.entry(key).or_insert_with(|| {
-                let mut sums = AttachedFilter::default();
-                sums.attachment = one.clone();
+            let Attachment { totals, brokers } = found.entry(key).or_insert_with(|| {
+                let mut totals = AttachedFilter::default();
+                totals.attachment = attachment.clone();
                 Attachment {
-                    sums,
+                    totals,
                     brokers: Vec::new(),
                 }
             });
-            sums.compiling |= attached.compiling;
-            sums.kept += attached.kept;
-            sums.dropped += attached.dropped;
-            sums.failed += attached.failed;
-            sums.mismatches.add(&attached.mismatches);
+            totals.compiling |= attached.compiling;
+            totals.kept += attached.kept;
+            totals.dropped += attached.dropped;
+            totals.failed += attached.failed;
+            totals.mismatches.add(&attached.mismatches);
             brokers.push(broker.broker_name.clone());
         }
     }
@@ -105,24 +103,24 @@ pub(crate) fn attachments(all: &ClusterFilters) -> Vec<Attachment> {
 /// The attachments of one group, at the masters that answer. RocketMQ's brokers have none.
 pub(crate) async fn attachments_of(cx: &Context, group: &str) -> Result<Vec<Attachment>, Failure> {
     let mut found = match cx.admin.deployed_filters().await {
-        Err(error) if is_foreign(&error) => Vec::new(),
+        Err(error) if is_unsupported_request(&error) => Vec::new(),
         all => attachments(&all?),
     };
-    found.retain(|row| row.sums.attachment.group == group);
+    found.retain(|row| row.totals.attachment.group == group);
     Ok(found)
 }
 
 impl Attachment {
-    /// A line for each kind of mismatch that its expression has met.
+    /// A line for each kind of mismatch that the attachment's expression has met in messages.
     pub(crate) fn mismatch_lines(&self) -> impl Iterator<Item = String> {
-        let FilterAttachment { group, topic, .. } = &self.sums.attachment;
-        self.sums.mismatches.sentences().map(move |sentence| {
+        let FilterAttachment { group, topic, .. } = &self.totals.attachment;
+        self.totals.mismatches.sentences().map(move |sentence| {
             format!("Mismatch in the filter of {group} for {topic}: {sentence}")
         })
     }
 
-    /// Fetches the failures and log lines of its brokers. Each then begins with the broker's name.
-    pub(crate) async fn add_notes(
+    /// Fetches the attachment's failures and log lines from its brokers, and prefixes each with the broker's name.
+    pub(crate) async fn fetch_logs(
         &mut self,
         cx: &Context,
         all: &ClusterFilters,
@@ -132,28 +130,28 @@ impl Attachment {
             failures,
             log,
             ..
-        } = &mut self.sums;
+        } = &mut self.totals;
         for broker in all
             .brokers
             .iter()
-            .filter(|one| self.brokers.contains(&one.broker_name))
+            .filter(|broker| self.brokers.contains(&broker.broker_name))
         {
             let found =
                 cx.admin
                     .attached_filter(&broker.addr, &attachment.group, &attachment.topic);
             let found = found.await?.unwrap_or_default();
-            let named = |mut note: FilterNote| {
-                note.text = text::one_line(
-                    &format!("{}: {}", broker.broker_name, note.text),
+            let named = |mut entry: FilterNote| {
+                entry.text = text::one_line(
+                    &format!("{}: {}", broker.broker_name, entry.text),
                     usize::MAX,
                 );
-                note
+                entry
             };
             failures.extend(found.failures.into_iter().map(named));
             log.extend(found.log.into_iter().map(named));
         }
-        failures.sort_by_key(|note| note.timestamp);
-        log.sort_by_key(|note| note.timestamp);
+        failures.sort_by_key(|entry| entry.timestamp);
+        log.sort_by_key(|entry| entry.timestamp);
         Ok(())
     }
 }

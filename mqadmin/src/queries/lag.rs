@@ -1,4 +1,5 @@
-//! The lag of groups as a count and as a time, with one request to each master.
+//! Reads the lag of consumer groups, both as a number of messages and as the age of the oldest unconsumed message, with
+//! one request to each master.
 
 mod fallback;
 mod summary;
@@ -9,17 +10,17 @@ use std::time::Duration;
 use minimq_protocol::internal::lag::{GroupReport, LagQuery};
 use minimq_protocol::name;
 
-use super::answers::may_be_unknown;
+use super::answers::may_be_unsupported;
 use crate::connection::context::Context;
 use crate::failure::Failure;
 
 pub(crate) use summary::{Lag, Trend};
 
-/// How long a group's oldest message may wait before health warns.
+/// How long a group's oldest message may wait before the health check warns.
 pub(crate) const LATE_AFTER: Duration = Duration::from_secs(60);
 
-/// Whether to show a group. Every broker has some groups of its own, which are not shown.
-pub(crate) fn is_shown(group: &str) -> bool {
+/// Whether a group belongs to users. The built-in groups of every broker are hidden.
+pub(crate) fn is_user_group(group: &str) -> bool {
     !name::is_system_group(group)
         && !["TOOLS_CONSUMER", "FILTERSRV_CONSUMER", "SELF_TEST_C_GROUP"].contains(&group)
         && !group.starts_with("CID_ONS")
@@ -33,11 +34,11 @@ pub(crate) enum Scope<'s> {
     Topic(&'s str),
 }
 
-/// A group at all masters.
+/// A group's lag, summed over all masters.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct GroupLag {
     pub(crate) group: String,
-    /// At one master or more.
+    /// Whether the group is paused at one master or more.
     pub(crate) is_paused: bool,
     /// Client ids.
     pub(crate) members: BTreeSet<String>,
@@ -56,11 +57,11 @@ impl GroupLag {
     }
 
     pub(crate) fn is_late(&self, limit: Duration) -> bool {
-        self.latest_topic(limit).is_some()
+        self.most_delayed_topic(limit).is_some()
     }
 
     /// Of the topics in which the group stays behind, the one whose oldest message has waited longest.
-    pub(crate) fn latest_topic(&self, limit: Duration) -> Option<(&String, &Lag)> {
+    pub(crate) fn most_delayed_topic(&self, limit: Duration) -> Option<(&String, &Lag)> {
         let late = self.topics.iter().filter(|(_, lag)| lag.is_late(limit));
         late.max_by_key(|(_, lag)| lag.time)
     }
@@ -91,10 +92,10 @@ pub(crate) async fn read(
         Scope::Topic(topic) => query.topic = Some(topic.to_owned()),
     }
     let query = &query;
-    let (reports, missing) = cx
+    let (reports, failures) = cx
         .fan_out(masters, |addr| async move {
             match minimq_client::internal::group_lags(&cx.admin, addr, query).await {
-                Err(error) if may_be_unknown(&error) => fallback::report(cx, addr, query).await,
+                Err(error) if may_be_unsupported(&error) => fallback::report(cx, addr, query).await,
                 answer => answer,
             }
         })
@@ -102,7 +103,7 @@ pub(crate) async fn read(
     let mut groups: BTreeMap<String, GroupLag> = BTreeMap::new();
     for (master, report) in reports {
         for (group, report) in report.groups {
-            if query.group.is_some() || is_shown(&group) {
+            if query.group.is_some() || is_user_group(&group) {
                 groups.entry(group).or_default().add(master, report);
             }
         }
@@ -110,5 +111,5 @@ pub(crate) async fn read(
     let named = groups
         .into_iter()
         .map(|(group, lag)| GroupLag { group, ..lag });
-    Ok((named.collect(), missing))
+    Ok((named.collect(), failures))
 }

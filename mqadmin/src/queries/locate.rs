@@ -1,4 +1,5 @@
-//! Where the messages with a key are, and what each group has done with them. Sends one request to each broker set.
+//! Finds the messages with a key, wherever they are (queues, timers, transactions, retries or dead letters), and their
+//! state in each consumer group. Sends one request to each broker set (a master and its slaves).
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -9,9 +10,9 @@ use minimq_protocol::internal::locate::{
     Consumption, FailedDelivery, GroupState, LocateQuery, Location, Stage, original_of,
 };
 
-use super::answers::is_foreign;
-use super::lag::is_shown;
-use super::messages::BROKERS_MOST;
+use super::answers::is_unsupported_request;
+use super::lag::is_user_group;
+use super::messages::MAX_LOOKUP_RESULTS;
 use super::one_queue::message_at;
 use super::selection::Selection;
 use crate::connection::context::{BrokerAddress, Context};
@@ -19,10 +20,10 @@ use crate::failure::Failure;
 use crate::output::text;
 
 /// Maximum number of group states for which a search runs the attached filter again. Each takes several requests.
-const MAX_VERDICTS: usize = 64;
+const MAX_FILTER_RUNS: usize = 64;
 
 pub(crate) struct KeySearch<'s> {
-    /// A key, or a producer's id.
+    /// A message key, or a message id assigned by the producer.
     pub(crate) key: &'s str,
     /// `None`: all topics that the account may read.
     pub(crate) topic: Option<&'s str>,
@@ -41,11 +42,11 @@ pub(crate) struct KeyMatches {
     /// The newest first.
     pub(crate) messages: Vec<Located>,
     /// Whether older messages may have the key too.
-    pub(crate) is_cut: bool,
+    pub(crate) is_truncated: bool,
     /// Whether a broker does not know the request.
     pub(crate) is_unsupported: bool,
     /// What was not searched.
-    pub(crate) missing: Vec<String>,
+    pub(crate) unsearched: Vec<String>,
 }
 
 impl KeySearch<'_> {
@@ -62,13 +63,13 @@ impl KeySearch<'_> {
         query.key = self.key.to_owned();
         query.begin_ms = self.selection.since_ms.unwrap_or(0);
         query.end_ms = self.selection.until_ms.unwrap_or(i64::MAX);
-        // The selection may leave out some.
-        query.max = i32::try_from(self.max.max(BROKERS_MOST)).unwrap_or(i32::MAX);
+        // Request extra messages, because the selection may filter some out.
+        query.max = i32::try_from(self.max.max(MAX_LOOKUP_RESULTS)).unwrap_or(i32::MAX);
         let mut found = ask_each_set(cx, self.topic, &query).await?;
         found
             .messages
-            .retain(|located| self.selection.keeps(&located.message));
-        found.is_cut |= found.messages.len() > self.max;
+            .retain(|located| self.selection.matches(&located.message));
+        found.is_truncated |= found.messages.len() > self.max;
         found.messages.truncate(self.max);
         apply_filters(cx, &mut found.messages).await;
         Ok(found)
@@ -81,7 +82,7 @@ pub(crate) async fn group_states(cx: &Context, message: &Delivery) -> Vec<GroupS
     query.key = message.id().to_string();
     query.begin_ms = message.stored_ms();
     query.end_ms = message.stored_ms().saturating_add(1);
-    query.max = BROKERS_MOST as i32;
+    query.max = MAX_LOOKUP_RESULTS as i32;
     let found = ask_each_set(cx, Some(message.record().topic()), &query).await;
     let mut copies = found.unwrap_or_default().messages;
     copies.retain(|copy| copy.message.offset_id() == message.offset_id());
@@ -92,7 +93,7 @@ pub(crate) async fn group_states(cx: &Context, message: &Delivery) -> Vec<GroupS
         .unwrap_or_default()
 }
 
-/// A set without the topic may still have its retries and dead letters.
+/// Sends the query to every set, because a set without the topic may still have its retries and dead letters.
 async fn ask_each_set(
     cx: &Context,
     topic: Option<&str>,
@@ -102,17 +103,17 @@ async fn ask_each_set(
     // A master comes before its slaves.
     brokers.dedup_by(|a, b| a.broker_name == b.broker_name);
     let addrs = Vec::from_iter(brokers.iter().map(|broker| broker.addr.clone()));
-    let (answers, missing) = cx
+    let (answers, unsearched) = cx
         .fan_out(&addrs, async |addr| {
             match locate_at(&cx.admin, addr, topic, query).await {
-                Err(error) if is_foreign(&error) => Ok::<_, Error>(None),
+                Err(error) if is_unsupported_request(&error) => Ok::<_, Error>(None),
                 answer => answer.map(Some),
             }
         })
         .await?;
     let mut answers = BTreeMap::from_iter(answers);
     let mut found = KeyMatches {
-        missing,
+        unsearched,
         ..KeyMatches::default()
     };
     let mut failures = Vec::new();
@@ -120,9 +121,9 @@ async fn ask_each_set(
         let set = &broker.broker_name;
         match answers.remove(broker.addr.as_str()) {
             Some(Some(answer)) => {
-                found.is_cut |= answer.is_cut;
+                found.is_truncated |= answer.is_cut;
                 found
-                    .missing
+                    .unsearched
                     .extend(answer.gaps.iter().map(|gap| format!("{set}: {gap}")));
                 failures.extend(answer.failures);
                 for location in answer.messages {
@@ -131,7 +132,7 @@ async fn ask_each_set(
             }
             Some(None) => {
                 found.is_unsupported = true;
-                found.missing.push(format!(
+                found.unsearched.push(format!(
                     "{set} can search only the queues of one topic: use `mqadmin topic search TOPIC --key KEY`, or upgrade it"
                 ));
             }
@@ -147,19 +148,20 @@ async fn ask_each_set(
 
 impl KeyMatches {
     fn add(&mut self, cx: &Context, broker: &BrokerAddress, mut location: Location) {
-        location.groups.retain(|state| is_shown(&state.group));
+        location.groups.retain(|state| is_user_group(&state.group));
         match take_message(&cx.admin, &broker.addr, &mut location) {
             Ok(message) => self.messages.push(Located {
                 broker: broker.clone(),
                 message,
                 location,
             }),
-            Err(error) => self.missing.push(Failure::from(error).describe()),
+            Err(error) => self.unsearched.push(Failure::from(error).describe()),
         }
     }
 }
 
-/// A group's position also passes a message on which it has failed. Only the newest copy tells what became of that message.
+/// Corrects the states of messages that a group has failed to consume. Its offset passes those too, so only the newest
+/// retry or dead-letter copy shows the outcome.
 fn apply_failures(messages: &mut [Located], mut failures: Vec<FailedDelivery>) {
     failures.sort_by_key(|failure| Reverse(failure.stored_ms));
     for Located {
@@ -167,20 +169,20 @@ fn apply_failures(messages: &mut [Located], mut failures: Vec<FailedDelivery>) {
     } in messages
     {
         let original = original_of(&location.topic, message.record());
-        let own = Vec::from_iter(
+        let matching = Vec::from_iter(
             failures
                 .iter()
                 .filter(|failure| failure.original == original),
         );
         for state in &mut location.groups {
-            if let Some(newest) = own.iter().find(|failure| failure.group == state.group) {
+            if let Some(newest) = matching.iter().find(|failure| failure.group == state.group) {
                 state.state = newest.state;
             }
         }
     }
 }
 
-/// Brokers keep no verdicts, so attached filters run again.
+/// Marks the messages that a group's filter drops. Brokers do not record filter results, so the filters are run again.
 async fn apply_filters(cx: &Context, messages: &mut [Located]) {
     let (mut states, mut trials) = (Vec::new(), Vec::new());
     for Located {
@@ -190,17 +192,17 @@ async fn apply_filters(cx: &Context, messages: &mut [Located]) {
     } in messages
     {
         for state in &mut location.groups {
-            let is_open = matches!(
+            let depends_on_filter = matches!(
                 state.state,
                 Consumption::Waiting | Consumption::Consumed | Consumption::Passed
             );
-            if state.has_filter && is_open {
+            if state.has_filter && depends_on_filter {
                 trials.push((&*broker, state.clone(), &*message));
                 states.push(state);
             }
         }
     }
-    trials.truncate(MAX_VERDICTS);
+    trials.truncate(MAX_FILTER_RUNS);
     let verdicts = cx.map_concurrently(&trials, |(broker, state, message)| {
         run_filter(cx, broker, state, message)
     });

@@ -1,4 +1,5 @@
-//! The messages that have gone before their group consumed them.
+//! Reads the brokers' counts of messages that were removed, for example by expiry or a purge, before a consumer group
+//! had consumed them.
 
 use std::collections::BTreeMap;
 
@@ -30,10 +31,10 @@ pub(crate) fn listed_in(broker: &str, runtime: &BTreeMap<String, String>) -> Vec
     runtime.iter().filter_map(parse).collect()
 }
 
-/// Leaves out the masters that do not answer.
+/// A group's losses at all masters. Masters that do not answer are skipped.
 pub(crate) async fn of_group(cx: &Context, group: &str, cluster: Option<&str>) -> Vec<Loss> {
     let mut masters = cx.list_brokers(cluster).await.unwrap_or_default();
-    masters.retain(|place| place.id == 0);
+    masters.retain(|broker| broker.id == 0);
     let request = Command::request(request::GET_CONSUME_STATS).with_ext("consumerGroup", group);
     let answers = cx.map_concurrently(&masters, async |master| {
         let answer = cx.admin.raw(&master.addr, request.clone()).await.ok()?;

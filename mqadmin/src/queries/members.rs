@@ -1,4 +1,4 @@
-//! The connections of the members of a group.
+//! Reads the connected members of a consumer group, and their subscriptions, from the group's brokers.
 
 use std::sync::Arc;
 
@@ -25,41 +25,42 @@ pub(crate) async fn all_connections(
             cx.admin.full_consumer_connections(group, Some(addr))
         })
         .await;
-    let (mut all, mut failed, mut found) = (ConsumerConnection::default(), None, false);
+    let (mut merged, mut last_error, mut has_answer) = (ConsumerConnection::default(), None, false);
     let mut extras = ClientVersions::default();
     for (addr, answer) in brokers.iter().zip(answers) {
         match answer {
             Ok(part) => {
-                found = true;
+                has_answer = true;
                 for (client, version) in part.extras.client_versions.iter().flatten() {
                     extras.insert(client, version);
                 }
                 let part = Arc::unwrap_or_clone(part.base);
-                for one in part.connection_set {
-                    let known = all.connection_set.iter();
-                    if !known.clone().any(|c| c.client_id == one.client_id) {
-                        all.connection_set.push(one);
+                for connection in part.connection_set {
+                    let known = merged.connection_set.iter();
+                    if !known.clone().any(|c| c.client_id == connection.client_id) {
+                        merged.connection_set.push(connection);
                     }
                 }
-                all.subscription_table.extend(part.subscription_table);
-                all.consume_type = all.consume_type.or(part.consume_type);
-                all.message_model = all.message_model.or(part.message_model);
-                all.consume_from_where = all.consume_from_where.or(part.consume_from_where);
+                merged.subscription_table.extend(part.subscription_table);
+                merged.consume_type = merged.consume_type.or(part.consume_type);
+                merged.message_model = merged.message_model.or(part.message_model);
+                merged.consume_from_where = merged.consume_from_where.or(part.consume_from_where);
             }
             Err(error) => {
                 if error.code().is_none() {
                     cx.reach.note_silent(addr);
                 }
-                failed = Some(error);
+                last_error = Some(error);
             }
         }
     }
-    all.connection_set
+    merged
+        .connection_set
         .sort_by(|a, b| a.client_id.cmp(&b.client_id));
-    match failed {
-        Some(error) if !found => Err(error.into()),
+    match last_error {
+        Some(error) if !has_answer => Err(error.into()),
         _ => Ok(FullConsumerConnection {
-            base: all.into(),
+            base: merged.into(),
             extras,
         }),
     }

@@ -1,4 +1,4 @@
-//! The limit of queries for messages.
+//! The brokers' limit on the results of a message lookup by key.
 
-/// How many a broker returns at most, unless its `maxMsgsNumBatch` is changed.
-pub(crate) const BROKERS_MOST: usize = 64;
+/// Maximum number of messages that a broker returns for one lookup, unless its `maxMsgsNumBatch` is changed.
+pub(crate) const MAX_LOOKUP_RESULTS: usize = 64;

@@ -1,4 +1,5 @@
-//! What the commands and the console share: requests to a cluster, and the reading of their answers. Nothing here imports either of them.
+//! Queries of a cluster that `mqadmin`'s commands and the web console share: the requests, and the interpretation of
+//! their answers. Nothing here imports the commands or the console.
 
 pub(crate) mod answers;
 pub(crate) mod body;
@@ -42,7 +43,7 @@ pub(crate) mod where_trial;
 use std::collections::BTreeMap;
 
 /// The entries of a text in properties format.
-pub(crate) fn pairs(properties: &str) -> BTreeMap<String, String> {
+pub(crate) fn parse_properties(properties: &str) -> BTreeMap<String, String> {
     let line = |line: &str| {
         line.split_once('=')
             .map(|(key, value)| (key.trim().to_owned(), value.trim().to_owned()))

@@ -1,4 +1,4 @@
-//! The message at which a group stands in one queue.
+//! Finds, reads and describes the message that a consumer group has to finish next in one queue.
 
 use minimq_client::{Delivery, Error, MessageQueue};
 use minimq_protocol::body::ProcessQueueInfo;
@@ -9,7 +9,8 @@ use crate::output::text;
 
 /// The offset of the first message that a member has not finished.
 pub(crate) fn first_unfinished(queue: &ProcessQueueInfo) -> i64 {
-    // Ordered Java consumers count the messages in their handler apart from those that wait.
+    // Ordered Java consumers report the messages in their handler (`transaction_*`) separately from the waiting ones
+    // (`cached_*`).
     let held = [
         (queue.cached_msg_count, queue.cached_msg_min_offset),
         (
@@ -33,8 +34,9 @@ pub(crate) async fn message_at(
     Ok(messages.find(|message| message.queue_offset() == offset))
 }
 
-/// `message ID (key K) at offset N`. A damaged message has only an offset.
-pub(crate) fn named(message: Option<&Delivery>, offset: i64) -> String {
+/// Formats `message ID (key K) at offset N`. A message that could not be read, such as a corrupt one, is described by
+/// its offset alone.
+pub(crate) fn describe_message(message: Option<&Delivery>, offset: i64) -> String {
     let Some(message) = message else {
         return format!("the message at offset {offset}");
     };

@@ -1,4 +1,5 @@
-//! A topic at each set of a cluster that has a catalog, including the sets that are down.
+//! Reads a topic's placements: its queue counts and permission at each broker set (a master and its slaves). They come
+//! from the catalog, the cluster-wide store of settings, and so include the sets that are down.
 
 use std::collections::BTreeMap;
 
@@ -11,15 +12,16 @@ use super::by_name::find;
 use crate::connection::context::Context;
 use crate::connection::topology::CatalogView;
 
-/// By the name of the set.
+/// A topic's configuration, by set name.
 pub(crate) type TopicBySet = BTreeMap<String, FullTopic>;
 
-/// Each set keeps the queues of the other topics for itself.
+/// Whether the catalog manages this topic's queues. Each set manages those of system, retry and dead-letter topics
+/// itself.
 pub(crate) fn has_placements(topic: &str) -> bool {
     !name::is_system_topic(topic) && !is_retry_or_dlq_topic(topic)
 }
 
-/// `None` if the topic has no entry.
+/// The topic's configuration at each set. `None` if the catalog has no entry for it.
 pub(crate) async fn in_catalog(
     cx: &Context,
     catalog: &CatalogView,
@@ -47,8 +49,12 @@ pub(crate) async fn in_catalog(
     Ok(Some(topics.collect()))
 }
 
-/// For a topic without an entry. Only running sets can tell.
-pub(crate) async fn of_first_use(cx: &Context, catalog: &CatalogView, name: &str) -> TopicBySet {
+/// Reads an auto-created topic, which has no catalog entry, from the masters. Sets that are down are omitted.
+pub(crate) async fn read_auto_created(
+    cx: &Context,
+    catalog: &CatalogView,
+    name: &str,
+) -> TopicBySet {
     let sets = Vec::from_iter(&catalog.sets);
     let found = cx.map_concurrently(&sets, async |&(set, view)| {
         Some((set.clone(), find(cx, view.master()?, name).await.ok()??))

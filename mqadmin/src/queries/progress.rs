@@ -1,4 +1,5 @@
-//! The progress of consumer groups.
+//! Reads the progress of consumer groups: their offsets and lag, the owner of each queue, and the members' client
+//! versions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +14,8 @@ use super::lag::{self, GroupLag, Lag, Scope};
 use crate::connection::context::Context;
 use crate::failure::Failure;
 
-/// The route of its retry topic leads to a group's brokers. For a group without one, all masters are asked.
+/// A group's offsets in each queue. Its brokers are found through the route of its retry topic; without that route, all
+/// masters are asked.
 pub(crate) async fn group_stats(
     cx: &Context,
     group: &str,
@@ -25,7 +27,8 @@ pub(crate) async fn group_stats(
     };
     let mut all = ConsumeStats::default();
     for master in &cx.master_addrs().await? {
-        // With a topic, a broker also lists the queues of a group that has never read it.
+        // Filter by topic here: if the request named the topic, the broker would list its queues even for a group that
+        // has never read it.
         let mut part = cx.admin.consume_stats_at(master, group, None).await?;
         part.offset_table
             .retain(|queue, _| topic.is_none_or(|topic| queue.topic == topic));
@@ -42,11 +45,11 @@ pub(crate) async fn group_stats(
 pub(crate) async fn owners(cx: &Context, group: &str) -> BTreeMap<MessageQueue, String> {
     let ids = cx.admin.consumer_ids(group, None).await;
     let ids = ids.unwrap_or_default();
-    let told = cx
+    let reports = cx
         .map_concurrently(&ids, |id| cx.admin.running_info(group, id, false))
         .await;
     let mut owners = BTreeMap::new();
-    for (id, info) in ids.iter().zip(told) {
+    for (id, info) in ids.iter().zip(reports) {
         if let Ok(info) = info {
             owners.extend(info.mq_table.into_keys().map(|queue| (queue, id.clone())));
         }
@@ -55,15 +58,15 @@ pub(crate) async fn owners(cx: &Context, group: &str) -> BTreeMap<MessageQueue, 
 }
 
 /// The number of messages by which a group is behind in a queue.
-pub(crate) fn behind(offsets: &OffsetWrapper) -> i64 {
+pub(crate) fn queue_lag(offsets: &OffsetWrapper) -> i64 {
     offsets
         .broker_offset
         .saturating_sub(offsets.consumer_offset)
 }
 
-/// What a member runs, ordered from old to new.
+/// A member's client library, ordered from old to new.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Software {
+pub(crate) struct ClientSoftware {
     number: i32,
     parts: Vec<u64>,
     pub(crate) language: String,
@@ -77,10 +80,11 @@ pub(crate) struct GroupProgress {
     pub(crate) clients: BTreeSet<String>,
     /// The members' connections, by the address of the master that has them.
     pub(crate) connections: BTreeMap<String, Vec<Connection>>,
-    pub(crate) newest: Option<Software>,
+    pub(crate) newest: Option<ClientSoftware>,
     pub(crate) consume_type: Option<ConsumeType>,
     pub(crate) model: Option<MessageModel>,
     pub(crate) tps: f64,
+    /// The lag in messages, which RocketMQ calls "diff".
     pub(crate) diff: i64,
     pub(crate) queues: usize,
     pub(crate) topics: BTreeSet<String>,
@@ -106,7 +110,7 @@ impl GroupProgress {
             .insert(master.to_owned(), members.connection_set.clone());
         for member in &members.connection_set {
             let version = members.extras.of(member);
-            let software = Software {
+            let software = ClientSoftware {
                 number: member.version,
                 parts: version.split('.').map_while(|n| n.parse().ok()).collect(),
                 language: member.language.clone().unwrap_or_default(),
@@ -132,15 +136,15 @@ impl GroupProgress {
 /// no routes.
 pub(crate) async fn all_groups(cx: &Context) -> Result<(Vec<GroupProgress>, Vec<String>), Failure> {
     let masters = cx.master_addrs().await?;
-    let (lags, mut missing) = lag::read(cx, &masters, Scope::All).await?;
-    Ok((with_members(cx, &lags, &mut missing).await, missing))
+    let (lags, mut failures) = lag::read(cx, &masters, Scope::All).await?;
+    Ok((with_members(cx, &lags, &mut failures).await, failures))
 }
 
-/// Adds how the members of the running groups consume, and what they run.
+/// Extends each group's lag with its members' consume type, message model and newest client version.
 pub(crate) async fn with_members(
     cx: &Context,
     groups: &[GroupLag],
-    missing: &mut Vec<String>,
+    failures: &mut Vec<String>,
 ) -> Vec<GroupProgress> {
     let answers = cx.map_concurrently(groups, |group| {
         cx.map_concurrently(&group.masters_with_members, move |addr| {
@@ -156,7 +160,7 @@ pub(crate) async fn with_members(
                 Ok(members) => progress.add_members(addr, &members),
                 // The last member has just left.
                 Err(error) if error.code() == Some(response::CONSUMER_NOT_ONLINE) => {}
-                Err(error) => missing.push(format!("{} at {addr}: {error}", group.group)),
+                Err(error) => failures.push(format!("{} at {addr}: {error}", group.group)),
             }
         }
         all.push(progress);

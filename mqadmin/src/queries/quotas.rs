@@ -1,9 +1,10 @@
-//! The quotas of several brokers, and which of them limit somebody.
+//! Reads the rate quotas of topics, groups and accounts from several brokers, and finds those that currently throttle
+//! clients.
 
 use minimq_client::Error;
 use minimq_protocol::body::QuotaUsage;
 
-use super::answers::is_foreign;
+use super::answers::is_unsupported_request;
 use crate::connection::context::{BrokerAddress, Context};
 use crate::failure::Failure;
 
@@ -24,7 +25,7 @@ impl Quota {
         self.usage.limited_ago_ms.is_some_and(|ago| ago < RECENT_MS)
     }
 
-    pub(crate) fn place(&self) -> String {
+    pub(crate) fn broker_label(&self) -> String {
         if self.is_at_slave {
             format!("{} (slave {})", self.broker, self.addr)
         } else {
@@ -33,33 +34,34 @@ impl Quota {
     }
 }
 
-/// A broker that knows no quotas has none.
+/// The usage of each quota at a broker. Empty if the broker does not support quotas.
 pub(super) async fn usage_at(cx: &Context, addr: &str) -> Result<Vec<QuotaUsage>, Error> {
     match cx.admin.quotas(addr).await {
-        Err(error) if is_foreign(&error) => Ok(Vec::new()),
+        Err(error) if is_unsupported_request(&error) => Ok(Vec::new()),
         answer => Ok(answer?.quotas),
     }
 }
 
-/// The quotas at these brokers, the limiting ones first, and the errors of those that did not answer. `known` gives the brokers their
-/// names. A slave has the quotas of its master, so they are listed only if it has applied them.
+/// The quotas at these brokers, the limiting ones first, and the errors of brokers that did not answer. `registered`
+/// supplies the brokers' names. A slave has the same quotas as its master, so they are listed only if they have been
+/// used there, or if no other broker was asked.
 pub(crate) async fn quotas_at(
     cx: &Context,
     addrs: &[String],
-    known: &[BrokerAddress],
+    registered: &[BrokerAddress],
 ) -> Result<(Vec<Quota>, Vec<String>), Failure> {
-    let (answers, missing) = cx.fan_out(addrs, |addr| usage_at(cx, addr)).await?;
+    let (answers, failures) = cx.fan_out(addrs, |addr| usage_at(cx, addr)).await?;
     let mut all = Vec::new();
     for (addr, quotas) in answers {
-        let place = known.iter().find(|place| place.addr == addr);
+        let broker = registered.iter().find(|broker| broker.addr == addr);
         all.extend(quotas.into_iter().map(|usage| Quota {
             addr: addr.to_owned(),
-            broker: place.map_or(addr, |place| &place.broker_name).to_owned(),
-            is_at_slave: place.is_some_and(|place| place.id != 0),
+            broker: broker.map_or(addr, |broker| &broker.broker_name).to_owned(),
+            is_at_slave: broker.is_some_and(|broker| broker.id != 0),
             usage,
         }));
     }
     all.retain(|quota| !quota.is_at_slave || quota.usage.used > 0 || addrs.len() == 1);
     all.sort_by_key(|quota| !quota.is_limiting());
-    Ok((all, missing))
+    Ok((all, failures))
 }

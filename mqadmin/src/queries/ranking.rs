@@ -1,4 +1,4 @@
-//! Sorts topics and groups by size, rate or lag, and collects these figures of topics.
+//! Collects the size, message rate and consumer lag of topics, and sorts lists of topics or groups by these stats.
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
@@ -9,10 +9,10 @@ use minimq_protocol::body::TopicStatsTable;
 use minimq_protocol::internal::usage::{TopicUsage, UsageQuery};
 use tokio::time::timeout;
 
-use super::answers::may_be_unknown;
+use super::answers::may_be_unsupported;
 use super::lag::{self, Lag, Scope};
 use super::statistics::incoming_rate;
-use super::topics::is_of_brokers;
+use super::topics::is_broker_topic;
 use crate::connection::context::Context;
 use crate::failure::Failure;
 use crate::options::values::choice;
@@ -21,7 +21,7 @@ use crate::output::text;
 /// Only a topic's route says whether a failed broker set has a part of it. With more topics than this, a notice replaces the lookups.
 const MAX_ROUTE_LOOKUPS: usize = 200;
 
-/// Goes with each table of sizes.
+/// The footnote for each table of sizes.
 pub(crate) const SIZE_NOTE: &str = "Sizes are estimates, for one copy and without the archive.";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,10 +40,10 @@ impl Order {
         ("lag", Self::Lag),
     ];
 
-    /// Puts the largest first in a list that is sorted by name. `figures` returns size, rate and lag.
-    pub(crate) fn sort<T>(self, list: &mut [T], figures: impl Fn(&T) -> (i64, f64, i64)) {
+    /// Sorts a list, already ordered by name, with the largest first. `sort_keys` returns an item's size, rate and lag.
+    pub(crate) fn sort<T>(self, list: &mut [T], sort_keys: impl Fn(&T) -> (i64, f64, i64)) {
         list.sort_by(|a, b| {
-            let (a, b) = (figures(a), figures(b));
+            let (a, b) = (sort_keys(a), sort_keys(b));
             match self {
                 Self::Name => std::cmp::Ordering::Equal,
                 Self::Size => b.0.cmp(&a.0),
@@ -66,9 +66,9 @@ impl FromStr for Order {
     }
 }
 
-/// The figures of all queues of a topic together.
+/// The stats of a topic, summed over its queues.
 #[derive(Default, Clone, Copy)]
-pub(crate) struct Total {
+pub(crate) struct TopicTotal {
     pub(crate) queues: usize,
     pub(crate) messages: i64,
     pub(crate) last_ms: i64,
@@ -80,7 +80,7 @@ pub(crate) struct Total {
     pub(crate) rate: f64,
 }
 
-impl Total {
+impl TopicTotal {
     pub(crate) fn of(stats: &TopicStatsTable) -> Self {
         let queues = || stats.offset_table.values();
         let held = queues().map(|queue| queue.max_offset.saturating_sub(queue.min_offset));
@@ -98,7 +98,7 @@ impl Total {
         let mut query = UsageQuery::default();
         query.topic = Some(topic.to_owned());
         let usage = match minimq_client::internal::topic_usage(&cx.admin, addr, &query).await {
-            Err(error) if may_be_unknown(&error) => None,
+            Err(error) if may_be_unsupported(&error) => None,
             answer => answer?.topics.remove(topic),
         };
         let Some(usage) = usage else {
@@ -128,7 +128,7 @@ impl Total {
         Some(self.bytes?.saturating_add(self.purged_bytes))
     }
 
-    /// Without bytes, the number of messages has to do.
+    /// The sort key for size: the bytes on disk, or the number of messages if the bytes are unknown.
     pub(crate) fn rank_by_size(&self) -> i64 {
         self.bytes_on_disk()
             .map_or(self.messages, |bytes| bytes as i64)
@@ -148,17 +148,17 @@ impl Total {
     }
 }
 
-pub(crate) struct TopicFigures<'t> {
+pub(crate) struct TopicSummary<'t> {
     pub(crate) topic: &'t str,
     /// `None` if a broker has not answered, or the user may not see the topic.
-    pub(crate) total: Option<Total>,
+    pub(crate) total: Option<TopicTotal>,
     /// The lag of the group that is furthest behind.
     pub(crate) lag: i64,
-    /// Of the group whose oldest message has waited longest.
+    /// The lag of the group whose oldest message has waited longest.
     pub(crate) slowest: Lag,
 }
 
-impl TopicFigures<'_> {
+impl TopicSummary<'_> {
     /// Messages received per second.
     pub(crate) fn rate(&self) -> f64 {
         self.total.map_or(0.0, |total| total.rate)
@@ -174,18 +174,19 @@ async fn lags(
         [topic] => Scope::Topic(topic),
         _ => Scope::All,
     };
-    let (groups, missing) = lag::read(cx, &cx.master_addrs().await?, scope).await?;
+    let (groups, failures) = lag::read(cx, &cx.master_addrs().await?, scope).await?;
     let mut lags: BTreeMap<String, Vec<Lag>> = BTreeMap::new();
     for (topic, lag) in groups.into_iter().flat_map(|group| group.topics) {
         lags.entry(topic).or_default().push(lag);
     }
-    Ok((lags, missing))
+    Ok((lags, failures))
 }
 
-/// By topic, and what could not be read.
-type Totals = (BTreeMap<String, Total>, Vec<String>);
+/// The totals by topic, and the errors of failed requests.
+type Totals = (BTreeMap<String, TopicTotal>, Vec<String>);
 
-/// Sends one request to each broker set. The result may have further topics, such as internal ones without a route.
+/// Reads the totals with one request to each broker set (a master and its slaves). The result may have further topics,
+/// such as internal ones without a route.
 pub(crate) async fn totals(cx: &Context, topics: &[String]) -> Result<Totals, Failure> {
     let mut query = UsageQuery::default();
     query.topic = topics.first().filter(|_| topics.len() == 1).cloned();
@@ -197,7 +198,7 @@ pub(crate) async fn totals(cx: &Context, topics: &[String]) -> Result<Totals, Fa
             minimq_client::internal::topic_usage(&cx.admin, &set.addr, &query)
         })
         .await;
-    let (mut totals, mut missing) = Totals::default();
+    let (mut totals, mut failures) = Totals::default();
     let mut failed = Vec::new();
     for (set, answer) in sets.iter().zip(answers) {
         match answer {
@@ -206,27 +207,29 @@ pub(crate) async fn totals(cx: &Context, topics: &[String]) -> Result<Totals, Fa
                     totals.entry(topic).or_default().add(&usage);
                 }
             }
-            Err(error) if may_be_unknown(&error) => return Ok(totals_one_by_one(cx, topics).await),
+            Err(error) if may_be_unsupported(&error) => {
+                return Ok(totals_one_by_one(cx, topics).await);
+            }
             Err(error) => {
-                missing.push(cx.reach.describe(&set.addr, &error.into()));
+                failures.push(cx.reach.describe(&set.addr, &error.into()));
                 failed.push(set.broker_name.as_str());
             }
         }
     }
-    // The list contains names of clusters, which no broker needs to have.
-    for topic in topics.iter().filter(|topic| is_of_brokers(topic, &sets)) {
+    // The topic list includes the names of clusters, for which no broker needs to have a topic. They count as empty.
+    for topic in topics.iter().filter(|topic| is_broker_topic(topic, &sets)) {
         totals.entry(topic.clone()).or_default();
     }
     if failed.is_empty() {
-        return Ok((totals, missing));
+        return Ok((totals, failures));
     }
     if totals.len() > MAX_ROUTE_LOOKUPS {
-        missing.push(format!(
+        failures.push(format!(
             "the topics' totals leave out {}",
             failed.join(", ")
         ));
     } else {
-        // A part of a topic must not pass for the whole.
+        // Drop the topics that have queues at a failed set, so that a partial sum is not shown as a total.
         let reported = Vec::from_iter(totals.keys().cloned());
         let routes = cx
             .map_concurrently(&reported, |topic| cx.admin.topic_route(topic))
@@ -237,34 +240,34 @@ pub(crate) async fn totals(cx: &Context, topics: &[String]) -> Result<Totals, Fa
             }
         }
     }
-    Ok((totals, missing))
+    Ok((totals, failures))
 }
 
-/// For brokers of RocketMQ, and older ones. They report no bytes.
+/// The fallback for RocketMQ brokers and older mini-MQ ones: queries each topic separately, and gets no sizes in bytes.
 async fn totals_one_by_one(cx: &Context, topics: &[String]) -> Totals {
     let of_topic = async |topic: &str| match cx.admin.topic_stats(topic).await {
-        Ok(stats) => incoming_rate(cx, topic).await.map(|rate| Total {
+        Ok(stats) => incoming_rate(cx, topic).await.map(|rate| TopicTotal {
             rate,
-            ..Total::of(&stats)
+            ..TopicTotal::of(&stats)
         }),
-        Err(Error::TopicNotFound { .. } | Error::NoQueue { .. }) => Ok(Total::default()),
+        Err(Error::TopicNotFound { .. } | Error::NoQueue { .. }) => Ok(TopicTotal::default()),
         Err(error) => Err(error),
     };
-    let (mut totals, mut missing) = Totals::default();
+    let (mut totals, mut failures) = Totals::default();
     for (topic, answer) in topics
         .iter()
         .zip(cx.map_concurrently(topics, |topic| of_topic(topic)).await)
     {
         match answer {
             Ok(total) => _ = totals.insert(topic.clone(), total),
-            Err(error) => missing.push(Failure::from(error).describe()),
+            Err(error) => failures.push(Failure::from(error).describe()),
         }
     }
-    (totals, missing)
+    (totals, failures)
 }
 
 /// Turns a failure or a timeout into an empty result with a notice.
-async fn within<T: Default>(
+async fn with_timeout<T: Default>(
     wait: Duration,
     query: impl Future<Output = Result<(T, Vec<String>), Failure>>,
 ) -> (T, Vec<String>) {
@@ -279,23 +282,24 @@ async fn within<T: Default>(
     (T::default(), vec![notice])
 }
 
-/// The figures of topics that are sorted by name, in another order; and why some are missing after `wait`.
+/// Summarizes `topics`, which must be sorted by name, and returns them in `order`. Also returns a message for each
+/// query that failed or took longer than `wait`.
 pub(crate) async fn topics<'t>(
     cx: &Context,
     topics: &'t [String],
     order: Order,
     wait: Duration,
-) -> (Vec<TopicFigures<'t>>, Vec<String>) {
-    let ((lags, mut missing), (totals, uncounted)) = tokio::join!(
-        within(wait, lags(cx, topics)),
-        within(wait, totals(cx, topics))
+) -> (Vec<TopicSummary<'t>>, Vec<String>) {
+    let ((lags, mut failures), (totals, total_failures)) = tokio::join!(
+        with_timeout(wait, lags(cx, topics)),
+        with_timeout(wait, totals(cx, topics))
     );
-    missing.extend(uncounted);
-    missing.dedup();
+    failures.extend(total_failures);
+    failures.dedup();
     let mut list = Vec::from_iter(topics.iter().map(|topic| {
         let total = totals.get(topic).copied();
         let lags = || lags.get(topic).into_iter().flatten().copied();
-        TopicFigures {
+        TopicSummary {
             topic,
             total,
             lag: lags().map(|lag| lag.messages).fold(0, i64::max),
@@ -311,7 +315,7 @@ pub(crate) async fn topics<'t>(
             topic.lag,
         )
     });
-    (list, missing)
+    (list, failures)
 }
 
 #[cfg(test)]
@@ -322,7 +326,7 @@ mod tests {
     fn the_largest_come_first_and_equal_ones_stay_in_the_order_of_their_names() {
         let sorted = Order::ALL.map(|(_, order)| {
             let mut list = [('a', (1, 0.0, 0)), ('b', (9, 0.5, 0)), ('c', (1, 2.5, 4))];
-            order.sort(&mut list, |(_, figures)| *figures);
+            order.sort(&mut list, |(_, sort_keys)| *sort_keys);
             String::from_iter(list.map(|(name, _)| name))
         });
         assert_eq!(sorted, ["abc", "bac", "cba", "cab"]);

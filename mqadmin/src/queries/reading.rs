@@ -1,4 +1,4 @@
-//! Reads the messages of a queue in order.
+//! Scans a range of a queue in offset order, pulling its messages in batches.
 
 use minimq_client::admin::{Expression, PullRequest, PullStatus};
 use minimq_client::{Delivery, MessageQueue};
@@ -11,13 +11,13 @@ use crate::options::period::TimeRange;
 /// The number of messages in one pull.
 const BATCH: i32 = 32;
 
-/// A range of a queue, and which of its messages are wanted.
-pub(crate) struct Walk<'w> {
+/// A range of a queue, and the filter for its messages.
+pub(crate) struct QueueScan<'w> {
     pub(crate) queue: &'w MessageQueue,
     pub(crate) expression: Expression<'w>,
     pub(crate) group: &'w str,
     pub(crate) from: i64,
-    /// This offset is not included.
+    /// The end offset, exclusive.
     pub(crate) to: i64,
     /// Stored at this time or later, ms.
     since_ms: i64,
@@ -25,8 +25,8 @@ pub(crate) struct Walk<'w> {
     until_ms: i64,
 }
 
-impl<'w> Walk<'w> {
-    /// All messages in this range of offsets, read as the tool's own group.
+impl<'w> QueueScan<'w> {
+    /// A scan of all messages in this range of offsets, as the consumer group reserved for tools.
     pub(crate) fn new(queue: &'w MessageQueue, from: i64, to: i64) -> Self {
         Self {
             queue,
@@ -49,15 +49,15 @@ impl<'w> Walk<'w> {
             cx.admin.min_offset(queue).await?,
             cx.admin.max_offset(queue).await?,
         );
-        let mut walk = Self::new(queue, min, max);
+        let mut scan = Self::new(queue, min, max);
         if let Some(when) = range.begin_ms.filter(|when| *when >= 0) {
-            walk.from = cx.admin.search_offset(queue, when).await?.max(min);
-            walk.since_ms = when;
+            scan.from = cx.admin.search_offset(queue, when).await?.max(min);
+            scan.since_ms = when;
         }
         if let Some(when) = range.end_ms.filter(|when| *when >= 0) {
-            walk.until_ms = when;
+            scan.until_ms = when;
         }
-        Ok(walk)
+        Ok(scan)
     }
 
     /// Calls `each` with the messages until it returns `Ok(false)`.
@@ -84,9 +84,9 @@ impl<'w> Walk<'w> {
                 if message.stored_ms() < self.since_ms {
                     continue;
                 }
-                let past =
+                let is_past_end =
                     message.queue_offset() >= self.to || message.stored_ms() >= self.until_ms;
-                if past || !each(message)? {
+                if is_past_end || !each(message)? {
                     return Ok(());
                 }
             }

@@ -1,10 +1,11 @@
-//! What is left at a broker set.
+//! Formats the counts of messages, such as unconsumed ones, that are still left at a broker and keep its queues from
+//! being removed in a resize or retirement.
 
 use minimq_protocol::internal::remains::{Remainder, RemainsKind};
 
 use crate::output::text;
 
-/// An error or a line of progress names so many items.
+/// Maximum number of items listed in a summary.
 const MAX_NAMED: usize = 20;
 
 /// One line, such as `lag: 3 of billing in Orders (until 2026-12-24 13:00:00)`.

@@ -8,7 +8,7 @@ use minimq_protocol::body::BrokerReplicasInfo;
 use minimq_protocol::code::request;
 use minimq_protocol::internal::fingerprint::{FINGERPRINTS_FIELD, fingerprints_in};
 
-use super::answers::is_foreign;
+use super::answers::is_unsupported_request;
 use crate::connection::context::{Context, brokers_in};
 use crate::failure::Failure;
 
@@ -29,7 +29,7 @@ pub(crate) async fn leader(cx: &Context, controllers: Option<&str>) -> Result<St
             )),
             Ok(Some(leader)) => return Ok(leader),
             Ok(None) => reasons.push(format!("{server} knows no leader: more than half of the nodes or name servers must run")),
-            Err(error) if is_foreign(&error) => reasons.push(NO_ELECTIONS.to_owned()),
+            Err(error) if is_unsupported_request(&error) => reasons.push(NO_ELECTIONS.to_owned()),
             Err(error) => reasons.push(Failure::describe_error_at(server, &error)),
         }
     }

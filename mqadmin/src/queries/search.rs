@@ -1,5 +1,6 @@
-//! Searches queues for the newest messages of a selection. It reads backwards in pieces and keeps only the newest matches, so its
-//! memory does not depend on the number of messages.
+//! Searches queues for the newest messages that match a `Selection`. The search reads backwards in chunks and keeps
+//! only the newest matches, so its memory use does not depend on the number of messages. It can be resumed from a
+//! cursor.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -9,21 +10,22 @@ use super::selection::Selection;
 use crate::connection::context::Context;
 use crate::failure::Failure;
 
-/// Messages in the first piece of a queue. Pieces double up to the largest size: a short search reads little, a long one asks seldom.
-const FIRST_PIECE: i64 = 32;
-const LARGEST_PIECE: i64 = 4096;
-/// Most pieces whose matches are in memory at the same time.
-const PIECES_AT_ONCE: usize = 16;
+/// Messages in the first chunk of a queue. Chunks double up to `MAX_CHUNK`, so a short search reads little and a long
+/// one needs few requests.
+const FIRST_CHUNK: i64 = 32;
+const MAX_CHUNK: i64 = 4096;
+/// Maximum number of chunks whose matches are in memory at the same time.
+const MAX_CONCURRENT_CHUNKS: usize = 16;
 /// The end of a queue whose broker has not answered.
-const UNKNOWN: i64 = i64::MAX;
+const UNKNOWN_END: i64 = i64::MAX;
 
 pub(crate) struct Search<'s> {
-    /// Sorted.
+    /// The queues to search, which must be sorted.
     pub(crate) queues: &'s [MessageQueue],
     pub(crate) selection: &'s Selection,
-    /// Most matches.
+    /// Maximum number of matches.
     pub(crate) max: usize,
-    /// Most messages that are examined.
+    /// Maximum number of messages to examine.
     pub(crate) limit: i64,
     /// [`Found::resume`] of an earlier search, or empty.
     pub(crate) resume: &'s str,
@@ -34,6 +36,7 @@ pub(crate) struct Search<'s> {
 pub(crate) enum Stop {
     /// There are more matches.
     Max,
+    /// The search has examined `limit` messages, or its caller has stopped it.
     Limit,
     /// Some queues could not be read.
     Error,
@@ -43,41 +46,42 @@ pub(crate) struct Found<T> {
     /// Newest first.
     pub(crate) matches: Vec<T>,
     pub(crate) searched: i64,
-    /// Messages that a resumed search has before it.
+    /// The number of messages that remain to be searched.
     pub(crate) left: i64,
     pub(crate) stop: Option<Stop>,
-    /// Where to go on, so that no match is lost or shown twice.
+    /// The cursor from which a later search continues without losing or repeating a match.
     pub(crate) resume: String,
-    pub(crate) missing: Vec<String>,
+    pub(crate) errors: Vec<String>,
 }
 
 /// What is still to be searched in a queue.
-struct Rest {
+struct RemainingRange {
     from: i64,
     to: i64,
-    /// The time of the oldest match, by which a match ranks if the broker's clock was set back.
+    /// The earliest store time of the queue's matches so far. Matches are ranked by it, so that they stay in offset
+    /// order even if the broker's clock was set back.
     oldest_ms: i64,
     stop: Option<Stop>,
 }
 
-impl Rest {
+impl RemainingRange {
     fn len(&self) -> i64 {
         match self.to {
-            UNKNOWN => 0,
+            UNKNOWN_END => 0,
             to => (to - self.from).max(0),
         }
     }
 }
 
 /// Writes `broker-a:120.0.7,broker-b:9`: for each queue, by id, the offset below which the search goes on.
-fn write_resume(queues: &[MessageQueue], rests: &[Rest]) -> String {
+fn write_resume(queues: &[MessageQueue], ranges: &[RemainingRange]) -> String {
     let mut brokers: BTreeMap<&str, Vec<String>> = BTreeMap::new();
-    let pairs = queues.iter().zip(rests);
-    for (queue, rest) in pairs.filter(|(_, rest)| rest.to > rest.from) {
+    let pairs = queues.iter().zip(ranges);
+    for (queue, range) in pairs.filter(|(_, range)| range.to > range.from) {
         let ends = brokers.entry(&queue.broker_name).or_default();
         ends.resize(queue.queue_id as usize, "0".to_owned());
-        ends.push(match rest.to {
-            UNKNOWN => "end".to_owned(),
+        ends.push(match range.to {
+            UNKNOWN_END => "end".to_owned(),
             to => to.to_string(),
         });
     }
@@ -88,7 +92,7 @@ fn write_resume(queues: &[MessageQueue], rests: &[Rest]) -> String {
 
 fn read_resume(text: &str) -> Option<BTreeMap<&str, Vec<i64>>> {
     let end = |text: &str| match text {
-        "end" => Some(UNKNOWN),
+        "end" => Some(UNKNOWN_END),
         _ => text.parse().ok().filter(|end| *end >= 0),
     };
     let parts = text.split(',').filter(|part| !part.is_empty());
@@ -101,7 +105,11 @@ fn read_resume(text: &str) -> Option<BTreeMap<&str, Vec<i64>>> {
 }
 
 impl Search<'_> {
-    async fn rests(&self, cx: &Context, failures: &mut Vec<Failure>) -> Result<Vec<Rest>, Failure> {
+    async fn remaining_ranges(
+        &self,
+        cx: &Context,
+        failures: &mut Vec<Failure>,
+    ) -> Result<Vec<RemainingRange>, Failure> {
         let resume = read_resume(self.resume).ok_or_else(|| {
             Failure::Usage(format!(
                 "\"{}\" is not a place to resume at: give the one that the last search has shown",
@@ -115,7 +123,7 @@ impl Search<'_> {
             )));
         }
         let end_of = |queue: &MessageQueue| match resume.get(&*queue.broker_name) {
-            None if resume.is_empty() => UNKNOWN,
+            None if resume.is_empty() => UNKNOWN_END,
             None => 0,
             Some(ends) => ends.get(queue.queue_id as usize).copied().unwrap_or(0),
         };
@@ -125,102 +133,107 @@ impl Search<'_> {
                 _ => self.selection.offsets(cx, queue).await,
             })
             .await;
-        let rests = self.queues.iter().zip(offsets).map(|(queue, offsets)| {
+        let ranges = self.queues.iter().zip(offsets).map(|(queue, offsets)| {
             let stop = offsets.is_err().then_some(Stop::Error);
             let offsets = offsets.map_err(|failure| failures.push(failure));
-            let (from, to) = offsets.unwrap_or((0, UNKNOWN));
-            Rest {
+            let (from, to) = offsets.unwrap_or((0, UNKNOWN_END));
+            RemainingRange {
                 from,
                 to: to.min(end_of(queue)),
                 oldest_ms: i64::MAX,
                 stop,
             }
         });
-        Ok(rests.collect())
+        Ok(ranges.collect())
     }
 
-    /// The last matches of a piece, with time and offset. One more than wanted shows that there are more.
+    /// The last `max + 1` matches of a chunk, each with its store time and offset. The extra match shows that there are
+    /// more.
     async fn read<T>(
         &self,
         cx: &Context,
         queue: &MessageQueue,
-        piece: (i64, i64),
-        keep: impl Fn(Delivery) -> T,
+        chunk: (i64, i64),
+        extract: impl Fn(Delivery) -> T,
     ) -> Result<VecDeque<(i64, i64, T)>, Failure> {
         let mut matches = VecDeque::new();
         let each = |message: Delivery| {
             if matches.len() > self.max {
                 matches.pop_front();
             }
-            matches.push_back((message.stored_ms(), message.queue_offset(), keep(message)));
+            matches.push_back((
+                message.stored_ms(),
+                message.queue_offset(),
+                extract(message),
+            ));
             Ok(true)
         };
-        self.selection.walk(cx, queue, piece, each).await?;
+        self.selection.scan(cx, queue, chunk, each).await?;
         Ok(matches)
     }
 
-    /// `keep` takes what is needed of a match. `goes_on` is told how many messages are examined and how many will be at most; if it
-    /// returns false, the search stops as at its limit.
+    /// Runs the search, converting each match with `extract`. After each round, `should_continue` gets the number of
+    /// messages examined and the maximum that will be; if it returns false, the search stops as at its limit.
     pub(crate) async fn run<T>(
         &self,
         cx: &Context,
-        keep: impl Fn(Delivery) -> T,
-        mut goes_on: impl FnMut(i64, i64) -> bool,
+        extract: impl Fn(Delivery) -> T,
+        mut should_continue: impl FnMut(i64, i64) -> bool,
     ) -> Result<Found<T>, Failure> {
         let mut failures = Vec::new();
-        let mut rests = self.rests(cx, &mut failures).await?;
-        let total: i64 = rests.iter().map(Rest::len).sum();
-        // By time, queue and offset.
+        let mut ranges = self.remaining_ranges(cx, &mut failures).await?;
+        let total: i64 = ranges.iter().map(RemainingRange::len).sum();
+        // The matches so far, keyed by time, queue index and offset.
         let mut newest = BTreeMap::new();
-        let (mut examined, mut size) = (0, FIRST_PIECE);
+        let (mut examined, mut size) = (0, FIRST_CHUNK);
         loop {
-            let round = next_pieces(&rests, size, self.limit - examined);
-            for pieces in round.chunks(PIECES_AT_ONCE) {
+            let round = next_chunks(&ranges, size, self.limit - examined);
+            for chunks in round.chunks(MAX_CONCURRENT_CHUNKS) {
                 let answers = cx
-                    .map_concurrently(pieces, |(at, piece)| {
-                        self.read(cx, &self.queues[*at], *piece, &keep)
+                    .map_concurrently(chunks, |(index, chunk)| {
+                        self.read(cx, &self.queues[*index], *chunk, &extract)
                     })
                     .await;
-                for (&(at, (from, to)), answer) in pieces.iter().zip(answers) {
-                    let rest = &mut rests[at];
+                for (&(index, (from, to)), answer) in chunks.iter().zip(answers) {
+                    let range = &mut ranges[index];
                     match answer {
                         // Newer matches of other queues have displaced one of this queue meanwhile.
-                        Ok(_) if rest.stop.is_some() => {}
+                        Ok(_) if range.stop.is_some() => {}
                         Ok(matches) => {
                             examined += to - from;
-                            rest.to = from;
+                            range.to = from;
                             for (stored_ms, offset, kept) in matches.into_iter().rev() {
-                                rest.oldest_ms = rest.oldest_ms.min(stored_ms);
-                                newest.insert((rest.oldest_ms, at, offset), kept);
+                                range.oldest_ms = range.oldest_ms.min(stored_ms);
+                                newest.insert((range.oldest_ms, index, offset), kept);
                             }
                         }
                         Err(failure) => {
-                            rest.stop = Some(Stop::Error);
+                            range.stop = Some(Stop::Error);
                             failures.push(failure);
                         }
                     }
                     while newest.len() > self.max
-                        && let Some(((_, at, offset), _)) = newest.pop_first()
+                        && let Some(((_, index, offset), _)) = newest.pop_first()
                     {
-                        (rests[at].to, rests[at].stop) = (offset + 1, Some(Stop::Max));
+                        (ranges[index].to, ranges[index].stop) = (offset + 1, Some(Stop::Max));
                     }
                 }
             }
-            if round.is_empty() || !goes_on(examined, total.min(self.limit)) {
+            if round.is_empty() || !should_continue(examined, total.min(self.limit)) {
                 break;
             }
-            size = (size * 2).min(LARGEST_PIECE);
+            size = (size * 2).min(MAX_CHUNK);
         }
         if examined == 0 && !failures.is_empty() {
             return Err(failures.swap_remove(0));
         }
-        let mut missing: Vec<String> = failures.iter().map(Failure::describe).collect();
-        missing.dedup();
-        let unfinished = rests.iter().filter(|rest| rest.to > rest.from);
+        let mut errors: Vec<String> = failures.iter().map(Failure::describe).collect();
+        errors.dedup();
+        let unfinished = ranges.iter().filter(|range| range.to > range.from);
         let stops: Vec<Stop> = unfinished
-            .map(|rest| rest.stop.unwrap_or(Stop::Limit))
+            .map(|range| range.stop.unwrap_or(Stop::Limit))
             .collect();
-        let left = rests.iter().map(Rest::len).sum();
+        let left = ranges.iter().map(RemainingRange::len).sum();
         Ok(Found {
             matches: newest.into_values().rev().collect(),
             searched: total - left,
@@ -228,30 +241,34 @@ impl Search<'_> {
             stop: [Stop::Limit, Stop::Max, Stop::Error]
                 .into_iter()
                 .find(|stop| stops.contains(stop)),
-            resume: write_resume(self.queues, &rests),
-            missing,
+            resume: write_resume(self.queues, &ranges),
+            errors,
         })
     }
 }
 
-/// The last piece of each queue that is still searched, with the queue's place in the list. The queues share `allowed` messages.
-fn next_pieces(rests: &[Rest], size: i64, mut allowed: i64) -> Vec<(usize, (i64, i64))> {
+/// The newest unread chunk of each unfinished queue, with the queue's index. Together the chunks have at most `allowed`
+/// messages.
+fn next_chunks(ranges: &[RemainingRange], size: i64, mut allowed: i64) -> Vec<(usize, (i64, i64))> {
     let open = || {
-        let all = rests.iter().enumerate();
-        all.filter(|(_, rest)| rest.stop.is_none() && rest.len() > 0)
+        let all = ranges.iter().enumerate();
+        all.filter(|(_, range)| range.stop.is_none() && range.len() > 0)
     };
     let size = size.min(allowed / open().count().max(1) as i64).max(1);
     open()
-        .map_while(|(at, rest)| {
-            let size = size.min(rest.len()).min(allowed);
+        .map_while(|(index, range)| {
+            let size = size.min(range.len()).min(allowed);
             allowed -= size;
-            (size > 0).then_some((at, (rest.to - size, rest.to)))
+            (size > 0).then_some((index, (range.to - size, range.to)))
         })
         .collect()
 }
 
 /// The queues of a topic that can be read, sorted.
-pub(crate) async fn readable(cx: &Context, topic: &str) -> Result<Vec<MessageQueue>, Failure> {
+pub(crate) async fn readable_queues(
+    cx: &Context,
+    topic: &str,
+) -> Result<Vec<MessageQueue>, Failure> {
     let mut queues = cx.admin.topic_route(topic).await?.readable.to_vec();
     if queues.is_empty() {
         return Err(Failure::NotFound(format!(

@@ -1,4 +1,5 @@
-//! Selects messages by time, tag, SQL expression and the content of the body.
+//! The filter of `mqadmin`'s message searches. It selects by store time, tag, SQL expression, text in the body, and a
+//! `--where` expression over a JSON body. Brokers evaluate the SQL expression; everything else is checked here.
 
 use std::cell::{Cell, RefCell};
 
@@ -7,8 +8,8 @@ use minimq_client::admin::Expression;
 use minimq_client::{Delivery, MessageQueue};
 use minimq_protocol::subscription::TagExpression;
 
-use super::reading::Walk;
-use super::where_filter::{WhereFilter, WhereRun};
+use super::reading::QueueScan;
+use super::where_filter::{WhereEvaluator, WhereFilter};
 
 use crate::connection::context::Context;
 use crate::failure::Failure;
@@ -40,7 +41,7 @@ pub(crate) struct Selection {
     tags: TagExpression,
     sql: Option<String>,
     text: String,
-    condition: Option<WhereRun>,
+    condition: Option<WhereEvaluator>,
     has_warned_of_mismatches: Cell<bool>,
     unreadable: RefCell<Option<Unreadable>>,
 }
@@ -48,7 +49,7 @@ pub(crate) struct Selection {
 /// The messages whose bodies the where expression could not read.
 struct Unreadable {
     count: u64,
-    /// The id of the first one, and the cause.
+    /// The id of the first such message, and the error.
     first: String,
 }
 
@@ -81,7 +82,8 @@ impl Selection {
         })
     }
 
-    /// The part that the broker checks. It takes only one expression.
+    /// The filter that is sent to the broker, which accepts only one: the SQL expression if there is one, else the
+    /// tags.
     pub(crate) fn expression(&self) -> Expression<'_> {
         match &self.sql {
             None => Expression::Tags(&self.tags.text),
@@ -90,7 +92,7 @@ impl Selection {
     }
 
     /// Checks everything but the SQL expression.
-    pub(crate) fn keeps(&self, message: &Delivery) -> bool {
+    pub(crate) fn matches(&self, message: &Delivery) -> bool {
         let stored = message.stored_ms();
         self.since_ms.is_none_or(|since| stored >= since)
             && self.until_ms.is_none_or(|until| stored < until)
@@ -114,18 +116,18 @@ impl Selection {
         })
     }
 
-    /// What the where expression could not read or compare.
+    /// A warning about bodies that the `--where` expression could not read, or values that it could not compare.
     pub(crate) fn take_warning(&self) -> Option<String> {
         let mut warnings = Vec::from_iter(self.take_unreadable());
         let mismatches = self.condition.as_ref()?.mismatches();
-        // `tail` asks after every batch.
+        // Report mismatches only once, because the `tail` command calls this after every batch.
         if !mismatches.kinds.is_empty() && !self.has_warned_of_mismatches.replace(true) {
             warnings.extend(mismatches.sentences());
         }
         (!warnings.is_empty()).then(|| warnings.join("; "))
     }
 
-    /// Says so if messages were left out since the last call, because the where expression could not read them.
+    /// A warning if messages were skipped since the last call, because the `--where` expression could not read them.
     fn take_unreadable(&self) -> Option<String> {
         let Unreadable { count, first } = self.unreadable.take()?;
         Some(format!(
@@ -146,7 +148,8 @@ impl Selection {
             admin.min_offset(queue).await?,
             admin.max_offset(queue).await?,
         );
-        // An older broker answers with the nearest message, and with any of those of one millisecond. So the range is a little wider.
+        // Widen the range a little: an older broker answers with the nearest message, and with any of several stored in
+        // the same millisecond.
         if let Some(since) = self.since_ms.filter(|since| *since > 0) {
             from = from.max(admin.search_offset(queue, since - 1).await?);
         }
@@ -157,16 +160,16 @@ impl Selection {
     }
 
     /// Calls `each` with the selected messages between two offsets until it returns `Ok(false)`.
-    pub(crate) async fn walk(
+    pub(crate) async fn scan(
         &self,
         cx: &Context,
         queue: &MessageQueue,
         (from, to): (i64, i64),
         mut each: impl FnMut(Delivery) -> Result<bool, Failure>,
     ) -> Result<(), Failure> {
-        let mut walk = Walk::new(queue, from, to);
-        walk.expression = self.expression();
-        walk.run(cx, |message| match self.keeps(&message) {
+        let mut scan = QueueScan::new(queue, from, to);
+        scan.expression = self.expression();
+        scan.run(cx, |message| match self.matches(&message) {
             true => each(message),
             false => Ok(true),
         })

@@ -1,4 +1,4 @@
-//! The settings of topics, groups and accounts, in a form in which they can be compared.
+//! Converts the settings of topics, groups and accounts to flat key-value maps, so that they can be compared.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::quotas::usage_at;
 use crate::connection::context::Context;
 
-/// Settings by their names in a cluster file. Attributes are among them.
+/// Settings and attributes, keyed by their names in a cluster file (the YAML of `mqadmin apply`).
 pub(crate) type Settings = BTreeMap<String, Value>;
 
 pub(crate) fn of_attributes(attributes: Option<&Attributes>) -> Settings {
@@ -38,7 +38,8 @@ pub(crate) fn of_topic(topic: &FullTopic) -> Settings {
     settings
 }
 
-/// RocketMQ's tools send the defaults that ours leaves out, so both are brought into one form.
+/// A group's settings, with defaults normalized: RocketMQ's tools send default values explicitly, while this tool omits
+/// them.
 pub(crate) fn of_group(group: &FullGroup) -> Settings {
     let mut group = group.clone();
     let extras = &mut group.extras;

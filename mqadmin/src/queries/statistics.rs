@@ -1,11 +1,11 @@
-//! The rates of topics and groups.
+//! Reads the message rates of topics and consumer groups from the brokers' statistics, summed over masters.
 
 use minimq_client::Error;
 use minimq_protocol::body::BrokerStatsData;
 
 use crate::connection::context::Context;
 
-/// A rate, and the number in the last day.
+/// Messages per second in the last minute, and the number of messages in the last day.
 #[derive(Debug, Default, Clone, Copy)]
 pub(crate) struct Rate {
     pub(crate) tps: f64,
@@ -14,7 +14,7 @@ pub(crate) struct Rate {
 
 impl Rate {
     fn add(self, data: &BrokerStatsData) -> Self {
-        // The longest period with a count.
+        // If the day's count is still zero, fall back to the hour's, and then to the minute's.
         let day = [&data.stats_day, &data.stats_hour, &data.stats_minute]
             .into_iter()
             .map(|item| item.sum)

@@ -1,11 +1,12 @@
-//! The timed messages that wait.
+//! Lists a topic's timed messages: those that are scheduled for a later time and not delivered yet.
 
 use minimq_protocol::body::WaitingMessage;
 
 use crate::connection::context::Context;
 use crate::failure::Failure;
 
-/// The next messages that wait for a topic, and a line for each broker that did not tell.
+/// The `max` messages that are due first, and an error message for each broker that could not be read. Fails if none
+/// could.
 pub(crate) async fn waiting(
     cx: &Context,
     topic: &str,
@@ -20,15 +21,17 @@ pub(crate) async fn waiting(
             broker.broker_name
         ))),
     });
-    let (mut messages, mut missing) = (Vec::new(), Vec::new());
+    let (mut messages, mut failures) = (Vec::new(), Vec::new());
     for (broker, answer) in brokers.iter().zip(answers.await) {
         match answer {
             Ok(found) => messages.extend(found),
-            Err(failure) if missing.len() + 1 == brokers.len() => return Err(failure),
-            Err(failure) => missing.push(format!("{}: {}", broker.broker_name, failure.describe())),
+            Err(failure) if failures.len() + 1 == brokers.len() => return Err(failure),
+            Err(failure) => {
+                failures.push(format!("{}: {}", broker.broker_name, failure.describe()))
+            }
         }
     }
     messages.sort_by_key(|message| message.due_timestamp);
     messages.truncate(max);
-    Ok((messages, missing))
+    Ok((messages, failures))
 }

@@ -1,4 +1,5 @@
-//! Tells the topics of brokers from those of users.
+//! Distinguishes the topics that brokers create for themselves from those of users, and reads a topic's retention and
+//! type.
 
 use minimq_common::acl::internal::is_retry_or_dlq_topic;
 use minimq_protocol::body::FullTopic;
@@ -6,25 +7,25 @@ use minimq_protocol::name;
 
 use crate::connection::context::BrokerAddress;
 
-/// The keys of a broker that say for how long messages are kept.
-pub(crate) const TIME_KEYS: [&str; 2] = ["fileReservedTime", "deadLetterReserveTime"];
+/// The broker configuration keys that set how long messages are kept.
+pub(crate) const RETENTION_KEYS: [&str; 2] = ["fileReservedTime", "deadLetterReserveTime"];
 
 /// Whether brokers create this topic for themselves: a reserved one, or one with the name of a broker or cluster.
-pub(crate) fn is_of_brokers(topic: &str, places: &[BrokerAddress]) -> bool {
-    let named = |place: &BrokerAddress| {
+pub(crate) fn is_broker_topic(topic: &str, brokers: &[BrokerAddress]) -> bool {
+    let is_named_after = |broker: &BrokerAddress| {
         let reply = topic.strip_suffix(name::REPLY_TOPIC_POSTFIX);
         let reply = reply.and_then(|start| start.strip_suffix('_'));
-        topic == place.broker_name || topic == place.cluster || reply == Some(&place.cluster)
+        topic == broker.broker_name || topic == broker.cluster || reply == Some(&broker.cluster)
     };
-    name::is_system_topic(topic) || places.iter().any(named)
+    name::is_system_topic(topic) || brokers.iter().any(is_named_after)
 }
 
 /// Whether users have created this topic, and not the brokers.
-pub(crate) fn is_of_users(topic: &str, places: &[BrokerAddress]) -> bool {
-    !is_of_brokers(topic, places) && !is_retry_or_dlq_topic(topic)
+pub(crate) fn is_user_topic(topic: &str, brokers: &[BrokerAddress]) -> bool {
+    !is_broker_topic(topic, brokers) && !is_retry_or_dlq_topic(topic)
 }
 
-/// The attribute `reserve.time`, if it is set. Zero and -1 stand for the broker's own time.
+/// The topic's retention in hours (`reserve.time`), if it is set. Zero and -1 mean the broker's default.
 pub(crate) fn reserve_hours(topic: &FullTopic) -> Option<i64> {
     topic
         .extras
@@ -35,7 +36,7 @@ pub(crate) fn reserve_hours(topic: &FullTopic) -> Option<i64> {
         .ok()
 }
 
-/// Whether each queue of a set stands for a priority, so that all sets need the same number.
+/// Whether each queue of the topic stands for a priority, so that all brokers need the same number of queues.
 pub(crate) fn has_priorities(topic: &FullTopic) -> bool {
     topic.extras.message_type() == Some("PRIORITY")
 }

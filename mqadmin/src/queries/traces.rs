@@ -1,4 +1,4 @@
-//! The trace of a message.
+//! Reads a message's trace: the records of its sends and consumptions that clients write to a trace topic.
 
 use minimq_client::admin::{MessageLookup, MessageTrace, read_traces};
 
@@ -7,10 +7,10 @@ use crate::failure::Failure;
 use crate::options::period::TimeRange;
 
 pub(crate) const TRACE_TOPIC: &str = "RMQ_SYS_TRACE_TOPIC";
-/// Most messages of that topic that are read by default.
+/// Default for the maximum number of trace messages that are read.
 pub(crate) const MAX_TRACES: i32 = 64;
 
-/// The trace of the message with this id of its producer. `topic` holds the traces.
+/// Looks up the trace of a message in the trace topic `topic`. `id` is the message id assigned by the producer.
 pub(crate) async fn trace_of(
     cx: &Context,
     topic: &str,

@@ -1,4 +1,5 @@
-//! The value of `--where`, which decides here as it would on a filter server.
+//! The `--where` option: a filter expression over a message's JSON body and properties, such as `$.total > 100`.
+//! `mqadmin` evaluates it locally, with the same result as a filter server.
 
 use std::cell::RefCell;
 use std::str::FromStr;
@@ -28,21 +29,21 @@ impl WhereFilter {
         self.0.text()
     }
 
-    pub(crate) fn start(&self) -> WhereRun {
-        WhereRun {
+    pub(crate) fn start(&self) -> WhereEvaluator {
+        WhereEvaluator {
             expression: self.0.clone(),
             tally: RefCell::default(),
         }
     }
 }
 
-/// An expression, and the mismatches that it has met so far.
-pub(crate) struct WhereRun {
+/// Evaluates an expression on messages, and counts its mismatches: values that it could not compare.
+pub(crate) struct WhereEvaluator {
     pub(crate) expression: WhereExpression,
     tally: RefCell<MismatchTally>,
 }
 
-impl WhereRun {
+impl WhereEvaluator {
     pub(crate) fn keeps(&self, message: &MessageView) -> Result<bool, UnreadableBody> {
         self.expression
             .keeps(message, DEFAULT_MAX_BODY, &mut self.tally.borrow_mut())

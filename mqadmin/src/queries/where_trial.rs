@@ -1,4 +1,5 @@
-//! Tries an expression on the newest messages of a topic, before it is attached.
+//! Tries a `--where` filter expression on the newest messages of a topic before it is attached to a consumer group, to
+//! show how many messages it would keep.
 
 use std::cell::RefCell;
 use std::time::Duration;
@@ -8,13 +9,13 @@ use minimq_protocol::internal::sql::UnreadableBody;
 use serde_json::{Value, json};
 
 use super::body_text::json_of;
-use super::reading::Walk;
-use super::where_filter::{WhereFilter, WhereRun};
+use super::reading::QueueScan;
+use super::where_filter::{WhereEvaluator, WhereFilter};
 use crate::connection::context::Context;
 use crate::failure::Failure;
 use crate::output::text;
 
-/// Each queue gives an equal share of this many messages.
+/// The number of messages to sample, divided equally among the queues.
 const SAMPLE_SIZE: usize = 1000;
 /// Large messages or a hung broker must not hold up the attachment.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -41,17 +42,18 @@ impl Verdicts {
 }
 
 pub(crate) struct Trial {
-    run: WhereRun,
+    evaluator: WhereEvaluator,
     verdicts: RefCell<Verdicts>,
     /// Why the sample is incomplete.
     read_error: Option<String>,
 }
 
 impl Trial {
-    /// Never fails, because a filter can be attached to a topic that may not be read.
+    /// Runs the trial. Read errors are recorded instead of returned, because a filter can be attached to a topic that
+    /// cannot be read.
     pub(crate) async fn run(cx: &Context, condition: &WhereFilter, topic: &str) -> Self {
         let mut trial = Self {
-            run: condition.start(),
+            evaluator: condition.start(),
             verdicts: RefCell::default(),
             read_error: None,
         };
@@ -84,11 +86,11 @@ impl Trial {
     ) -> Result<(), Failure> {
         let end = cx.admin.max_offset(queue).await?;
         let start = cx.admin.min_offset(queue).await?.max(end - count);
-        Walk::new(queue, start, end)
+        QueueScan::new(queue, start, end)
             .run(cx, |message| {
                 self.verdicts
                     .borrow_mut()
-                    .add(self.run.keeps(message.record()));
+                    .add(self.evaluator.keeps(message.record()));
                 Ok(true)
             })
             .await
@@ -118,7 +120,7 @@ impl Trial {
                 text::count(verdicts.failed, "message")
             )
         });
-        failures.chain(self.run.hints()).collect()
+        failures.chain(self.evaluator.hints()).collect()
     }
 
     pub(crate) fn json(&self) -> Value {
@@ -130,7 +132,7 @@ impl Trial {
         } = *self.verdicts.borrow();
         json!({
             "messages": messages, "kept": kept, "failed": failed, "error": self.read_error,
-            "mismatches": json_of(&self.run.mismatches().kinds), "hints": self.hints(),
+            "mismatches": json_of(&self.evaluator.mismatches().kinds), "hints": self.hints(),
         })
     }
 }

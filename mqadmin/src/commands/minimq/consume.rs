@@ -223,7 +223,7 @@ async fn consume(cx: &Context, args: &ConsumeArgs) -> Outcome {
         return Ok(output
             .finish()?
             .with_warnings(selection.take_warning())
-            .missing(found.missing));
+            .missing(found.errors));
     }
     let Some(group) = args.group.as_deref() else {
         for queue in route.readable.iter() {
@@ -235,7 +235,7 @@ async fn consume(cx: &Context, args: &ConsumeArgs) -> Outcome {
                 output.write(&message)?;
                 Ok(!output.is_full())
             };
-            selection.walk(cx, queue, offsets, write).await?;
+            selection.scan(cx, queue, offsets, write).await?;
         }
         return Ok(output.finish()?.with_warnings(selection.take_warning()));
     };
@@ -346,7 +346,7 @@ async fn copy_until_idle(
             consumer.poll(POLL_INTERVAL).await?
         };
         for message in polled {
-            let is_selected = selection.keeps(&message);
+            let is_selected = selection.matches(&message);
             let is_retry = message.queue().topic != topic;
             if is_retry && !(is_selected && message.topic() == topic) {
                 pause_at_retry(consumer, &message).await?;

@@ -16,7 +16,7 @@ use crate::options::values::within;
 use crate::output::columns::{Column, formatted_cell, plain_cell};
 use crate::output::report::Report;
 use crate::output::text;
-use crate::queries::dead_letters::{DeadLetters, Letter, MOST_LISTED, Selection, counts};
+use crate::queries::dead_letters::{DeadLetters, Letter, MAX_LISTED_LETTERS, Selection, counts};
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
 /// Maximum number of characters of an error in a table cell.
@@ -55,7 +55,7 @@ pub(crate) struct DeadLetterListArgs {
     #[command(flatten)]
     selection: Selection,
     /// Most dead letters [default: 100]
-    #[arg(long, value_parser = within(1..=MOST_LISTED))]
+    #[arg(long, value_parser = within(1..=MAX_LISTED_LETTERS))]
     max: Option<usize>,
 }
 
@@ -140,7 +140,7 @@ pub(crate) async fn list(cx: &Context, args: &DeadLetterListArgs) -> Outcome {
             |letters| json!({ "group": group, "total": total, "more": more, "letters": letters }),
         )
         .line(summary(letters.len(), total, more))
-        .missing(unhandled.missing))
+        .missing(unhandled.failures))
 }
 
 /// Prints the oldest of the selected dead letters with their bodies and properties.
@@ -158,7 +158,7 @@ pub(crate) async fn show(cx: &Context, args: &ShowArgs) -> Outcome {
             Delivery::clone,
         )
         .await?;
-    if letters.is_empty() && !selection.is_all() && unhandled.missing.is_empty() {
+    if letters.is_empty() && !selection.is_all() && unhandled.failures.is_empty() {
         return Err(unhandled.none_matches(group));
     }
     let (total, more) = (unhandled.count(), letters.len() > args.max);
@@ -185,7 +185,7 @@ pub(crate) async fn show(cx: &Context, args: &ShowArgs) -> Outcome {
     }
     Ok(report
         .line(summary(letters.len(), total, more))
-        .missing(unhandled.missing))
+        .missing(unhandled.failures))
 }
 
 fn add_terminal_details(

@@ -463,47 +463,49 @@ fn notes_json(notes: &[FilterNote]) -> Vec<serde_json::Value> {
 
 const ATTACHMENT_COLUMNS: &[Column<Attachment>] = &[
     ("#Group", "group", |row| {
-        plain_cell(&*row.sums.attachment.group)
+        plain_cell(&*row.totals.attachment.group)
     }),
     ("#Topic", "topic", |row| {
-        plain_cell(&*row.sums.attachment.topic)
+        plain_cell(&*row.totals.attachment.topic)
     }),
     ("#Filter", "", |row| {
-        plain_cell(row.sums.attachment.filter())
+        plain_cell(row.totals.attachment.filter())
     }),
-    ("", "name", |row| plain_cell(&*row.sums.attachment.name)),
-    ("", "version", |row| plain_cell(row.sums.attachment.version)),
+    ("", "name", |row| plain_cell(&*row.totals.attachment.name)),
+    ("", "version", |row| {
+        plain_cell(row.totals.attachment.version)
+    }),
     ("#On Error", "onError", |row| {
-        plain_cell(&*row.sums.attachment.on_error)
+        plain_cell(&*row.totals.attachment.on_error)
     }),
-    ("#Kept", "kept", |row| plain_cell(row.sums.kept)),
-    ("#Dropped", "dropped", |row| plain_cell(row.sums.dropped)),
+    ("#Kept", "kept", |row| plain_cell(row.totals.kept)),
+    ("#Dropped", "dropped", |row| plain_cell(row.totals.dropped)),
     ("#Failed", "failed", |row| {
-        plain_cell(row.sums.failed).colour_row_if(row.sums.failed > 0, Colour::Yellow)
+        plain_cell(row.totals.failed).colour_row_if(row.totals.failed > 0, Colour::Yellow)
     }),
     ("#Brokers", "brokers", |row| {
         formatted_cell(row.brokers.clone(), row.brokers.join(","))
     }),
     ("#Parameters", "parameters", |row| {
         formatted_cell(
-            json!(row.sums.attachment.parameters),
-            parameters_text(&row.sums.attachment),
+            json!(row.totals.attachment.parameters),
+            parameters_text(&row.totals.attachment),
         )
     }),
-    ("", "compiling", |row| plain_cell(row.sums.compiling)),
+    ("", "compiling", |row| plain_cell(row.totals.compiling)),
     ("", "failures", |row| {
-        plain_cell(notes_json(&row.sums.failures))
+        plain_cell(notes_json(&row.totals.failures))
     }),
     ("", "mismatches", |row| {
-        plain_cell(json_of(&row.sums.mismatches.kinds))
+        plain_cell(json_of(&row.totals.mismatches.kinds))
     }),
-    ("", "log", |row| plain_cell(notes_json(&row.sums.log))),
+    ("", "log", |row| plain_cell(notes_json(&row.totals.log))),
 ];
 
 /// The table, and a line for each module that is not compiled yet, each filter that has blocked a queue, and each kind of mismatch.
 pub(crate) fn attachments_table(rows: &[Attachment]) -> Report {
-    let compiling = rows.iter().filter(|row| row.sums.compiling).map(|row| {
-        let attachment = &row.sums.attachment;
+    let compiling = rows.iter().filter(|row| row.totals.compiling).map(|row| {
+        let attachment = &row.totals.attachment;
         format!(
             "A filter server is still compiling {}. Until it is done, group {} waits for messages of {}.",
             attachment.filter(), attachment.group, attachment.topic
@@ -511,13 +513,13 @@ pub(crate) fn attachments_table(rows: &[Attachment]) -> Report {
     });
     let blocking = rows.iter().filter(|row| {
         dialect::is_plain()
-            && row.sums.failed > 0
-            && OnError::parse(&row.sums.attachment.on_error) == OnError::Fail
+            && row.totals.failed > 0
+            && OnError::parse(&row.totals.attachment.on_error) == OnError::Fail
     });
     let blocking = blocking.map(|row| {
         format!(
             "The filter for {} has failed on a message, and a queue waits at such a message. `mqadmin cluster health` says whether one still does.",
-            row.sums.attachment.topic
+            row.totals.attachment.topic
         )
     });
     Report::default()
@@ -532,7 +534,7 @@ async fn list_attachments(cx: &Context, args: &FilterAttachmentsArgs) -> Outcome
     let deployed = cx.admin.deployed_filters().await?;
     let mut rows = attachments(&deployed);
     if let Some(group) = args.group.as_deref() {
-        rows.retain(|row| row.sums.attachment.group == group);
+        rows.retain(|row| row.totals.attachment.group == group);
         // Brokers hide the attachments that our account may not see. Query the group's retry topic, which is refused in
         // that case, so that the user gets an error and not an empty list.
         if rows.is_empty()
@@ -544,13 +546,13 @@ async fn list_attachments(cx: &Context, args: &FilterAttachmentsArgs) -> Outcome
                 .await?;
         }
         for row in &mut rows {
-            row.add_notes(cx, &deployed).await?;
+            row.fetch_logs(cx, &deployed).await?;
         }
     }
     let mut report = attachments_table(&rows);
-    for Attachment { sums, brokers } in &rows {
+    for Attachment { totals, brokers } in &rows {
         if brokers.len() < deployed.brokers.len() {
-            let FilterAttachment { group, topic, .. } = &sums.attachment;
+            let FilterAttachment { group, topic, .. } = &totals.attachment;
             report = report.painted(
                 Colour::Yellow,
                 format!(
@@ -558,9 +560,9 @@ async fn list_attachments(cx: &Context, args: &FilterAttachmentsArgs) -> Outcome
                 ),
             );
         }
-        for (what, notes) in [("Last failures", &sums.failures), ("Log", &sums.log)] {
+        for (what, notes) in [("Last failures", &totals.failures), ("Log", &totals.log)] {
             let heading =
-                (!notes.is_empty()).then(|| format!("{what} for {}:", sums.attachment.topic));
+                (!notes.is_empty()).then(|| format!("{what} for {}:", totals.attachment.topic));
             let lines = notes
                 .iter()
                 .map(|note| format!("  {} {}", text::time(note.timestamp), note.text));

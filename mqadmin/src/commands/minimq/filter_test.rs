@@ -22,8 +22,8 @@ use crate::options::values::{refuse_without, within};
 use crate::output::report::{Colour, Report};
 use crate::output::text;
 use crate::queries::body_text::{json_of, to_hex};
-use crate::queries::reading::Walk;
-use crate::queries::where_filter::{WhereFilter, WhereRun};
+use crate::queries::reading::QueueScan;
+use crate::queries::where_filter::{WhereEvaluator, WhereFilter};
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
 /// How many failures and differences are listed.
@@ -76,7 +76,7 @@ struct FilterTestArgs {
 
 enum TestedFilter {
     Module(Box<LocalFilter>),
-    Expression(Box<WhereRun>),
+    Expression(Box<WhereEvaluator>),
 }
 
 impl TestedFilter {
@@ -383,7 +383,7 @@ async fn test(cx: &Context, args: &FilterTestArgs) -> Outcome {
         (Some(topic), None) => {
             let route = cx.admin.topic_route(topic).await?;
             for queue in route.readable.iter() {
-                let walk = Walk::within(cx, queue, args.period.checked()?).await?;
+                let walk = QueueScan::within(cx, queue, args.period.checked()?).await?;
                 walk.run(cx, |message| {
                     if tally.total() >= max_messages {
                         return Ok(false);

@@ -10,7 +10,7 @@ use crate::options::period::Period;
 use crate::options::values::within;
 use crate::output::report::{Form, Report};
 use crate::output::terminal;
-use crate::queries::search::{Search, Stop, readable};
+use crate::queries::search::{Search, Stop, readable_queues};
 use crate::queries::selection::{Content, Selection};
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
@@ -56,7 +56,7 @@ pub(crate) async fn find(cx: &Context, topic: &str, args: &ScanArgs) -> Outcome 
     };
     cx.expect_sets_of(topic).await?;
     let search = Search {
-        queues: &readable(cx, topic).await?,
+        queues: &readable_queues(cx, topic).await?,
         selection: &selection,
         max,
         limit,
@@ -101,5 +101,5 @@ pub(crate) async fn find(cx: &Context, topic: &str, args: &ScanArgs) -> Outcome 
     Ok(report
         .with_json(json)
         .with_warnings(selection.take_warning())
-        .missing(found.missing))
+        .missing(found.errors))
 }

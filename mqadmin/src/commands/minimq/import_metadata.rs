@@ -22,7 +22,7 @@ use crate::operations::risks::{Caller, is_ignored, warn_of_group};
 use crate::operations::topic_plan::TopicPlan;
 use crate::operations::topics::{changes_text, signed_changes};
 use crate::output::report::Report;
-use crate::queries::placements::{TopicBySet, in_catalog, of_first_use};
+use crate::queries::placements::{TopicBySet, in_catalog, read_auto_created};
 use crate::queries::topics::{has_priorities, reserve_hours};
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
@@ -154,7 +154,7 @@ async fn place_topic(
 ) -> Result<(), Failure> {
     let before = match in_catalog(cx, catalog, &topic.topic_name).await? {
         Some(copies) => copies,
-        None => of_first_use(cx, catalog, &topic.topic_name).await,
+        None => read_auto_created(cx, catalog, &topic.topic_name).await,
     };
     check_risks(cx, Some(catalog), &before, sets, topic).await?;
     let changes =

@@ -5,7 +5,7 @@ use minimq_client::Delivery;
 use crate::connection::context::Context;
 use crate::failure::Failure;
 use crate::options::values::check_range;
-use crate::queries::search::{Found, Search, readable};
+use crate::queries::search::{Found, Search, readable_queues};
 use crate::queries::selection::Selection;
 
 /// Upper limit of `--last`, because the messages are sorted in memory.
@@ -19,7 +19,7 @@ pub(super) async fn newest(
 ) -> Result<Found<Delivery>, Failure> {
     let max = check_range(count, &(1..=MAX_LAST)).map_err(|error| error.of("--last"))?;
     let search = Search {
-        queues: &readable(cx, topic).await?,
+        queues: &readable_queues(cx, topic).await?,
         selection,
         max,
         limit: i64::MAX,

@@ -13,7 +13,7 @@ use crate::failure::Failure;
 use crate::output::columns::{Cell, Column, formatted_cell, json_rows, plain_cell};
 use crate::output::report::{Colour, Report};
 use crate::output::text;
-use crate::queries::answers::is_foreign;
+use crate::queries::answers::is_unsupported_request;
 use crate::queries::body_text::json_of;
 use crate::queries::lag::{self, GroupLag, Scope};
 use crate::syntax::command::{CommandSpec, Outcome, Run};
@@ -140,7 +140,7 @@ async fn accounts(cx: &Context, args: &MastersArgs) -> Outcome {
         .fan_out(&brokers, |addr| cx.admin.access_rules(addr))
         .await;
     let (done, missing) = match result {
-        Err(Failure::Client(error)) if is_foreign(&error) => {
+        Err(Failure::Client(error)) if is_unsupported_request(&error) => {
             return Err(Failure::Refused(format!(
                 "{}: only RocketMQ brokers of 4.6.0 to 4.9.7 give their accounts away; others keep them to their file (`mqadmin clusterAclConfigVersion` shows where)",
                 Failure::from(error).describe()

@@ -10,7 +10,7 @@ use crate::failure::Failure;
 use crate::operations::one_queue::{OffsetChange, Position};
 use crate::options::values::integer;
 use crate::output::report::Report;
-use crate::queries::one_queue::named;
+use crate::queries::one_queue::describe_message;
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
 pub(crate) const COMMANDS: &[CommandSpec] = &[
@@ -87,7 +87,7 @@ pub(crate) async fn skip(cx: &Context, args: &SkipMessageArgs) -> Outcome {
     } else {
         "Skipped"
     };
-    let message = named(change.skipped.as_ref(), change.from);
+    let message = describe_message(change.skipped.as_ref(), change.from);
     Ok(offset_change_report(&position, &change).line(format!("{action}: {message}")))
 }
 

@@ -56,7 +56,7 @@ pub(crate) struct UpdateAccountQuotaArgs {
 
 const COLUMNS: &[Column<Quota>] = &[
     ("#Broker Name", "broker", |quota| {
-        formatted_cell(&*quota.broker, quota.place())
+        formatted_cell(&*quota.broker, quota.broker_label())
     }),
     ("", "addr", |quota| plain_cell(&*quota.addr)),
     ("#Kind", "kind", |quota| plain_cell(&*quota.usage.kind)),

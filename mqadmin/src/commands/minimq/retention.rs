@@ -17,7 +17,7 @@ use crate::output::report::{Colour, Report};
 use crate::output::text;
 use crate::queries::disk::space_after_purge;
 use crate::queries::overview::size;
-use crate::queries::ranking::Total;
+use crate::queries::ranking::TopicTotal;
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
 pub(crate) const COMMANDS: &[CommandSpec] = &[
@@ -166,7 +166,7 @@ pub(crate) async fn purge(cx: &Context, args: &PurgeTopicArgs) -> Outcome {
     ));
     let brokers = selected_brokers(cx, &args.target, Some(topic)).await?;
     let totals = cx
-        .map_concurrently(&brokers, |addr| Total::at(cx, addr, topic))
+        .map_concurrently(&brokers, |addr| TopicTotal::at(cx, addr, topic))
         .await;
     let newest = totals
         .iter()

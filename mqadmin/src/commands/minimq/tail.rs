@@ -128,7 +128,7 @@ async fn tail(cx: &Context, args: &TailArgs) -> Outcome {
     let (mut batch, mut rewind) = (Vec::new(), args.last);
     if dialect::is_plain() && args.last > 0 {
         let found = newest(cx, topic, &selection, args.last as usize).await?;
-        for missing in &found.missing {
+        for missing in &found.errors {
             warn(&format!("mqadmin tail: {missing}"));
         }
         (batch, rewind) = (found.matches, 0);
@@ -190,7 +190,7 @@ async fn tail(cx: &Context, args: &TailArgs) -> Outcome {
             }
         }
         batch = messages;
-        batch.retain(|message| selection.keeps(message));
+        batch.retain(|message| selection.matches(message));
         pulls.push(pull(cx, queue, next, expression));
     }
 }

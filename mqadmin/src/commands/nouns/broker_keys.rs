@@ -21,10 +21,10 @@ use crate::operations::shorter_time;
 use crate::options::confirmation;
 use crate::output::columns::plain_cell;
 use crate::output::report::Report;
-use crate::queries::answers::is_foreign;
-use crate::queries::pairs;
+use crate::queries::answers::is_unsupported_request;
+use crate::queries::parse_properties;
 use crate::queries::settings::Settings;
-use crate::queries::topics::TIME_KEYS;
+use crate::queries::topics::RETENTION_KEYS;
 use crate::syntax::command::Outcome;
 
 /// Which keys the text of `broker describe` lists.
@@ -48,7 +48,7 @@ pub(super) async fn describe(
     let [(addr, text)] = &configs[..] else {
         return Ok((config_report(configs, &[]), None));
     };
-    let values = pairs(text);
+    let values = parse_properties(text);
     let origins = key_origins(&cx.admin, addr)
         .await?
         .map(|answer| answer.origins);
@@ -118,7 +118,7 @@ async fn outdated_broker<'c>(
     for (addr, answer) in brokers.into_iter().zip(answers) {
         match answer {
             Ok(report) if !report.knows_broker_keys => return Ok(Some(addr)),
-            Err(error) if is_foreign(&error) => return Ok(Some(addr)),
+            Err(error) if is_unsupported_request(&error) => return Ok(Some(addr)),
             Err(error) if *addr == catalog.proposer => return Err(error.into()),
             _ => {}
         }
@@ -144,7 +144,7 @@ async fn alter_catalog(
         .map(|Setting { key, value }| (key, Some(value)));
     let changes = new_values.chain(unset.iter().map(|key| (key, None)));
     let report = change_each(cx, target, changes, async |key, value| {
-        if TIME_KEYS.contains(&key.as_str()) {
+        if RETENTION_KEYS.contains(&key.as_str()) {
             confirm_retention_change(cx, catalog, key, value).await?;
         }
         set_cluster_key(&cx.admin, &catalog.proposer, key, value.map(String::as_str)).await?;
@@ -254,7 +254,7 @@ async fn settings_of(cx: &Context, target: &Target) -> Result<Vec<Settings>, Fai
         .fan_out(&members, |addr| cx.admin.broker_config(addr))
         .await?;
     let settings = |text: &str| {
-        pairs(text)
+        parse_properties(text)
             .into_iter()
             .map(|(key, value)| (key, value.into()))
             .collect()

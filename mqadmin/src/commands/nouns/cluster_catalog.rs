@@ -171,7 +171,7 @@ const SET_COLUMNS: &[Column<SetStatus>] = &[
     ("#State", "state", |set| {
         plain_cell(set.state.map(SetState::as_str))
     }),
-    ("#Standing", "standing", |set| plain_cell(set.standing())),
+    ("#Standing", "standing", |set| plain_cell(set.membership())),
     ("#Revision", "revision", |set| plain_cell(set.revision())),
     ("#Problems", "problems", |set| {
         let problems = set.problems();

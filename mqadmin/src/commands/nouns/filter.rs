@@ -46,7 +46,7 @@ async fn describe(cx: &Context, DescribeArgs { name }: &DescribeArgs) -> Outcome
     let deployed = cx.admin.deployed_filters().await?;
     let (mut versions, mut attachments) = (versions(&deployed), attachments(&deployed));
     versions.retain(|row| row.version.name == *name);
-    attachments.retain(|row| row.sums.attachment.name == *name);
+    attachments.retain(|row| row.totals.attachment.name == *name);
     if versions.is_empty() && deployed.missed.is_empty() {
         return Err(Failure::NotFound(format!(
             "there is no filter {name}; `mqadmin filter versions` shows the filters"

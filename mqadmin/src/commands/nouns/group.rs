@@ -303,7 +303,7 @@ async fn describe(cx: &Context, DescribeArgs { group, cluster }: &DescribeArgs) 
     let settings = settings::table(&found.sets);
     Ok(
         describe_report(cx, json!({ "group": group }), state, settings, sections)
-            .missing(found.missing),
+            .missing(found.failures),
     )
 }
 

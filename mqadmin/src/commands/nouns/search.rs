@@ -21,7 +21,7 @@ use crate::output::text;
 use crate::queries::locate::{
     KeyMatches, KeySearch, Located, blocking_text, consumption_text, group_states,
 };
-use crate::queries::messages::BROKERS_MOST;
+use crate::queries::messages::MAX_LOOKUP_RESULTS;
 use crate::queries::selection::Selection;
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
@@ -99,14 +99,14 @@ async fn search(cx: &Context, args: &SearchArgs) -> Outcome {
 fn locations_report(found: KeyMatches, selection: &Selection) -> Report {
     let json = json!({
         "locations": Vec::from_iter(found.messages.iter().map(location_json)),
-        "stopped": found.is_cut.then_some("max"),
+        "stopped": found.is_truncated.then_some("max"),
     });
     Report::new(json)
         .lines(found.messages.iter().flat_map(location_lines))
         .line(format!("{} found", found.messages.len()))
-        .lines(found.is_cut.then(|| TRUNCATED_HINT.to_owned()))
+        .lines(found.is_truncated.then(|| TRUNCATED_HINT.to_owned()))
         .with_warnings(selection.take_warning())
-        .missing(found.missing)
+        .missing(found.unsearched)
 }
 
 fn location_lines(located: &Located) -> Vec<String> {
@@ -160,9 +160,9 @@ fn location_json(
 /// Adds the locations to the report of a search in the topic's queues, as JSON and warnings only. The report's text and
 /// exit status stay the same.
 fn with_locations(report: Report, found: KeyMatches, form: Form) -> Report {
-    let mut warnings = found.missing;
+    let mut warnings = found.unsearched;
     warnings.retain(|warning| !report.not_done().contains(warning));
-    if found.is_cut && report.json()["stopped"].is_null() {
+    if found.is_truncated && report.json()["stopped"].is_null() {
         warnings.push(TRUNCATED_HINT.to_owned());
     }
     for located in &found.messages {
@@ -184,7 +184,7 @@ async fn search_queues(cx: &Context, args: &SearchArgs, topic: &str, key: &str) 
     let lookup = MessageLookup {
         topic,
         key,
-        max: BROKERS_MOST as i32,
+        max: MAX_LOOKUP_RESULTS as i32,
         begin_ms: range.begin_ms.unwrap_or(0),
         end_ms: range.end_ms.unwrap_or(i64::MAX),
     };
@@ -199,7 +199,9 @@ async fn search_queues(cx: &Context, args: &SearchArgs, topic: &str, key: &str) 
             Ok(found)
         })
         .await?;
-    let is_truncated = answers.iter().any(|(_, found)| found.len() >= BROKERS_MOST);
+    let is_truncated = answers
+        .iter()
+        .any(|(_, found)| found.len() >= MAX_LOOKUP_RESULTS);
     let mut found = Vec::new();
     for (addr, messages) in &answers {
         let set = route.each_broker().find(|(_, known)| known == addr);
@@ -210,7 +212,7 @@ async fn search_queues(cx: &Context, args: &SearchArgs, topic: &str, key: &str) 
         );
     }
     let searched = found.len();
-    found.retain(|(_, message)| selection.keeps(message));
+    found.retain(|(_, message)| selection.matches(message));
     found.sort_by_key(|(_, message)| {
         std::cmp::Reverse((message.stored_ms(), message.queue_offset()))
     });

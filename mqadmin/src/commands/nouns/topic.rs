@@ -25,7 +25,7 @@ use crate::output::report::Report;
 use crate::output::text;
 use crate::queries::by_set::{Kind, SetSettings};
 use crate::queries::lag::{self, GroupLag, Scope};
-use crate::queries::ranking::{SIZE_NOTE, Total};
+use crate::queries::ranking::{SIZE_NOTE, TopicTotal};
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
 pub(super) const NOUN: Noun = Noun {
@@ -241,7 +241,7 @@ async fn describe(cx: &Context, DescribeArgs { topic, cluster }: &DescribeArgs) 
     let settings = settings::table(&found.sets);
     Ok(
         describe_report(cx, json!({ "topic": topic }), state, settings, sections)
-            .missing(found.missing),
+            .missing(found.failures),
     )
 }
 
@@ -273,7 +273,7 @@ fn summary_line(topic: &str, sets: &[SetSettings], sizes: &Report, readers: &Rep
 
 async fn sizes_section(cx: &Context, topic: &str, sets: &[SetSettings]) -> Report {
     let answers = cx
-        .map_concurrently(sets, |set| Total::at(cx, &set.addr, topic))
+        .map_concurrently(sets, |set| TopicTotal::at(cx, &set.addr, topic))
         .await;
     let (mut rows, mut missing) = (Vec::new(), Vec::new());
     for (set, answer) in sets.iter().zip(answers) {

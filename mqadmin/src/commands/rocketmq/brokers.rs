@@ -26,8 +26,8 @@ use crate::output::text;
 use crate::queries::brokers::{first_rate, version};
 use crate::queries::cluster::ClusterState;
 use crate::queries::overview::{BrokerState, states_of};
-use crate::queries::pairs;
-use crate::queries::topics::TIME_KEYS;
+use crate::queries::parse_properties;
+use crate::queries::topics::RETENTION_KEYS;
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
 pub(crate) const COMMANDS: &[CommandSpec] = &[
@@ -289,7 +289,7 @@ async fn get_config(cx: &Context, args: &MembersArgs) -> Outcome {
 pub(crate) fn config_report(configs: Vec<(&str, String)>, addresses: &[BrokerAddress]) -> Report {
     let (mut json, mut report) = (serde_json::Map::new(), Report::default());
     for (addr, text) in configs {
-        let table = pairs(&text);
+        let table = parse_properties(&text);
         report = report
             .line(format!(
                 "============{}============",
@@ -340,7 +340,7 @@ pub(crate) async fn update_config(cx: &Context, args: &UpdateBrokerConfigArgs) -
         warn_of_write_permission(cx, &brokers, minimq_protocol::perm::is_writable(permission))
             .await;
     }
-    let is_retention_time = TIME_KEYS.contains(&key.as_str());
+    let is_retention_time = RETENTION_KEYS.contains(&key.as_str());
     if is_retention_time {
         shorter_time::confirm(cx, &brokers, |addr| {
             cx.admin.preview_settings(addr, &settings)

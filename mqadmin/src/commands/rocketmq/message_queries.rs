@@ -31,8 +31,8 @@ use crate::options::period::{Period, TimeRange};
 use crate::options::values::{List, WrongValue, choice, integer, within};
 use crate::output::columns::plain_cell;
 use crate::queries::body::View;
-use crate::queries::failed_delivery::{Failed, failed};
-use crate::queries::messages::BROKERS_MOST;
+use crate::queries::failed_delivery::{FailureOutcome, failure_outcome};
+use crate::queries::messages::MAX_LOOKUP_RESULTS;
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
 use crate::output::report::{Report, warn};
@@ -205,10 +205,10 @@ impl FromStr for KeyType {
     }
 }
 
-fn state_name(state: TrackState, failed: Option<Failed>) -> &'static str {
+fn state_name(state: TrackState, failed: Option<FailureOutcome>) -> &'static str {
     match state {
-        _ if failed == Some(Failed::DeadLetter) => "DEAD_LETTER",
-        _ if failed == Some(Failed::Retried) => "RETRIED",
+        _ if failed == Some(FailureOutcome::DeadLetter) => "DEAD_LETTER",
+        _ if failed == Some(FailureOutcome::Retried) => "RETRIED",
         TrackState::Consumed => "CONSUMED",
         TrackState::ConsumedButFiltered => "CONSUMED_BUT_FILTERED",
         TrackState::Pull => "PULL",
@@ -272,7 +272,7 @@ pub(crate) async fn tracks(cx: &Context, message: &Delivery) -> Result<Vec<Track
     let tracks = tracks.map_err(UnknownTracks)?;
     let with_states = cx.map_concurrently(&tracks, async |track| Track {
         group: track.group.clone(),
-        state: state_name(track.state, failed(cx, message, track).await),
+        state: state_name(track.state, failure_outcome(cx, message, track).await),
         error: track.error.clone(),
     });
     Ok(with_states.await)
@@ -562,7 +562,7 @@ async fn by_key(cx: &Context, args: &QueryMsgByKeyArgs) -> Outcome {
             lookup.topic, lookup.key
         )));
     }
-    if found.len() >= BROKERS_MOST.min(lookup.max as usize) {
+    if found.len() >= MAX_LOOKUP_RESULTS.min(lookup.max as usize) {
         warn(
             "mqadmin queryMsgByKey: these are the newest matches, and there may be more: --end shows older ones",
         );
@@ -595,7 +595,7 @@ async fn by_unique_key(cx: &Context, args: &QueryMsgByUniqueKeyArgs) -> Outcome 
         let lookup = MessageLookup {
             topic,
             key: id,
-            max: BROKERS_MOST as i32,
+            max: MAX_LOOKUP_RESULTS as i32,
             begin_ms: range.begin_ms.unwrap_or(0),
             end_ms: range.end_ms.unwrap_or(i64::MAX),
         };

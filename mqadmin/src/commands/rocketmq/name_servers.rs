@@ -9,7 +9,7 @@ use super::brokers::config_report;
 use crate::connection::context::Context;
 use crate::failure::Failure;
 use crate::output::report::Report;
-use crate::queries::pairs;
+use crate::queries::parse_properties;
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
 pub(crate) const COMMANDS: &[CommandSpec] = &[
@@ -111,7 +111,8 @@ async fn update_config(cx: &Context, args: &UpdateNamesrvConfigArgs) -> Outcome 
     let (done, missing) = cx
         .fan_out(&servers, |server| async {
             // The name server accepts unknown keys without an error, so check the key first.
-            let known = pairs(&cx.admin.name_server_config(server).await?).contains_key(key);
+            let known =
+                parse_properties(&cx.admin.name_server_config(server).await?).contains_key(key);
             if known {
                 cx.admin
                     .update_name_server_config(server, &settings)

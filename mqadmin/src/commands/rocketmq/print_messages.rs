@@ -17,7 +17,7 @@ use crate::options::period::{StockPeriod, TimeRange};
 use crate::options::values::{integer, refuse_without};
 use crate::output::report::Report;
 use crate::output::text;
-use crate::queries::reading::Walk;
+use crate::queries::reading::QueueScan;
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
 pub(crate) const COMMANDS: &[CommandSpec] = &[
@@ -159,7 +159,7 @@ async fn print(cx: &Context, args: &PrintMsgArgs) -> Outcome {
     let route = cx.admin.topic_route(topic).await?;
     let (mut json, mut lines) = (Vec::new(), Vec::new());
     for queue in route.readable.iter() {
-        let mut walk = Walk::within(cx, queue, range).await?;
+        let mut walk = QueueScan::within(cx, queue, range).await?;
         walk.expression = Expression::Tags(tags);
         lines.push(format!(
             "minOffset={}, maxOffset={}, {queue}",
@@ -192,7 +192,7 @@ async fn print_queue(cx: &Context, args: &PrintMsgByQueueArgs) -> Outcome {
     if !route.readable.contains(&queue) {
         return Err(no_such_queue(&queue.topic));
     }
-    let mut walk = Walk::within(cx, &queue, args.period.checked()?).await?;
+    let mut walk = QueueScan::within(cx, &queue, args.period.checked()?).await?;
     walk.expression = Expression::Tags(&args.tags);
     let mut by_tag: BTreeMap<String, u64> = BTreeMap::new();
     let (mut json, mut lines, mut count) = (Vec::new(), Vec::new(), 0);
@@ -291,7 +291,7 @@ async fn consume(cx: &Context, args: &ConsumeMessageArgs) -> Outcome {
         if json.len() >= max_messages {
             break;
         }
-        let mut walk = Walk::within(cx, queue, args.period.range()).await?;
+        let mut walk = QueueScan::within(cx, queue, args.period.range()).await?;
         walk.from = args.offset.unwrap_or(walk.from);
         walk.group = &args.group;
         walk.run(cx, |message| {

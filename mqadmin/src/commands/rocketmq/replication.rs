@@ -18,7 +18,7 @@ use crate::options::values::{rounds, seconds};
 use crate::output::columns::plain_cell;
 use crate::output::report::{Colour, Report};
 use crate::output::text;
-use crate::queries::answers::is_foreign;
+use crate::queries::answers::is_unsupported_request;
 use crate::queries::replication::leader;
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
@@ -158,7 +158,7 @@ async fn status(cx: &Context, args: &HaStatusArgs) -> Outcome {
                 json.insert(addr.clone(), parse_json_or_null(&info.to_wire()));
                 states.push((addr.as_str(), info));
             }
-            Err(error) if is_foreign(&error) => missing.push(format!(
+            Err(error) if is_unsupported_request(&error) => missing.push(format!(
                 "{addr} does not report its replication state: it is not a broker, or it runs RocketMQ 4.x; `mqadmin status` compares the logs of such brokers"
             )),
             Err(error) => missing.push(cx.reach.describe(addr, &error.into())),

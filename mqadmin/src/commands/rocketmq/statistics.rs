@@ -15,7 +15,7 @@ use crate::options::values::integer;
 use crate::output::columns::{formatted_cell, plain_cell};
 use crate::output::report::Report;
 use crate::output::text;
-use crate::queries::progress::behind;
+use crate::queries::progress::queue_lag;
 use crate::queries::ranking::Order;
 use crate::queries::statistics::{Rate, masters_of, rate};
 use crate::syntax::command::{CommandSpec, Outcome, Run};
@@ -79,7 +79,7 @@ async fn consume_stats(cx: &Context, args: &BrokerConsumeStatsArgs) -> Outcome {
     });
     // Skip queues that were never consumed, which have no last timestamp.
     let queues: Vec<_> = queues
-        .filter(|(_, _, offsets)| behind(offsets) >= args.level && offsets.last_timestamp > 0)
+        .filter(|(_, _, offsets)| queue_lag(offsets) >= args.level && offsets.last_timestamp > 0)
         .collect();
     Ok(Report::default()
         .columns(
@@ -99,7 +99,9 @@ async fn consume_stats(cx: &Context, args: &BrokerConsumeStatsArgs) -> Outcome {
                 ("#Consumer Offset", "consumerOffset", |(.., offsets)| {
                     plain_cell(offsets.consumer_offset)
                 }),
-                ("#Diff", "diff", |(.., offsets)| plain_cell(behind(offsets))),
+                ("#Diff", "diff", |(.., offsets)| {
+                    plain_cell(queue_lag(offsets))
+                }),
                 ("#LastTime", "lastTime", |(.., offsets)| {
                     formatted_cell(offsets.last_timestamp, text::time(offsets.last_timestamp))
                 }),
@@ -129,7 +131,7 @@ async fn stats_of_topic(cx: &Context, topic: &str) -> Result<(Rate, Vec<GroupTop
         let stats = cx.admin.consume_stats(&group, Some(topic)).await.ok();
         let diff = stats.map(|stats| {
             let offsets = stats.offset_table.values();
-            offsets.map(behind).sum()
+            offsets.map(queue_lag).sum()
         });
         groups.push(GroupTopicStats { group, diff, out });
     }

@@ -22,7 +22,7 @@ use crate::output::report::Report;
 use crate::output::text;
 use crate::queries::body_text::json_of;
 use crate::queries::ranking::Order;
-use crate::queries::topics::is_of_users;
+use crate::queries::topics::is_user_topic;
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
 pub(crate) const COMMANDS: &[CommandSpec] = &[
@@ -437,7 +437,7 @@ async fn list(cx: &Context, args: &TopicListArgs) -> Outcome {
     } else {
         cx.list_brokers(None).await?
     };
-    let is_listed = |topic: &String| all || is_of_users(topic, &brokers);
+    let is_listed = |topic: &String| all || is_user_topic(topic, &brokers);
     if let Some(order) = args.sort {
         if args.cluster_model {
             return Err(Failure::Usage("give either --sort or -c".to_owned()));

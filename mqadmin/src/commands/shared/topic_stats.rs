@@ -13,7 +13,7 @@ use crate::output::columns::{Column, formatted_cell, json_rows, plain_cell};
 use crate::output::report::Report;
 use crate::output::text;
 use crate::queries::disk::forecasts;
-use crate::queries::ranking::{Order, SIZE_NOTE, TopicFigures, Total, topics, totals};
+use crate::queries::ranking::{Order, SIZE_NOTE, TopicSummary, TopicTotal, topics, totals};
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
 pub(crate) const TOP: CommandSpec = CommandSpec {
@@ -44,7 +44,7 @@ async fn top(cx: &Context, args: &TopArgs) -> Outcome {
     );
     rows.sort_by_key(|(_, total)| Reverse(total.rank_by_size()));
     rows.truncate(args.max);
-    let columns: &[Column<(String, Total)>] = &[
+    let columns: &[Column<(String, TopicTotal)>] = &[
         ("#Topic", "topic", |(topic, _)| plain_cell(topic.as_str())),
         ("#Size", "estimatedBytes", |(_, total)| {
             formatted_cell(total.bytes, total.size_text())
@@ -63,7 +63,7 @@ async fn top(cx: &Context, args: &TopArgs) -> Outcome {
         let forecast = &set.forecast;
         json!({
             "broker": set.set, "logBytes": forecast.log_bytes, "roomBytes": forecast.room_bytes,
-            "bytesPerSecond": forecast.bytes_per_second, "lastsSeconds": forecast.lasts().map(|time| time.as_secs()),
+            "bytesPerSecond": forecast.bytes_per_second, "lastsSeconds": forecast.time_until_full().map(|time| time.as_secs()),
         })
     }));
     let note = if rows.iter().all(|(_, total)| total.bytes.is_some()) {
@@ -102,7 +102,7 @@ pub(crate) async fn list_topics(cx: &Context, names: &[String], order: Order) ->
         }
     }
     let on_terminal = |heading| if cx.is_on_terminal() { heading } else { "" };
-    let columns: &[Column<TopicFigures<'_>>] = &[
+    let columns: &[Column<TopicSummary<'_>>] = &[
         ("#Topic", "topic", |row| plain_cell(row.topic)),
         ("#Queues", "queues", |row| {
             plain_cell(row.total.map(|total| total.queues))

@@ -82,7 +82,7 @@ pub(super) fn nodes_table(state: &ClusterState) -> Markup {
         })
         .nowrap("Free space", |node| {
             let forecast = node.broker.stats.as_ref().ok().and_then(Forecast::of);
-            or_dash(forecast.map(|forecast| forecast.lasts_text()))
+            or_dash(forecast.map(|forecast| forecast.time_until_full_text()))
         })
         .number("In/s", |node| rate(node, "putTps"))
         .number("Out/s", |node| rate(node, "getTransferedTps"))

@@ -39,7 +39,7 @@ fn sets_table(sets: &[SetStatus]) -> Table<'_, SetStatus> {
             None => badge("bad", "not joined"),
         })
         .nowrap("Catalog", |set| {
-            html! { @if set.problems().is_empty() { (set.standing()) } @else { (badge("bad", set.standing())) } }
+            html! { @if set.problems().is_empty() { (set.membership()) } @else { (badge("bad", set.membership())) } }
         })
         .number("Revision", SetStatus::revision)
         .text("Problems", |set| with_code(&set.problems().join("; ")))

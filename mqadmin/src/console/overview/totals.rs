@@ -7,7 +7,7 @@ use super::snapshot::Overview;
 use crate::console::page::{count, number, tile, total};
 use crate::console::reading::StatsSnapshot;
 use crate::queries::brokers::number as figure;
-use crate::queries::topics::is_of_users;
+use crate::queries::topics::is_user_topic;
 
 fn timers_tile(snapshot: &StatsSnapshot) -> Markup {
     let mut timed = 0i64;
@@ -34,7 +34,7 @@ pub(super) fn render(overview: &Overview) -> Markup {
     let topics = overview
         .topics
         .iter()
-        .filter(|topic| is_of_users(topic, &snapshot.addresses));
+        .filter(|topic| is_user_topic(topic, &snapshot.addresses));
     let topics = total(topics.count() as i64, snapshot.has_all_masters());
     let groups = total(snapshot.groups.len() as i64, snapshot.has_all_groups());
     let lag = total(snapshot.total_lag(), snapshot.has_all_groups());

@@ -19,7 +19,7 @@ use super::merge::{
 use super::{MAX_ATTEMPTS, edit_catalog};
 use crate::connection::context::{BrokerAddress, Context};
 use crate::failure::Failure;
-use crate::queries::answers::is_foreign;
+use crate::queries::answers::is_unsupported_request;
 use crate::queries::catalog::client;
 
 /// Long, because the master applies the whole catalog and waits for its slaves before it answers.
@@ -62,7 +62,7 @@ impl Candidate {
         } in members
         {
             match cx.admin.catalog_standing(addr).await {
-                Err(error) if is_foreign(&error) => {
+                Err(error) if is_unsupported_request(&error) => {
                     return Err(Failure::Refused(format!(
                         "{broker_name} at {addr} knows no catalog: upgrade all brokers to mini-MQ 0.1.4 or later first"
                     )));

@@ -16,7 +16,7 @@ use crate::connection::topology::CatalogView;
 use crate::failure::Failure;
 use crate::failure::cause::is_denied;
 use crate::operations::order_config::WriteQueues;
-use crate::queries::placements::{TopicBySet, has_placements, in_catalog, of_first_use};
+use crate::queries::placements::{TopicBySet, has_placements, in_catalog, read_auto_created};
 
 const ROUTE_TIMEOUT: Duration = Duration::from_secs(5);
 const ROUTE_POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -55,7 +55,7 @@ impl PlacedTopic {
             has_entry: placed.is_some(),
             copies: match placed {
                 Some(copies) => copies,
-                None => of_first_use(cx, &catalog, name).await,
+                None => read_auto_created(cx, &catalog, name).await,
             },
             denial,
             target: target.clone(),

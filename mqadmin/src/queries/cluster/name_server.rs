@@ -9,7 +9,7 @@ use minimq_protocol::internal::health::{DEPLOYMENT, Deployment};
 
 use crate::connection::context::Context;
 use crate::queries::health::Health;
-use crate::queries::pairs;
+use crate::queries::parse_properties;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Elections {
@@ -72,7 +72,7 @@ impl NameServer {
 }
 
 fn group_size(answer: &Command) -> usize {
-    let config = pairs(&String::from_utf8_lossy(&answer.body));
+    let config = parse_properties(&String::from_utf8_lossy(&answer.body));
     config
         .get("controllerDLegerPeers")
         .map_or(1, |peers| peers.split_terminator(';').count().max(1))

@@ -13,7 +13,7 @@ use crate::connection::context::Context;
 use crate::connection::topology::CatalogView;
 use crate::failure::Failure;
 use crate::output::text;
-use crate::queries::answers::is_foreign;
+use crate::queries::answers::is_unsupported_request;
 use crate::queries::catalog::read_if_any;
 use crate::queries::cluster::ClusterState;
 
@@ -59,7 +59,7 @@ async fn too_old_sets(cx: &Context, catalog: &CatalogView, findings: &mut Vec<Fi
     for (name, set) in &catalog.sets {
         if let Some(master) = set.master().filter(|_| set.state.is_none())
             && let Err(error) = cx.admin.catalog_standing(master).await
-            && is_foreign(&error)
+            && is_unsupported_request(&error)
         {
             findings.push(finding(
                 Severity::Error,

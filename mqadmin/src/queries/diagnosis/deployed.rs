@@ -3,7 +3,7 @@
 
 use super::{Finding, Master, Severity, finding};
 use crate::connection::context::Context;
-use crate::queries::answers::is_foreign;
+use crate::queries::answers::is_unsupported_request;
 use crate::queries::filter_deploy::{attachments, parameters_text, versions};
 
 const KIND: &str = "filters differ";
@@ -24,7 +24,7 @@ pub(super) async fn examine(cx: &Context, masters: &[Master<'_>], findings: &mut
     let unsupported = filters
         .missed
         .iter()
-        .filter(|(name, error)| is_examined(name) && is_foreign(error));
+        .filter(|(name, error)| is_examined(name) && is_unsupported_request(error));
     let names = filters.brokers.iter().map(|broker| &*broker.broker_name);
     let names = Vec::from_iter(names.chain(unsupported.map(|(name, _)| &**name)));
     let other_brokers = |excluded: &[&str]| {
@@ -37,7 +37,7 @@ pub(super) async fn examine(cx: &Context, masters: &[Master<'_>], findings: &mut
         .join(", ")
     };
     for variants in attachments(&filters).chunk_by(|a, b| {
-        let [a, b] = [a, b].map(|entry| &entry.sums.attachment);
+        let [a, b] = [a, b].map(|entry| &entry.totals.attachment);
         (&a.group, &a.topic) == (&b.group, &b.topic)
     }) {
         let holders = Vec::from_iter(
@@ -47,7 +47,7 @@ pub(super) async fn examine(cx: &Context, masters: &[Master<'_>], findings: &mut
                 .map(String::as_str),
         );
         let mut parts = Vec::from_iter(variants.iter().map(|entry| {
-            let attachment = &entry.sums.attachment;
+            let attachment = &entry.totals.attachment;
             let settings = format!(
                 "{} on-error={} {:.12}",
                 parameters_text(attachment),
@@ -65,7 +65,7 @@ pub(super) async fn examine(cx: &Context, masters: &[Master<'_>], findings: &mut
             (holders.len() < names.len()).then(|| format!("none at {}", other_brokers(&holders))),
         );
         if parts.len() > 1 {
-            let attachment = &variants[0].sums.attachment;
+            let attachment = &variants[0].totals.attachment;
             let what = format!(
                 "group {} for {}: {}",
                 attachment.group,

@@ -11,7 +11,7 @@ use super::{Finding, Master, Severity, finding};
 use crate::connection::context::{BrokerAddress, Context};
 use crate::queries::brokers::config;
 use crate::queries::settings::{self, Settings, account_quotas, differing_keys, value_text};
-use crate::queries::topics::{TIME_KEYS, has_priorities};
+use crate::queries::topics::{RETENTION_KEYS, has_priorities};
 
 /// The broker configuration keys, other than retention, that decide how a message is handled.
 const MESSAGE_KEYS: [&str; 5] = [
@@ -163,7 +163,9 @@ async fn quotas(cx: &Context, sets: &[&BrokerAddress]) -> Vec<SettingsTable> {
 
 async fn keys(cx: &Context, set: &BrokerAddress) -> SettingsTable {
     let mut keys = config(cx, &set.addr).await.ok()?;
-    keys.retain(|key, _| TIME_KEYS.contains(&key.as_str()) || MESSAGE_KEYS.contains(&key.as_str()));
+    keys.retain(|key, _| {
+        RETENTION_KEYS.contains(&key.as_str()) || MESSAGE_KEYS.contains(&key.as_str())
+    });
     Some([(set.cluster.clone(), settings::of_attributes(Some(&keys)))].into())
 }
 

@@ -15,10 +15,10 @@ use super::{Blocker, Finding, Limits, Master, Severity, finding, group_settings}
 use crate::connection::context::Context;
 use crate::failure::Failure;
 use crate::output::text;
-use crate::queries::answers::is_foreign;
+use crate::queries::answers::is_unsupported_request;
 use crate::queries::dead_letters;
 use crate::queries::lag::{self, GroupLag, Scope, Trend};
-use crate::queries::one_queue::{first_unfinished, message_at, named};
+use crate::queries::one_queue::{describe_message, first_unfinished, message_at};
 use crate::queries::progress::{GroupProgress, with_members};
 
 /// Maximum number of groups whose members are asked for their queues, which takes a request to every member.
@@ -97,7 +97,7 @@ fn without_consumers(GroupLag { group, total, .. }: &GroupLag) -> Option<Finding
 }
 
 fn stays_behind(group: &GroupLag, late: Duration) -> Option<Finding> {
-    let (topic, lag) = group.latest_topic(late)?;
+    let (topic, lag) = group.most_delayed_topic(late)?;
     let name = text::quoted(&group.group);
     let reason = match lag.rates_text() {
         _ if group.is_paused => "the group is paused".to_owned(),
@@ -211,7 +211,7 @@ async fn check_members(
                 }));
             }
             Ok(members) => reports.push((*group, members)),
-            Err(error) if is_foreign(&error) => {}
+            Err(error) if is_unsupported_request(&error) => {}
             Err(error) => findings.push(
                 finding(
                     Severity::Warning,
@@ -482,7 +482,7 @@ async fn blocker(cx: &Context, group: &str, queue: &MessageQueue, offset: i64) -
         "blocked queue",
         format!(
             "group {group}: {} blocks {}",
-            named(message, offset),
+            describe_message(message, offset),
             queue_name(queue)
         ),
         "its handler fails again and again, or does not return",

@@ -7,7 +7,7 @@ use minimq_broker::internal::cluster_key;
 
 use super::{Finding, Severity, finding};
 use crate::queries::cluster::Node;
-use crate::queries::topics::TIME_KEYS;
+use crate::queries::topics::RETENTION_KEYS;
 
 /// Keys that can be set cluster-wide, but may differ because they depend on a member's role or affect only its logging.
 const MAY_DIFFER: [&str; 3] = [
@@ -50,7 +50,7 @@ pub(super) fn examine(nodes: &[&Node], findings: &mut Vec<Finding>) {
 
 fn is_compared(key: &str, config: &BTreeMap<String, String>) -> bool {
     if !config.contains_key(KEY_OF_MINIMQ) {
-        return TIME_KEYS.contains(&key);
+        return RETENTION_KEYS.contains(&key);
     }
     let is_elected = config
         .get("enableControllerMode")
@@ -66,7 +66,7 @@ fn difference(set: &str, key: &str, members: &BTreeMap<&str, &str>) -> Finding {
             .iter()
             .map(|(addr, value)| format!("{value} at {addr}")),
     );
-    let (kind, reason) = match TIME_KEYS.contains(&key) {
+    let (kind, reason) = match RETENTION_KEYS.contains(&key) {
         true => (
             "retention differs",
             "how long a message is kept depends on which member is master",

@@ -45,7 +45,7 @@ fn describe(quota: &Quota) -> Finding {
         format!(
             "{} {name} at {}: {key}={}",
             usage.kind,
-            quota.place(),
+            quota.broker_label(),
             usage.limit
         ),
         reason,

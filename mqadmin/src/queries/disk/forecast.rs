@@ -1,4 +1,4 @@
-//! How long a broker's free space lasts.
+//! Estimates how long a broker's free disk space lasts, from the write rate and the retention of its commit log.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,21 +8,22 @@ use minimq_protocol::internal::usage::{DELETES_EARLY, DISK_ROOM, LOG_HOURS, LOG_
 use crate::connection::context::Context;
 use crate::output::text;
 
-/// A member that hangs must not hold up a list of topics.
+/// Short, so that a hung broker does not delay the topic list that shows the forecasts.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Forecast {
     pub(crate) log_bytes: u64,
-    /// Until the disk reaches its limit.
+    /// Bytes that can be written before the disk reaches its usage limit.
     pub(crate) room_bytes: u64,
     pub(crate) bytes_per_second: u64,
     retention_hours: u64,
+    /// Whether the broker deletes unexpired messages at the limit, instead of refusing sends.
     deletes_early: bool,
 }
 
 impl Forecast {
-    /// From a broker's runtime table. `None` if the broker does not report what it takes.
+    /// Reads a broker's runtime stats. `None` if they lack a required value.
     pub(crate) fn of(runtime: &BTreeMap<String, String>) -> Option<Self> {
         let number = |key: &str| runtime.get(key)?.parse::<u64>().ok();
         Some(Self {
@@ -35,8 +36,8 @@ impl Forecast {
         })
     }
 
-    /// `None` if the log stops growing in time, because its old files expire.
-    pub(crate) fn lasts(&self) -> Option<Duration> {
+    /// `None` if the disk never fills, because old log files expire first.
+    pub(crate) fn time_until_full(&self) -> Option<Duration> {
         let final_bytes = self
             .bytes_per_second
             .saturating_mul(self.retention_hours.saturating_mul(3600));
@@ -45,8 +46,8 @@ impl Forecast {
         fills.then(|| Duration::from_secs(self.room_bytes / self.bytes_per_second.max(1)))
     }
 
-    pub(crate) fn lasts_text(&self) -> String {
-        match self.lasts() {
+    pub(crate) fn time_until_full_text(&self) -> String {
+        match self.time_until_full() {
             _ if self.room_bytes == 0 => "used up".to_owned(),
             Some(time) => format!("about {}", text::span(time)),
             None => "enough".to_owned(),
@@ -64,8 +65,8 @@ impl Forecast {
         if self.room_bytes == 0 {
             return format!("The log takes {log}. The disk is at its limit, so {consequence}.");
         }
-        let outlook = match self.lasts() {
-            Some(_) => format!("{}; then {consequence}", self.lasts_text()),
+        let outlook = match self.time_until_full() {
+            Some(_) => format!("{}; then {consequence}", self.time_until_full_text()),
             None => format!(
                 "indefinitely, because the log keeps {}. An archive on this disk comes on top",
                 text::hours(self.retention_hours as i64)
@@ -82,7 +83,7 @@ pub(crate) struct SetForecast {
     pub(crate) forecast: Forecast,
 }
 
-/// For each set, the member with the least room among those that report it.
+/// For each broker set (a master and its slaves), the forecast of the member with the least free space.
 pub(crate) async fn forecasts(cx: &Context) -> Vec<SetForecast> {
     let members = cx.list_brokers(None).await.unwrap_or_default();
     let answers = cx
@@ -96,7 +97,7 @@ pub(crate) async fn forecasts(cx: &Context) -> Vec<SetForecast> {
     for (member, forecast) in members.into_iter().zip(answers) {
         let Some(forecast) = forecast else { continue };
         let tightest = sets.entry(member.broker_name).or_insert(forecast);
-        // Only the master counts the sends of the last minute.
+        // Use the set's highest write rate: only the master counts the sends of the last minute.
         let rate = tightest.bytes_per_second.max(forecast.bytes_per_second);
         if forecast.room_bytes < tightest.room_bytes {
             *tightest = forecast;

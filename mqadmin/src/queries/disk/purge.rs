@@ -1,10 +1,11 @@
-//! When the space of purged messages comes back. All topics share the log's files, so a purge deletes none of them.
+//! Estimates when the disk space of a purged topic is reclaimed. All topics share the commit log's files, so a purge
+//! deletes no file; the space is freed as the files expire.
 
 use crate::connection::context::Context;
 use crate::output::text;
-use crate::queries::pairs;
+use crate::queries::parse_properties;
 
-pub(crate) struct SpaceReturn {
+pub(crate) struct ReclaimEstimate {
     /// When a log file that ends with the newest purged message expires.
     pub(crate) expires_ms: i64,
     retention_hours: i64,
@@ -13,15 +14,16 @@ pub(crate) struct SpaceReturn {
     file_bytes: u64,
 }
 
-/// `newest_ms`: when the newest purged message was stored. `None` if the broker does not tell its settings.
+/// Makes the estimate from `newest_ms`, the store time of the newest purged message. `None` if the broker's
+/// configuration cannot be read.
 pub(crate) async fn space_after_purge(
     cx: &Context,
     addr: &str,
     newest_ms: i64,
-) -> Option<SpaceReturn> {
-    let mut config = pairs(&cx.admin.broker_config(addr).await.ok()?);
+) -> Option<ReclaimEstimate> {
+    let mut config = parse_properties(&cx.admin.broker_config(addr).await.ok()?);
     let retention_hours: i64 = config.get("fileReservedTime")?.parse().ok()?;
-    Some(SpaceReturn {
+    Some(ReclaimEstimate {
         expires_ms: newest_ms.saturating_add(retention_hours.saturating_mul(3_600_000)),
         retention_hours,
         delete_when: config.remove("deleteWhen")?,
@@ -29,7 +31,7 @@ pub(crate) async fn space_after_purge(
     })
 }
 
-impl SpaceReturn {
+impl ReclaimEstimate {
     pub(crate) fn sentence(&self) -> String {
         format!(
             "The disk space comes back as the log's files expire, the last of it not before {}. All topics share these files of {}. \

@@ -1,4 +1,5 @@
-//! Counts the lag at a broker that cannot report it at once: one of RocketMQ, or an older one. Times and trends stay unknown.
+//! Computes consumer lag from queue offsets, for brokers that do not support the lag request: RocketMQ's and older
+//! mini-MQ ones. The age of the oldest message and the trend stay unknown.
 
 use std::collections::BTreeSet;
 
@@ -13,12 +14,22 @@ use crate::connection::context::Context;
 
 pub(super) async fn report(cx: &Context, addr: &str, query: &LagQuery) -> Result<LagReport, Error> {
     let mut settings = cx.admin.groups(addr).await?.subscription_group_table;
-    settings.retain(|group, _| query.group.as_ref().is_none_or(|only| only == group));
+    settings.retain(|group, _| {
+        query
+            .group
+            .as_ref()
+            .is_none_or(|requested| requested == group)
+    });
     let stats = cx.admin.broker_consume_stats(addr, false).await?;
     let mut groups = Vec::from_iter(stats.consume_stats_list.into_iter().flatten());
     groups.retain_mut(|(group, topics)| {
-        if let Some(only) = &query.topic {
-            topics.retain(|topic| topic.offset_table.keys().any(|queue| queue.topic == *only));
+        if let Some(requested) = &query.topic {
+            topics.retain(|topic| {
+                topic
+                    .offset_table
+                    .keys()
+                    .any(|queue| queue.topic == *requested)
+            });
         }
         settings.contains_key(group) && (query.topic.is_none() || !topics.is_empty())
     });
@@ -78,7 +89,7 @@ async fn group_report(
     Ok(report)
 }
 
-/// The topics of a stopped group, without those that it has dropped. `None` if the broker does not say.
+/// The topics to which a stopped group still subscribes. `None` if the request fails.
 async fn subscribed_topics(cx: &Context, addr: &str, group: &str) -> Option<BTreeSet<String>> {
     let request = Command::request(request::GET_CONSUME_STATS)
         .with_ext("consumerGroup", group)

@@ -1,4 +1,4 @@
-//! Adds up the lag of several topics or broker sets, judges it, and puts it into words.
+//! `Lag`: a consumer group's lag, summed over topics or brokers, with its trend and its descriptions for people.
 
 use std::time::Duration;
 
@@ -22,7 +22,8 @@ pub(crate) enum Trend {
 pub(crate) struct Lag {
     /// Messages that are not consumed.
     pub(crate) messages: i64,
-    /// The same, without topics that the group has left, or in which its filter drops all of them.
+    /// Like `messages`, without topics from which the group has unsubscribed, or in which its filter drops all
+    /// unconsumed messages.
     pub(crate) waiting: i64,
     /// The age of the oldest waiting message. `None` if it is not known.
     pub(crate) time: Option<Duration>,
@@ -37,7 +38,7 @@ pub(crate) struct Lag {
     pub(crate) has_deployed_filter: bool,
     /// Messages per second by which `waiting` grows.
     growth: f64,
-    /// Whether messages wait in a part whose rates are not known yet.
+    /// Whether messages wait in a topic or at a broker whose rates are not known yet.
     lacks_rates: bool,
 }
 
@@ -118,7 +119,7 @@ impl Lag {
         format!("{:.1}", self.out_rate)
     }
 
-    /// Follows a sentence about the group.
+    /// Describes the lag. The text is meant to follow a sentence that names the group.
     pub(crate) fn sentence(&self) -> String {
         let mut text = format!("Its lag is {}.", self.messages);
         if self.waiting == 0 && self.messages > 0 {

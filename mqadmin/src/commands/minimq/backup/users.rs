@@ -14,7 +14,7 @@ use super::files::{ANY_LENGTH, BackupStorage};
 use super::manifest::Manifest;
 use crate::connection::context::Context;
 use crate::failure::{Failure, cannot};
-use crate::queries::answers::is_foreign;
+use crate::queries::answers::is_unsupported_request;
 
 pub(super) const FOLDER: &str = "users";
 /// Where a store has its users, unless `authConfigPath` is set.
@@ -60,7 +60,7 @@ impl Users {
                 time,
                 json: answer.body,
             }),
-            Err(error) if is_foreign(&error) => Err(Failure::Refused(format!(
+            Err(error) if is_unsupported_request(&error) => Err(Failure::Refused(format!(
                 "{addr} cannot back up its users: upgrade it, or leave out --users and copy its {USERS_FILE}"
             ))),
             Err(error) => Err(error.into()),

@@ -19,7 +19,7 @@ use crate::operations::topics::new_topic;
 use crate::queries::settings::{
     Settings, differing_keys, of_attributes, of_group, of_topic, of_user, policy_type,
 };
-use crate::queries::topics::{is_of_brokers, reserve_hours};
+use crate::queries::topics::{is_broker_topic, reserve_hours};
 
 /// A top-level section of the file: its entries by name.
 type Section = BTreeMap<String, Value>;
@@ -93,7 +93,7 @@ async fn topics(cx: &Context, sets: &[SetState]) -> Result<Section, Failure> {
     names.retain(|name| {
         !sets
             .iter()
-            .any(|set| is_of_brokers(name, slice::from_ref(&set.master)))
+            .any(|set| is_broker_topic(name, slice::from_ref(&set.master)))
     });
     names.retain(|&name| {
         !is_retry_or_dlq_topic(name)

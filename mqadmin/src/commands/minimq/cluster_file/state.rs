@@ -14,7 +14,7 @@ use crate::connection::context::{BrokerAddress, Context};
 use crate::connection::target::Target;
 use crate::connection::topology::CatalogView;
 use crate::failure::Failure;
-use crate::queries::answers::is_foreign;
+use crate::queries::answers::is_unsupported_request;
 use crate::queries::brokers::config;
 use crate::queries::by_name::list_with;
 use crate::queries::placements::in_catalog;
@@ -210,11 +210,12 @@ async fn filters_by_set(
     masters: &[BrokerAddress],
 ) -> Result<BTreeMap<String, DeployedFilters>, Error> {
     let all = match cx.admin.deployed_filters().await {
-        Err(error) if is_foreign(&error) => return Ok(BTreeMap::new()),
+        Err(error) if is_unsupported_request(&error) => return Ok(BTreeMap::new()),
         answer => answer?,
     };
     for (set, error) in all.missed {
-        if !is_foreign(&error) && masters.iter().any(|master| master.broker_name == set) {
+        if !is_unsupported_request(&error) && masters.iter().any(|master| master.broker_name == set)
+        {
             return Err(error);
         }
     }

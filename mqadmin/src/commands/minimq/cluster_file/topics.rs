@@ -22,7 +22,7 @@ use crate::operations::topic_plan::TopicPlan;
 use crate::operations::topics::{TopicUpdate, new_topic, signed_changes};
 use crate::queries::placements::has_placements;
 use crate::queries::settings::{Settings, of_topic};
-use crate::queries::topics::{is_of_brokers, reserve_hours};
+use crate::queries::topics::{is_broker_topic, reserve_hours};
 
 pub(super) async fn plan(
     cx: &Context,
@@ -166,7 +166,7 @@ fn validate_entry(plan: &mut Plan, sets: &[SetState], name: &str, entry: &Topic)
     plan.check(&["topics", name], name::check_topic(name));
     if sets
         .iter()
-        .any(|set| is_of_brokers(name, slice::from_ref(&set.master)))
+        .any(|set| is_broker_topic(name, slice::from_ref(&set.master)))
     {
         plan.add_error(
             &["topics", name],
