@@ -1,4 +1,5 @@
-//! Runs the program, from its arguments to its exit status.
+//! The entry point of `mqadmin`: resolves and parses the command, asks for confirmation if it is destructive, runs it,
+//! prints its report, and returns the exit status.
 
 use std::io::IsTerminal;
 use std::process::ExitCode;
@@ -17,7 +18,7 @@ use crate::failure::Failure;
 use crate::options::common_args::CommonArgs;
 use crate::options::confirmation;
 use crate::output::dry_run;
-use crate::output::report::{Form, Report, print, warn};
+use crate::output::report::{OutputFormat, Report, print, warn};
 use crate::syntax::command::{
     CommandSpec, Mode, Outcome, is_command_specific, name_of, takes_value,
 };
@@ -25,7 +26,7 @@ use crate::syntax::parse::parse;
 use crate::syntax::rocketmq_spellings::normalise;
 
 /// Exit status if something could not be done.
-const PARTLY: u8 = 4;
+const EXIT_INCOMPLETE: u8 = 4;
 
 /// Runs `mqadmin` with these arguments. Returns the exit status.
 pub fn run(arguments: impl IntoIterator<Item = String>) -> ExitCode {
@@ -46,7 +47,7 @@ fn main(arguments: &[String]) -> u8 {
         ["help", ..] => help_for(&arguments[1..]),
         _ => {
             let (leading, line) = arguments.split_at(leading_len(&words));
-            call(line, leading)
+            run_command(line, leading)
         }
     }
 }
@@ -71,14 +72,14 @@ fn leading_len(words: &[&str]) -> usize {
     }
 }
 
-/// `leading` has the options that stood before the command.
-fn call(line: &[String], leading: &[String]) -> u8 {
+/// Runs a command line and returns its exit status. `leading` has the options that came before the command.
+fn run_command(line: &[String], leading: &[String]) -> u8 {
     match resolve(line) {
         Some(call) => {
-            let is_stock_style = line
+            let is_rocketmq_style = line
                 .first()
                 .is_some_and(|word| call.is_rocketmq_style(word));
-            finish(&call.name, perform(&call, leading, is_stock_style))
+            finish(&call.name, perform(&call, leading, is_rocketmq_style))
         }
         None => without_command(line),
     }
@@ -113,52 +114,57 @@ fn help_for(words: &[String]) -> u8 {
     }
 }
 
-fn perform(call: &Invocation<'_>, leading: &[String], is_stock_style: bool) -> Outcome {
+fn perform(call: &Invocation<'_>, leading: &[String], is_rocketmq_style: bool) -> Outcome {
     let (spec, parser) = (call.spec, call.parser());
     let line = normalise(&parser, &[leading, call.words].concat());
     let matches = parse(parser, &line).map_err(|failure| help::with_tip(&call.name, failure))?;
     let common = common_args(spec, &matches)?;
     let form = common.form();
-    // The console's pages must not depend on where it was started.
+    // The web console never uses the wording for terminals: its pages must not depend on where it was started.
     let is_for_person =
-        form == Form::Text && std::io::stdout().is_terminal() && spec.name != "console";
-    dialect::set_plain(is_for_person && !is_stock_style);
-    let mut checked = Report::default();
-    if let Some(danger) = spec
+        form == OutputFormat::Text && std::io::stdout().is_terminal() && spec.name != "console";
+    dialect::set_plain(is_for_person && !is_rocketmq_style);
+    let mut precheck_report = Report::default();
+    if let Some(effect) = spec
         .confirmation
-        .filter(|_| confirmation::is_wanted(&common))
+        .filter(|_| confirmation::should_ask(&common))
     {
-        if !is_stock_style {
-            checked = check(call, &matches)?;
+        if !is_rocketmq_style {
+            precheck_report = precheck(call, &matches)?;
         }
-        if checked.has_found_nothing() {
-            print(&checked.to_string_in(form, false))?;
-            return Ok(checked);
+        if precheck_report.has_found_nothing() {
+            print(&precheck_report.to_string_in(form, false))?;
+            return Ok(precheck_report);
         }
-        for warning in checked.warnings().iter().chain(checked.not_done()) {
+        for warning in precheck_report
+            .warnings()
+            .iter()
+            .chain(precheck_report.failures())
+        {
             warn(&format!("mqadmin {}: warning: {warning}", call.name));
         }
-        confirm(call, danger, &common, &matches)?;
+        confirm(call, effect, &common, &matches)?;
     }
-    for idle in ineffective_option_warnings(spec.run.mode(), &common, &line) {
-        warn(&format!("mqadmin {}: warning: {idle}", call.name));
+    for warning in ineffective_option_warnings(spec.run.mode(), &common, &line) {
+        warn(&format!("mqadmin {}: warning: {warning}", call.name));
     }
     let report = execute(call, common, &matches, with_plan)?;
     print(&report.to_string_in(form, false))?;
-    Ok(report.without_warnings(checked.warnings()))
+    Ok(report.without_warnings(precheck_report.warnings()))
 }
 
 fn common_args(spec: &CommandSpec, matches: &ArgMatches) -> Result<CommonArgs, Failure> {
     let mut common = CommonArgs::from_arg_matches(matches)?;
-    // A broken context must not stop the commands that repair it.
+    // A broken saved context must not stop the `context` commands that repair it.
     if !nouns::context::NOUN.owns(spec) {
         common.load_context()?;
     }
     Ok(common)
 }
 
-/// Makes a command's checks in a dry run, so that nobody confirms what then fails for a mistyped name.
-fn check(call: &Invocation<'_>, matches: &ArgMatches) -> Outcome {
+/// Runs the command as a dry run first, so that the user is not asked to confirm a command that would fail, for example
+/// on a mistyped name.
+fn precheck(call: &Invocation<'_>, matches: &ArgMatches) -> Outcome {
     let common = CommonArgs {
         dry_run: true,
         ..common_args(call.spec, matches)?
@@ -173,13 +179,13 @@ fn finish(name: &str, outcome: Outcome) -> u8 {
             for warning in report.warnings() {
                 warn(&format!("mqadmin {name}: warning: {warning}"));
             }
-            for missing in report.not_done() {
-                warn(&format!("mqadmin {name}: {missing}"));
+            for failure in report.failures() {
+                warn(&format!("mqadmin {name}: {failure}"));
             }
-            if report.not_done().is_empty() {
+            if report.failures().is_empty() {
                 0
             } else {
-                PARTLY
+                EXIT_INCOMPLETE
             }
         }
         Err(Failure::Syntax(error)) => {
@@ -189,7 +195,8 @@ fn finish(name: &str, outcome: Outcome) -> u8 {
         }
         Err(failure @ Failure::ReaderGone) => failure.status(),
         Err(failure) => {
-            // A failure may list several causes. Their indent keeps a line break in a name from posing as a line of ours.
+            // A failure may have several lines. Indenting them keeps a line break in a user-supplied name from forging
+            // a line of output.
             let described = failure.describe();
             let mut lines = described.lines();
             warn(&format!(
@@ -231,10 +238,11 @@ fn execute(
         }
         let outcome = outcome_of(call.spec, &cx, matches).await.map(|report| complete(&cx, report));
         if outcome.as_ref().is_err_and(Failure::is_missing_route) {
-            // A route goes with the last set that has it. If the sets cannot be read, the first failure says enough.
+            // A topic also has no route while all its broker sets are down, so check for such sets. If that fails, the
+            // first failure says enough.
             let _ = cx.expect_all_sets(Needs::AnyMember).await;
         }
-        // A command that has failed has no report that could name them.
+        // Print the unreached sets here: a command that has failed has no report to list them.
         let unreached = cx.reach.take_unreached();
         for set in &unreached {
             warn(&format!("mqadmin {name}: {set}"));
@@ -255,13 +263,13 @@ async fn outcome_of(spec: &CommandSpec, cx: &Context, matches: &ArgMatches) -> O
         .run(cx, matches)
         .await?
         .with_warnings(cx.reach.take_warnings())
-        .missing(cx.reach.take_unreached()))
+        .with_failures(cx.reach.take_unreached()))
 }
 
 /// For a dry run, returns the requests that would have been sent.
 fn with_plan(cx: &Context, report: Report) -> Report {
     if cx.dry_run {
-        dry_run::instead_of(report, &cx.admin, &cx.planned_resizes.take())
+        dry_run::dry_run_report(report, &cx.admin, &cx.planned_resizes.take())
     } else {
         report
     }
@@ -270,7 +278,7 @@ fn with_plan(cx: &Context, report: Report) -> Report {
 /// Asks before something is destroyed.
 fn confirm(
     call: &Invocation<'_>,
-    danger: &str,
+    effect: &str,
     common: &CommonArgs,
     matches: &ArgMatches,
 ) -> Result<(), Failure> {
@@ -289,7 +297,7 @@ fn confirm(
                 .map(|saved| format!("context={}", saved.name)),
         )
         .collect();
-    confirmation::ask(&format!("This {danger} ({})", options.join(", ")))
+    confirmation::ask(&format!("This {effect} ({})", options.join(", ")))
 }
 
 #[cfg(test)]

@@ -23,7 +23,7 @@ use super::tls::TlsKeys;
 use super::topology::Topology;
 use crate::failure::Failure;
 use crate::options::common_args::CommonArgs;
-use crate::output::report::{Form, Report};
+use crate::output::report::{OutputFormat, Report};
 
 /// How many servers are asked at the same time by default.
 const DEFAULT_PARALLELISM: usize = 16;
@@ -35,7 +35,7 @@ const DEFAULT_NAME_SERVER: &str = "127.0.0.1:9876";
 pub(crate) struct Context {
     pub(crate) admin: Admin,
     pub(crate) client: Client,
-    pub(crate) form: Form,
+    pub(crate) form: OutputFormat,
     pub(crate) dry_run: bool,
     /// The topics that a dry run would have resized. A resize does not appear among the dry run's recorded requests.
     pub(crate) planned_resizes: Rc<RefCell<Vec<String>>>,
@@ -137,7 +137,7 @@ impl Context {
 
     /// Whether text output goes to a terminal. Scripts rely on the format of all other output.
     pub(crate) fn is_on_terminal(&self) -> bool {
-        self.form == Form::Text && std::io::stdout().is_terminal()
+        self.form == OutputFormat::Text && std::io::stdout().is_terminal()
     }
 
     /// Prints a report immediately, for commands that keep running. In JSON each report is one line.
@@ -204,7 +204,7 @@ impl Context {
         match first_failure {
             Some(failure) if successes.is_empty() => {
                 for addr in unanswered {
-                    self.reach.note_silent(addr);
+                    self.reach.record_unanswered(addr);
                 }
                 Err(failure)
             }
@@ -279,7 +279,7 @@ impl Context {
     ) -> Result<Vec<BrokerAddress>, Failure> {
         let info = self.topology().await?.info;
         let mut brokers = brokers_in(&info, cluster)?;
-        self.reach.note_sets(&info, cluster, needs);
+        self.reach.record_unavailable_sets(&info, cluster, needs);
         brokers.retain(|broker| needs == Needs::AnyMember || broker.id == 0);
         Ok(brokers)
     }
@@ -300,11 +300,15 @@ impl Context {
         let topology = self.topology().await?;
         // A topic has no route once all its sets are down, so every cluster must be checked.
         if routed.is_empty() {
-            self.reach.note_sets(&topology.info, None, Needs::AnyMember);
+            self.reach
+                .record_unavailable_sets(&topology.info, None, Needs::AnyMember);
         }
         for set in &routed {
-            self.reach
-                .note_sets(&topology.info, set.cluster.as_deref(), Needs::AnyMember);
+            self.reach.record_unavailable_sets(
+                &topology.info,
+                set.cluster.as_deref(),
+                Needs::AnyMember,
+            );
         }
         let sets = topology.catalogs.iter().flat_map(|catalog| &catalog.sets);
         let others = sets
@@ -327,7 +331,7 @@ impl Context {
         }
         let stats = self.admin.topic_stats_at(master, topic).await;
         if !stats.is_err_and(|error| error.code() == Some(response::TOPIC_NOT_EXIST)) {
-            self.reach.note(set, &format!("it is outside the catalog, so clients do not see its part of topic {topic}. `mqadmin cluster join {set}` admits it"));
+            self.reach.record_unreached(set, &format!("it is outside the catalog, so clients do not see its part of topic {topic}. `mqadmin cluster join {set}` admits it"));
         }
     }
 

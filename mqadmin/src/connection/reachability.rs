@@ -1,5 +1,6 @@
-//! Keeps track of the broker sets that a command is meant for and does not reach. They are noted where brokers are chosen, and added to
-//! the result in one place, so that no command can forget them. The same goes for the warnings of operations.
+//! Collects the broker sets (each a master and its slaves) that a command targets but does not reach, and the warnings
+//! of operations. Unreached sets are recorded where brokers are chosen, and are added to the result centrally, so that
+//! no command can forget to report them.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,19 +18,20 @@ pub(crate) enum Needs {
 
 #[derive(Default)]
 pub(crate) struct Reach {
-    /// The set of each address.
+    /// The set name of each broker address.
     sets: RefCell<BTreeMap<String, String>>,
-    /// The reason, by set.
+    /// Why each unreached set was not reached, by set name.
     unreached: RefCell<BTreeMap<String, String>>,
-    /// What to do for a set that was missed, if the same command would do harm.
-    repeat: RefCell<Option<String>>,
+    /// The advice for an unreached set, if simply repeating the command would do harm.
+    retry_advice: RefCell<Option<String>>,
     warnings: RefCell<BTreeSet<String>>,
 }
 
 impl Reach {
-    /// For a command that means something else when it is run later. To be called before brokers are chosen.
-    pub(crate) fn repeat_as(&self, command: &str) {
-        self.repeat
+    /// Sets the command to suggest for unreached sets, where the original would mean something else when run later.
+    /// Call this before brokers are chosen.
+    pub(crate) fn set_retry_command(&self, command: &str) {
+        self.retry_advice
             .replace(Some(format!("Run `mqadmin {command}`")));
     }
 
@@ -41,19 +43,24 @@ impl Reach {
         self.warnings.take().into_iter().collect()
     }
 
-    /// Notes the sets of a cluster, or of all clusters, that lack the member that is needed.
-    pub(crate) fn note_sets(&self, info: &ClusterInfo, cluster: Option<&str>, needs: Needs) {
-        let repeat = self.repeat.borrow();
-        let repeat = repeat.as_deref().unwrap_or("Repeat the command");
+    /// Records as unreached the sets of a cluster, or of all clusters, that lack the member that is needed.
+    pub(crate) fn record_unavailable_sets(
+        &self,
+        info: &ClusterInfo,
+        cluster: Option<&str>,
+        needs: Needs,
+    ) {
+        let retry_advice = self.retry_advice.borrow();
+        let retry_advice = retry_advice.as_deref().unwrap_or("Repeat the command");
         let clusters = info
             .cluster_addr_table
             .iter()
-            .filter(|(name, _)| cluster.is_none_or(|wanted| wanted == *name));
+            .filter(|(name, _)| cluster.is_none_or(|requested| requested == *name));
         for name in clusters.flat_map(|(_, names)| names) {
             let Some(set) = info.broker_addr_table.get(name) else {
-                self.note(
+                self.record_unreached(
                     name,
-                    &format!("none of its brokers is registered. {repeat} when it is back"),
+                    &format!("none of its brokers is registered. {retry_advice} when it is back"),
                 );
                 continue;
             };
@@ -63,26 +70,30 @@ impl Reach {
                 .map(|addr| (addr.clone(), name.clone()));
             self.sets.borrow_mut().extend(addrs);
             if needs == Needs::Master && !set.broker_addrs.contains_key(&0) {
-                self.note(name, &format!("it has no master. {repeat} when it has one"));
+                self.record_unreached(
+                    name,
+                    &format!("it has no master. {retry_advice} when it has one"),
+                );
             }
         }
     }
 
-    /// Notes the set of a broker that did not answer, if the command has chosen that set.
-    pub(crate) fn note_silent(&self, addr: &str) {
+    /// Records the set of a broker that did not answer, if the command targets that set.
+    pub(crate) fn record_unanswered(&self, addr: &str) {
         if let Some(set) = self.sets.borrow().get(addr) {
-            self.note(set, &format!("{addr} does not answer"));
+            self.record_unreached(set, &format!("{addr} does not answer"));
         }
     }
 
-    /// For sets that get a change from the catalog, so that the command need not be repeated for them.
+    /// Stops reporting these sets. Used when they will get the change from the cluster's catalog, so that the command
+    /// need not be repeated.
     pub(crate) fn forget<'s>(&self, sets: impl Iterator<Item = &'s String>) {
         for set in sets {
             self.unreached.borrow_mut().remove(set);
         }
     }
 
-    pub(crate) fn note(&self, set: &str, reason: &str) {
+    pub(crate) fn record_unreached(&self, set: &str, reason: &str) {
         self.unreached
             .borrow_mut()
             .insert(set.to_owned(), reason.to_owned());
@@ -91,13 +102,13 @@ impl Reach {
     /// The failure of a request to this address, with the name of its set.
     pub(crate) fn describe(&self, addr: &str, failure: &Failure) -> String {
         let mut text = failure.describe_at(addr);
-        if let Some(repeat) = self
-            .repeat
+        if let Some(retry_advice) = self
+            .retry_advice
             .borrow()
             .as_ref()
             .filter(|_| failure.is_unanswered())
         {
-            text = format!("{text}. {repeat} when it answers");
+            text = format!("{text}. {retry_advice} when it answers");
         }
         match self.sets.borrow().get(addr) {
             Some(set) => format!("{set}: {text}"),
@@ -109,7 +120,7 @@ impl Reach {
         self.unreached.borrow().len()
     }
 
-    /// A line for each set that was noted since the last call.
+    /// A line for each set that was recorded since the last call.
     pub(crate) fn take_unreached(&self) -> Vec<String> {
         let unreached = self.unreached.take().into_iter();
         unreached

@@ -1,4 +1,7 @@
-//! The brokers that a command or an operation is meant for.
+//! Resolves a command's `-b` (broker) and `-c` (cluster) options to broker addresses.
+//!
+//! A broker set is a master and its slaves. If the cluster has a catalog (a cluster-wide store of settings), a change
+//! goes to a single master, the proposer, instead of to every set.
 
 use std::collections::BTreeSet;
 
@@ -37,7 +40,7 @@ impl Target {
         }
     }
 
-    /// As it is appended to a command line.
+    /// The target as an option to append to a command line, with a leading space.
     pub(crate) fn as_option(&self) -> String {
         match (&self.broker, &self.cluster) {
             (Some(broker), _) => format!(" -b {broker}"),
@@ -52,7 +55,7 @@ impl Target {
 
     /// This target if it is given, and otherwise the only cluster.
     pub(crate) async fn or_only_cluster(&self, cx: &Context) -> Result<Self, Failure> {
-        // Kafka's tools take settings with -c.
+        // Catch a habit from Kafka's tools, which take settings with -c.
         if let Some(setting) = self.cluster.as_ref().filter(|name| name.contains('=')) {
             return Err(Failure::Usage(format!(
                 "-c names a cluster: use --set {setting}"
@@ -79,11 +82,12 @@ impl Target {
         if self.is_given() {
             return self.masters(cx).await;
         }
-        let places = cx.masters(None).await?.into_iter();
-        Ok(places.map(|place| place.addr).collect())
+        let brokers = cx.masters(None).await?.into_iter();
+        Ok(brokers.map(|broker| broker.addr).collect())
     }
 
-    /// The catalog that the target follows. A set that is named proposes the changes, if it has a master.
+    /// The catalog that the target follows, if any. If the target names a set with a master, that master becomes the
+    /// proposer.
     pub(crate) async fn catalog(&self, cx: &Context) -> Result<Option<CatalogView>, Failure> {
         if let Some(cluster) = &self.cluster {
             return Ok(cx.topology().await?.catalog_of(cluster).cloned());
@@ -91,7 +95,8 @@ impl Target {
         let Some(broker) = &self.broker else {
             return Ok(None);
         };
-        // A broker that is given by its address needs no name server, and passes a change on by itself.
+        // Errors are ignored for a broker given by its address: it needs no name server, and forwards a change to the
+        // catalog by itself.
         let topology = if broker.contains(':') {
             match cx.admin.catalog_standing(broker).await {
                 Ok(report) if report.standing == CatalogMembership::Member => {
@@ -106,7 +111,7 @@ impl Target {
             .into_iter()
             .flat_map(|topology| topology.catalogs)
             .find_map(|catalog| {
-                Some(catalog.asking(catalog.proposer_among([catalog.set_of(broker)?])))
+                Some(catalog.with_proposer(catalog.proposer_among([catalog.set_of(broker)?])))
             }))
     }
 
@@ -126,8 +131,13 @@ impl Target {
             .filter(move |set| only.is_none_or(|only| only == *set))
     }
 
-    /// The brokers whose settings a change has to look at. With a catalog, one stands for all.
-    pub(crate) async fn keepers(&self, cx: &Context, needs: Needs) -> Result<Vec<String>, Failure> {
+    /// The brokers from which to read the current settings before a change. With a catalog, the proposer alone is
+    /// enough.
+    pub(crate) async fn settings_sources(
+        &self,
+        cx: &Context,
+        needs: Needs,
+    ) -> Result<Vec<String>, Failure> {
         match self.catalog(cx).await? {
             Some(catalog) => Ok(vec![catalog.proposer]),
             None => self.addrs(cx, needs).await,
@@ -141,13 +151,13 @@ impl Target {
         let Some(cluster) = &self.cluster else {
             return Err(Failure::Usage("give a broker with -b host:port, or a cluster with -c NAME (a broker's name will do too; `mqadmin cluster list` shows them)".to_owned()));
         };
-        let places = cx.reachable(Some(cluster), needs).await?;
-        if places.is_empty() {
+        let brokers = cx.reachable(Some(cluster), needs).await?;
+        if brokers.is_empty() {
             return Err(Failure::Unreached(format!(
                 "cluster {cluster} has no master"
             )));
         }
-        Ok(places.into_iter().map(|place| place.addr).collect())
+        Ok(brokers.into_iter().map(|broker| broker.addr).collect())
     }
 
     /// One address for each broker set that has the topic, within the target if there is one.
@@ -155,7 +165,7 @@ impl Target {
         if !self.is_given() {
             cx.expect_sets_of(topic).await?;
         }
-        let sets = Sets::of_cluster(cx, self.cluster.as_deref()).await?;
+        let sets = SetFilter::of_cluster(cx, self.cluster.as_deref()).await?;
         let mut brokers = cx.admin.brokers_of(topic).await?;
         brokers.retain(|(name, addr)| {
             sets.contains(name)
@@ -214,18 +224,20 @@ pub(crate) async fn broker_of_only_set(cx: &Context) -> Result<String, Failure> 
 }
 
 /// The broker sets to which an answer is narrowed.
-pub(crate) enum Sets {
+pub(crate) enum SetFilter {
     All,
     Named(BTreeSet<String>),
 }
 
-impl Sets {
+impl SetFilter {
     pub(crate) async fn of_cluster(cx: &Context, cluster: Option<&str>) -> Result<Self, Failure> {
         if cluster.is_none() {
             return Ok(Self::All);
         }
-        let places = cx.members(cluster).await?.into_iter();
-        Ok(Self::Named(places.map(|place| place.broker_name).collect()))
+        let brokers = cx.members(cluster).await?.into_iter();
+        Ok(Self::Named(
+            brokers.map(|broker| broker.broker_name).collect(),
+        ))
     }
 
     pub(crate) fn contains(&self, set: &str) -> bool {

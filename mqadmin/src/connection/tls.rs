@@ -1,4 +1,5 @@
-//! TLS towards the servers. Its keys are those of a server, from the file of `--tls-config` and from the environment.
+//! The TLS settings of `mqadmin`. They use the same `tls.*` keys as a server's configuration, and come from the
+//! options, the file of `--tls-config`, a saved context or the environment.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -60,7 +61,8 @@ impl TlsKeys {
         Ok(keys)
     }
 
-    /// A misspelt value would switch encryption or a check off. Right ones are brought into the spelling that the transport reads.
+    /// Validates and normalizes the values of the `CHOICES` keys. A misspelt value would otherwise silently turn off
+    /// encryption or a check.
     fn check_choices(&mut self) -> Result<(), Failure> {
         for (key, choices) in CHOICES {
             let Some(value) = self.get(key).filter(|value| !value.is_empty()) else {
@@ -90,7 +92,7 @@ impl TlsKeys {
                 .cloned()
                 .or_else(|| std::env::var(environment_name(key)).ok())
         };
-        // As for servers, a certificate ends the test mode.
+        // As for servers, test mode is on by default unless a certificate is configured.
         given(key).or_else(|| {
             (key == "tls.test.mode.enable")
                 .then(|| given("tls.server.certPath").is_none().to_string())
@@ -114,7 +116,7 @@ impl TlsKeys {
         keys.extend(
             client
                 .key_password
-                .map(|word| ("tls.client.keyPassword".to_owned(), word)),
+                .map(|password| ("tls.client.keyPassword".to_owned(), password)),
         );
         for (key, path) in [
             ("tls.client.certPath", client.cert_path),

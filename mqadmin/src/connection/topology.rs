@@ -1,5 +1,6 @@
-//! The clusters and their broker sets. Name servers soon forget a set that is down, so a catalog decides which sets its cluster has.
-//! Brokers are asked for their copy of it, because only administrators may read it at the name servers.
+//! Reads the clusters and their broker sets (each a master and its slaves). Name servers soon forget a set that is
+//! down, so where a cluster has a catalog (a cluster-wide store of settings), the catalog decides which sets exist. It
+//! is read from a broker's copy, because only administrators may read it at the name servers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +12,7 @@ use minimq_protocol::internal::catalog::entries::SetState;
 use minimq_protocol::internal::catalog::sets::CatalogMembership;
 
 pub(crate) struct Topology {
-    /// Its clusters also name the sets that are down, unless they are retired.
+    /// The registered brokers. The lists of each cluster's sets include sets that are down, unless they are retired.
     pub(crate) info: ClusterInfo,
     pub(crate) catalogs: Vec<CatalogView>,
 }
@@ -20,14 +21,14 @@ pub(crate) struct Topology {
 #[derive(Clone)]
 pub(crate) struct CatalogView {
     pub(crate) cluster: String,
-    /// The address of the master that is asked for changes.
+    /// The address of the master through which changes of the catalog are made.
     pub(crate) proposer: String,
     pub(crate) sets: BTreeMap<String, SetView>,
 }
 
 #[derive(Clone)]
 pub(crate) struct SetView {
-    /// `None` for a running set that has not joined.
+    /// `None` for a running set that has not joined the catalog.
     pub(crate) state: Option<SetState>,
     /// Addresses by `brokerId`.
     pub(crate) brokers: BTreeMap<i64, String>,
@@ -71,7 +72,8 @@ impl Topology {
 }
 
 impl CatalogView {
-    /// Takes the first answer of a master that is in touch with the name servers, so that a silent one delays nothing.
+    /// Asks all masters concurrently, and takes the first answer from a healthy member of the catalog, so that an
+    /// unreachable master causes no delay.
     async fn read(admin: &Admin, info: &ClusterInfo, cluster: String) -> Option<Self> {
         let brokers_of =
             |set: &String| info.broker_addr_table.get(set).map(|set| &set.broker_addrs);
@@ -116,7 +118,8 @@ impl CatalogView {
         })
     }
 
-    /// Prefers a master of these sets, because a broker checks a topic against its own keys and archive.
+    /// Chooses the master to send a change to. Prefers a master of these sets, because a broker validates a topic
+    /// against its own configuration and archive.
     pub(crate) fn proposer_among<'s>(&self, sets: impl IntoIterator<Item = &'s str>) -> &str {
         let masters = sets.into_iter().filter_map(|set| self.master_of(set));
         masters
@@ -124,7 +127,7 @@ impl CatalogView {
             .unwrap_or(&self.proposer)
     }
 
-    pub(crate) fn asking(&self, proposer: &str) -> Self {
+    pub(crate) fn with_proposer(&self, proposer: &str) -> Self {
         Self {
             proposer: proposer.to_owned(),
             ..self.clone()

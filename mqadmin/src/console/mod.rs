@@ -162,7 +162,7 @@ async fn run(cx: &Context, args: &ConsoleArgs) -> Outcome {
         server::serve(listener, acceptor, guard, accounts).await
     };
     LocalSet::new().run_until(serving).await?;
-    Ok(Report::shown())
+    Ok(Report::already_printed())
 }
 
 /// A console that runs on its own thread, and stops when this handle is dropped.

@@ -225,7 +225,7 @@ impl Fields {
         name: &str,
         parser: impl Fn(&str) -> Result<T, WrongValue>,
     ) -> Result<T, Failure> {
-        parser(self.required(name)?).map_err(|wrong| wrong.of(name))
+        parser(self.required(name)?).map_err(|wrong| wrong.for_option(name))
     }
 
     pub(super) fn parse_optional<T>(

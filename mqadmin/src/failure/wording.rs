@@ -1,4 +1,5 @@
-//! Errors in plain words. Servers and the client keep the texts and codes of RocketMQ, which programs look for.
+//! Rewords client errors in plain language for people. The servers and the client library keep RocketMQ's texts and
+//! codes, because programs look for those.
 
 use minimq_client::Error;
 use minimq_common::acl::internal::USER_REMARK;
@@ -8,7 +9,7 @@ use super::cause::{AccessProblem, without_exception};
 
 pub(crate) const USERS_OFF: &str =
     "Users are off. `minimq node --key` has them; for separate roles, see docs/operate/secure.md.";
-const ALPHABET: &str = "Use letters, digits, - and _.";
+const NAME_HINT: &str = "Use letters, digits, - and _.";
 
 pub(crate) fn plain(error: &Error) -> String {
     match error {
@@ -18,10 +19,10 @@ pub(crate) fn plain(error: &Error) -> String {
             format!("There is no group {group}, or no member of it has ever connected.")
         }
         Error::Name(ClientNameError::TopicIllegalCharacters { topic }) => {
-            format!("\"{topic}\" cannot name a topic. {ALPHABET}")
+            format!("\"{topic}\" cannot name a topic. {NAME_HINT}")
         }
         Error::Name(ClientNameError::GroupIllegalCharacters { group }) => {
-            format!("\"{group}\" cannot name a group. {ALPHABET}")
+            format!("\"{group}\" cannot name a group. {NAME_HINT}")
         }
         Error::Refused { addr, remark, .. } if !remark.is_empty() => refusal(addr, remark),
         other => other.to_string(),

@@ -62,7 +62,7 @@ impl<'r> Reset<'r> {
             timestamp
         };
         let cpp = if for_cpp { " --cplus" } else { "" };
-        cx.reach.repeat_as(&if force && !for_cpp {
+        cx.reach.set_retry_command(&if force && !for_cpp {
             format!("group seek {group} -t {topic} --to {time} -b SET")
         } else {
             format!("resetOffsetByTime -g {group} -t {topic} -s {time} -f {force}{cpp} -b SET")

@@ -147,7 +147,7 @@ impl<'p> Position<'p> {
     }
 
     pub(crate) fn plan_move(&self, from: i64, to: i64) -> Result<OffsetChange, Failure> {
-        check_range(to, &self.bounds).map_err(|wrong| wrong.of("--to"))?;
+        check_range(to, &self.bounds).map_err(|wrong| wrong.for_option("--to"))?;
         if !self.current.contains(&from) {
             return Err(self.offset_mismatch(from));
         }

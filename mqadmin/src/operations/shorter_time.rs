@@ -44,7 +44,7 @@ pub(crate) async fn confirm<'a, F>(
 where
     F: Future<Output = Result<PreviewExpiryResponse, Error>>,
 {
-    if !confirmation::is_wanted(&cx.common) {
+    if !confirmation::should_ask(&cx.common) {
         return Ok(());
     }
     let loss = RetentionLoss::of(brokers, cx.map_concurrently(brokers, preview).await);

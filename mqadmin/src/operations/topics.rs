@@ -337,7 +337,7 @@ impl TopicUpdate<'_> {
         if self.caller == Caller::Console {
             return Ok(());
         }
-        if is_set_down && confirmation::is_wanted(&cx.common) {
+        if is_set_down && confirmation::should_ask(&cx.common) {
             return confirmation::ask(
                 "A shorter time removes messages, and a set that is down cannot tell how many",
             );

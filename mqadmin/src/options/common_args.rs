@@ -8,7 +8,7 @@ use clap::builder::{PossibleValuesParser, TypedValueParser};
 use super::saved_contexts::{ContextFolder, SavedContext};
 use super::values::{WrongValue, in_seconds, within};
 use crate::failure::Failure;
-use crate::output::report::Form;
+use crate::output::report::OutputFormat;
 
 /// Upper limit of `--timeout`, in seconds.
 const MAX_TIMEOUT_S: f64 = 3600.0;
@@ -22,7 +22,7 @@ pub(crate) struct CommonArgs {
     pub(crate) name_servers: Option<String>,
     /// Form of the output
     #[arg(long, value_name = "FORM", default_value = "text", value_parser = output_format_parser())]
-    pub(crate) output: Form,
+    pub(crate) output: OutputFormat,
     /// Skips the confirmation of destructive commands
     #[arg(long)]
     pub(crate) yes: bool,
@@ -80,15 +80,19 @@ impl CommonArgs {
         Ok(())
     }
 
-    pub(crate) fn form(&self) -> Form {
-        if self.json { Form::Json } else { self.output }
+    pub(crate) fn form(&self) -> OutputFormat {
+        if self.json {
+            OutputFormat::Json
+        } else {
+            self.output
+        }
     }
 }
 
-fn output_format_parser() -> impl TypedValueParser<Value = Form> {
+fn output_format_parser() -> impl TypedValueParser<Value = OutputFormat> {
     PossibleValuesParser::new(["text", "json"]).map(|word| match &*word {
-        "json" => Form::Json,
-        _ => Form::Text,
+        "json" => OutputFormat::Json,
+        _ => OutputFormat::Text,
     })
 }
 

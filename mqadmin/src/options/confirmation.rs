@@ -1,4 +1,4 @@
-//! The question on a terminal before something is destroyed.
+//! The yes/no confirmation prompt before a destructive command.
 
 use std::io::IsTerminal;
 
@@ -7,8 +7,8 @@ use minimq_common::internal::escape_line;
 use super::common_args::CommonArgs;
 use crate::failure::Failure;
 
-/// Whether a command asks.
-pub(crate) fn is_wanted(args: &CommonArgs) -> bool {
+/// Whether to prompt: only on a terminal, and not with `--yes` or `--dry-run`.
+pub(crate) fn should_ask(args: &CommonArgs) -> bool {
     !args.yes && !args.dry_run && std::io::stdin().is_terminal()
 }
 

@@ -1,4 +1,5 @@
-//! Saved contexts: how to reach a cluster, under a name. Each is a file that only its owner can read.
+//! Saved contexts: named connection settings for a cluster (name servers, account and TLS). Each is a JSON file in the
+//! user's configuration folder that only its owner can read.
 
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, OpenOptions};
@@ -21,7 +22,7 @@ pub(crate) struct SavedContext {
     pub(crate) name: String,
     pub(crate) name_servers: String,
     pub(crate) account: Option<Account>,
-    /// The `tls.` keys. Empty for plain text.
+    /// The `tls.*` settings. Empty for unencrypted connections.
     #[serde(default)]
     pub(crate) tls: BTreeMap<String, String>,
 }
@@ -89,7 +90,7 @@ impl ContextFolder {
     pub(crate) fn read(&self, name: &str) -> Result<SavedContext, Failure> {
         let path = self.existing(name)?;
         let bytes = fs::read(&path).map_err(cannot("read", path.display()))?;
-        // The parser's own message may quote the secret.
+        // Report only the line number: the parser's own message may quote the secret.
         let saved = serde_json::from_slice(&bytes).map_err(|error| {
             Failure::Refused(format!(
                 "{} is invalid at line {}: correct it, or run `mqadmin context delete {name}`",
@@ -120,7 +121,8 @@ impl ContextFolder {
 
     pub(crate) fn current(&self) -> Result<Option<String>, Failure> {
         let path = self.0.join(CURRENT);
-        // A service account often has a HOME that it cannot enter.
+        // `exists` treats a permission error as "no file". That is intended: a service account often has a HOME that it
+        // cannot enter.
         if !path.exists() {
             return Ok(None);
         }
@@ -134,22 +136,23 @@ impl ContextFolder {
             .map_err(cannot("write", path.display()))
     }
 
-    /// Unlike `atomic_file`, this leaves no backup in which a replaced secret would live on.
+    /// Replaces a file atomically. Unlike the shared `atomic_file` helper, this leaves no backup that would keep a
+    /// replaced secret.
     fn write(&self, path: &Path, text: &str) -> io::Result<()> {
         DirBuilder::new()
             .recursive(true)
             .mode(0o700)
             .create(&self.0)?;
-        let draft = self.0.join(format!("{}.tmp", std::process::id()));
+        let temp_path = self.0.join(format!("{}.tmp", std::process::id()));
         let mut file = OpenOptions::new()
             .write(true)
             .create(true)
             .truncate(true)
             .mode(0o600)
-            .open(&draft)?;
+            .open(&temp_path)?;
         writeln!(file, "{text}")
             .and_then(|()| file.sync_all())
-            .and_then(|()| fs::rename(&draft, path))
-            .inspect_err(|_| _ = fs::remove_file(&draft))
+            .and_then(|()| fs::rename(&temp_path, path))
+            .inspect_err(|_| _ = fs::remove_file(&temp_path))
     }
 }

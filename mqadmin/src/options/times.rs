@@ -52,29 +52,29 @@ pub(crate) fn moment(text: &str) -> Result<i64, String> {
     moment_or_hint(text, "now, beginning")
 }
 
-/// `words`: how the option's help names the two ends of time.
-fn moment_or_hint(text: &str, words: &str) -> Result<i64, String> {
+/// Parses a time. The error suggests `keywords`, the option's words for the earliest and the latest time.
+fn moment_or_hint(text: &str, keywords: &str) -> Result<i64, String> {
     let now = Timestamp::now().to_zoned(zone());
-    read(text, &now).ok_or_else(|| {
-        format!("\"{text}\" is not a time: use {words}, yesterday, \"2026-12-23 13:00\", -2h, or milliseconds since 1970")
+    parse_time(text, &now).ok_or_else(|| {
+        format!("\"{text}\" is not a time: use {keywords}, yesterday, \"2026-12-23 13:00\", -2h, or milliseconds since 1970")
     })
 }
 
 /// As [`moment`], for the time at which a message is due.
 fn due(text: &str) -> Result<i64, String> {
     let now = Timestamp::now().to_zoned(zone());
-    read_due(text, &now).ok_or_else(|| {
+    parse_due(text, &now).ok_or_else(|| {
         format!("\"{text}\" is not a time: use +2h, 13:00, tomorrow, \"tomorrow 08:00\", \"2027-01-31 08:00\", or milliseconds since 1970")
     })
 }
 
-fn read_due(text: &str, now: &Zoned) -> Option<i64> {
+fn parse_due(text: &str, now: &Zoned) -> Option<i64> {
     match text.strip_prefix('+').or_else(|| text.strip_prefix("in ")) {
         Some(span) => {
             let due = now.checked_add(span.parse::<Span>().ok()?).ok()?;
             Some(due.timestamp().as_millisecond())
         }
-        None => read(text, now),
+        None => parse_time(text, now),
     }
 }
 
@@ -128,14 +128,14 @@ fn is_now(text: &str) -> bool {
         .any(|word| text.eq_ignore_ascii_case(word))
 }
 
-fn read(text: &str, now: &Zoned) -> Option<i64> {
+fn parse_time(text: &str, now: &Zoned) -> Option<i64> {
     if is_now(text) {
         return Some(now.timestamp().as_millisecond());
     }
     let time = match text.to_ascii_lowercase().as_str() {
         "beginning" | "earliest" | "start" => return Some(0),
         _ if let Some(time) = on_named_day(text, now) => time,
-        _ if text.contains('#') => return stock(text, now),
+        _ if text.contains('#') => return parse_rocketmq_time(text, now),
         _ => {
             if let Ok(ms) = text.parse() {
                 return Some(ms).filter(|ms| *ms >= LATEST && !NOT_MILLISECONDS.contains(ms));
@@ -158,8 +158,8 @@ fn read(text: &str, now: &Zoned) -> Option<i64> {
     Some(time.as_millisecond())
 }
 
-/// The stock tool's form, `yyyy-MM-dd#HH:mm:ss:SSS`.
-fn stock(text: &str, now: &Zoned) -> Option<i64> {
+/// Parses the format of RocketMQ's `mqadmin`, `yyyy-MM-dd#HH:mm:ss:SSS`.
+fn parse_rocketmq_time(text: &str, now: &Zoned) -> Option<i64> {
     let (seconds, ms) = text.rsplit_once(':')?;
     let ms: i64 = ms.parse().ok().filter(|ms| *ms >= 0)?;
     let local = civil::DateTime::strptime("%Y-%m-%d#%H:%M:%S", seconds).ok()?;
@@ -175,7 +175,7 @@ mod tests {
         let now: Zoned = "2026-12-23T13:45:10.5+08:00[Asia/Shanghai]"
             .parse()
             .unwrap();
-        let time = Timestamp::from_millisecond(read(text, &now)?).unwrap();
+        let time = Timestamp::from_millisecond(parse_time(text, &now)?).unwrap();
         let local = time.to_zoned(now.time_zone().clone());
         Some(local.strftime("%Y-%m-%d %H:%M:%S%.f").to_string())
     }

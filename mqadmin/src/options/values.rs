@@ -1,4 +1,5 @@
-//! The types and parsers of options' values. A field of the type `String` is trimmed, and never empty.
+//! Types and parsers for the values of command-line options. An option of type `String` is trimmed and must not be
+//! empty; `FreeText` and `OrEmpty` relax that.
 
 use std::fmt::Display;
 use std::ops::{Deref, RangeInclusive};
@@ -10,7 +11,7 @@ use clap::ValueEnum;
 use super::times;
 use crate::failure::Failure;
 
-/// Longest pause between two rounds, s.
+/// Upper limit of a duration that `seconds` accepts.
 const MAX_SECONDS: f64 = 86_400.0;
 
 /// What is wrong with a value, as the words that follow the name of its option.
@@ -23,8 +24,8 @@ impl WrongValue {
         Self(format!("is \"{text}\", it must be {expected}"))
     }
 
-    /// The name of an option includes its dashes.
-    pub(crate) fn of(&self, name: &str) -> Failure {
+    /// The failure for the option `name`, which includes its dashes.
+    pub(crate) fn for_option(&self, name: &str) -> Failure {
         Failure::Value {
             name: name.to_owned(),
             problem: self.0.clone(),
@@ -127,7 +128,7 @@ pub(crate) fn in_seconds(text: &str) -> Option<f64> {
     text.trim().parse().ok().or_else(with_unit)
 }
 
-/// A pause, as [`in_seconds`] reads it.
+/// Parses a duration of at most a day, in the forms of [`in_seconds`].
 pub(crate) fn seconds(text: &str) -> Result<Duration, WrongValue> {
     let seconds = in_seconds(text)
         .ok_or_else(|| WrongValue::new(text, "a length of time, such as 500ms, 90s or 5m"))?;
@@ -136,12 +137,12 @@ pub(crate) fn seconds(text: &str) -> Result<Duration, WrongValue> {
         .map_err(|wrong| WrongValue(format!("{wrong} seconds")))
 }
 
-/// How often a command repeats.
+/// Parses the number of times that a command repeats.
 pub(crate) fn rounds(text: &str) -> Result<u64, WrongValue> {
     within(1..=u64::from(u32::MAX))(text)
 }
 
-/// The meaning of one of a few words.
+/// Parses one of the words in `choices` into its value.
 pub(crate) fn choice<T: Copy>(text: &str, choices: &[(&str, T)]) -> Result<T, WrongValue> {
     let text = text.trim();
     let found = choices.iter().find(|(word, _)| *word == text);

@@ -120,7 +120,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::output::report::Form;
+    use crate::output::report::OutputFormat;
 
     #[test]
     fn a_cell_colours_its_row() {
@@ -146,13 +146,13 @@ mod tests {
         let rows = [(1, Some("G")), (20, None)];
         let report = Report::default().columns(&rows, columns);
         let text = "#Offset  #Size  #Group  #Ready\n1        2      G       -\n20       40             -\n";
-        assert_eq!(report.to_string_in(Form::Text, false), text);
+        assert_eq!(report.to_string_in(OutputFormat::Text, false), text);
         let objects = json!([
             { "offset": 1, "exact": 1, "group": "G", "ready": false },
             { "offset": 20, "exact": 20, "group": null, "ready": true },
         ]);
         assert_eq!(
-            report.to_string_in(Form::Json, true),
+            report.to_string_in(OutputFormat::Json, true),
             format!("{objects}\n")
         );
     }

@@ -1,4 +1,5 @@
-//! `--dry-run`: shows the requests that would have changed something.
+//! The output of `--dry-run`. In a dry run, the admin client records the requests that would change something instead
+//! of sending them; this module lists them.
 
 use minimq_client::Admin;
 use minimq_client::admin::PlannedRequest;
@@ -8,21 +9,21 @@ use serde_json::{Map, Value, json};
 use super::columns::{formatted_cell, plain_cell};
 use super::report::Report;
 
-/// Longest value shown.
-const LONGEST: usize = 200;
+/// Maximum number of characters of a request body in text output.
+const MAX_BODY_CHARS: usize = 200;
 
 /// The requests that would have been sent.
 pub(crate) fn requests(admin: &Admin) -> Vec<PlannedRequest> {
     let mut planned = admin.planned();
     // Requests to several servers were recorded in random order, so sort them.
-    for same in planned.chunk_by_mut(|a, b| a.code == b.code) {
-        same.sort_by(|a, b| a.addr.cmp(&b.addr));
+    for same_code in planned.chunk_by_mut(|a, b| a.code == b.code) {
+        same_code.sort_by(|a, b| a.addr.cmp(&b.addr));
     }
     planned
 }
 
 /// Replaces a report about changes by a list of the requests that would have been sent.
-pub(crate) fn instead_of(report: Report, admin: &Admin, resizes: &[String]) -> Report {
+pub(crate) fn dry_run_report(report: Report, admin: &Admin, resizes: &[String]) -> Report {
     let planned = requests(admin);
 
     if planned.is_empty() {
@@ -30,20 +31,20 @@ pub(crate) fn instead_of(report: Report, admin: &Admin, resizes: &[String]) -> R
         return report;
     }
     Report::default()
-        .missing(report.not_done().to_vec())
+        .with_failures(report.failures().to_vec())
         .with_warnings(report.warnings().to_vec())
         .lines(resizes.iter().map(|topic| format!("The command would first resize topic {topic}, and pause its sends for at least 35 s.")))
         .line("Nothing was changed. These requests would be sent:")
         .columns(
             &planned,
             &[
-                ("#Addr", "addr", |one| plain_cell(&*one.addr)),
-                ("#Code", "code", |one| plain_cell(one.code)),
-                ("#Request", "name", |one| plain_cell(name(one.code))),
-                ("#Fields", "fields", |one| {
-                    formatted_cell(fields_json(one), fields(one))
+                ("#Addr", "addr", |request| plain_cell(&*request.addr)),
+                ("#Code", "code", |request| plain_cell(request.code)),
+                ("#Request", "name", |request| plain_cell(name(request.code))),
+                ("#Fields", "fields", |request| {
+                    formatted_cell(fields_json(request), fields(request))
                 }),
-                ("", "body", |one| plain_cell(masked_body(&one.body))),
+                ("", "body", |request| plain_cell(masked_body(&request.body))),
             ],
         )
         .wrap_json(|requests| {
@@ -55,8 +56,9 @@ pub(crate) fn instead_of(report: Report, admin: &Admin, resizes: &[String]) -> R
         })
 }
 
-fn fields_json(one: &PlannedRequest) -> Map<String, Value> {
-    one.fields
+fn fields_json(request: &PlannedRequest) -> Map<String, Value> {
+    request
+        .fields
         .iter()
         .map(|(key, value)| (key.clone(), masked(key, value).into()))
         .collect()
@@ -66,14 +68,17 @@ pub(crate) fn name(code: i32) -> &'static str {
     request::name(code).unwrap_or("unknown")
 }
 
-fn fields(one: &PlannedRequest) -> String {
-    let mut parts: Vec<String> = one
+fn fields(request: &PlannedRequest) -> String {
+    let mut parts: Vec<String> = request
         .fields
         .iter()
         .map(|(key, value)| format!("{key}={}", masked(key, value)))
         .collect();
-    if !one.body.is_empty() {
-        let body: String = masked_body(&one.body).chars().take(LONGEST).collect();
+    if !request.body.is_empty() {
+        let body: String = masked_body(&request.body)
+            .chars()
+            .take(MAX_BODY_CHARS)
+            .collect();
         parts.push(body.trim_end().replace('\n', ", "));
     }
     parts.join(" ")

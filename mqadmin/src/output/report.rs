@@ -14,9 +14,8 @@ use crate::failure::Failure;
 /// The width of a terminal that does not report one.
 const DEFAULT_WIDTH: usize = 100;
 
-/// Form of the output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) enum Form {
+pub(crate) enum OutputFormat {
     /// For people.
     #[default]
     Text,
@@ -31,8 +30,9 @@ enum Block {
     Table {
         headings: Vec<&'static str>,
         rows: Vec<Row>,
-        /// Columns that a narrow screen leaves out, starting with the first. With `None`, only the plain dialect is fitted.
-        spare: Option<&'static [&'static str]>,
+        /// Columns that are dropped on a narrow screen, in this order. With `None`, the table is fitted to the screen
+        /// only in plain mode, the output style for people.
+        optional_columns: Option<&'static [&'static str]>,
     },
 }
 
@@ -41,7 +41,8 @@ enum Block {
 pub(crate) struct Report {
     blocks: Vec<Block>,
     json: Value,
-    partly: Vec<String>,
+    /// The parts of the command that could not be done.
+    failures: Vec<String>,
     warnings: Vec<String>,
     /// Everything has been shown already.
     quiet: bool,
@@ -58,7 +59,7 @@ impl Report {
     }
 
     /// An empty report, for commands that have already printed everything.
-    pub(crate) fn shown() -> Self {
+    pub(crate) fn already_printed() -> Self {
         Self {
             quiet: true,
             ..Self::default()
@@ -96,7 +97,7 @@ impl Report {
 
     /// Stands for a section that could not be read.
     pub(crate) fn failed(failure: Failure) -> Self {
-        Self::default().partly(failure.describe())
+        Self::default().with_failure(failure.describe())
     }
 
     /// Appends another report: its text after an empty line, and its JSON as the field `name`.
@@ -106,7 +107,7 @@ impl Report {
         }
         self.blocks.extend(part.blocks);
         self.with_field(name, part.json)
-            .missing(part.partly)
+            .with_failures(part.failures)
             .with_warnings(part.warnings)
     }
 
@@ -131,7 +132,7 @@ impl Report {
         text.lines().fold(self, Self::line)
     }
 
-    pub(crate) fn painted(mut self, colour: Colour, line: impl Into<String>) -> Self {
+    pub(crate) fn coloured_line(mut self, colour: Colour, line: impl Into<String>) -> Self {
         self.blocks.push(Block::Line(
             Some(colour),
             escape_line(&line.into()).into_owned(),
@@ -139,12 +140,12 @@ impl Report {
         self
     }
 
-    /// Adds a table. With `spare` it is made to fit on the screen, first by leaving out these columns.
+    /// Adds a table. With `optional_columns` it is fitted to the screen, first by dropping these columns.
     pub(crate) fn table(
         mut self,
         headings: Vec<&'static str>,
         mut rows: Vec<Row>,
-        spare: Option<&'static [&'static str]>,
+        optional_columns: Option<&'static [&'static str]>,
     ) -> Self {
         for cell in rows.iter_mut().flat_map(|row| &mut row.cells) {
             *cell = escape_line(cell).into_owned();
@@ -152,19 +153,19 @@ impl Report {
         self.blocks.push(Block::Table {
             headings,
             rows,
-            spare,
+            optional_columns,
         });
         self
     }
 
     /// Adds something that could not be done. The exit status becomes 4.
-    pub(crate) fn partly(mut self, what: impl Into<String>) -> Self {
-        self.partly.push(what.into());
+    pub(crate) fn with_failure(mut self, what: impl Into<String>) -> Self {
+        self.failures.push(what.into());
         self
     }
 
-    pub(crate) fn missing(mut self, what: impl IntoIterator<Item = String>) -> Self {
-        self.partly.extend(what);
+    pub(crate) fn with_failures(mut self, what: impl IntoIterator<Item = String>) -> Self {
+        self.failures.extend(what);
         self
     }
 
@@ -181,7 +182,7 @@ impl Report {
     }
 
     pub(crate) fn has_found_nothing(&self) -> bool {
-        self.found_nothing && self.partly.is_empty()
+        self.found_nothing && self.failures.is_empty()
     }
 
     pub(crate) fn without_warnings(mut self, printed: &[String]) -> Self {
@@ -193,20 +194,19 @@ impl Report {
         &self.warnings
     }
 
-    /// What was not done.
-    pub(crate) fn not_done(&self) -> &[String] {
-        &self.partly
+    pub(crate) fn failures(&self) -> &[String] {
+        &self.failures
     }
 
     /// `one_line` writes JSON without line breaks, for commands that print many documents.
-    pub(crate) fn to_string_in(&self, form: Form, one_line: bool) -> String {
+    pub(crate) fn to_string_in(&self, form: OutputFormat, one_line: bool) -> String {
         if self.quiet {
             return String::new();
         }
         let json = match form {
-            Form::Text => return self.to_text(is_coloured()),
-            Form::Json if one_line => self.json.to_string(),
-            Form::Json => serde_json::to_string_pretty(&self.json).unwrap_or_default(),
+            OutputFormat::Text => return self.to_text(is_coloured()),
+            OutputFormat::Json if one_line => self.json.to_string(),
+            OutputFormat::Json => serde_json::to_string_pretty(&self.json).unwrap_or_default(),
         };
         format!("{}\n", escape_lines(&json))
     }
@@ -226,25 +226,25 @@ impl Report {
                 Block::Table {
                     headings,
                     rows,
-                    spare,
-                } => match spare.zip(terminal::width()) {
+                    optional_columns,
+                } => match optional_columns.zip(terminal::width()) {
                     _ if dialect::is_plain() => {
-                        let (spare, width) = (
-                            spare.unwrap_or_default(),
+                        let (optional_columns, width) = (
+                            optional_columns.unwrap_or_default(),
                             terminal::width().unwrap_or(DEFAULT_WIDTH),
                         );
                         table::append_plain(
                             &mut out,
                             headings,
                             rows.clone(),
-                            spare,
+                            optional_columns,
                             width,
                             coloured,
                         );
                     }
-                    Some((spare, width)) => {
+                    Some((optional_columns, width)) => {
                         let (mut headings, mut rows) = (headings.clone(), rows.clone());
-                        table::fit(&mut headings, &mut rows, spare, width);
+                        table::fit(&mut headings, &mut rows, optional_columns, width);
                         table::append(&mut out, &headings, &rows, coloured);
                     }
                     None => table::append(&mut out, headings, rows, coloured),
@@ -293,7 +293,7 @@ mod tests {
             colour: Some(Colour::Red),
         };
         let report = Report::new(json!({ "a": 1 }))
-            .painted(Colour::Green, "well")
+            .coloured_line(Colour::Green, "well")
             .table(vec!["#Broker"], vec![row], None);
         assert_eq!(report.to_text(false), "well\n#Broker\nbroker-a\n");
         let coloured = report.to_text(true);
@@ -302,7 +302,10 @@ mod tests {
             coloured.contains("\x1b[31mbroker-a\x1b[0m\n"),
             "{coloured:?}"
         );
-        assert_eq!(report.to_string_in(Form::Json, true), "{\"a\":1}\n");
-        assert_eq!(Report::shown().to_string_in(Form::Json, true), "");
+        assert_eq!(report.to_string_in(OutputFormat::Json, true), "{\"a\":1}\n");
+        assert_eq!(
+            Report::already_printed().to_string_in(OutputFormat::Json, true),
+            ""
+        );
     }
 }

@@ -8,8 +8,7 @@ use crate::dialect;
 
 /// Blanks between two columns.
 const GAP: usize = 2;
-/// Columns are not made narrower than this.
-const LEAST: usize = 12;
+const MIN_COLUMN_WIDTH: usize = 12;
 
 /// A colour for a state. Only shown on a terminal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -49,53 +48,59 @@ pub(crate) struct Row {
 
 /// The width of the widest cell of each column.
 fn widths(headings: &[&str], rows: &[Row]) -> Vec<usize> {
-    let of = |(at, heading): (usize, &&str)| {
-        let cells = rows.iter().filter_map(|row| row.cells.get(at));
+    let width_of = |(index, heading): (usize, &&str)| {
+        let cells = rows.iter().filter_map(|row| row.cells.get(index));
         let widest = cells.map(|cell| cell.width()).max().unwrap_or(0);
         widest.max(heading.width())
     };
-    headings.iter().enumerate().map(of).collect()
+    headings.iter().enumerate().map(width_of).collect()
 }
 
 fn total_width(widths: &[usize]) -> usize {
     widths.iter().sum::<usize>() + GAP * widths.len().saturating_sub(1)
 }
 
-/// Removes the columns of `spare` one by one until the table fits.
-fn drop_spare(headings: &mut Vec<&str>, rows: &mut [Row], spare: &[&str], width: usize) {
-    for name in spare {
+/// Removes the `optional` columns one by one until the table fits.
+fn drop_optional_columns(
+    headings: &mut Vec<&str>,
+    rows: &mut [Row],
+    optional: &[&str],
+    width: usize,
+) {
+    for name in optional {
         if total_width(&widths(headings, rows)) <= width {
             return;
         }
-        if let Some(at) = headings.iter().position(|heading| heading == name) {
-            headings.remove(at);
-            for row in rows.iter_mut().filter(|row| at < row.cells.len()) {
-                row.cells.remove(at);
+        if let Some(index) = headings.iter().position(|heading| heading == name) {
+            headings.remove(index);
+            for row in rows.iter_mut().filter(|row| index < row.cells.len()) {
+                row.cells.remove(index);
             }
         }
     }
 }
 
-/// Makes a table fit on the screen: removes spare columns, then shortens the widest ones.
-pub(crate) fn fit(headings: &mut Vec<&str>, rows: &mut [Row], spare: &[&str], width: usize) {
-    drop_spare(headings, rows, spare, width);
+/// Makes a table fit on the screen: removes optional columns, then shortens the widest ones.
+pub(crate) fn fit(headings: &mut Vec<&str>, rows: &mut [Row], optional: &[&str], width: usize) {
+    drop_optional_columns(headings, rows, optional, width);
     let mut widths = widths(headings, rows);
     while total_width(&widths) > width {
         let columns = widths.iter_mut().zip(headings.iter());
-        let can_shrink = columns.filter(|(wide, name)| **wide > LEAST.max(name.width()));
-        let Some((widest, _)) = can_shrink.max_by_key(|(wide, _)| **wide) else {
+        let can_shrink = columns
+            .filter(|(column_width, name)| **column_width > MIN_COLUMN_WIDTH.max(name.width()));
+        let Some((widest, _)) = can_shrink.max_by_key(|(column_width, _)| **column_width) else {
             break;
         };
         *widest -= 1;
     }
     for row in rows {
-        for (cell, wide) in row.cells.iter_mut().zip(&widths) {
-            cut(cell, *wide);
+        for (cell, column_width) in row.cells.iter_mut().zip(&widths) {
+            truncate(cell, *column_width);
         }
     }
 }
 
-fn cut(cell: &mut String, room: usize) {
+fn truncate(cell: &mut String, room: usize) {
     if cell.width() > room {
         while cell.width() >= room && cell.pop().is_some() {}
         cell.push('…');
@@ -118,11 +123,11 @@ fn append_line(
     colour: Option<Colour>,
 ) {
     let mut text = String::new();
-    for (cell, wide) in cells.iter().map(AsRef::as_ref).zip(widths) {
+    for (cell, column_width) in cells.iter().map(AsRef::as_ref).zip(widths) {
         text.push_str(cell);
         text.extend(std::iter::repeat_n(
             ' ',
-            wide.saturating_sub(cell.width()) + GAP,
+            column_width.saturating_sub(cell.width()) + GAP,
         ));
     }
     match colour {
@@ -132,12 +137,13 @@ fn append_line(
     out.push('\n');
 }
 
-/// Appends a table in plain words and within `width`. A cell that has to be shortened follows in full below its row.
+/// Appends a table for people: RocketMQ's headings and codes are translated into plain words, and the table is fitted
+/// to `width`. A truncated cell is repeated in full below its row.
 pub(crate) fn append_plain(
     out: &mut String,
     declared: &[&str],
     mut rows: Vec<Row>,
-    spare: &[&str],
+    optional: &[&str],
     width: usize,
     coloured: bool,
 ) {
@@ -147,20 +153,20 @@ pub(crate) fn append_plain(
         }
     }
     let mut headings = Vec::from_iter(declared.iter().copied().map(dialect::heading));
-    let spare = spare
+    let optional = optional
         .iter()
         .chain(dialect::OPTIONAL_COLUMNS)
         .filter(|name| declared.contains(name));
-    let spare = Vec::from_iter(spare.copied().map(dialect::heading));
-    drop_spare(&mut headings, &mut rows, &spare, width);
+    let optional = Vec::from_iter(optional.copied().map(dialect::heading));
+    drop_optional_columns(&mut headings, &mut rows, &optional, width);
     let widths = narrowed(&headings, &rows, width);
     append_line(out, &headings, &widths, coloured.then_some(Colour::Bold));
     for mut row in rows {
         let mut in_full = String::new();
-        for ((cell, wide), heading) in row.cells.iter_mut().zip(&widths).zip(&headings) {
-            if cell.width() > *wide {
+        for ((cell, column_width), heading) in row.cells.iter_mut().zip(&widths).zip(&headings) {
+            if cell.width() > *column_width {
                 append_indented(&mut in_full, &format!("{heading}: {cell}"), width);
-                cut(cell, *wide);
+                truncate(cell, *column_width);
             }
         }
         append_line(out, &row.cells, &widths, row.colour.filter(|_| coloured));
@@ -168,14 +174,16 @@ pub(crate) fn append_plain(
     }
 }
 
-/// Takes the excess from as few columns as possible, because each shortened cell costs a line.
+/// Column widths that fit `width`. Narrows as few columns as possible, because each truncated cell costs an extra line.
 fn narrowed(headings: &[&str], rows: &[Row], width: usize) -> Vec<usize> {
     let mut widths = widths(headings, rows);
     let mut widest_first = Vec::from_iter(0..widths.len());
-    widest_first.sort_by_key(|at| Reverse(widths[*at]));
-    for at in widest_first {
+    widest_first.sort_by_key(|index| Reverse(widths[*index]));
+    for index in widest_first {
         let excess = total_width(&widths).saturating_sub(width);
-        widths[at] = widths[at].saturating_sub(excess).max(headings[at].width());
+        widths[index] = widths[index]
+            .saturating_sub(excess)
+            .max(headings[index].width());
     }
     widths
 }

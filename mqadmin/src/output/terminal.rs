@@ -1,4 +1,4 @@
-//! The terminal: its width, and the key that ends a running command.
+//! Terminal helpers: progress bars, the width, and waiting for the key that ends a running command.
 
 use std::io::Read;
 use std::sync::Arc;
@@ -17,16 +17,16 @@ pub(crate) fn bar(template: &str) -> ProgressBar {
 
 /// Width of the terminal, or the value of `COLUMNS`. `None` for a file or a pipe, where lines may be long.
 pub(crate) fn width() -> Option<usize> {
-    let said = std::env::var("COLUMNS").ok();
-    let said = said.and_then(|columns| columns.trim().parse().ok());
+    let from_env = std::env::var("COLUMNS").ok();
+    let from_env = from_env.and_then(|columns| columns.trim().parse().ok());
     let terminal = || Some(termios::tcgetwinsize(std::io::stdout()).ok()?.ws_col.into());
-    said.or_else(terminal).filter(|columns| *columns > 0)
+    from_env.or_else(terminal).filter(|columns| *columns > 0)
 }
 
-/// Waits until the user types `q` or a signal arrives. Then restores the terminal, also while Ctrl-Z has stopped the
-/// process.
-pub(crate) async fn quit() {
-    let mut keys = Keys::each_at_once();
+/// Waits until the user types `q` or a terminating signal arrives. The terminal's mode is restored on return, and while
+/// Ctrl-Z has suspended the process.
+pub(crate) async fn wait_for_quit() {
+    let mut input_mode = UnbufferedInput::enable();
     let typed = Arc::new(Notify::new());
     let quit = typed.clone();
     // Use a thread, because reading the terminal cannot be interrupted. It ends with the process.
@@ -39,32 +39,32 @@ pub(crate) async fn quit() {
     loop {
         tokio::select! {
             () = typed.notified() => return,
-            () = caught(Signal::INT) => return,
-            () = caught(Signal::TERM) => return,
-            () = caught(Signal::HUP) => return,
-            () = caught(Signal::QUIT) => return,
-            () = caught(Signal::TSTP) => {
-                drop(keys);
+            () = wait_for_signal(Signal::INT) => return,
+            () = wait_for_signal(Signal::TERM) => return,
+            () = wait_for_signal(Signal::HUP) => return,
+            () = wait_for_signal(Signal::QUIT) => return,
+            () = wait_for_signal(Signal::TSTP) => {
+                drop(input_mode);
                 let _ = kill_process(getpid(), Signal::STOP);
-                keys = Keys::each_at_once();
+                input_mode = UnbufferedInput::enable();
             }
         }
     }
 }
 
 /// Waits for a signal. From then on, the signal no longer has its default effect.
-async fn caught(number: Signal) {
+async fn wait_for_signal(number: Signal) {
     match signal(SignalKind::from_raw(number.as_raw())) {
         Ok(mut signal) => _ = signal.recv().await,
         Err(_) => std::future::pending().await,
     }
 }
 
-/// Makes keys available as they are typed, without showing them. Restores the terminal when it is dropped.
-struct Keys(Termios);
+/// Turns off line buffering and echo, and restores the terminal when dropped.
+struct UnbufferedInput(Termios);
 
-impl Keys {
-    fn each_at_once() -> Option<Self> {
+impl UnbufferedInput {
+    fn enable() -> Option<Self> {
         let before = termios::tcgetattr(std::io::stdin()).ok()?;
         let mut now = before.clone();
         now.local_modes -= LocalModes::ICANON | LocalModes::ECHO;
@@ -73,7 +73,7 @@ impl Keys {
     }
 }
 
-impl Drop for Keys {
+impl Drop for UnbufferedInput {
     fn drop(&mut self) {
         // If the terminal no longer exists, nothing can be done.
         let _ = termios::tcsetattr(std::io::stdin(), OptionalActions::Now, &self.0);

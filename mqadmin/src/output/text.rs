@@ -1,10 +1,11 @@
 //! Formats text for people: counts, times, sizes.
 
-/// A text of users as one line of at most `most` characters. A terminal would obey control characters.
-pub(crate) fn one_line(text: &str, most: usize) -> String {
+/// User-supplied text as one line, truncated after `max_chars` characters. Control characters become spaces, because a
+/// terminal would interpret them.
+pub(crate) fn one_line(text: &str, max_chars: usize) -> String {
     let plain = |c: char| if c.is_control() { ' ' } else { c };
-    let mut line: String = text.chars().take(most).map(plain).collect();
-    line.extend(text.chars().nth(most).map(|_| '…'));
+    let mut line: String = text.chars().take(max_chars).map(plain).collect();
+    line.extend(text.chars().nth(max_chars).map(|_| '…'));
     line
 }
 
@@ -45,14 +46,14 @@ pub(crate) fn now_ms() -> i64 {
 }
 
 /// `1 message`, `2 messages`.
-pub(crate) fn count(number: impl ToString, one: &str) -> String {
-    count_as(number, one, &format!("{one}s"))
+pub(crate) fn count(number: impl ToString, singular: &str) -> String {
+    count_as(number, singular, &format!("{singular}s"))
 }
 
 /// `1 message waits`, `2 messages wait`.
-pub(crate) fn count_as(number: impl ToString, one: &str, several: &str) -> String {
+pub(crate) fn count_as(number: impl ToString, singular: &str, plural: &str) -> String {
     let number = number.to_string();
-    let words = if number == "1" { one } else { several };
+    let words = if number == "1" { singular } else { plural };
     format!("{number} {words}")
 }
 

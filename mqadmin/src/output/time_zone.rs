@@ -7,8 +7,8 @@ use minimq_protocol::time_zone;
 
 /// The machine's time zone. If `TZ` has an unknown value, prints one warning and uses UTC.
 pub(crate) fn zone() -> TimeZone {
-    static SAID: Once = Once::new();
-    SAID.call_once(|| {
+    static WARN_ONCE: Once = Once::new();
+    WARN_ONCE.call_once(|| {
         if let Some(problem) = time_zone::problem() {
             super::report::warn(&format!("mqadmin: {problem}"));
         }

@@ -48,7 +48,7 @@ pub(crate) async fn all_connections(
             }
             Err(error) => {
                 if error.code().is_none() {
-                    cx.reach.note_silent(addr);
+                    cx.reach.record_unanswered(addr);
                 }
                 last_error = Some(error);
             }

@@ -33,7 +33,7 @@ pub(crate) async fn rate(cx: &Context, masters: &[String], kind: &str, key: &str
         .await;
     for (addr, answer) in masters.iter().zip(&answers) {
         if answer.as_ref().is_err_and(|error| error.code().is_none()) {
-            cx.reach.note_silent(addr);
+            cx.reach.record_unanswered(addr);
         }
     }
     answers

@@ -90,7 +90,7 @@ fn reworded(command: &Command, error: clap::Error) -> Failure {
     );
     let failure = match (error.kind(), error.source()) {
         (ErrorKind::ValueValidation, Some(cause)) => match cause.downcast_ref::<WrongValue>() {
-            Some(wrong) => named.first().map(|arg| wrong.of(&as_typed(arg))),
+            Some(wrong) => named.first().map(|arg| wrong.for_option(&as_typed(arg))),
             None => Some(Failure::Usage(cause.to_string())),
         },
         (ErrorKind::ArgumentConflict, _) => conflict(command, &named),

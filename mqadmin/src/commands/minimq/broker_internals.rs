@@ -94,7 +94,7 @@ async fn list_corrupt_records(cx: &Context, args: &MastersArgs) -> Outcome {
             }),
         ],
     );
-    Ok(report.missing(missing))
+    Ok(report.with_failures(missing))
 }
 
 async fn list_mixed_subscriptions(cx: &Context, args: &MastersArgs) -> Outcome {
@@ -123,7 +123,7 @@ async fn list_mixed_subscriptions(cx: &Context, args: &MastersArgs) -> Outcome {
             }),
         ],
     );
-    Ok(report.missing(missing))
+    Ok(report.with_failures(missing))
 }
 
 async fn list_long_polls(cx: &Context, args: &MastersArgs) -> Outcome {
@@ -150,7 +150,7 @@ async fn list_long_polls(cx: &Context, args: &MastersArgs) -> Outcome {
             }),
         ],
     );
-    Ok(report.missing(missing))
+    Ok(report.with_failures(missing))
 }
 
 async fn list_locks(cx: &Context, args: &MastersArgs) -> Outcome {
@@ -179,5 +179,5 @@ async fn list_locks(cx: &Context, args: &MastersArgs) -> Outcome {
             }),
         ],
     );
-    Ok(report.missing(missing))
+    Ok(report.with_failures(missing))
 }

@@ -91,8 +91,10 @@ fn check_file(args: &ConfigCheckArgs, path: &str) -> Outcome {
         Report::new(json!({ "file": path, "role": role, "good": true, "warnings": warnings }));
     Ok(warnings
         .iter()
-        .fold(report, |report, line| report.painted(Colour::Yellow, *line))
-        .painted(Colour::Green, good))
+        .fold(report, |report, line| {
+            report.coloured_line(Colour::Yellow, *line)
+        })
+        .coloured_line(Colour::Green, good))
 }
 
 /// A program in the same folder as this one.
@@ -191,11 +193,11 @@ async fn compare(cx: &Context, args: &ConfigCheckArgs) -> Outcome {
     let mut report = Report::new(json!({ "brokers": settings.len(), "findings": json }));
     for finding in &findings {
         report = report
-            .painted(Colour::Yellow, &*finding.what)
+            .coloured_line(Colour::Yellow, &*finding.what)
             .line(format!("  {}", finding.why));
     }
     if findings.is_empty() {
-        report = report.painted(
+        report = report.coloured_line(
             Colour::Green,
             format!(
                 "{} looked at, nothing found",
@@ -203,7 +205,7 @@ async fn compare(cx: &Context, args: &ConfigCheckArgs) -> Outcome {
             ),
         );
     }
-    Ok(report.missing(missing))
+    Ok(report.with_failures(missing))
 }
 
 fn findings(settings: &[(&BrokerAddress, BTreeMap<String, String>)]) -> Vec<Finding> {

@@ -18,7 +18,7 @@ use crate::dialect;
 use crate::failure::{Failure, cannot};
 use crate::options::period::Period;
 use crate::options::values::{integer, refuse_without, seconds, variant};
-use crate::output::report::{Form, Report, print, warn};
+use crate::output::report::{OutputFormat, Report, print, warn};
 use crate::output::text;
 use crate::queries::selection::{Content, Selection};
 use crate::syntax::command::{CommandSpec, Outcome, Run};
@@ -83,18 +83,18 @@ struct Output<'g> {
 }
 
 impl<'g> Output<'g> {
-    fn from_args(args: &'g ConsumeArgs, form: Form) -> Result<Self, Failure> {
+    fn from_args(args: &'g ConsumeArgs, form: OutputFormat) -> Result<Self, Failure> {
         let path = args.file.as_deref().filter(|path| *path != "-");
         let layout = match (args.each, form) {
-            (Some(Layout::Text | Layout::Body), Form::Json) if path.is_none() => {
+            (Some(Layout::Text | Layout::Body), OutputFormat::Json) if path.is_none() => {
                 return Err(Failure::Usage(
                     "--each and --output json ask for different forms: give only one of them"
                         .to_owned(),
                 ));
             }
             (Some(layout), _) => layout,
-            (None, Form::Json) => Layout::Json,
-            (None, Form::Text) => Layout::Text,
+            (None, OutputFormat::Json) => Layout::Json,
+            (None, OutputFormat::Text) => Layout::Text,
         };
         Ok(Self {
             path,
@@ -152,7 +152,7 @@ impl<'g> Output<'g> {
     fn finish(mut self) -> Outcome {
         self.open()?;
         let (Some(path), Some(file)) = (self.path, &mut self.file) else {
-            return Ok(Report::shown());
+            return Ok(Report::already_printed());
         };
         file.flush()
             .map_err(|error| Failure::io("cannot write the last messages", error))?;
@@ -223,7 +223,7 @@ async fn consume(cx: &Context, args: &ConsumeArgs) -> Outcome {
         return Ok(output
             .finish()?
             .with_warnings(selection.take_warning())
-            .missing(found.errors));
+            .with_failures(found.errors));
     }
     let Some(group) = args.group.as_deref() else {
         for queue in route.readable.iter() {
@@ -327,7 +327,7 @@ async fn consume_as_group(
     if let Some(refusal) = refusal {
         return Err(refusal.into());
     }
-    Ok(output.finish()?.missing(failing))
+    Ok(output.finish()?.with_failures(failing))
 }
 
 async fn copy_until_idle(

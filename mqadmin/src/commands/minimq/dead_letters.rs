@@ -125,7 +125,9 @@ pub(crate) async fn list(cx: &Context, args: &DeadLetterListArgs) -> Outcome {
             ("#Group", "group", |(group, _)| plain_cell(&**group)),
             ("#Dead Letters", "count", |(_, count)| plain_cell(*count)),
         ];
-        return Ok(Report::default().columns(&counts, columns).missing(missing));
+        return Ok(Report::default()
+            .columns(&counts, columns)
+            .with_failures(missing));
     };
     cx.expect_sets_of(&name::dlq_topic(group)).await?;
     let unhandled = DeadLetters::of(cx, group).await?;
@@ -140,7 +142,7 @@ pub(crate) async fn list(cx: &Context, args: &DeadLetterListArgs) -> Outcome {
             |letters| json!({ "group": group, "total": total, "more": more, "letters": letters }),
         )
         .line(summary(letters.len(), total, more))
-        .missing(unhandled.failures))
+        .with_failures(unhandled.failures))
 }
 
 /// Prints the oldest of the selected dead letters with their bodies and properties.
@@ -185,7 +187,7 @@ pub(crate) async fn show(cx: &Context, args: &ShowArgs) -> Outcome {
     }
     Ok(report
         .line(summary(letters.len(), total, more))
-        .missing(unhandled.failures))
+        .with_failures(unhandled.failures))
 }
 
 fn add_terminal_details(
@@ -248,6 +250,6 @@ pub(crate) async fn handle(cx: &Context, args: &HandleArgs, handling: Handling) 
         Report::new(json!({ "group": group, "count": count, "left": remaining }))
             .line(format!("{line}, left: {remaining}"))
             .lines(waiting)
-            .missing(failures),
+            .with_failures(failures),
     )
 }

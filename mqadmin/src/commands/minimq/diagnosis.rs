@@ -67,7 +67,7 @@ async fn diagnose(cx: &Context, args: &ClusterDiagnoseArgs) -> Outcome {
             Severity::Warning => (Colour::Yellow, "WARN"),
         };
         report = report
-            .painted(
+            .coloured_line(
                 colour,
                 format!("{label} {}: {}", finding.kind, finding.subject),
             )
@@ -84,14 +84,14 @@ async fn diagnose(cx: &Context, args: &ClusterDiagnoseArgs) -> Outcome {
                 text::count(brokers, "broker")
             ),
         };
-        report = report.painted(Colour::Green, line);
+        report = report.coloured_line(Colour::Green, line);
     }
     let errors = found
         .iter()
         .filter(|finding| finding.severity == Severity::Error)
         .count();
     if errors > 0 && args.check {
-        report = report.partly(format!("errors found: {errors}"));
+        report = report.with_failure(format!("errors found: {errors}"));
     }
-    Ok(report.missing(failures))
+    Ok(report.with_failures(failures))
 }

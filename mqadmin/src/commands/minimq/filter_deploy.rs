@@ -218,7 +218,7 @@ async fn change_report(cx: &Context, mut change: FilterChange, line: &str, remed
             lagging.extend(
                 wait_until_applied(
                     cx,
-                    &catalog.asking(master),
+                    &catalog.with_proposer(master),
                     ChangedEntries::Kinds(&[Kind::Filter, Kind::Attachment]),
                 )
                 .await
@@ -229,8 +229,8 @@ async fn change_report(cx: &Context, mut change: FilterChange, line: &str, remed
     let missed = missed(&change.missed).into_iter();
     Report::new(json!({ "version": change.version, "brokers": change.done }))
         .line(format!("{line} at {}", change.done.join(", ")))
-        .missing(missed.map(|line| format!("{line}; {remedy}")))
-        .missing(lagging)
+        .with_failures(missed.map(|line| format!("{line}; {remedy}")))
+        .with_failures(lagging)
 }
 
 async fn deploy(cx: &Context, args: &FilterDeployArgs) -> Outcome {
@@ -427,7 +427,7 @@ async fn delete(cx: &Context, args: &FilterDeleteArgs) -> Outcome {
 async fn list_versions(cx: &Context) -> Outcome {
     cx.expect_all_sets(Needs::AnyMember).await?;
     let deployed = cx.admin.deployed_filters().await?;
-    Ok(versions_table(&versions(&deployed)).missing(missed(&deployed.missed)))
+    Ok(versions_table(&versions(&deployed)).with_failures(missed(&deployed.missed)))
 }
 
 pub(crate) fn versions_table(versions: &[Version<'_>]) -> Report {
@@ -553,7 +553,7 @@ async fn list_attachments(cx: &Context, args: &FilterAttachmentsArgs) -> Outcome
     for Attachment { totals, brokers } in &rows {
         if brokers.len() < deployed.brokers.len() {
             let FilterAttachment { group, topic, .. } = &totals.attachment;
-            report = report.painted(
+            report = report.coloured_line(
                 Colour::Yellow,
                 format!(
                     "Not all brokers have this filter of {group} for {topic}: repeat `mqadmin filter attach`."
@@ -569,5 +569,5 @@ async fn list_attachments(cx: &Context, args: &FilterAttachmentsArgs) -> Outcome
             report = report.lines(heading.into_iter().chain(lines));
         }
     }
-    Ok(report.missing(missed(&deployed.missed)))
+    Ok(report.with_failures(missed(&deployed.missed)))
 }

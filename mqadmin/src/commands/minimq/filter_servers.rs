@@ -98,7 +98,7 @@ async fn push(cx: &Context, args: &FilterPushArgs) -> Outcome {
     }))
     .lines(lines)
     .line(UNAFFECTED)
-    .missing(missing))
+    .with_failures(missing))
 }
 
 async fn list(cx: &Context, args: &FilterListArgs) -> Outcome {
@@ -135,7 +135,7 @@ async fn list(cx: &Context, args: &FilterListArgs) -> Outcome {
     ];
     Ok(Report::new(json.into())
         .screen_columns(&rows, LIST_COLUMNS, droppable_columns)
-        .missing(missing))
+        .with_failures(missing))
 }
 
 /// Adds the filters that are attached at the broker but idle. A filter server reports only those that it has run

@@ -412,16 +412,16 @@ async fn test(cx: &Context, args: &FilterTestArgs) -> Outcome {
     result_json["keptMessages"] = json.into();
     let mut report = Report::default().lines(lines).line(&summary_lines[0]);
     for failure in &summary_lines[1..] {
-        report = report.painted(Colour::Red, failure);
+        report = report.coloured_line(Colour::Red, failure);
     }
     for warning in tally.parameter_warnings() {
-        report = report.painted(Colour::Yellow, warning);
+        report = report.coloured_line(Colour::Yellow, warning);
     }
     if let TestedFilter::Expression(run) = &tally.filter {
         result_json["mismatches"] = json_of(&run.mismatches().kinds);
         result_json["hints"] = run.hints().into();
         for hint in run.hints() {
-            report = report.painted(Colour::Yellow, hint);
+            report = report.coloured_line(Colour::Yellow, hint);
         }
     }
     if let Some(comparison) = comparison {
@@ -430,7 +430,7 @@ async fn test(cx: &Context, args: &FilterTestArgs) -> Outcome {
     }
     report = report.with_json(result_json);
     if tally.failed > 0 {
-        report = report.partly(format!(
+        report = report.with_failure(format!(
             "the filter failed on {}",
             text::count(tally.failed, "message")
         ));

@@ -8,7 +8,7 @@ use crate::commands::shared::formats::{message_json, message_line};
 use crate::connection::context::Context;
 use crate::options::period::Period;
 use crate::options::values::within;
-use crate::output::report::{Form, Report};
+use crate::output::report::{OutputFormat, Report};
 use crate::output::terminal;
 use crate::queries::search::{Search, Stop, readable_queues};
 use crate::queries::selection::{Content, Selection};
@@ -70,8 +70,8 @@ pub(crate) async fn find(cx: &Context, topic: &str, args: &ScanArgs) -> Outcome 
     };
     // Render each match at once: keeping the message would keep the whole buffer of its pull in memory.
     let render = |message| match cx.form {
-        Form::Json => message_json(&message),
-        Form::Text => message_line(&message, true).into(),
+        OutputFormat::Json => message_json(&message),
+        OutputFormat::Text => message_line(&message, true).into(),
     };
     let found = search.run(cx, render, on_progress).await;
     bar.finish_and_clear();
@@ -101,5 +101,5 @@ pub(crate) async fn find(cx: &Context, topic: &str, args: &ScanArgs) -> Outcome 
     Ok(report
         .with_json(json)
         .with_warnings(selection.take_warning())
-        .missing(found.errors))
+        .with_failures(found.errors))
 }

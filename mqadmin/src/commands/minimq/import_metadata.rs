@@ -268,5 +268,5 @@ async fn import(cx: &Context, args: &ImportMetadataArgs) -> Outcome {
     Ok(Report::new(json)
         .line(line)
         .with_warnings(warnings)
-        .missing(missing))
+        .with_failures(missing))
 }

@@ -17,7 +17,7 @@ pub(super) async fn newest(
     selection: &Selection,
     count: usize,
 ) -> Result<Found<Delivery>, Failure> {
-    let max = check_range(count, &(1..=MAX_LAST)).map_err(|error| error.of("--last"))?;
+    let max = check_range(count, &(1..=MAX_LAST)).map_err(|error| error.for_option("--last"))?;
     let search = Search {
         queues: &readable_queues(cx, topic).await?,
         selection,

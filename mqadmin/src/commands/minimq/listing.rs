@@ -94,7 +94,7 @@ async fn groups_with_lag(cx: &Context, masters: &[String]) -> Outcome {
             30,
         ))
     }));
-    Ok(Report::default().missing(missing).screen_columns(
+    Ok(Report::default().with_failures(missing).screen_columns(
         &groups,
         &columns,
         &["#Topics", "#Members"],
@@ -131,7 +131,7 @@ async fn groups(cx: &Context, args: &GroupListArgs) -> Outcome {
             ("#Broker Id", "", |(_, group)| plain_cell(group.broker_id)),
         ],
     );
-    Ok(report.missing(missing))
+    Ok(report.with_failures(missing))
 }
 
 async fn accounts(cx: &Context, args: &MastersArgs) -> Outcome {
@@ -157,7 +157,7 @@ async fn accounts(cx: &Context, args: &MastersArgs) -> Outcome {
         rows.extend(broker_rows);
     }
     let report = Report::default().columns(&rows, ACCOUNT_COLUMNS);
-    Ok(report.with_json(json.into()).missing(missing))
+    Ok(report.with_json(json.into()).with_failures(missing))
 }
 
 /// Each row is the address of a broker and one of its accounts.

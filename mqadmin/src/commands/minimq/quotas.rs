@@ -97,7 +97,9 @@ async fn status(cx: &Context, args: &QuotaStatusArgs) -> Outcome {
             .collect();
         quotas_at(cx, &addrs, &registered).await?
     };
-    Ok(Report::default().columns(&quotas, COLUMNS).missing(missing))
+    Ok(Report::default()
+        .columns(&quotas, COLUMNS)
+        .with_failures(missing))
 }
 
 pub(crate) async fn update_account(cx: &Context, args: &UpdateAccountQuotaArgs) -> Outcome {
@@ -115,5 +117,5 @@ pub(crate) async fn update_account(cx: &Context, args: &UpdateAccountQuotaArgs) 
             done.iter()
                 .map(|addr| format!("changed the quotas of {account} at {addr}")),
         )
-        .missing(failures))
+        .with_failures(failures))
 }

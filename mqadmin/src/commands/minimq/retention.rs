@@ -160,7 +160,7 @@ pub(crate) async fn purge(cx: &Context, args: &PurgeTopicArgs) -> Outcome {
     }
     let now = text::now_ms();
     let until = before.unwrap_or(now).min(now);
-    cx.reach.repeat_as(&format!(
+    cx.reach.set_retry_command(&format!(
         "topic purge {topic} --before {until}{}",
         args.target.as_option()
     ));
@@ -202,7 +202,10 @@ pub(crate) async fn purge(cx: &Context, args: &PurgeTopicArgs) -> Outcome {
     let space = space
         .filter(|_| cx.is_on_terminal())
         .map(|space| space.sentence());
-    Ok(Report::new(json).lines(lines).lines(space).missing(missing))
+    Ok(Report::new(json)
+        .lines(lines)
+        .lines(space)
+        .with_failures(missing))
 }
 
 fn time_cell(ms: Option<i64>) -> Cell {
@@ -272,7 +275,7 @@ pub(crate) async fn status(cx: &Context, args: &ArchivesArgs) -> Outcome {
             "topics": json_rows(&status.topics, COLUMNS),
         }));
     }
-    Ok(report.with_json(json.into()).missing(missing))
+    Ok(report.with_json(json.into()).with_failures(missing))
 }
 
 fn add_status(report: Report, addr: &str, status: &ArchiveStatus) -> Report {
@@ -285,16 +288,16 @@ fn add_status(report: Report, addr: &str, status: &ArchiveStatus) -> Report {
         "{addr}: {} on disk, {archive}",
         text::hours(status.local_hours)
     );
-    let mut report = report.painted(Colour::Bold, heading);
+    let mut report = report.coloured_line(Colour::Bold, heading);
     if let Some(problem) = &status.trouble {
-        report = report.painted(Colour::Red, format!("TROUBLE: {problem}"));
+        report = report.coloured_line(Colour::Red, format!("TROUBLE: {problem}"));
     }
     if status.held_bytes > 0 {
         let held = format!(
             "{} of old log files wait for the archive.",
             size(status.held_bytes)
         );
-        report = report.painted(Colour::Yellow, held);
+        report = report.coloured_line(Colour::Yellow, held);
     }
     if status.topics.is_empty() {
         return report.line("No topic has a reserve.time.");
@@ -333,11 +336,12 @@ async fn verify(cx: &Context, args: &ArchivesArgs) -> Outcome {
         ));
         let mut faults = Vec::new();
         for fault in &check.faults {
-            report = report.painted(Colour::Red, format!("  {}: {}", fault.object, fault.reason));
+            report =
+                report.coloured_line(Colour::Red, format!("  {}: {}", fault.object, fault.reason));
             faults.push(json!({ "object": fault.object, "reason": fault.reason }));
         }
         if !faults.is_empty() {
-            report = report.partly(format!(
+            report = report.with_failure(format!(
                 "the archive of {addr} has {}: put the objects back from a copy, or give their messages up: delete them, and run `mqadmin archive adopt`",
                 text::count(faults.len(), "fault")
             ));
@@ -351,7 +355,7 @@ async fn verify(cx: &Context, args: &ArchivesArgs) -> Outcome {
             "faults": faults,
         }));
     }
-    Ok(report.with_json(json.into()).missing(missing))
+    Ok(report.with_json(json.into()).with_failures(missing))
 }
 
 async fn adopt(cx: &Context, args: &MasterArgs) -> Outcome {
@@ -417,14 +421,14 @@ async fn recover(cx: &Context, args: &ArchiveRecoverArgs) -> Outcome {
                 "{addr} has older messages, which would expire again: add `--keep {needed}h` or more"
             );
             report = if recovery.messages == 0 {
-                report.partly(rest)
+                report.with_failure(rest)
             } else {
                 report.with_warnings([rest])
             };
         }
         json.push(json!({ "addr": addr, "messages": recovery.messages, "hours": recovery.hours, "hoursForAll": recovery.hours_for_all }));
     }
-    Ok(report.with_json(json.into()).missing(missing))
+    Ok(report.with_json(json.into()).with_failures(missing))
 }
 
 async fn list_orphans(cx: &Context, args: &MasterArgs) -> Outcome {

@@ -466,11 +466,11 @@ impl SendSummary {
         Ok(Report::new(json)
             .lines(lines)
             .with_warnings(unconfirmed)
-            .missing(
+            .with_failures(
                 self.last_error
                     .map(|error| format!("{failed} not sent, the last: {error}")),
             )
-            .missing(
+            .with_failures(
                 self.stop_reason
                     .map(|failure| format!("stopped there: {}", failure.describe())),
             ))

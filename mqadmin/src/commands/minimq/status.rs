@@ -15,7 +15,7 @@ use crate::dialect;
 use crate::failure::Failure;
 use crate::options::values::{rounds, seconds, within};
 use crate::output::columns::{Cell, Column, formatted_cell, json_rows, plain_cell};
-use crate::output::report::{Colour, Form, Report};
+use crate::output::report::{Colour, OutputFormat, Report};
 use crate::output::text;
 use crate::queries::brokers::{first_rate, version};
 use crate::queries::cluster::{ClusterState, Layout, NameServer};
@@ -272,7 +272,7 @@ async fn status(cx: &Context, args: &StatusArgs) -> Outcome {
     if !problem_lines.is_empty() {
         report = report.line("").lines(problem_lines);
     }
-    Ok(node_table::with_fields(report.with_json(json), &state).missing(missing))
+    Ok(node_table::with_fields(report.with_json(json), &state).with_failures(missing))
 }
 
 fn server_tables(state: &ClusterState, brokers: &[BrokerState]) -> Report {
@@ -306,7 +306,8 @@ async fn top(cx: &Context, args: &TopArgs) -> Outcome {
     if args.once {
         return top_screen(cx, args).await;
     }
-    let live = cx.form == Form::Text && std::io::IsTerminal::is_terminal(&std::io::stdout());
+    let live =
+        cx.form == OutputFormat::Text && std::io::IsTerminal::is_terminal(&std::io::stdout());
     let rounds = repeat(cx, Some(args.interval), args.times, || async move {
         let report = top_screen(cx, args).await?;
         if live {
@@ -321,7 +322,7 @@ async fn top(cx: &Context, args: &TopArgs) -> Outcome {
     }
     tokio::select! {
         done = rounds => done,
-        () = crate::output::terminal::quit() => Ok(Report::shown()),
+        () = crate::output::terminal::wait_for_quit() => Ok(Report::already_printed()),
     }
 }
 
@@ -348,7 +349,7 @@ async fn top_screen(cx: &Context, args: &TopArgs) -> Outcome {
         .filter(|broker| broker.stats.is_err())
         .filter_map(BrokerState::notice);
     Ok(Report::new(json)
-        .painted(
+        .coloured_line(
             Colour::Bold,
             format!(
                 "{}  in {incoming:.1}/s  out {outgoing:.1}/s  {lag} {behind}",
@@ -362,6 +363,6 @@ async fn top_screen(cx: &Context, args: &TopArgs) -> Outcome {
         )
         .line("")
         .screen_columns(&groups, &group_columns(), DROPPABLE_GROUP_COLUMNS)
-        .missing(unreachable.collect::<Vec<_>>())
-        .missing(missing))
+        .with_failures(unreachable.collect::<Vec<_>>())
+        .with_failures(missing))
 }

@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use crate::connection::context::Context;
 use crate::failure::Failure;
 use crate::options::values::integer;
-use crate::output::report::{Colour, Form, Report, print_line};
+use crate::output::report::{Colour, OutputFormat, Report, print_line};
 use crate::output::text;
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
@@ -195,7 +195,7 @@ fn verify(store: &Store) -> Outcome {
             report.index.behind
         ));
     if is_intact {
-        return Ok(out.painted(Colour::Green, "the store is sound"));
+        return Ok(out.coloured_line(Colour::Green, "the store is sound"));
     }
     if let Some(flushed) = report
         .checkpoint
@@ -208,10 +208,10 @@ fn verify(store: &Store) -> Outcome {
     }
     if needs_recovery {
         let line = "the store is not damaged. It needs only the recovery that a broker does at its next start";
-        return Ok(out.painted(Colour::Green, line));
+        return Ok(out.coloured_line(Colour::Green, line));
     }
     for finding in &corruption {
-        out = out.painted(Colour::Red, finding.clone());
+        out = out.coloured_line(Colour::Red, finding.clone());
     }
     let more = corruption_total.saturating_sub(corruption.len() as u64);
     if more > 0 {
@@ -227,7 +227,7 @@ fn verify(store: &Store) -> Outcome {
             "a broker can start with this store: its journal needs none of the damaged parts. They stay until retention deletes their files",
         );
     }
-    Ok(out.partly(text::count(corruption_total, "finding")))
+    Ok(out.with_failure(text::count(corruption_total, "finding")))
 }
 
 fn record_json(record: &RecordRef<'_>) -> Value {
@@ -283,8 +283,8 @@ fn dump(cx: &Context, args: &StoreDumpArgs) -> Outcome {
                 }
                 printed += 1;
                 let line = match cx.form {
-                    Form::Json => record_json(record).to_string(),
-                    Form::Text => record_line(record),
+                    OutputFormat::Json => record_json(record).to_string(),
+                    OutputFormat::Text => record_line(record),
                 };
                 match print_line(&line) {
                     Ok(()) => ControlFlow::Continue(()),
@@ -301,10 +301,10 @@ fn dump(cx: &Context, args: &StoreDumpArgs) -> Outcome {
     if let Some(failure) = print_failure {
         return Err(failure);
     }
-    let mut out = Report::shown();
+    let mut out = Report::already_printed();
     if let Some(report) = report {
         for range in &report.damaged {
-            out = out.partly(format!(
+            out = out.with_failure(format!(
                 "damaged from {} to {}: {}",
                 range.from.get(),
                 range.to.get(),
@@ -312,7 +312,7 @@ fn dump(cx: &Context, args: &StoreDumpArgs) -> Outcome {
             ));
         }
         if let Some(cut) = &report.cut {
-            out = out.partly(format!("torn at {}: {}", cut.at.get(), cut.reason));
+            out = out.with_failure(format!("torn at {}: {}", cut.at.get(), cut.reason));
         }
     }
     Ok(out)

@@ -144,7 +144,7 @@ async fn tail(cx: &Context, args: &TailArgs) -> Outcome {
     let mut printed = 0;
     let mut failing: BTreeMap<MessageQueue, String> = BTreeMap::new();
     if max_messages == Some(0) {
-        return Ok(Report::shown());
+        return Ok(Report::already_printed());
     }
     loop {
         if let Some(warning) = selection.take_warning() {
@@ -164,18 +164,18 @@ async fn tail(cx: &Context, args: &TailArgs) -> Outcome {
             let line = message_line(&message, true);
             let mut report = Report::new(message_json(&message));
             report = if message.attempts() > 0 {
-                report.painted(Colour::Yellow, line)
+                report.coloured_line(Colour::Yellow, line)
             } else {
                 report.line(line)
             };
             cx.show(&report)?;
             printed += 1;
             if max_messages.is_some_and(|max_messages| printed >= max_messages) {
-                return Ok(Report::shown());
+                return Ok(Report::already_printed());
             }
         }
         let Some((queue, next, messages, failed)) = pulls.next().await else {
-            return Ok(Report::shown());
+            return Ok(Report::already_printed());
         };
         match failed {
             Some(error) if is_permanent(&error) => return Err(error.into()),

@@ -99,7 +99,7 @@ pub(crate) async fn list(cx: &Context, args: &TimerListArgs) -> Outcome {
     Ok(Report::default()
         .columns(&messages, COLUMNS)
         .lines(more)
-        .missing(missing))
+        .with_failures(missing))
 }
 
 pub(crate) async fn recall(cx: &Context, args: &TimerRecallArgs) -> Outcome {
@@ -164,5 +164,5 @@ pub(crate) async fn recall(cx: &Context, args: &TimerRecallArgs) -> Outcome {
     let lines = recalled.iter().map(|id| format!("{id} is recalled"));
     Ok(Report::new(json!({ "recalled": recalled }))
         .lines(lines.chain(searched_brokers_hint))
-        .missing(missing))
+        .with_failures(missing))
 }

@@ -162,7 +162,7 @@ async fn alter_catalog(
             json!({ "key": key, "value": value.cloned().unwrap_or_default(), "brokers": brokers }),
         )
         .lines(brokers.iter().map(|addr| updated_line(addr)))
-        .missing(failures))
+        .with_failures(failures))
     });
     Ok(report.await?.line("The catalog has the change, so it also holds for later members and sets, and after a restore."))
 }
@@ -187,7 +187,7 @@ async fn confirm_retention_change(
             })
             .await
         }
-        None if confirmation::is_wanted(&cx.common) => confirmation::ask(&format!(
+        None if confirmation::should_ask(&cx.common) => confirmation::ask(&format!(
             "Each broker goes back to its own {key}, which may be shorter"
         )),
         None => Ok(()),
@@ -237,13 +237,14 @@ async fn change_each<'k, V>(
     let mut report = Report::new(json!({}));
     for (index, (key, value)) in changes.enumerate() {
         let read = async |cx: &Context| settings_of(cx, target).await;
-        report = match with_value_diff(cx, std::slice::from_ref(key), read, change(key, value))
-            .await
-        {
-            Ok(done) => report.section(key, done),
-            Err(failure) if index == 0 => return Err(failure),
-            Err(failure) => report.partly(format!("{key} is not changed: {}", failure.describe())),
-        };
+        report =
+            match with_value_diff(cx, std::slice::from_ref(key), read, change(key, value)).await {
+                Ok(done) => report.section(key, done),
+                Err(failure) if index == 0 => return Err(failure),
+                Err(failure) => {
+                    report.with_failure(format!("{key} is not changed: {}", failure.describe()))
+                }
+            };
     }
     Ok(report)
 }

@@ -102,7 +102,7 @@ async fn init(cx: &Context, args: &InitArgs) -> Outcome {
         merge_report(cx, &outcome.version, &outcome.differences, &outcome.joined)
             .line(result)
             .lines(joined)
-            .missing(outcome.failures),
+            .with_failures(outcome.failures),
     )
 }
 
@@ -140,7 +140,7 @@ async fn join(cx: &Context, JoinArgs { set, prefer }: &JoinArgs) -> Outcome {
         &outcome.differences,
         std::slice::from_ref(set),
     )
-    .missing(lagging)
+    .with_failures(lagging)
     .line(format!(
         "{set} {result} the catalog of {}",
         candidate.master.cluster
@@ -205,14 +205,14 @@ async fn status(cx: &Context, args: &ClusterArgs) -> Outcome {
             text::size(status.bytes.unsigned_abs()),
             text::size(MAX_CATALOG_BYTES as u64)
         )),
-        (None, Some(refusal)) => report.partly(format!("the catalog could not be read: {refusal}")),
+        (None, Some(refusal)) => report.with_failure(format!("the catalog could not be read: {refusal}")),
         (None, None) if sets.iter().any(|set| set.revision().is_some()) => {
-            report.partly(format!("the name servers have lost the catalog of {cluster}: `mqadmin cluster init` rebuilds it"))
+            report.with_failure(format!("the name servers have lost the catalog of {cluster}: `mqadmin cluster init` rebuilds it"))
         }
         (None, None) => report.line(format!("{cluster} has no catalog: `mqadmin cluster init` makes one")),
     };
     let is_outdated = version.is_some() && sets.iter().any(SetStatus::has_lost_catalog);
-    let report = report.missing(is_outdated.then(|| {
+    let report = report.with_failures(is_outdated.then(|| {
         format!("the name servers have lost the latest changes of {cluster}: `mqadmin cluster init` rebuilds the catalog")
     }));
     Ok(report.section("sets", Report::default().columns(&sets, SET_COLUMNS)))
@@ -231,7 +231,7 @@ pub async fn init_catalog(
     let report = init(&cx, &InitArgs::default())
         .await
         .map_err(|failure| failure.describe())?;
-    Ok([&cx.reach.take_warnings(), report.not_done()].concat())
+    Ok([&cx.reach.take_warnings(), report.failures()].concat())
 }
 
 /// Does what `mqadmin cluster join SET --prefer SET` does. Returns its warnings, and the differences that it has found.

@@ -144,7 +144,7 @@ fn list(cx: &Context) -> Outcome {
     Ok(Report::default()
         .columns(&rows, COLUMNS)
         .with_warnings(current.and(override_warning()))
-        .missing(missing))
+        .with_failures(missing))
 }
 
 fn describe(cx: &Context, args: &DescribeArgs) -> Outcome {

@@ -55,5 +55,5 @@ async fn describe(cx: &Context, DescribeArgs { name }: &DescribeArgs) -> Outcome
     Ok(Report::new(json!({ "filter": name }))
         .section("versions", versions_table(&versions))
         .section("attachments", attachments_table(&attachments))
-        .missing(missed(&deployed.missed)))
+        .with_failures(missed(&deployed.missed)))
 }

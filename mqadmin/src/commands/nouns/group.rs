@@ -237,7 +237,7 @@ async fn patch(
     let done = update.run(cx, target).await?;
     Ok(
         settings::result_report(Kind::Group, name, result_text, &done.brokers)
-            .missing(done.failures),
+            .with_failures(done.failures),
     )
 }
 
@@ -255,7 +255,7 @@ async fn delete(cx: &Context, args: &DeleteArgs) -> Outcome {
         settings::result_report(Kind::Group, &args.group, result_text, &done.brokers)
             .found_nothing(done.warning.is_some() && !args.with_offsets)
             .with_warnings(done.warning)
-            .missing(done.failures),
+            .with_failures(done.failures),
     )
 }
 
@@ -303,7 +303,7 @@ async fn describe(cx: &Context, DescribeArgs { group, cluster }: &DescribeArgs) 
     let settings = settings::table(&found.sets);
     Ok(
         describe_report(cx, json!({ "group": group }), state, settings, sections)
-            .missing(found.failures),
+            .with_failures(found.failures),
     )
 }
 

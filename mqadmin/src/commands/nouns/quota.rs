@@ -117,7 +117,7 @@ async fn change_account(cx: &Context, name: &str, changes: &Changes, target: &Ta
         attributes: changes.attributes()?.unwrap_or_default(),
     };
     let read = async |cx: &Context| {
-        let brokers = args.target.keepers(cx, Needs::Master).await?;
+        let brokers = args.target.settings_sources(cx, Needs::Master).await?;
         let (answers, _) = cx
             .fan_out(&brokers, |addr| account_quotas(cx, addr))
             .await?;

@@ -123,7 +123,7 @@ async fn resize(cx: &Context, args: &ResizeArgs) -> Outcome {
     let result = if args.abort { "as before" } else { "resized" };
     Ok(headline(cx, "topic", topic, result)
         .section("topics", moves_table(&[done.change]))
-        .missing(unfinished))
+        .with_failures(unfinished))
 }
 
 async fn drain_or_resume(cx: &Context, args: &SetArgs, direction: Direction) -> Outcome {

@@ -16,7 +16,7 @@ use crate::connection::context::Context;
 use crate::connection::reachability::Needs;
 use crate::connection::target::Target;
 use crate::failure::Failure;
-use crate::output::report::{Form, Report};
+use crate::output::report::{OutputFormat, Report};
 use crate::output::text;
 use crate::queries::locate::{
     KeyMatches, KeySearch, Located, blocking_text, consumption_text, group_states,
@@ -106,7 +106,7 @@ fn locations_report(found: KeyMatches, selection: &Selection) -> Report {
         .line(format!("{} found", found.messages.len()))
         .lines(found.is_truncated.then(|| TRUNCATED_HINT.to_owned()))
         .with_warnings(selection.take_warning())
-        .missing(found.unsearched)
+        .with_failures(found.unsearched)
 }
 
 fn location_lines(located: &Located) -> Vec<String> {
@@ -159,14 +159,14 @@ fn location_json(
 
 /// Adds the locations to the report of a search in the topic's queues, as JSON and warnings only. The report's text and
 /// exit status stay the same.
-fn with_locations(report: Report, found: KeyMatches, form: Form) -> Report {
+fn with_locations(report: Report, found: KeyMatches, form: OutputFormat) -> Report {
     let mut warnings = found.unsearched;
-    warnings.retain(|warning| !report.not_done().contains(warning));
+    warnings.retain(|warning| !report.failures().contains(warning));
     if found.is_truncated && report.json()["stopped"].is_null() {
         warnings.push(TRUNCATED_HINT.to_owned());
     }
     for located in &found.messages {
-        if form == Form::Text && located.location.stage != Stage::Queued {
+        if form == OutputFormat::Text && located.location.stage != Stage::Queued {
             let id = located.message.id();
             warnings.push(format!("message {id} is {}", located.stage_text()));
         }
@@ -239,7 +239,7 @@ async fn search_queues(cx: &Context, args: &SearchArgs, topic: &str, key: &str) 
         .line(format!("{} found", found.len()))
         .lines(has_more.then(|| TRUNCATED_HINT.to_owned()))
         .with_warnings(selection.take_warning())
-        .missing(missing))
+        .with_failures(missing))
 }
 
 /// One line per group that says whether it has consumed the message. A terminal gets the state in plain words, also for

@@ -206,7 +206,7 @@ async fn patch(
     let brokers = Vec::from_iter(done.stored.into_iter().map(|stored| stored.addr));
     Ok(
         settings::result_report(Kind::Topic, update.name, result_text, &brokers)
-            .missing(done.failures),
+            .with_failures(done.failures),
     )
 }
 
@@ -222,7 +222,7 @@ async fn delete(cx: &Context, args: &DeleteArgs) -> Outcome {
         settings::result_report(Kind::Topic, &args.topic, result_text, &done.brokers)
             .found_nothing(done.warning.is_some())
             .with_warnings(done.warning)
-            .missing(done.failures),
+            .with_failures(done.failures),
     )
 }
 
@@ -241,7 +241,7 @@ async fn describe(cx: &Context, DescribeArgs { topic, cluster }: &DescribeArgs) 
     let settings = settings::table(&found.sets);
     Ok(
         describe_report(cx, json!({ "topic": topic }), state, settings, sections)
-            .missing(found.failures),
+            .with_failures(found.failures),
     )
 }
 
@@ -294,7 +294,7 @@ async fn sizes_section(cx: &Context, topic: &str, sets: &[SetSettings]) -> Repor
     let notice = omits_queues
         .then(|| format!("{heading} leaves out empty queues that take no new messages."));
     let on_terminal = |heading| if cx.is_on_terminal() { heading } else { "" };
-    let table = Report::default().missing(missing).columns(
+    let table = Report::default().with_failures(missing).columns(
         &rows,
         &[
             ("#Broker", "broker", |(set, _)| plain_cell(&*set.broker)),
@@ -326,6 +326,6 @@ async fn groups_section(cx: &Context, topic: &str, masters: &[String]) -> Outcom
     ];
     columns.extend(lag_details(cx.is_on_terminal()));
     Ok(Report::default()
-        .missing(missing)
+        .with_failures(missing)
         .columns(&groups, &columns))
 }

@@ -88,7 +88,7 @@ async fn alter(cx: &Context, mut args: UpdateUserArgs) -> Outcome {
             .map(|(key, _)| (*key).to_owned()),
     );
     let read = async |cx: &Context| {
-        let brokers = args.target.keepers(cx, Needs::Master).await?;
+        let brokers = args.target.settings_sources(cx, Needs::Master).await?;
         let (users, _) = cx
             .fan_out(&brokers, |addr| cx.admin.user(addr, &args.username))
             .await?;

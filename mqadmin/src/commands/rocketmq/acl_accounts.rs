@@ -179,8 +179,8 @@ async fn change_rules(
                 .iter()
                 .map(|addr| format!("{line_prefix} {addr} success.")),
         )
-        .missing(missing)
-        .missing(absent))
+        .with_failures(missing)
+        .with_failures(absent))
 }
 
 async fn update(cx: &Context, args: &UpdateAclConfigArgs) -> Outcome {
@@ -256,7 +256,7 @@ async fn versions(cx: &Context, target: &Target) -> Outcome {
         .line(format!(
             "get {scope}'s plain access config version success."
         ))
-        .missing(missing))
+        .with_failures(missing))
 }
 
 async fn update_white_addresses(cx: &Context, args: &UpdateGlobalWhiteAddrArgs) -> Outcome {

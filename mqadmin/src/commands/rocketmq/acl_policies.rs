@@ -177,7 +177,7 @@ async fn merge_entries(cx: &Context, args: &EntryArgs, operation: &str) -> Outco
     let mut acl = AclInfo::default();
     acl.subject = args.subject.clone();
     acl.policies.push(policy);
-    let brokers = args.target.keepers(cx, Needs::AnyMember).await?;
+    let brokers = args.target.settings_sources(cx, Needs::AnyMember).await?;
     let mut warnings = BTreeSet::new();
     for before in cx
         .map_concurrently(&brokers, |addr| cx.admin.acl(addr, &acl.subject))
@@ -233,7 +233,7 @@ pub(crate) async fn get(cx: &Context, args: &GetAclArgs) -> Outcome {
     let (done, missing) = cx
         .fan_out(&brokers, |addr| cx.admin.acl(addr, &args.subject))
         .await?;
-    Ok(table(&flatten_answers(done, Option::into_iter)).missing(missing))
+    Ok(table(&flatten_answers(done, Option::into_iter)).with_failures(missing))
 }
 
 async fn list_acls(cx: &Context, args: &ListAclArgs) -> Outcome {
@@ -244,7 +244,7 @@ async fn list_acls(cx: &Context, args: &ListAclArgs) -> Outcome {
                 .acls(addr, args.subject.as_deref(), args.resource.as_deref())
         })
         .await?;
-    Ok(table(&flatten_answers(done, Vec::into_iter)).missing(missing))
+    Ok(table(&flatten_answers(done, Vec::into_iter)).with_failures(missing))
 }
 
 struct Row<'a> {
@@ -318,5 +318,5 @@ async fn check(cx: &Context, args: &AclCheckArgs) -> Outcome {
             ("#Rule", "rule", |(_, verdict)| plain_cell(&*verdict.rule)),
         ],
     );
-    Ok(report.missing(missing))
+    Ok(report.with_failures(missing))
 }

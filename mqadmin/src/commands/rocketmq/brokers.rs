@@ -181,7 +181,7 @@ async fn cluster_table(cx: &Context, args: &ClusterListArgs) -> Outcome {
         let missing = state
             .nodes()
             .filter_map(|node| unreachable_line(&node.broker));
-        return Ok(node_table::text(&state).missing(missing));
+        return Ok(node_table::text(&state).with_failures(missing));
     }
     let addresses = cx.list_brokers(args.cluster.as_deref()).await?;
     let rows = states_of(cx, addresses).await;
@@ -246,7 +246,9 @@ async fn cluster_table(cx: &Context, args: &ClusterListArgs) -> Outcome {
             total_cell(state, "Get", "TodayMorning", "TodayNow")
         }),
     ];
-    Ok(Report::default().columns(&rows, columns).missing(missing))
+    Ok(Report::default()
+        .columns(&rows, columns)
+        .with_failures(missing))
 }
 
 async fn status(cx: &Context, args: &MembersArgs) -> Outcome {
@@ -266,7 +268,7 @@ async fn status(cx: &Context, args: &MembersArgs) -> Outcome {
         }));
         json.insert(addr.to_owned(), json!(table));
     }
-    Ok(report.with_json(json.into()).missing(missing))
+    Ok(report.with_json(json.into()).with_failures(missing))
 }
 
 async fn get_config(cx: &Context, args: &MembersArgs) -> Outcome {
@@ -281,7 +283,7 @@ async fn get_config(cx: &Context, args: &MembersArgs) -> Outcome {
     let (done, missing) = cx
         .fan_out(&brokers, |addr| cx.admin.broker_config(addr))
         .await?;
-    Ok(config_report(done, &addresses).missing(missing))
+    Ok(config_report(done, &addresses).with_failures(missing))
 }
 
 /// Prints the settings of each server, given as (address, properties text). The title of a server that is among
@@ -376,7 +378,7 @@ pub(crate) async fn update_config(cx: &Context, args: &UpdateBrokerConfigArgs) -
                     .iter()
                     .filter_map(|addr| address_warning(addr, key, value)),
             )
-            .missing(missing),
+            .with_failures(missing),
     )
 }
 
@@ -460,7 +462,7 @@ async fn change_write_permission(cx: &Context, args: &WritePermArgs, add: bool) 
     let missing = missing
         .into_iter()
         .map(|error| format!("{verb} write perm of broker[{broker}] Failed: {error}"));
-    Ok(Report::new(json.into()).lines(lines).missing(missing))
+    Ok(Report::new(json.into()).lines(lines).with_failures(missing))
 }
 
 #[cfg(test)]

@@ -76,5 +76,5 @@ async fn clean(cx: &Context, args: &CleanArgs, cleanup: Cleanup) -> Outcome {
         } else {
             "false"
         })
-        .missing(missing))
+        .with_failures(missing))
 }

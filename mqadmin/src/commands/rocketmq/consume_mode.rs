@@ -96,7 +96,7 @@ pub(crate) async fn set_mode_at(
     Ok(Report::new(json!({ "topic": topic, "group": group, "mode": mode, "brokers": done }))
         .lines(done.iter().map(|addr| dialect::success("set consume mode", addr)))
         .line("Java consumers 5.x with setClientRebalance(false) follow at their next rebalance. Other consumers choose in their code.")
-        .missing(failures))
+        .with_failures(failures))
 }
 
 pub(super) const COLUMNS: &[Column<ReceivedQueue>] = &[

@@ -108,7 +108,7 @@ fn write_export(
     let path: PathBuf = folder.join(file);
     let display_path = path.display();
     if cx.dry_run {
-        return Ok(Report::done(format!("would write {display_path}")).missing(missing));
+        return Ok(Report::done(format!("would write {display_path}")).with_failures(missing));
     }
     std::fs::create_dir_all(folder).map_err(cannot("make", folder.display()))?;
     let mut text = serde_json::to_string_pretty(&value).unwrap_or_default();
@@ -121,7 +121,7 @@ fn write_export(
     Ok(
         Report::new(json!({ "file": path.to_string_lossy(), "content": value }))
             .line(line)
-            .missing(missing),
+            .with_failures(missing),
     )
 }
 

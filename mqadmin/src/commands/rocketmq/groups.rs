@@ -103,7 +103,7 @@ async fn update(cx: &Context, args: &UpdateSubGroupArgs) -> Outcome {
         Report::new(json!({ "group": args.group, "brokers": done.brokers }))
             .lines(lines)
             .lines(done.last.as_ref().map(describe))
-            .missing(done.failures),
+            .with_failures(done.failures),
     )
 }
 
@@ -125,7 +125,7 @@ async fn delete(cx: &Context, args: &DeleteSubGroupArgs) -> Outcome {
             .lines(lines)
             .lines(done.topics.iter().flat_map(deletion_lines))
             .with_warnings(done.warning)
-            .missing(done.failures),
+            .with_failures(done.failures),
     )
 }
 
@@ -135,7 +135,7 @@ async fn show_config(cx: &Context, args: &GetConsumerConfigArgs) -> Outcome {
     let (answers, missing) = cx
         .fan_out_to_brokers(&masters, |master| cx.admin.full_group(&master.addr, group))
         .await;
-    let (mut json, mut report) = (Vec::new(), Report::default().missing(missing));
+    let (mut json, mut report) = (Vec::new(), Report::default().with_failures(missing));
     for (master, found) in answers {
         let Some(found) = found else { continue };
         let value = json_of(&found);
@@ -154,7 +154,7 @@ async fn show_config(cx: &Context, args: &GetConsumerConfigArgs) -> Outcome {
             json!({ "cluster": master.cluster, "broker": master.broker_name, "config": value }),
         );
     }
-    if json.is_empty() && report.not_done().is_empty() {
+    if json.is_empty() && report.failures().is_empty() {
         return Err(Failure::NotFound(format!(
             "no broker knows consumer group {group}"
         )));

@@ -213,7 +213,7 @@ async fn status(cx: &Context, args: &ConsumerStatusArgs) -> Outcome {
                 infos.insert(id, info);
             }
             Err(error) => {
-                report = report.partly(format!("{id}: {error}"));
+                report = report.with_failure(format!("{id}: {error}"));
                 failed = Some(error);
             }
         }
@@ -243,15 +243,15 @@ async fn status(cx: &Context, args: &ConsumerStatusArgs) -> Outcome {
             .line("");
         if problems.is_empty() {
             report = report
-                .painted(
+                .coloured_line(
                     Colour::Green,
                     "Same subscription in the same group of consumer",
                 )
-                .painted(Colour::Green, "Rebalance OK");
+                .coloured_line(Colour::Green, "Rebalance OK");
         }
     }
     for problem in problems {
-        report = report.painted(Colour::Yellow, problem);
+        report = report.coloured_line(Colour::Yellow, problem);
     }
     for (id, info) in infos {
         report = add_running_info(report.line("").line(format!("#Consumer {id}")), info);

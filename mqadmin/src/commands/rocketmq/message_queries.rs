@@ -313,7 +313,7 @@ async fn with_tracks(cx: &Context, display: &BodyDisplay, messages: &[Delivery])
                     )
                 }));
             }
-            Err(unknown) => report = report.partly(unknown.to_string()),
+            Err(unknown) => report = report.with_failure(unknown.to_string()),
         }
         json.push(value);
     }
@@ -509,7 +509,7 @@ async fn by_id(cx: &Context, args: &QueryMsgByIdArgs) -> Outcome {
         };
         if found.len() > 1 {
             cx.show(&report)?;
-            last = Report::shown();
+            last = Report::already_printed();
         } else {
             last = report;
         }
@@ -567,7 +567,7 @@ async fn by_key(cx: &Context, args: &QueryMsgByKeyArgs) -> Outcome {
             "mqadmin queryMsgByKey: these are the newest matches, and there may be more: --end shows older ones",
         );
     }
-    let report = Report::new(found.iter().map(message_json).collect()).missing(missing);
+    let report = Report::new(found.iter().map(message_json).collect()).with_failures(missing);
     Ok(report.text_columns(
         &found,
         &[
@@ -617,7 +617,7 @@ async fn by_unique_key(cx: &Context, args: &QueryMsgByUniqueKeyArgs) -> Outcome 
     }
     Ok(with_tracks(cx, &args.display, &found)
         .await?
-        .missing(missing))
+        .with_failures(missing))
 }
 
 async fn by_offset(cx: &Context, args: &QueryMsgByOffsetArgs) -> Outcome {

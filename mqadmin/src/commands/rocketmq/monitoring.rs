@@ -108,7 +108,7 @@ async fn run_round(cx: &Context, lag_threshold: i64) -> Result<bool, Failure> {
     for (group, kind, text) in found {
         let report =
             Report::new(json!({ "time": now, "group": group, "kind": kind, "text": text }))
-                .painted(
+                .coloured_line(
                     Colour::Yellow,
                     format!("{} [MONITOR] {text}", text::time_or_na(now)),
                 );

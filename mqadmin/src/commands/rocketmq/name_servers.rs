@@ -101,7 +101,7 @@ async fn get_config(cx: &Context) -> Outcome {
     let (done, missing) = cx
         .fan_out(&servers, |server| cx.admin.name_server_config(server))
         .await?;
-    Ok(config_report(done, &[]).missing(missing))
+    Ok(config_report(done, &[]).with_failures(missing))
 }
 
 async fn update_config(cx: &Context, args: &UpdateNamesrvConfigArgs) -> Outcome {
@@ -140,6 +140,6 @@ async fn update_config(cx: &Context, args: &UpdateNamesrvConfigArgs) -> Outcome 
                 servers.join(", ")
             ))
             .line(format!("{key} : {value}"))
-            .missing(missing),
+            .with_failures(missing),
     )
 }

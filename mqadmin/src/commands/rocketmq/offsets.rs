@@ -143,7 +143,7 @@ async fn reset_queue(
     let position = Position::of(cx, &args.group, &args.topic, broker, queue_id).await?;
     let requested = match (args.offset, args.timestamp.ms) {
         (Some(offset), _) => {
-            check_range(offset, &position.bounds).map_err(|wrong| wrong.of("--offset"))?
+            check_range(offset, &position.bounds).map_err(|wrong| wrong.for_option("--offset"))?
         }
         (None, times::LATEST) => *position.bounds.end(),
         (None, ms) => cx.admin.search_offset(&position.queue, ms).await?,
@@ -171,7 +171,9 @@ async fn skip(cx: &Context, args: &SkipAccumulatedMessageArgs) -> Outcome {
 }
 
 pub(crate) fn report(heading: Option<String>, done: ResetDone) -> Report {
-    let report = Report::default().lines(heading).missing(done.failures);
+    let report = Report::default()
+        .lines(heading)
+        .with_failures(done.failures);
     match done.queues {
         NewOffsets::Online(queues) => online_report(report, queues),
         NewOffsets::Offline(queues) => offline_report(report, queues),
@@ -244,7 +246,7 @@ async fn clone_offsets(cx: &Context, args: &CloneGroupOffsetArgs) -> Outcome {
         .await?;
     let line =
         format!("clone group offset success. srcGroup[{from}], destGroup=[{to}], topic[{topic}]");
-    Ok(Report::done(line).missing(missing))
+    Ok(Report::done(line).with_failures(missing))
 }
 
 /// Fails if the source group has nothing to copy, because brokers would answer with success. Failed queries are

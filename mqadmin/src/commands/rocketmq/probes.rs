@@ -167,7 +167,7 @@ async fn send_status(cx: &Context, args: &SendMsgStatusArgs) -> Outcome {
                 }));
                 report = report.line(format!("rt={rt:.0}ms, SendResult={}", describe(&receipt)));
             }
-            Err(error) => report = report.partly(error.to_string()),
+            Err(error) => report = report.with_failure(error.to_string()),
         }
     }
     producer.shutdown().await;
@@ -225,7 +225,7 @@ async fn measure_topic(cx: &Context, args: &CheckMsgSendRtArgs) -> Outcome {
     Ok(report
         .wrap_json(|sends| json!({ "sends": sends, "averageMs": average }))
         .line(format!("Avg RT: {average_text}"))
-        .missing(missing))
+        .with_failures(missing))
 }
 
 async fn measure_cluster(cx: &Context, args: &ClusterRtArgs) -> Outcome {
@@ -306,5 +306,5 @@ async fn round(cx: &Context, args: &ClusterRtArgs) -> Outcome {
     } else {
         report
     };
-    Ok(report.missing(missing))
+    Ok(report.with_failures(missing))
 }

@@ -15,7 +15,7 @@ use super::consume_mode;
 use crate::commands::shared::lag_columns::lag_details;
 use crate::connection::context::Context;
 use crate::connection::reachability::Needs;
-use crate::connection::target::Sets;
+use crate::connection::target::SetFilter;
 use crate::dialect;
 use crate::failure::Failure;
 use crate::options::values::refuse_without;
@@ -78,7 +78,7 @@ pub(crate) async fn progress(cx: &Context, args: &ConsumerProgressArgs) -> Outco
         ));
     }
     cx.expect_sets_of(&name::retry_topic(group)).await?;
-    let sets = Sets::of_cluster(cx, args.cluster.as_deref()).await?;
+    let sets = SetFilter::of_cluster(cx, args.cluster.as_deref()).await?;
     let topic = args.topic.as_deref();
     if let Some(topic) = topic {
         cx.admin.topic_route(topic).await?;
@@ -220,5 +220,5 @@ async fn progress_of_all(cx: &Context, args: &ConsumerProgressArgs) -> Outcome {
     columns.extend(lag_details(false));
     Ok(Report::default()
         .columns(&groups, &columns)
-        .missing(missing))
+        .with_failures(missing))
 }

@@ -58,7 +58,7 @@ pub(super) fn replicas(brokers: &[(&str, HaRuntimeInfo)]) -> Report {
             });
         }
         if let Some(trouble) = &info.trouble {
-            report = report.painted(Colour::Red, format!("{addr}: {trouble}"));
+            report = report.coloured_line(Colour::Red, format!("{addr}: {trouble}"));
         }
     }
     if rows.is_empty() {

@@ -169,7 +169,7 @@ async fn status(cx: &Context, args: &HaStatusArgs) -> Outcome {
     } else {
         rocketmq_style_report(&states)
     };
-    Ok(report.with_json(Value::Object(json)).missing(missing))
+    Ok(report.with_json(Value::Object(json)).with_failures(missing))
 }
 
 fn rocketmq_style_report(brokers: &[(&str, HaRuntimeInfo)]) -> Report {
@@ -181,7 +181,7 @@ fn rocketmq_style_report(brokers: &[(&str, HaRuntimeInfo)]) -> Report {
             add_slave(report, addr, &info.ha_client_runtime_info)
         };
         if let Some(problem) = &info.trouble {
-            report = report.painted(Colour::Red, format!("#Trouble\t{problem}"));
+            report = report.coloured_line(Colour::Red, format!("#Trouble\t{problem}"));
         }
     }
     report

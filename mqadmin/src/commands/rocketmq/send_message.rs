@@ -110,5 +110,5 @@ async fn send(cx: &Context, args: &SendMessageArgs) -> Outcome {
     );
     let untraced =
         trace_error.map(|error| format!("the message is sent, its trace is not: {error}"));
-    Ok(report.missing(untraced))
+    Ok(report.with_failures(untraced))
 }

@@ -221,5 +221,5 @@ async fn stats_all(cx: &Context, args: &StatsAllArgs) -> Outcome {
             ),
         ],
     );
-    Ok(report.missing(missing))
+    Ok(report.with_failures(missing))
 }

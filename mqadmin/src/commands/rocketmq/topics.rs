@@ -9,7 +9,7 @@ use minimq_protocol::perm;
 use serde_json::json;
 
 use crate::commands::shared::topic_stats::list_topics;
-use crate::connection::target::{Sets, Target};
+use crate::connection::target::{SetFilter, Target};
 use crate::operations::catalog::topics::PlacedTopic;
 use crate::operations::order_config::check_queues;
 use crate::operations::topics::{OrderChange, TopicDeleted, TopicUpdate, delete_topic, permission};
@@ -212,7 +212,7 @@ async fn update(cx: &Context, args: &UpdateTopicArgs) -> Outcome {
             )
             .lines(order)
             .lines(last)
-            .missing(done.failures),
+            .with_failures(done.failures),
     )
 }
 
@@ -222,7 +222,7 @@ async fn delete(cx: &Context, args: &DeleteTopicArgs) -> Outcome {
     Ok(Report::new(json)
         .lines(deletion_lines(&done))
         .with_warnings(done.warning)
-        .missing(done.failures))
+        .with_failures(done.failures))
 }
 
 pub(super) fn deletion_lines(done: &TopicDeleted) -> Vec<String> {
@@ -289,7 +289,7 @@ async fn update_permission(cx: &Context, args: &UpdateTopicPermArgs) -> Outcome 
         )));
     }
     let report = permission_report(args, &changed);
-    Ok(report.lines(last).missing(missing))
+    Ok(report.lines(last).with_failures(missing))
 }
 
 async fn update_permission_in_catalog(
@@ -311,7 +311,7 @@ async fn update_permission_in_catalog(
         let is_stored = done.stored.iter().any(|stored| stored.addr == *addr);
         is_stored.then_some((addr.as_str(), topic.perm))
     }));
-    Ok(permission_report(args, &changed).missing(done.failures))
+    Ok(permission_report(args, &changed).with_failures(done.failures))
 }
 
 /// `changed` has the address of each broker, and the permission that it had.
@@ -393,7 +393,7 @@ struct RouteRow {
 async fn status(cx: &Context, args: &TopicStatusArgs) -> Outcome {
     cx.expect_sets_of(&args.topic).await?;
     let stats = cx.admin.topic_stats(&args.topic).await?;
-    let sets = Sets::of_cluster(cx, args.cluster.as_deref()).await?;
+    let sets = SetFilter::of_cluster(cx, args.cluster.as_deref()).await?;
     let queues: Vec<_> = stats
         .offset_table
         .into_iter()
@@ -503,7 +503,7 @@ async fn list(cx: &Context, args: &TopicListArgs) -> Outcome {
                 ("#Consumer Group", |(_, _, group)| plain_cell(&**group)),
             ],
         )
-        .missing(missing))
+        .with_failures(missing))
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -542,7 +542,7 @@ async fn update_order_config(cx: &Context, args: &UpdateOrderConfArgs) -> Outcom
             Ok(match stored.filter(|stored| !cx.dry_run && stored != conf) {
                 None => Report::done(format!("update orderConf success. topic=[{topic}], orderConf=[{conf}]")),
                 Some(stored) => Report::done(format!("another orderConf is stored. topic=[{topic}], orderConf=[{stored}]"))
-                    .missing([format!(
+                    .with_failures([format!(
                         "{stored} was stored, because draining and retired sets take no messages, and the same parts in another order would move keys"
                     )]),
             })

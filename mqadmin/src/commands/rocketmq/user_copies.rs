@@ -172,7 +172,7 @@ impl<T: ToJson> Batch<T> {
             .map(|name| format!("copy {kind} of {name} from {from} to {to} success."));
         Report::new(serde_json::json!({ "from": from, "to": to, "copied": names }))
             .lines(lines)
-            .missing(
+            .with_failures(
                 refusals
                     .iter()
                     .map(|(name, reason)| format!("{name}: {reason}")),

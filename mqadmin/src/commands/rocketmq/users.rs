@@ -166,7 +166,7 @@ pub(crate) async fn change_everywhere(
     let lines = addrs.iter().map(|addr| dialect::success(operation, addr));
     Ok(Report::new(json!({ "brokers": addrs }))
         .lines(lines)
-        .missing(failures)
+        .with_failures(failures)
         .with_warnings(absent_warnings(cx, target).await))
 }
 
@@ -191,7 +191,7 @@ pub(crate) async fn check_exists(
     what: &str,
     exists: impl AsyncFn(&str) -> Result<bool, Error>,
 ) -> Result<(), Failure> {
-    let brokers = target.keepers(cx, Needs::AnyMember).await?;
+    let brokers = target.settings_sources(cx, Needs::AnyMember).await?;
     for addr in &brokers {
         // Errors do not block the deletion: an account may be allowed to delete but not to read.
         match exists(addr).await {
@@ -263,7 +263,7 @@ pub(crate) async fn get(cx: &Context, args: &GetUserArgs) -> Outcome {
             "there is no user {name}; `mqadmin user list` shows the users"
         )));
     }
-    Ok(table(&users).missing(missing))
+    Ok(table(&users).with_failures(missing))
 }
 
 async fn list_users(cx: &Context, args: &ListUserArgs) -> Outcome {
@@ -273,7 +273,7 @@ async fn list_users(cx: &Context, args: &ListUserArgs) -> Outcome {
             cx.admin.users(addr, args.filter.as_deref())
         })
         .await?;
-    Ok(table(&flatten_answers(done, Vec::into_iter)).missing(missing))
+    Ok(table(&flatten_answers(done, Vec::into_iter)).with_failures(missing))
 }
 
 fn table(users: &[(&str, UserInfo)]) -> Report {

@@ -53,7 +53,7 @@ fn columns<'n>(state: &ClusterState) -> Vec<Column<&'n Node>> {
 }
 
 pub(crate) fn text(state: &ClusterState) -> Report {
-    let report = Report::default().painted(Colour::Bold, state.summary());
+    let report = Report::default().coloured_line(Colour::Bold, state.summary());
     let nodes = Vec::from_iter(state.nodes());
     if nodes.is_empty() {
         return report;

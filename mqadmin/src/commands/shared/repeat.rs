@@ -26,10 +26,10 @@ where
     let mut incomplete = 0;
     let mut rounds_done = 0;
     loop {
-        let report = run_round().await?.missing(cx.reach.take_unreached());
-        incomplete += u64::from(!report.not_done().is_empty());
+        let report = run_round().await?.with_failures(cx.reach.take_unreached());
+        incomplete += u64::from(!report.failures().is_empty());
         cx.show(&report)?;
-        for missing in report.not_done() {
+        for missing in report.failures() {
             warn(&format!("mqadmin: {missing}"));
         }
         rounds_done += 1;
@@ -43,5 +43,6 @@ where
 /// The final report after all rounds are printed. It holds only the number of incomplete rounds, if there were any.
 pub(crate) fn after_rounds(incomplete: u64) -> Report {
     let rounds = text::count_as(incomplete, "round was", "rounds were");
-    Report::shown().missing((incomplete > 0).then(|| format!("{rounds} incomplete")))
+    Report::already_printed()
+        .with_failures((incomplete > 0).then(|| format!("{rounds} incomplete")))
 }

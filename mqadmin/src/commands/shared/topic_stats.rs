@@ -83,7 +83,7 @@ async fn top(cx: &Context, args: &TopArgs) -> Outcome {
                 sets.iter()
                     .map(|set| format!("{}: {}", set.set, set.forecast.sentence())),
             )
-            .missing(missing),
+            .with_failures(missing),
     )
 }
 
@@ -126,7 +126,7 @@ pub(crate) async fn list_topics(cx: &Context, names: &[String], order: Order) ->
             formatted_cell(last, text::time(last))
         }),
     ];
-    let report = Report::default().missing(missing);
+    let report = Report::default().with_failures(missing);
     if cx.is_on_terminal() {
         let note = (!list.is_empty()).then(|| format!("{SIZE_NOTE} See also `mqadmin topic top`."));
         return Ok(report

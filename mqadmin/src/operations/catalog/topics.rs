@@ -161,7 +161,7 @@ impl PlacedTopic {
         };
         let mut applied = wait_until_applied(
             cx,
-            &self.catalog.asking(addr),
+            &self.catalog.with_proposer(addr),
             ChangedEntries::Topic(&any.topic_name),
         )
         .await;

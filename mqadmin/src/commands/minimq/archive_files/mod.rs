@@ -118,11 +118,13 @@ async fn export(cx: &Context, args: &ArchiveExportArgs) -> Outcome {
     let count = text::count(export.written, "message");
     let report = match destination {
         Destination::Nowhere => Report::done(format!("would write {count}")),
-        Destination::StandardOutput => Report::shown(),
+        Destination::StandardOutput => Report::already_printed(),
         Destination::File(path) => Report::new(json!({ "file": path, "messages": export.written }))
             .line(format!("{count} written to {path}")),
     };
     let left_out = (export.skipped > 0)
         .then(|| format!("{} left out", text::count(export.skipped, "message")));
-    Ok(archive.with_faults(report, &summaries).missing(left_out))
+    Ok(archive
+        .with_faults(report, &summaries)
+        .with_failures(left_out))
 }

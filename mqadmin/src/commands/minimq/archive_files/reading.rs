@@ -115,7 +115,7 @@ impl<'a> Archive<'a> {
         for summary in summaries {
             let topic = self.describe(&summary.folder);
             if summary.missing > 0 || summary.unreadable > 0 {
-                report = report.partly(format!(
+                report = report.with_failure(format!(
                     "{topic}: {} known to be missing, {} unreadable",
                     text::count(summary.missing, "message"),
                     text::count_as(summary.unreadable, "object or block", "objects or blocks")

@@ -181,7 +181,7 @@ async fn apply(cx: &Context, args: &FileArgs, allow_loss: bool) -> Outcome {
     }
     Ok(changes_report(&sent.applied, "made")
         .wrap_json(|changes| json!({ "changes": changes, "losses": source.describe(&plan.losses) }))
-        .missing(sent.failures))
+        .with_failures(sent.failures))
 }
 
 /// Lists the changes. Identical changes at several sets share a line. `summary_suffix` follows the count in the last
@@ -235,7 +235,7 @@ pub async fn apply_file(
     let report = apply(&cx, &args, false)
         .await
         .map_err(|failure| failure.describe())?;
-    match report.not_done() {
+    match report.failures() {
         [] => Ok(cx.reach.take_warnings()),
         failures => Err(failures.join("\n")),
     }

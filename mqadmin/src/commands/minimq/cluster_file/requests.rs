@@ -113,7 +113,7 @@ pub(super) async fn send<'c>(cx: &Context, plan: &'c Plan) -> SendOutcome<'c> {
         sent.failures.extend(
             wait_until_applied(
                 cx,
-                &catalog.asking(sent.last_master_addr),
+                &catalog.with_proposer(sent.last_master_addr),
                 ChangedEntries::Kinds(&[]),
             )
             .await
