@@ -1,9 +1,9 @@
 //! The JSON bodies of requests and answers, and the configuration files with the same content.
 //!
-//! Each body is declared once with `body!`: for each field its JSON name, other accepted names, and its default. A
-//! body has the methods `from_json`, `to_json`, `to_json_pretty` (for configuration files) and `to_wire`, which uses
-//! the flavour that all official clients understand. A missing member gets its default, and so does null, except in
-//! an `Option`.
+//! Each body is declared once with `body!`: for each field its JSON name, other accepted names, and its default. A body
+//! has the methods `from_json`, `to_json`, `to_json_pretty` (for configuration files) and `to_wire`, which uses the
+//! flavour (standard JSON, or the dialect of Java's fastjson) that all official clients understand. A missing member
+//! gets its default, and so does null, except in an `Option`.
 
 mod acl;
 mod archive;
@@ -11,13 +11,13 @@ mod connection;
 mod consume_queue;
 mod consumption;
 mod deployed;
+mod diagnostics;
 mod extras;
 mod filter_data;
 mod filter_stats;
 mod heartbeat;
 mod lists;
 mod offsets;
-mod own;
 mod proxies;
 mod queue;
 mod quota;
@@ -39,6 +39,7 @@ pub use connection::*;
 pub use consume_queue::*;
 pub use consumption::*;
 pub use deployed::*;
+pub use diagnostics::*;
 #[doc(hidden)]
 pub use extras::*;
 #[doc(hidden)]
@@ -47,7 +48,6 @@ pub use filter_stats::*;
 pub use heartbeat::*;
 pub use lists::*;
 pub use offsets::*;
-pub use own::*;
 #[doc(hidden)]
 pub use proxies::*;
 pub use queue::*;
@@ -68,7 +68,7 @@ pub use users::*;
 ///
 /// `struct Name: FLAVOUR, large { field: Type = "jsonName" | "otherName", default expression; … }`. Fields must be in
 /// the order of their JSON names, in which Java writes them; the compiler checks this. `to_wire` writes in `FLAVOUR`.
-/// `large` allows the size of a whole broker's tables.
+/// `large` raises the size limit, for bodies that hold the tables of a whole broker.
 macro_rules! body {
     (
         $(#[$attribute:meta])*

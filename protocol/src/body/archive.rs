@@ -1,4 +1,8 @@
-//! What a broker tells about its archive.
+//! JSON answers to admin requests about a broker's archive: the bucket or folder to which it copies messages that must
+//! outlive its local commit log.
+//!
+//! A *segment* is an archive object that holds messages of one topic. An *orphan* is an object that the broker does not
+//! use. A broker *adopts* an archive to become its owner, which may write to it.
 
 use super::body;
 
@@ -7,7 +11,7 @@ body! {
     #[derive(Eq)]
     #[non_exhaustive]
     pub struct ArchiveStatus: Standard, large {
-        /// Bytes of the log that are due for deletion, and wait for the archive.
+        /// Bytes of the commit log that have expired, but are kept until they are archived.
         held_bytes: i64 = "heldBytes";
         /// How long the log stays on the local disk (`fileReservedTime`).
         local_hours: i64 = "localHours";
@@ -15,39 +19,39 @@ body! {
         location: Option<String> = "location";
         /// Whether the broker only reads the archive, until an operator lets it adopt it.
         is_read_only: bool = "readOnly";
-        /// The topics that are archived or have a time of their own, by name.
+        /// The topics that are archived or have their own retention time, sorted by name.
         topics: Vec<TopicRetention> = "topics";
-        /// Why the archive does not work.
+        /// The error that keeps the archive from working, if any.
         trouble: Option<String> = "trouble";
     }
 }
 
 body! {
-    /// How far back a topic reaches at one broker, and where its messages are.
+    /// The retention of one topic at one broker, on the local disk and in the archive.
     #[derive(Eq)]
     #[non_exhaustive]
     pub struct TopicRetention: Standard {
-        /// From which store time on the archive serves messages.
+        /// The earliest store time for which the archive serves messages.
         archive_first_ms: Option<i64> = "archiveFirstMillis";
         /// The store time of the newest message in the archive.
         archive_last_ms: Option<i64> = "archiveLastMillis";
-        /// Whether its messages are copied to the archive.
+        /// Whether the topic's messages are copied to the archive.
         is_archived: bool = "archived";
-        /// The size of its segments.
+        /// The total size of the topic's segments.
         bytes: i64 = "bytes";
-        /// Segments that have expired, and can still be brought back.
+        /// The number of expired segments that can still be recovered.
         expired_segments: i64 = "expiredSegments";
-        /// How long it keeps its messages.
+        /// The topic's retention time.
         hours: i64 = "hours";
         /// The store time of the oldest message on the local disk.
         local_first_ms: Option<i64> = "localFirstMillis";
-        /// Messages that have left the log without reaching the archive.
+        /// Messages that were deleted from the commit log before they were archived.
         lost_messages: i64 = "lostMessages";
-        /// The messages in its segments.
+        /// The number of messages in the topic's segments.
         messages: i64 = "messages";
-        /// Its objects in the archive.
+        /// The number of the topic's segments.
         segments: i64 = "segments";
-        /// Its name.
+        /// The topic's name.
         topic: String = "topic";
         /// Messages that are not in the archive yet.
         waiting_messages: i64 = "waitingMessages";
@@ -63,11 +67,11 @@ body! {
     pub struct ArchiveCheck: Standard, large {
         /// The size of the checked segments.
         bytes: i64 = "bytes";
-        /// The segments that are missing or damaged.
+        /// The segments that are missing or corrupt.
         faults: Vec<ArchiveFault> = "faults";
         /// The messages in the checked segments.
         messages: i64 = "messages";
-        /// Where the next request goes on. `None`: all segments are checked.
+        /// The pagination cursor for the next request. `None` once all segments are checked.
         next: Option<String> = "next";
         /// How many segments were checked.
         segments: i64 = "segments";
@@ -75,13 +79,13 @@ body! {
 }
 
 body! {
-    /// A segment that is missing or damaged, or an unused object that must stay.
+    /// A segment that is missing or corrupt, or an unused object that must not be removed.
     #[derive(Eq)]
     #[non_exhaustive]
     pub struct ArchiveFault: Standard {
-        /// Its name in the archive.
+        /// The object's name in the archive.
         object: String = "object";
-        /// What is wrong with it.
+        /// What is wrong with the object.
         reason: String = "reason";
     }
 }
@@ -99,7 +103,7 @@ body! {
         dropped: i64 = "dropped";
         /// Messages that were given up.
         lost_messages: i64 = "lostMessages";
-        /// Topics that have segments, but no `reserve.time` that needs them.
+        /// Topics that have segments, but whose retention time (`reserve.time`) does not call for them.
         skipped_topics: Vec<String> = "skippedTopics";
     }
 }
@@ -125,9 +129,9 @@ body! {
     #[derive(Eq)]
     #[non_exhaustive]
     pub struct ArchiveObject: Standard {
-        /// Its size.
+        /// The object's size.
         bytes: i64 = "bytes";
-        /// Its name.
+        /// The object's name.
         name: String = "name";
     }
 }
@@ -139,9 +143,9 @@ body! {
     pub struct ArchiveRecovery: Standard {
         /// How long the topic keeps its messages now.
         hours: i64 = "hours";
-        /// The time that would bring back the rest. `None`: nothing is left.
+        /// The retention time that would recover all remaining expired messages. `None` if none remain.
         hours_for_all: Option<i64> = "hoursForAll";
-        /// The messages that are back.
+        /// The number of recovered messages.
         messages: i64 = "messages";
     }
 }

@@ -1,14 +1,14 @@
-//! Who is connected: answers 203, 204 and 328.
+//! JSON answers that list the producers and consumers connected to a broker.
 
 use super::{
     ConsumeFromWhere, ConsumeType, Extended, MessageModel, SubscriptionData, body, body_methods,
 };
 use std::collections::BTreeMap;
 
-/// The answer 203 of mini-MQ.
+/// A consumer group's connections, with the client versions that mini-MQ adds.
 #[doc(hidden)]
 pub type FullConsumerConnection = Extended<ConsumerConnection, ClientVersions>;
-/// The answer 204 of mini-MQ.
+/// A producer group's connections, with the client versions that mini-MQ adds.
 #[doc(hidden)]
 pub type FullProducerConnection = Extended<ProducerConnection, ClientVersions>;
 
@@ -16,7 +16,7 @@ body_methods!(FullConsumerConnection, Fastjson);
 body_methods!(FullProducerConnection, Fastjson);
 
 body! {
-    /// What mini-MQ adds to a list of connections. Stock tools ignore it.
+    /// The fields that mini-MQ adds to a list of connections. RocketMQ's tools ignore them.
     #[derive(Eq)]
     #[non_exhaustive]
     #[doc(hidden)]
@@ -27,7 +27,8 @@ body! {
 }
 
 impl ClientVersions {
-    /// The ext field in which a heartbeat names the version. The number in a header can only name a release of RocketMQ.
+    /// The ext field in which a client's heartbeat carries its library version. The version number in the frame header
+    /// can only denote a RocketMQ release.
     pub const FIELD: &str = "clientVersion";
 
     /// Adds a client.
@@ -38,11 +39,12 @@ impl ClientVersions {
 
     /// The version of a client's library, or else the name of its version number.
     pub fn of(&self, client: &Connection) -> String {
-        let own = self
+        let reported = self
             .client_versions
             .as_ref()
-            .and_then(|all| all.get(&client.client_id));
-        own.cloned()
+            .and_then(|versions| versions.get(&client.client_id));
+        reported
+            .cloned()
             .unwrap_or_else(|| crate::version::name(client.version).into_owned())
     }
 }

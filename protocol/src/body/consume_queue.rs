@@ -1,14 +1,15 @@
-//! Entries of a consume queue: answer 321; and the request 46 that checks a subscription.
+//! JSON bodies for inspecting the entries of a consume queue (a queue's index into the commit log), and for validating
+//! a subscription.
 
 use super::{SubscriptionData, body};
 
 body! {
-    /// One entry.
+    /// One consume queue entry.
     #[derive(Eq)]
     pub struct ConsumeQueueData: Fastjson {
         /// Bloom bits of the entry, as text.
         bit_map: Option<String> = "bitMap";
-        /// Whether the subscription takes the message.
+        /// Whether the message matches the subscription.
         eval: bool = "eval";
         /// The extended entry as JSON text.
         extend_data_json: Option<String> = "extendDataJson";

@@ -1,4 +1,4 @@
-//! Progress of consumers, and statistics: answers 202, 208, 303, 308, 315, 317.
+//! JSON answers with the progress of consumer groups, the offset ranges of queues, and broker statistics.
 
 use super::{MessageQueue, body};
 use std::collections::BTreeMap;
@@ -82,7 +82,7 @@ body! {
     /// Answer to GET_TOPIC_STATS_INFO (202).
     #[derive(Eq)]
     pub struct TopicStatsTable: Fastjson, large {
-        /// Queue → its ends.
+        /// Queue → its minimum and maximum offset.
         offset_table: BTreeMap<MessageQueue, TopicOffset> = "offsetTable";
     }
 }
@@ -132,7 +132,7 @@ body! {
 }
 
 body! {
-    /// Figures over one period.
+    /// Statistics over one period.
     #[derive(Copy)]
     pub struct BrokerStatsItem: Fastjson {
         /// Average per event.

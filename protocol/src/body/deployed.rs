@@ -1,14 +1,18 @@
-//! Filters that are deployed by name, and their attachments to groups.
+//! JSON bodies for managing server-side message filters.
+//!
+//! An operator *deploys* a WebAssembly module to the brokers under a name and version. An *attachment* applies such a
+//! module, or an expression, to the messages that one consumer group gets from one topic.
 
 use std::collections::BTreeMap;
 
 use super::body;
 use crate::internal::sql::MismatchReport;
 
-/// Stands for the filter's name in the attachment of an expression. No module can be deployed under it, so a release without
-/// expressions finds the module missing, and lets the group wait.
+/// The placeholder filter name of an attachment that has an expression instead of a module. No module can be deployed
+/// under this name, so a release without support for expressions sees a missing module, and holds back the group's
+/// messages.
 const EXPRESSION_NAME: &str = "(expression)";
-/// The only parameter of such an attachment.
+/// The parameter that holds the expression text in such an attachment.
 const EXPRESSION_PARAMETER: &str = "where";
 
 body! {
@@ -24,13 +28,13 @@ body! {
         name: String = "name";
         /// Bytes of the module.
         size: i64 = "size";
-        /// From 1.
+        /// The version number, starting at 1.
         version: i32 = "version";
     }
 }
 
 body! {
-    /// Says that a group gets only those messages of a topic that a deployed filter or an expression keeps.
+    /// Restricts a group to those messages of a topic that pass a deployed filter or an expression.
     #[derive(Eq)]
     #[non_exhaustive]
     pub struct FilterAttachment: Standard {
@@ -40,7 +44,7 @@ body! {
         group: String = "group";
         /// SHA-256 of the module. If it is given, a broker with another module under this version refuses.
         hash: String = "hash";
-        /// Tells it from earlier attachments. The broker sets it.
+        /// Distinguishes this attachment from earlier ones. Assigned by the broker.
         id: i64 = "id";
         /// The filter's name.
         name: String = "name";
@@ -50,13 +54,14 @@ body! {
         parameters: BTreeMap<String, String> = "parameters";
         /// Topic.
         topic: String = "topic";
-        /// The filter's version. The client crate takes 0 for the newest.
+        /// The filter's version. The client crate resolves 0 to the newest version.
         version: i32 = "version";
     }
 }
 
 impl FilterAttachment {
-    /// The error policies. The message stops its queue, is delivered, is skipped, or becomes a dead letter of the group.
+    /// The error policies. Respectively, the message blocks its queue, is delivered, is skipped, or becomes a dead
+    /// letter of the group.
     pub const ON_ERROR: [&str; 4] = ["fail", "pass", "drop", "dead-letter"];
 
     /// The newest version of a filter, without parameters and with the policy `fail`.
@@ -77,7 +82,7 @@ impl FilterAttachment {
         }
     }
 
-    /// The expression, if it has one in place of a module.
+    /// The expression, if this attachment has one instead of a module.
     pub fn expression(&self) -> Option<&str> {
         let expression = self.parameters.get(EXPRESSION_PARAMETER)?;
         (self.name == EXPRESSION_NAME).then_some(expression)
@@ -107,7 +112,7 @@ body! {
 }
 
 body! {
-    /// An attachment, and what it has done at one broker since it was made or the broker started.
+    /// An attachment with its statistics at one broker, counted since it was attached or the broker started.
     #[derive(Eq)]
     #[non_exhaustive]
     pub struct AttachedFilter: Standard {
@@ -125,7 +130,7 @@ body! {
         kept: i64 = "kept";
         /// The last lines that the filter has logged, the oldest first.
         log: Vec<FilterNote> = "log";
-        /// What an expression could not compare.
+        /// The type mismatches that occurred while evaluating the expression.
         #[doc(hidden)]
         mismatches: MismatchReport = "mismatches";
     }
@@ -136,9 +141,9 @@ body! {
     #[derive(Eq)]
     #[non_exhaustive]
     pub struct DeployedFilters: Standard, large {
-        /// By group and topic.
+        /// The attachments, sorted by group and topic.
         attached: Vec<AttachedFilter> = "attached";
-        /// By name and version.
+        /// The deployed modules, sorted by name and version.
         versions: Vec<FilterVersion> = "versions";
     }
 }

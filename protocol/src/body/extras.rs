@@ -1,5 +1,8 @@
-//! What RocketMQ 5.x adds to topics and groups. Programs build [`TopicConfig`] and [`SubscriptionGroupConfig`] with struct literals, so
-//! these cannot get more fields. Every field here is optional, and an absent one is not written.
+//! The settings that RocketMQ 5.x adds to topics and consumer groups.
+//!
+//! Applications build [`TopicConfig`] and [`SubscriptionGroupConfig`] with struct literals, so adding fields to those
+//! types would break them. `Extended` pairs them with the extra settings instead. Every extra field is optional, and is
+//! not written if absent.
 
 use std::collections::BTreeMap;
 use std::ops::Deref;
@@ -8,7 +11,7 @@ use std::sync::Arc;
 use super::{DataVersion, SubscriptionGroupConfig, TopicConfig, body, body_methods};
 use crate::json::{BodyError, FromValue, ObjectWriter, ToJson, Value, Writer};
 
-/// A body whose members can share an object with those of another.
+/// A body whose fields can be flattened into the JSON object of another body.
 pub trait Fields {
     /// Writes the members.
     fn write_fields(&self, object: &mut ObjectWriter<'_>);
@@ -19,7 +22,7 @@ pub trait Fields {
 pub struct Extended<B, E> {
     /// The settings of 4.x.
     pub base: Arc<B>,
-    /// The others.
+    /// The additional settings.
     pub extras: E,
 }
 
@@ -70,7 +73,8 @@ impl<B: Fields, E: Fields> ToJson for Extended<B, E> {
 /// Attributes by name. In a request, a name begins with `+` to set it or with `-` to remove it.
 pub type Attributes = BTreeMap<String, String>;
 
-/// Reads changes as request 17 and the tools have them: `+key=value` or `-key`, separated by commas. The keys keep their signs.
+/// Parses attribute changes in the syntax of `UPDATE_AND_CREATE_TOPIC` and the admin tools: `+key=value` or `-key`,
+/// separated by commas. The keys keep their signs.
 ///
 /// # Errors
 /// What is wrong with the text.
@@ -102,7 +106,7 @@ body! {
     #[derive(Eq)]
     #[non_exhaustive]
     pub struct TopicExtras: Fastjson {
-        /// Its attributes.
+        /// The topic's attributes.
         attributes: Option<Attributes> = "attributes";
     }
 }
@@ -122,13 +126,13 @@ body! {
     #[derive(Eq)]
     #[non_exhaustive]
     pub struct GroupExtras: Fastjson {
-        /// Its attributes.
+        /// The group's attributes.
         attributes: Option<Attributes> = "attributes";
         /// Messages of one message group are delivered in order. Default: false.
         consume_message_orderly: Option<bool> = "consumeMessageOrderly";
         /// Time for consuming a message. Default: 15.
         consume_timeout_minute: Option<i32> = "consumeTimeoutMinute";
-        /// The pauses between attempts.
+        /// The backoff between delivery attempts.
         group_retry_policy: Option<RetryPolicy> = "groupRetryPolicy";
         /// Default: 0.
         group_sys_flag: Option<i32> = "groupSysFlag";
@@ -138,7 +142,7 @@ body! {
 }
 
 body! {
-    /// The pauses between attempts to consume a message.
+    /// The backoff between attempts to consume a message.
     #[derive(Eq)]
     #[non_exhaustive]
     pub struct RetryPolicy: Fastjson {
@@ -152,23 +156,23 @@ body! {
 }
 
 body! {
-    /// A pause for each attempt.
+    /// A retry backoff with an explicit delay for each attempt.
     #[derive(Eq)]
     #[non_exhaustive]
     pub struct ListedPauses: Fastjson {
-        /// In ms. Default: the 18 delay levels.
+        /// The delays in ms. Default: the 18 delay levels.
         next: Option<Vec<i64>> = "next";
     }
 }
 
 body! {
-    /// Pauses that grow by a factor.
+    /// An exponential retry backoff.
     #[derive(Eq)]
     #[non_exhaustive]
     pub struct GrowingPauses: Fastjson {
-        /// The first, ms. Default: 5 s.
+        /// The first delay, ms. Default: 5 s.
         initial: Option<i64> = "initial";
-        /// The longest, ms. Default: 2 h.
+        /// The maximum delay, ms. Default: 2 h.
         max: Option<i64> = "max";
         /// Default: 2.
         multiplier: Option<i64> = "multiplier";
@@ -214,7 +218,7 @@ body! {
 }
 
 body! {
-    /// The plain form of a registration, with the attributes of topics.
+    /// The uncompressed body with which a broker registers at a name server, including topic attributes.
     pub struct FullRegistration: Fastjson, large {
         /// Addresses of the broker's filter servers.
         filter_server_list: Vec<String> = "filterServerList";

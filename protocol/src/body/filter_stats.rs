@@ -1,9 +1,10 @@
-//! Statistics of a filter server: the answer to GET_FILTER_STATS, which only mini-MQ has.
+//! Statistics of a filter server, the process that runs consumers' WebAssembly message filters for a broker: the answer
+//! to GET_FILTER_STATS, which only mini-MQ has.
 
 use super::body;
 
 body! {
-    /// Figures of one filter: one module that one group uses for one topic. `received` is `matched` + `dropped` +
+    /// Statistics of one filter: one module that one group uses for one topic. `received` is `matched` + `dropped` +
     /// `failed`.
     #[derive(Eq)]
     pub struct FilterStats: Standard {
@@ -23,7 +24,7 @@ body! {
         last_error: Option<String> = "lastError";
         /// Messages that the filter kept.
         matched: i64 = "matched";
-        /// Bytes of its instance's memory; 0 without an instance.
+        /// Memory of the filter's WebAssembly instance in bytes; 0 without an instance.
         memory: i64 = "memory";
         /// Bytes of the module.
         module_size: i64 = "moduleSize";
@@ -37,7 +38,7 @@ body! {
         state: String = "state";
         /// Topic.
         topic: String = "topic";
-        /// Connections that have uploaded it.
+        /// The number of connections that have uploaded this filter.
         users: i64 = "users";
     }
 }
@@ -46,7 +47,7 @@ body! {
     /// Answer to GET_FILTER_STATS.
     #[derive(Eq)]
     pub struct FilterServerStats: Standard {
-        /// The broker it filters for.
+        /// Address of the broker that the filter server serves.
         broker_addr: String = "brokerAddr";
         /// That broker's name; nothing before the first registration.
         broker_name: Option<String> = "brokerName";

@@ -43,7 +43,7 @@ wire_enum! {
 }
 
 body! {
-    /// What a consumer wants of one topic.
+    /// A consumer's subscription to one topic.
     #[derive(Eq)]
     pub struct SubscriptionData: Fastjson {
         /// `sub_string` is the class name of a filter at a filter server.

@@ -1,5 +1,5 @@
-//! Offset tables: answers 43 and 45, the files of the broker and of broadcast consumers, and the event that an offset
-//! was moved (`OffsetSerializeWrapper` of RocketMQ 4.9.8).
+//! JSON tables of consumer offsets and delay-level offsets, as sent to slaves and stored in files
+//! (`OffsetSerializeWrapper` of RocketMQ 4.9.8), and the event that reports a corrected offset.
 
 use super::{MessageQueue, body};
 use std::collections::BTreeMap;
@@ -8,7 +8,7 @@ body! {
     /// Offsets of all groups: answer 43, `consumerOffset.json`, `lmqConsumerOffset.json`.
     #[derive(Eq)]
     pub struct ConsumerOffsetWrapper: Standard, large {
-        /// `topic@group` → offset, of light message queues; `None` where these are off.
+        /// `topic@group` → offset, for light message queues (LMQ); `None` if that feature is off.
         lmq_offset_table: Option<BTreeMap<String, i64>> = "lmqOffsetTable";
         /// `topic@group` → queue id → offset.
         offset_table: BTreeMap<String, BTreeMap<i32, i64>> = "offsetTable";
@@ -43,9 +43,9 @@ body! {
         consumer_group: String = "consumerGroup";
         /// The queue.
         message_queue: MessageQueue = "messageQueue";
-        /// Offset to go on from.
+        /// The corrected offset, at which the group continues.
         offset_new: i64 = "offsetNew";
-        /// Offset asked for.
+        /// The offset that the consumer requested.
         offset_request: i64 = "offsetRequest";
     }
 }

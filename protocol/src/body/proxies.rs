@@ -1,4 +1,4 @@
-//! What proxies tell name servers about themselves, and what tools read there.
+//! The status reports that proxies send to name servers, and the list of proxies that admin tools read from there.
 
 use super::body;
 use crate::internal::health::Problem;
@@ -8,19 +8,19 @@ body! {
     #[derive(Eq)]
     #[non_exhaustive]
     pub struct ProxyReport: Standard {
-        /// The `ip:port` on which it listens.
+        /// The `ip:port` on which the proxy listens.
         addr: String = "addr";
-        /// Its producers and consumers.
+        /// The number of producers and consumers that use the proxy.
         clients: i64 = "clients";
-        /// Its open connections.
+        /// The number of open connections.
         connections: i64 = "connections";
-        /// Its clients that set a namespace, which it ignores.
+        /// The number of clients that set a namespace, which the proxy ignores.
         ignored_namespaces: i64 = "ignoredNamespaces";
-        /// Whether it has been asked to stop.
+        /// Whether the proxy has been asked to stop.
         is_stopping: bool = "stopping";
-        /// Why it cannot serve new clients.
+        /// The problem that keeps the proxy from serving new clients, if any.
         trouble: Option<String> = "trouble";
-        /// Its release of mini-MQ.
+        /// The proxy's mini-MQ version.
         version: String = "version";
         #[doc(hidden)]
         warnings: Option<Vec<Problem>> = "warnings";
@@ -32,9 +32,9 @@ body! {
     #[derive(Eq)]
     #[non_exhaustive]
     pub struct KnownProxy: Standard {
-        /// Whether its reports have ended without an orderly stop.
+        /// Whether the proxy stopped reporting without a graceful shutdown.
         is_away: bool = "away";
-        /// Its last report.
+        /// The proxy's last report.
         report: ProxyReport = "report";
         /// The age of that report.
         silent_ms: i64 = "silentMillis";

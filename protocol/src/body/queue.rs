@@ -89,7 +89,7 @@ body! {
     #[derive(Eq)]
     #[doc(hidden)]
     pub struct LockBatchResponseBody: Fastjson {
-        /// The queues now locked by the asker.
+        /// The queues now locked by the requesting client.
         lock_ok_mq_set: Vec<MessageQueue> = "lockOKMQSet";
     }
 }

@@ -1,4 +1,4 @@
-//! The quotas of a broker: the answer to mini-MQ's own request 31086.
+//! The rate quotas of a broker and their usage: the JSON answer to GET_QUOTAS, which only mini-MQ has.
 
 use super::body;
 
@@ -6,15 +6,15 @@ body! {
     /// One quota, and how it is used.
     #[non_exhaustive]
     pub struct QuotaUsage: Standard {
-        /// How many one-way sends it has dropped. They count in `limited` too.
+        /// One-way sends that the quota has dropped. They count in `limited` too.
         dropped: i64 = "dropped";
         /// `topic`, `group` or `account`.
         kind: String = "kind";
-        /// The messages or bytes that it allows per second.
+        /// The allowed messages or bytes per second.
         limit: i64 = "limit";
-        /// How many requests it has refused or held since the broker's start.
+        /// Requests that the quota has refused or delayed since the broker started.
         limited: i64 = "limited";
-        /// How long ago it last did so, ms.
+        /// Time since the quota last refused or delayed a request, ms.
         limited_ago_ms: Option<i64> = "limitedAgoMs";
         /// The name of the topic, group or account.
         name: String = "name";
@@ -31,7 +31,7 @@ body! {
     /// Answer to GET_QUOTAS (31086).
     #[non_exhaustive]
     pub struct QuotaList: Standard, large {
-        /// Those of topics, of groups and of accounts, each sorted by name.
+        /// The quotas of topics, of groups and of accounts, each sorted by name.
         quotas: Vec<QuotaUsage> = "quotas";
     }
 }

@@ -1,4 +1,5 @@
-//! Bodies of the requests about groups that receive single messages (POP of RocketMQ 5.x).
+//! JSON bodies for receive mode (POP in RocketMQ 5.x), in which the broker hands out individual messages and the
+//! consumer acknowledges each by its receipt handle.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -9,19 +10,19 @@ body! {
     /// Acknowledges messages of one queue that came in one answer.
     #[doc(hidden)]
     pub struct BatchAck: Fastjson {
-        /// Base64 of bits, the lowest first. Bit `i` stands for the offset `start_offset + i`.
+        /// A bitmap in Base64, lowest bit first. Bit `i` stands for the offset `start_offset + i`.
         bits: String = "b";
         /// Consumer group.
         group: String = "c";
-        /// As in the handles.
+        /// The invisibility timeout, copied from the receipt handles.
         invisible_time: i64 = "it";
-        /// As in the handles.
+        /// The delivery time, copied from the receipt handles.
         pop_time: i64 = "pt";
         /// Queue.
         queue_id: i32 = "q";
-        /// As in the handles.
+        /// The retry marker, copied from the receipt handles.
         retry: String = "r", default "0".to_owned();
-        /// As in the handles.
+        /// The revive queue id, copied from the receipt handles.
         revive_qid: i32 = "rq";
         /// See `bits`.
         start_offset: i64 = "so";
@@ -31,10 +32,10 @@ body! {
 }
 
 impl BatchAck {
-    /// The offsets of one item are at most so far apart.
+    /// The maximum distance between the offsets of one `BatchAck`.
     pub const SPAN: i64 = 1 << 16;
 
-    /// Sets the offsets. They ascend, within [`Self::SPAN`].
+    /// Sets the offsets, which must be ascending and lie within [`Self::SPAN`].
     pub fn set_offsets(&mut self, offsets: &[i64]) {
         self.start_offset = offsets.first().copied().unwrap_or(0);
         let mut bytes = Vec::new();
@@ -48,7 +49,7 @@ impl BatchAck {
         self.bits = STANDARD.encode(bytes);
     }
 
-    /// The offsets. `None` if the bits are damaged.
+    /// The acknowledged offsets. `None` if `bits` is not valid Base64.
     pub fn offsets(&self) -> Option<impl Iterator<Item = i64> + use<>> {
         let (bytes, start) = (STANDARD.decode(&self.bits).ok()?, self.start_offset);
         let bits = (0..bytes.len() * 8).filter(move |bit| bytes[bit / 8] >> (bit % 8) & 1 == 1);
@@ -71,7 +72,7 @@ body! {
     /// Request 400.
     #[doc(hidden)]
     pub struct QueryAssignmentRequest: Fastjson {
-        /// The member.
+        /// Client id of the group member.
         client_id: String = "clientId";
         /// Consumer group.
         consumer_group: String = "consumerGroup";
@@ -85,10 +86,10 @@ body! {
 }
 
 body! {
-    /// A queue of a member.
+    /// A queue that is assigned to a group member.
     #[doc(hidden)]
     pub struct Assignment: Fastjson {
-        /// The queue; its id is -1 for all of its broker.
+        /// The queue. A queue id of -1 means all queues of that broker.
         message_queue: MessageQueue = "messageQueue";
         /// `PULL` or `POP`.
         mode: String = "mode";
@@ -99,7 +100,7 @@ body! {
     /// Answer 400.
     #[doc(hidden)]
     pub struct Assignments: Fastjson, large {
-        /// `None` while the broker cannot tell.
+        /// `None` while the broker cannot determine the assignment.
         assignments: Option<Vec<Assignment>> = "messageQueueAssignments";
     }
 }
@@ -112,7 +113,7 @@ body! {
         consumer_group: String = "consumerGroup";
         /// `PULL` or `POP`.
         mode: String = "mode";
-        /// A member also receives from the queues of so many others. 0: of all.
+        /// The number of other members from whose queues a member also receives; 0 means all.
         pop_share_queue_num: i32 = "popShareQueueNum";
         /// Topic.
         topic: String = "topic";
@@ -124,9 +125,9 @@ body! {
     #[derive(Eq)]
     #[non_exhaustive]
     pub struct ReceivedQueue: Standard {
-        /// The group has as many messages in flight at this broker as it may.
+        /// Whether the group has reached its limit of in-flight messages at this broker.
         at_limit: bool = "atLimit";
-        /// Offset of the first message that was never looked at.
+        /// Offset of the first message that the broker has not yet considered for delivery.
         cursor: i64 = "cursor";
         /// Messages that were handed out, and are not acknowledged.
         in_flight: i64 = "inFlight";
@@ -147,7 +148,7 @@ body! {
     /// Answer 31008.
     #[doc(hidden)]
     pub struct ReceivedQueues: Standard, large {
-        /// By topic and id.
+        /// The queues, sorted by topic and queue id.
         queues: Vec<ReceivedQueue> = "queues";
     }
 }

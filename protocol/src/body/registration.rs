@@ -29,15 +29,15 @@ impl RegisterBrokerBody {
         compressed: bool,
         version: i32,
     ) -> Result<Self, BodyError> {
-        let old = version < 37;
+        let is_legacy = version < 37;
         if body.is_empty() {
-            let filter_server_list = if old { None } else { Some(Vec::new()) };
+            let filter_server_list = if is_legacy { None } else { Some(Vec::new()) };
             return Ok(RegisterBrokerBody {
                 filter_server_list,
                 ..RegisterBrokerBody::default()
             });
         }
-        if old {
+        if is_legacy {
             let topic_config_serialize_wrapper = TopicConfigWrapper::from_json(body)?;
             return Ok(RegisterBrokerBody {
                 filter_server_list: None,
@@ -52,15 +52,15 @@ impl RegisterBrokerBody {
     }
 
     /// Reads the compressed form. Accepts additional parts in the text of a topic and additional data at the end, as
-    /// 5.x writes them. If the list of filter servers is damaged, it counts as empty, as in RocketMQ. Decompresses to
-    /// at most `most` bytes.
-    pub fn from_compressed(body: &[u8], most: usize) -> Result<Self, BodyError> {
+    /// 5.x writes them. A malformed list of filter servers counts as empty, as in RocketMQ. Decompresses to at most
+    /// `max_len` bytes.
+    pub fn from_compressed(body: &[u8], max_len: usize) -> Result<Self, BodyError> {
         let plain = CompressionType::Zlib
-            .decompress(body, most)
+            .decompress(body, max_len)
             .map_err(|error| {
                 BodyError::Registration(match error {
                     CompressionError::TooLarge { .. } => {
-                        format!("inflates to more than {most} bytes")
+                        format!("inflates to more than {max_len} bytes")
                     }
                     error => format!("zlib: {error}"),
                 })
@@ -69,20 +69,20 @@ impl RegisterBrokerBody {
     }
 
     fn from_inflated(plain: &[u8]) -> Result<Self, BodyError> {
-        let mut parts = Parts { rest: plain };
-        let data_version = DataVersion::from_json(parts.block("data version")?)?;
-        let topics = parts.number("topic count")?;
+        let mut reader = BlockReader { rest: plain };
+        let data_version = DataVersion::from_json(reader.block("data version")?)?;
+        let topics = reader.number("topic count")?;
         let mut wrapper = TopicConfigWrapper {
             data_version,
             ..TopicConfigWrapper::default()
         };
         for _ in 0..topics {
-            let topic = topic_from_text(parts.block("topic")?)?;
+            let topic = topic_from_text(reader.block("topic")?)?;
             wrapper
                 .topic_config_table
                 .insert(topic.topic_name.clone(), topic);
         }
-        let list = parts.block("filter server list")?;
+        let list = reader.block("filter server list")?;
         let list = json::decode::<Vec<String>>(list).unwrap_or_default();
         Ok(RegisterBrokerBody {
             filter_server_list: Some(list),
@@ -135,9 +135,10 @@ fn topic_text(topic: &TopicConfig) -> String {
 
 fn topic_from_text(block: &[u8]) -> Result<TopicConfig, BodyError> {
     let text = String::from_utf8_lossy(block);
-    let wrong = |what: &str| BodyError::Registration(format!("{what} in the topic text `{text}`"));
+    let malformed =
+        |what: &str| BodyError::Registration(format!("{what} in the topic text `{text}`"));
     let mut parts = text.split(' ');
-    let mut part = |name: &str| parts.next().ok_or_else(|| wrong(&format!("no {name}")));
+    let mut part = |name: &str| parts.next().ok_or_else(|| malformed(&format!("no {name}")));
     let (name, read, write, perm, filter) = (
         part("name")?,
         part("read queues")?,
@@ -147,7 +148,7 @@ fn topic_from_text(block: &[u8]) -> Result<TopicConfig, BodyError> {
     );
     let number = |text: &str| {
         text.parse()
-            .map_err(|_| wrong(&format!("`{text}` is no number")))
+            .map_err(|_| malformed(&format!("`{text}` is no number")))
     };
     Ok(TopicConfig {
         topic_name: name.to_owned(),
@@ -155,22 +156,22 @@ fn topic_from_text(block: &[u8]) -> Result<TopicConfig, BodyError> {
         write_queue_nums: number(write)?,
         perm: number(perm)?,
         topic_filter_type: TopicFilterType::from_name(filter)
-            .ok_or_else(|| wrong("unknown filter type"))?,
+            .ok_or_else(|| malformed("unknown filter type"))?,
         ..TopicConfig::default()
     })
 }
 
-/// The parts of the inflated content, front to back.
-struct Parts<'a> {
+/// Reads the numbers and length-prefixed blocks of a decompressed registration.
+struct BlockReader<'a> {
     rest: &'a [u8],
 }
 
-impl<'a> Parts<'a> {
+impl<'a> BlockReader<'a> {
     fn number(&mut self, what: &str) -> Result<u32, BodyError> {
         let (number, rest) = self
             .rest
             .split_first_chunk()
-            .ok_or_else(|| ends_before(what))?;
+            .ok_or_else(|| truncated_error(what))?;
         self.rest = rest;
         Ok(u32::from_be_bytes(*number))
     }
@@ -180,12 +181,12 @@ impl<'a> Parts<'a> {
         let (block, rest) = self
             .rest
             .split_at_checked(length)
-            .ok_or_else(|| ends_before(what))?;
+            .ok_or_else(|| truncated_error(what))?;
         self.rest = rest;
         Ok(block)
     }
 }
 
-fn ends_before(what: &str) -> BodyError {
+fn truncated_error(what: &str) -> BodyError {
     BodyError::Registration(format!("the content ends before the end of the {what}"))
 }

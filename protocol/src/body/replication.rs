@@ -28,15 +28,15 @@ body! {
     /// The state that a slave reports about itself.
     #[derive(Eq)]
     pub struct HaClientRuntimeInfo: Standard {
-        /// When it last received something from its master, ms; 0: never.
+        /// When the slave last received data from its master, ms; 0 if never.
         last_read_timestamp: i64 = "lastReadTimestamp";
         /// When it last reported its offset to its master, ms; 0 if never.
         last_write_timestamp: i64 = "lastWriteTimestamp";
-        /// Where it copies the log from.
+        /// The address from which the slave replicates the commit log.
         master_addr: Option<String> = "masterAddr";
         /// Where the master's log ends, as far as the slave knows.
         master_flush_offset: i64 = "masterFlushOffset";
-        /// Where its own log ends.
+        /// Where the slave's log ends.
         max_offset: i64 = "maxOffset";
         /// Bytes received in the last second.
         transferred_byte_in_second: i64 = "transferredByteInSecond";
@@ -63,12 +63,12 @@ body! {
 }
 
 body! {
-    /// A broker of a set.
+    /// One member of a broker set (a master and its slaves).
     #[derive(Eq)]
     pub struct ReplicaIdentity: Standard {
         /// Whether the name server receives the broker's heartbeats.
         alive: bool = "alive";
-        /// Where clients reach it.
+        /// The address at which clients reach the broker.
         broker_address: String = "brokerAddress";
         /// Its `brokerId`.
         broker_id: i64 = "brokerId";

@@ -1,4 +1,4 @@
-//! Moving the offsets of running consumers: bodies of 220, 221, 222, 223 (`ResetOffsetBody` of RocketMQ 4.9.8).
+//! JSON bodies for resetting and querying the offsets of running consumers (`ResetOffsetBody` of RocketMQ 4.9.8).
 
 use super::{BodyError, Flavour, MessageQueue, body};
 use crate::json::{FromValue, ToJson, Value, Writer, encode};

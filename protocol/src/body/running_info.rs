@@ -33,7 +33,7 @@ body! {
         transaction_msg_max_offset: i64 = "transactionMsgMaxOffset";
         /// Smallest offset of these.
         transaction_msg_min_offset: i64 = "transactionMsgMinOffset";
-        /// Times an unlock was put off.
+        /// How often an unlock was postponed.
         try_unlock_times: i64 = "tryUnlockTimes";
     }
 }
@@ -62,7 +62,7 @@ body! {
     pub struct ConsumerRunningInfo: Fastjson, large {
         /// Stack traces, if asked for.
         jstack: Option<String> = "jstack";
-        /// Queue → what the consumer holds of it.
+        /// Queue → its state in the consumer.
         mq_table: BTreeMap<MessageQueue, ProcessQueueInfo> = "mqTable";
         /// Settings; the keys are [`ConsumerRunningInfo::CONSUME_TYPE`] and the like.
         properties: BTreeMap<String, String> = "properties";
@@ -86,7 +86,8 @@ impl ConsumerRunningInfo {
     pub const CLIENT_VERSION: &'static str = "PROP_CLIENT_VERSION";
     /// Start time, ms.
     pub const CONSUMER_START_TIMESTAMP: &'static str = "PROP_CONSUMER_START_TIMESTAMP";
-    /// Marks a member in receive mode that reports another type than `CONSUME_POP`, at which the tools of RocketMQ 4.x fail.
+    /// Marks a consumer in receive (POP) mode. Such a consumer reports another consume type, because the tools of
+    /// RocketMQ 4.x fail on `CONSUME_POP`.
     #[doc(hidden)]
     pub const RECEIVES: &'static str = "PROP_RECEIVES";
 }

@@ -3,7 +3,7 @@
 use super::body;
 
 body! {
-    /// A user of ACL 2.0. In a change, what is `None` stays as it is.
+    /// A user of ACL 2.0. In an update, a field that is `None` keeps its value.
     #[derive(Eq)]
     #[non_exhaustive]
     pub struct UserInfo: Fastjson {
@@ -31,13 +31,13 @@ body! {
 }
 
 body! {
-    /// A list of entries.
+    /// An access policy: a list of entries that allow or deny actions.
     #[derive(Eq)]
     #[non_exhaustive]
     pub struct PolicyInfo: Fastjson {
         /// The entries.
         entries: Vec<PolicyEntryInfo> = "entries";
-        /// `Custom`, which `None` also means, or `Default`. Default entries count only if no Custom one fits.
+        /// `Custom` (also if `None`) or `Default`. Default entries apply only if no Custom entry matches.
         policy_type: Option<String> = "policyType";
     }
 }
@@ -53,7 +53,7 @@ body! {
         decision: String = "decision";
         /// Such as `Topic:Orders`, `Group:billing-*` or `*`.
         resource: String = "resource";
-        /// The addresses and CIDR blocks of the clients for which it counts. If there is none, it counts for all.
+        /// The client addresses and CIDR blocks to which the entry applies. Empty means all clients.
         source_ips: Vec<String> = "sourceIps";
     }
 }
@@ -65,7 +65,7 @@ body! {
     pub struct AccessVerdict: Fastjson {
         /// Whether the broker allows it.
         allowed: bool = "allowed";
-        /// The rule that decides, for people.
+        /// A human-readable description of the deciding rule.
         rule: String = "rule";
     }
 }

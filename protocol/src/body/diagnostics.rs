@@ -1,21 +1,22 @@
-//! Answers to requests that only mini-MQ has: codes 31000 to 31004.
+//! JSON answers to mini-MQ's diagnostic requests (codes 31000 to 31004): corrupt log ranges, inconsistent
+//! subscriptions, pending long polls, queue locks and scheduled messages.
 
 use super::{MessageQueue, body};
 use std::collections::BTreeMap;
 
 body! {
-    /// A part of the commit log that is damaged and never returned to consumers.
+    /// A corrupt range of the commit log, which is never returned to consumers.
     #[derive(Eq)]
     pub struct DamagedRecordBody: Standard {
-        /// Its first byte.
+        /// The log offset at which the range starts.
         from: i64 = "from";
-        /// The queue of the record, if the start of the record is undamaged.
+        /// The queue of the record, if the start of the record is intact.
         queue: Option<MessageQueue> = "queue";
         /// The record's queue offset; −1 if unknown.
         queue_offset: i64 = "queueOffset";
         /// What is wrong.
         reason: String = "reason";
-        /// The offset of the first byte after the damage.
+        /// The log offset at which the range ends, exclusive.
         to: i64 = "to";
     }
 }
@@ -24,7 +25,7 @@ body! {
     /// Answer to GET_DAMAGED_RECORDS (31000).
     #[derive(Eq)]
     pub struct DamagedRecordList: Standard, large {
-        /// The damaged parts, sorted by log offset.
+        /// The corrupt ranges, sorted by log offset.
         records: Vec<DamagedRecordBody> = "records";
     }
 }
@@ -50,7 +51,7 @@ body! {
 }
 
 body! {
-    /// Pulls that wait for messages of one queue.
+    /// The long polls that are waiting for messages of one queue.
     #[derive(Eq)]
     pub struct HeldPullBody: Standard {
         /// The number of pulls.
@@ -72,14 +73,14 @@ body! {
 }
 
 body! {
-    /// A timed message that waits.
+    /// A timed message that has not been delivered yet.
     #[derive(Eq)]
     pub struct WaitingMessage: Standard {
         /// Bytes of its body as it is stored.
         body_length: i64 = "bodyLength";
         /// When it was sent, ms since 1970.
         born_timestamp: i64 = "bornTimestamp";
-        /// The broker that has it.
+        /// The broker that stores the message.
         broker_name: String = "brokerName";
         /// When it is due, ms since 1970.
         due_timestamp: i64 = "dueTimestamp";
@@ -91,7 +92,7 @@ body! {
         offset_id: String = "offsetId";
         /// The queue to which it goes.
         queue_id: i32 = "queueId";
-        /// Recalls it. A message without an id has none.
+        /// The handle for recalling (cancelling) the message. `None` if the message has no id.
         recall_handle: Option<String> = "recallHandle";
         /// Its tag.
         tags: String = "tags";
@@ -104,17 +105,17 @@ body! {
     /// Answer to GET_WAITING_MESSAGES (31004).
     #[derive(Eq)]
     pub struct WaitingMessageList: Standard, large {
-        /// If there may be more: the offset of the last timer that was looked at.
+        /// The pagination cursor: the offset of the last timer scanned, if more messages may follow.
         last_offset: Option<i64> = "lastOffset";
-        /// Its due time.
+        /// The due time of that timer.
         last_timestamp: Option<i64> = "lastTimestamp";
-        /// In the order of their delivery.
+        /// The messages, in order of delivery.
         messages: Vec<WaitingMessage> = "messages";
     }
 }
 
 body! {
-    /// One lock.
+    /// A consumer's lock on a queue, for ordered consumption.
     #[derive(Eq)]
     pub struct QueueLockBody: Standard {
         /// The client that holds the lock.
