@@ -1,4 +1,6 @@
-//! Reader of the ROCKETMQ binary header (`RocketMQSerializable` of RocketMQ 4.9.8).
+//! Parses the binary encoding of a frame's header (`RocketMQSerializable` of RocketMQ 4.9.8): the fixed fields, the
+//! remark, then the ext fields (key-value pairs). Keys and values are kept as spans of the frame instead of being
+//! copied.
 
 use bytes::{Buf, Bytes};
 
@@ -33,7 +35,7 @@ pub(crate) fn read(head: Bytes, command: &mut Command) -> Result<(), FrameError>
         at: head.len() - fixed.len(),
         end: head.len(),
     };
-    let remark = reader.sized_i32("remark longer than the header")?;
+    let remark = reader.read_i32_prefixed("remark longer than the header")?;
     if !remark.is_empty() {
         let bytes = head.slice(remark.range());
         command.remark =
@@ -41,7 +43,7 @@ pub(crate) fn read(head: Bytes, command: &mut Command) -> Result<(), FrameError>
     }
 
     let block = reader
-        .sized_i32("ext fields longer than the header")?
+        .read_i32_prefixed("ext fields longer than the header")?
         .range();
     if block.is_empty() {
         return Ok(());
@@ -56,12 +58,12 @@ pub(crate) fn read(head: Bytes, command: &mut Command) -> Result<(), FrameError>
     ext.read_from_binary();
     while reader.at < reader.end {
         let at = reader.at;
-        let key = reader.sized_i16("key longer than the ext fields")?;
-        let value = reader.sized_i32("value longer than the ext fields")?;
+        let key = reader.read_i16_prefixed("key longer than the ext fields")?;
+        let value = reader.read_i32_prefixed("value longer than the ext fields")?;
         let (key, value) = if all_ascii {
             (key, value)
         } else {
-            (checked(&head, ext, key), checked(&head, ext, value))
+            (ensure_utf8(&head, ext, key), ensure_utf8(&head, ext, value))
         };
         if !ext.push_spans(key, value) {
             return Err(FrameError::Binary {
@@ -81,27 +83,27 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    /// Text behind an i16 length.
-    fn sized_i16(&mut self, what: &'static str) -> Result<Span, FrameError> {
+    /// Reads a string with an i16 length prefix. `what` is the error text if it does not fit.
+    fn read_i16_prefixed(&mut self, what: &'static str) -> Result<Span, FrameError> {
         let word = self
             .rest()
             .first_chunk::<2>()
             .map(|word| i16::from_be_bytes(*word));
-        self.sized(2, word.map(i32::from), what)
+        self.read_prefixed(2, word.map(i32::from), what)
     }
 
-    /// Text behind an i32 length.
-    fn sized_i32(&mut self, what: &'static str) -> Result<Span, FrameError> {
+    /// Reads a string with an i32 length prefix. `what` is the error text if it does not fit.
+    fn read_i32_prefixed(&mut self, what: &'static str) -> Result<Span, FrameError> {
         let word = self
             .rest()
             .first_chunk::<4>()
             .map(|word| i32::from_be_bytes(*word));
-        self.sized(4, word, what)
+        self.read_prefixed(4, word, what)
     }
 
-    fn sized(
+    fn read_prefixed(
         &mut self,
-        word_len: usize,
+        prefix_len: usize,
         len: Option<i32>,
         what: &'static str,
     ) -> Result<Span, FrameError> {
@@ -109,7 +111,7 @@ impl Reader<'_> {
         let Some(len) = len.and_then(|len| usize::try_from(len).ok()) else {
             return Err(error);
         };
-        let start = self.at + word_len;
+        let start = self.at + prefix_len;
         if len > self.end - start {
             return Err(error);
         }
@@ -122,8 +124,8 @@ impl Reader<'_> {
     }
 }
 
-/// Replaces invalid UTF-8 as Java does, in a copy.
-fn checked(head: &[u8], ext: &mut ExtFields, span: Span) -> Span {
+/// Returns `span` if it is valid UTF-8, or else a copy with the invalid bytes replaced as Java does.
+fn ensure_utf8(head: &[u8], ext: &mut ExtFields, span: Span) -> Span {
     let bytes = &head[span.range()];
     if std::str::from_utf8(bytes).is_ok() {
         return span;

@@ -10,7 +10,8 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use super::json_text::{
-    Unescape, UsualEnd, find_end, is_blank, is_number, parse_int, usual_int, usual_name,
+    HeaderTail, Unescaper, fast_int, fast_name, find_quote_or_escape, is_number, is_whitespace,
+    parse_int,
 };
 use super::{Command, SerializeType};
 use crate::byte_str::ByteStr;
@@ -19,9 +20,9 @@ use crate::frame::FrameError;
 use crate::language::Language;
 
 /// The error is in [`Reader::failure`], which keeps this result small.
-type Result<T> = std::result::Result<T, Stop>;
+type Result<T> = std::result::Result<T, ParseFailed>;
 
-struct Stop;
+struct ParseFailed;
 
 /// How deep objects and arrays may be nested in an unknown member; in an ext field one level more.
 const MAX_DEPTH: u32 = 32;
@@ -31,20 +32,19 @@ pub(crate) fn read(head: Bytes, command: &mut Command) -> std::result::Result<()
     read_header(head, command, true)
 }
 
-/// `quick`: see [`Reader::quick`].
 fn read_header(
     head: Bytes,
     command: &mut Command,
-    quick: bool,
+    use_fast_path: bool,
 ) -> std::result::Result<(), FrameError> {
     let mut members = Members::default();
-    let valid = simdutf8::basic::from_utf8(&head).ok();
+    let utf8_text = simdutf8::basic::from_utf8(&head).ok();
     let mut reader = Reader {
         text: &head,
         at: 0,
         depth: 0,
-        quick: quick && valid.is_some(),
-        valid,
+        use_fast_path: use_fast_path && utf8_text.is_some(),
+        utf8_text,
         ext: &mut command.ext,
         failure: (0, ""),
     };
@@ -147,9 +147,9 @@ struct Reader<'h, 'c> {
     at: usize,
     depth: u32,
     /// Whether to read names and numbers in one step if they are in the usual form. The result is the same.
-    quick: bool,
+    use_fast_path: bool,
     /// The whole header, if it is valid UTF-8. Then its parts need no check.
-    valid: Option<&'h str>,
+    utf8_text: Option<&'h str>,
     /// Collects the fields. Its arena stores all unescaped text.
     ext: &'c mut ExtFields,
     /// Offset and reason of an error.
@@ -158,11 +158,11 @@ struct Reader<'h, 'c> {
 
 impl Reader<'_, '_> {
     fn header(&mut self, members: &mut Members) -> Result<()> {
-        self.blanks();
+        self.skip_whitespace();
         self.expect(b'{', "no opening brace")?;
         while self.member(|reader, name| members.read(reader, name))? {
-            if self.quick
-                && let Some(end) = self.text.get(self.at..).and_then(UsualEnd::read)
+            if self.use_fast_path
+                && let Some(end) = self.text.get(self.at..).and_then(HeaderTail::read)
             {
                 members.flag = end.flag;
                 members.language = Language::from_name(end.language);
@@ -171,9 +171,9 @@ impl Reader<'_, '_> {
                 return Ok(());
             }
         }
-        self.blanks();
+        self.skip_whitespace();
         if self.at < self.text.len() {
-            return Err(self.stop("something behind the closing brace"));
+            return Err(self.fail("something behind the closing brace"));
         }
         Ok(())
     }
@@ -183,7 +183,7 @@ impl Reader<'_, '_> {
             self.ext.restart(true);
             self.at += 1;
             loop {
-                self.usual_fields();
+                self.fast_fields();
                 if !self.member(|reader, name| reader.ext_field(name))? {
                     return Ok(());
                 }
@@ -191,19 +191,19 @@ impl Reader<'_, '_> {
         }
         match self.value()? {
             None => self.ext.restart(false),
-            Some(_) => return Err(self.stop("extFields is not an object")),
+            Some(_) => return Err(self.fail("extFields is not an object")),
         }
         Ok(())
     }
 
-    /// Reads fields in the usual form: `"name":"value"` without blanks and escapes, separated by commas. Leaves other
-    /// forms and the closing brace to [`member`](Self::member).
-    fn usual_fields(&mut self) {
+    /// Fast path for fields of the form `"name":"value"`, without whitespace or escapes, separated by commas. Leaves
+    /// other forms and the closing brace to [`member`](Self::member).
+    fn fast_fields(&mut self) {
         let text = self.text;
-        while self.quick
-            && let Some(name) = usual_name(text, self.at)
+        while self.use_fast_path
+            && let Some(name) = fast_name(text, self.at)
             && text.get(name.end + 2) == Some(&b'"')
-            && let Some(end) = find_end(text, name.end + 3, b'"')
+            && let Some(end) = find_quote_or_escape(text, name.end + 3, b'"')
             && let Some([b'"', next @ (b',' | b'}'), ..]) = text.get(end..)
         {
             let value = Span::in_head(name.end + 3..end);
@@ -217,7 +217,7 @@ impl Reader<'_, '_> {
     fn ext_field(&mut self, name: Span) -> Result<()> {
         match self.value()? {
             Some(value) if !self.ext.push_spans(name, value) => {
-                Err(self.stop("too many ext fields"))
+                Err(self.fail("too many ext fields"))
             }
             _ => Ok(()),
         }
@@ -238,8 +238,8 @@ impl Reader<'_, '_> {
     }
 
     fn int(&mut self) -> Result<i32> {
-        if self.quick
-            && let Some((number, len)) = usual_int(self.text, self.at)
+        if self.use_fast_path
+            && let Some((number, len)) = fast_int(self.text, self.at)
         {
             self.at += len;
             return Ok(number);
@@ -249,7 +249,7 @@ impl Reader<'_, '_> {
             None => Ok(0),
             Some(span) => match parse_int(self.bytes(span)) {
                 Some(number) => Ok(number),
-                None => Err(self.stop_at(at, "not a 32-bit number")),
+                None => Err(self.fail_at(at, "not a 32-bit number")),
             },
         }
     }
@@ -258,31 +258,31 @@ impl Reader<'_, '_> {
     /// value.
     #[inline]
     fn member(&mut self, read: impl FnOnce(&mut Self, Span) -> Result<()>) -> Result<bool> {
-        self.blanks_and_commas();
+        self.skip_whitespace_and_commas();
         if self.eat(b'}') {
             return Ok(false);
         }
-        let name = match usual_name(self.text, self.at) {
-            Some(name) if self.quick => {
+        let name = match fast_name(self.text, self.at) {
+            Some(name) if self.use_fast_path => {
                 self.at = name.end + 2;
                 Span::in_head(name)
             }
-            _ => self.unusual_name()?,
+            _ => self.slow_name()?,
         };
-        self.blanks();
+        self.skip_whitespace();
         read(self, name)?;
-        self.blanks();
+        self.skip_whitespace();
         match self.peek() {
             Some(b',' | b'}') => Ok(true),
-            _ => Err(self.stop("neither comma nor closing brace behind a value")),
+            _ => Err(self.fail("neither comma nor closing brace behind a value")),
         }
     }
 
     /// Reads a member's name in any accepted form, and the colon after it.
     #[cold]
-    fn unusual_name(&mut self) -> Result<Span> {
+    fn slow_name(&mut self) -> Result<Span> {
         let name = self.name()?;
-        self.blanks();
+        self.skip_whitespace();
         self.expect(b':', "no colon behind a name")?;
         Ok(name)
     }
@@ -296,7 +296,7 @@ impl Reader<'_, '_> {
                 let start = self.at;
                 let word = self.word();
                 if word.is_empty() {
-                    return Err(self.stop("no member name"));
+                    return Err(self.fail("no member name"));
                 }
                 Ok(Span::in_head(start..self.at))
             }
@@ -312,7 +312,7 @@ impl Reader<'_, '_> {
         }
     }
 
-    /// A number, `true`, `false`, or `null`: `None`.
+    /// Reads a number, `true` or `false`. Returns `None` for `null`.
     fn literal(&mut self) -> Result<Option<Span>> {
         let start = self.at;
         match self.word() {
@@ -320,15 +320,15 @@ impl Reader<'_, '_> {
             word if word == b"true" || word == b"false" || is_number(word) => {
                 Ok(Some(Span::in_head(start..self.at)))
             }
-            _ => Err(self.stop_at(start, "not a value")),
+            _ => Err(self.fail_at(start, "not a value")),
         }
     }
 
-    /// An object or array as its own text.
+    /// Skips an object or array, and returns its raw text.
     fn nested(&mut self) -> Result<Span> {
         let start = self.at;
         if self.depth > MAX_DEPTH {
-            return Err(self.stop("nested too deeply"));
+            return Err(self.fail("nested too deeply"));
         }
         self.depth += 1;
         if self.eat(b'{') {
@@ -337,20 +337,20 @@ impl Reader<'_, '_> {
             self.elements()?;
         }
         self.depth -= 1;
-        Ok(self.checked(start..self.at))
+        Ok(self.ensure_utf8(start..self.at))
     }
 
     fn elements(&mut self) -> Result<()> {
         self.expect(b'[', "no opening bracket")?;
         loop {
-            self.blanks_and_commas();
+            self.skip_whitespace_and_commas();
             if self.eat(b']') {
                 return Ok(());
             }
             self.value()?;
-            self.blanks();
+            self.skip_whitespace();
             if !matches!(self.peek(), Some(b',' | b']')) {
-                return Err(self.stop("neither comma nor closing bracket behind a value"));
+                return Err(self.fail("neither comma nor closing bracket behind a value"));
             }
         }
     }
@@ -358,12 +358,12 @@ impl Reader<'_, '_> {
     #[inline]
     fn string(&mut self, quote: u8) -> Result<Span> {
         let start = self.at + 1;
-        let Some(end) = find_end(self.text, start, quote) else {
-            return Err(self.stop("string without end"));
+        let Some(end) = find_quote_or_escape(self.text, start, quote) else {
+            return Err(self.fail("string without end"));
         };
         if self.text[end] == quote {
             self.at = end + 1;
-            return Ok(self.checked(start..end));
+            return Ok(self.ensure_utf8(start..end));
         }
         self.escaped_string(start, end, quote)
     }
@@ -373,26 +373,28 @@ impl Reader<'_, '_> {
         if self.depth > 0 {
             return self.skip_string(start, escape, quote);
         }
-        let mut strings = Unescape {
+        let mut unescaper = Unescaper {
             text: self.text,
-            valid: self.valid,
+            utf8_text: self.utf8_text,
             at: start,
             quote,
         };
         let mut outcome = Ok(());
-        let span = self.ext.store(|arena| outcome = strings.run(arena, escape));
-        self.at = strings.at;
+        let span = self
+            .ext
+            .store(|arena| outcome = unescaper.run(arena, escape));
+        self.at = unescaper.at;
         match outcome {
             Ok(()) => Ok(span),
-            Err(what) => Err(self.stop(what)),
+            Err(what) => Err(self.fail(what)),
         }
     }
 
     /// Skips a string in a nested value, which is kept as it is.
     fn skip_string(&mut self, start: usize, mut escape: usize, quote: u8) -> Result<Span> {
         loop {
-            let Some(end) = find_end(self.text, escape + 2, quote) else {
-                return Err(self.stop("string without end"));
+            let Some(end) = find_quote_or_escape(self.text, escape + 2, quote) else {
+                return Err(self.fail("string without end"));
             };
             if self.text[end] == quote {
                 self.at = end + 1;
@@ -412,9 +414,9 @@ impl Reader<'_, '_> {
 
     /// Returns the range itself, or a repaired copy if it is not UTF-8.
     #[inline]
-    fn checked(&mut self, range: Range<usize>) -> Span {
-        let whole = self.valid.is_some() || self.depth > 0;
-        if whole || std::str::from_utf8(&self.text[range.clone()]).is_ok() {
+    fn ensure_utf8(&mut self, range: Range<usize>) -> Span {
+        let needs_no_check = self.utf8_text.is_some() || self.depth > 0;
+        if needs_no_check || std::str::from_utf8(&self.text[range.clone()]).is_ok() {
             return Span::in_head(range);
         }
         let text = String::from_utf8_lossy(&self.text[range]);
@@ -457,34 +459,34 @@ impl Reader<'_, '_> {
         if self.eat(byte) {
             Ok(())
         } else {
-            Err(self.stop(what))
+            Err(self.fail(what))
         }
     }
 
-    fn blanks(&mut self) {
-        while self.peek().is_some_and(is_blank) {
+    fn skip_whitespace(&mut self) {
+        while self.peek().is_some_and(is_whitespace) {
             self.at += 1;
         }
     }
 
-    fn blanks_and_commas(&mut self) {
+    fn skip_whitespace_and_commas(&mut self) {
         while self
             .peek()
-            .is_some_and(|byte| byte == b',' || is_blank(byte))
+            .is_some_and(|byte| byte == b',' || is_whitespace(byte))
         {
             self.at += 1;
         }
     }
 
     #[cold]
-    fn stop(&mut self, what: &'static str) -> Stop {
-        self.stop_at(self.at, what)
+    fn fail(&mut self, what: &'static str) -> ParseFailed {
+        self.fail_at(self.at, what)
     }
 
     #[cold]
-    fn stop_at(&mut self, at: usize, what: &'static str) -> Stop {
+    fn fail_at(&mut self, at: usize, what: &'static str) -> ParseFailed {
         self.failure = (at, what);
-        Stop
+        ParseFailed
     }
 }
 
@@ -500,9 +502,9 @@ mod tests {
 
     /// Reads a header with the quick steps and without them.
     fn both_ways(head: &[u8]) -> [std::result::Result<Command, FrameError>; 2] {
-        [true, false].map(|quick| {
+        [true, false].map(|use_fast_path| {
             let mut command = Command::default();
-            read_header(Bytes::copy_from_slice(head), &mut command, quick).map(|()| command)
+            read_header(Bytes::copy_from_slice(head), &mut command, use_fast_path).map(|()| command)
         })
     }
 
@@ -526,9 +528,9 @@ mod tests {
     #[test]
     fn the_quick_steps_read_recorded_headers_as_the_tolerant_ones_do() {
         for header in RECORDED.iter() {
-            let [quick, tolerant] = both_ways(header);
-            assert!(quick.is_ok());
-            assert_eq!(quick, tolerant, "{}", header.escape_ascii());
+            let [use_fast_path, tolerant] = both_ways(header);
+            assert!(use_fast_path.is_ok());
+            assert_eq!(use_fast_path, tolerant, "{}", header.escape_ascii());
         }
     }
 
@@ -591,8 +593,8 @@ mod tests {
             if whole {
                 header = [b"{", &header[..], b"}"].concat();
             }
-            let [quick, tolerant] = both_ways(&header);
-            prop_assert_eq!(quick, tolerant);
+            let [use_fast_path, tolerant] = both_ways(&header);
+            prop_assert_eq!(use_fast_path, tolerant);
         }
 
         #[test]
@@ -606,8 +608,8 @@ mod tests {
                 let end = header.len().min(at + removed);
                 header.splice(at..end, piece.iter().copied());
             }
-            let [quick, tolerant] = both_ways(&header);
-            prop_assert_eq!(quick, tolerant);
+            let [use_fast_path, tolerant] = both_ways(&header);
+            prop_assert_eq!(use_fast_path, tolerant);
         }
     }
 }

@@ -1,16 +1,18 @@
-//! Functions for parts of JSON text: the ends of strings, numbers, and escapes.
+//! Scanning helpers for the JSON headers of frames: finding the end of a string, parsing numbers, and unescaping. The
+//! `fast_` functions accept only the compact form that Java and this crate write; on `None` the caller falls back to
+//! the general parser.
 
 use std::ops::Range;
 
 use memchr::memchr2;
 
-pub(super) fn is_blank(byte: u8) -> bool {
+pub(super) fn is_whitespace(byte: u8) -> bool {
     matches!(byte, b' ' | b'\n' | b'\r' | b'\t' | 0x08 | 0x0C)
 }
 
 /// Finds a member's name in the usual form at `at`: `"name":` without escapes and blanks.
 #[inline(always)]
-pub(super) fn usual_name(text: &[u8], at: usize) -> Option<Range<usize>> {
+pub(super) fn fast_name(text: &[u8], at: usize) -> Option<Range<usize>> {
     let rest = text.get(at..)?;
     // Names of one letter, which are frequent in send requests.
     if let [b'"', letter, b'"', b':', ..] = rest
@@ -21,13 +23,13 @@ pub(super) fn usual_name(text: &[u8], at: usize) -> Option<Range<usize>> {
     if rest.first() != Some(&b'"') {
         return None;
     }
-    let end = find_end(text, at + 1, b'"')?;
+    let end = find_quote_or_escape(text, at + 1, b'"')?;
     text.get(end..)?.starts_with(b"\":").then_some(at + 1..end)
 }
 
 /// Reads a number in the usual form: up to ten digits, then a comma or the closing brace. Returns it with its length.
 #[inline]
-pub(super) fn usual_int(text: &[u8], at: usize) -> Option<(i32, usize)> {
+pub(super) fn fast_int(text: &[u8], at: usize) -> Option<(i32, usize)> {
     let mut number = 0;
     for (len, byte) in text.get(at..)?.iter().take(11).enumerate() {
         match byte {
@@ -41,24 +43,24 @@ pub(super) fn usual_int(text: &[u8], at: usize) -> Option<(i32, usize)> {
 
 /// The members after the ext fields, in the order and form in which Java and this crate write them, up to the end of
 /// the header.
-pub(super) struct UsualEnd<'h> {
+pub(super) struct HeaderTail<'h> {
     pub(super) flag: i32,
     pub(super) language: &'h [u8],
     pub(super) opaque: i32,
     pub(super) version: i32,
 }
 
-impl<'h> UsualEnd<'h> {
+impl<'h> HeaderTail<'h> {
     /// `None` if `text` has another form, or a remark.
     #[inline]
     pub(super) fn read(text: &'h [u8]) -> Option<Self> {
         let int = |text: &'h [u8]| {
-            let (number, len) = usual_int(text, 0)?;
+            let (number, len) = fast_int(text, 0)?;
             Some((number, text.get(len..)?))
         };
         let (flag, rest) = int(text.strip_prefix(b",\"flag\":")?)?;
         let rest = rest.strip_prefix(b",\"language\":\"")?;
-        let (language, rest) = rest.split_at_checked(find_end(rest, 0, b'"')?)?;
+        let (language, rest) = rest.split_at_checked(find_quote_or_escape(rest, 0, b'"')?)?;
         let (opaque, rest) = int(rest.strip_prefix(b"\",\"opaque\":")?)?;
         let encoding = b",\"serializeTypeCurrentRPC\":\"JSON\"";
         let rest = rest.strip_prefix(encoding).unwrap_or(rest);
@@ -77,20 +79,20 @@ impl<'h> UsualEnd<'h> {
 /// Tests eight bytes at a time, because for short strings that is faster than starting `memchr`, which is used for
 /// long ones.
 #[inline(always)]
-pub(super) fn find_end(text: &[u8], start: usize, quote: u8) -> Option<usize> {
-    const NEAR: usize = 64;
+pub(super) fn find_quote_or_escape(text: &[u8], start: usize, quote: u8) -> Option<usize> {
+    const MEMCHR_THRESHOLD: usize = 64;
     let quotes = ONES * u64::from(quote);
     let mut rest = text.get(start..)?;
     let mut at = start;
-    while let Some((chunk, behind)) = rest.split_first_chunk::<8>() {
+    while let Some((chunk, tail)) = rest.split_first_chunk::<8>() {
         let word = u64::from_le_bytes(*chunk);
         let found = zero_bytes(word ^ quotes) | zero_bytes(word ^ BACKSLASHES);
         if found != 0 {
             return Some(at + found.trailing_zeros() as usize / 8);
         }
-        rest = behind;
+        rest = tail;
         at += 8;
-        if at >= start + NEAR {
+        if at >= start + MEMCHR_THRESHOLD {
             break;
         }
     }
@@ -105,7 +107,7 @@ fn zero_bytes(word: u64) -> u64 {
     word.wrapping_sub(ONES) & !word & (ONES << 7)
 }
 
-/// `-`, digits, fraction, exponent.
+/// Whether `word` is a number: an optional `-`, digits, and an optional fraction and exponent.
 pub(super) fn is_number(word: &[u8]) -> bool {
     let digits = |text: &[u8]| !text.is_empty() && text.iter().all(u8::is_ascii_digit);
     let word = word.strip_prefix(b"-").unwrap_or(word);
@@ -152,7 +154,7 @@ pub(super) fn parse_int(text: &[u8]) -> Option<i32> {
 
 /// The character of an escape like `\u0001` or `\u007F`.
 #[inline]
-fn control(text: &[u8]) -> Option<char> {
+fn ascii_escape(text: &[u8]) -> Option<char> {
     let [b'\\', b'u', b'0', b'0', high @ b'0'..=b'7', low, ..] = text else {
         return None;
     };
@@ -160,20 +162,21 @@ fn control(text: &[u8]) -> Option<char> {
     Some(char::from((high - b'0') << 4 | low as u8))
 }
 
-/// A string that has escapes.
-pub(super) struct Unescape<'h> {
+/// Decodes a JSON string that contains escapes, starting at `at`.
+pub(super) struct Unescaper<'h> {
     pub(super) text: &'h [u8],
     /// The same text, if it is valid UTF-8.
-    pub(super) valid: Option<&'h str>,
+    pub(super) utf8_text: Option<&'h str>,
     pub(super) at: usize,
     pub(super) quote: u8,
 }
 
-impl Unescape<'_> {
-    /// Appends the text up to the closing quote, and moves behind it. `end` is the position of the first backslash.
+impl Unescaper<'_> {
+    /// Appends the text up to the closing quote, and moves past the quote. `end` is the position of the first
+    /// backslash.
     pub(super) fn run(&mut self, out: &mut String, mut end: usize) -> Result<(), &'static str> {
         loop {
-            match self.valid.and_then(|text| text.get(self.at..end)) {
+            match self.utf8_text.and_then(|text| text.get(self.at..end)) {
                 Some(plain) => out.push_str(plain),
                 None => out.push_str(&String::from_utf8_lossy(&self.text[self.at..end])),
             }
@@ -181,7 +184,7 @@ impl Unescape<'_> {
             if self.text[end] == self.quote {
                 return Ok(());
             }
-            match control(&self.text[end..]) {
+            match ascii_escape(&self.text[end..]) {
                 // The separators of properties, which are the most frequent escapes.
                 Some(control) => {
                     out.push(control);
@@ -189,14 +192,14 @@ impl Unescape<'_> {
                 }
                 None => out.push(self.escape()?),
             }
-            end = match find_end(self.text, self.at, self.quote) {
+            end = match find_quote_or_escape(self.text, self.at, self.quote) {
                 Some(end) => end,
                 None => return Err("string without end"),
             };
         }
     }
 
-    /// What follows a backslash.
+    /// Decodes the escape sequence that follows a backslash.
     fn escape(&mut self) -> Result<char, &'static str> {
         let Some(byte) = self.text.get(self.at).copied() else {
             return Err("string without end");
@@ -221,14 +224,14 @@ impl Unescape<'_> {
     fn unicode(&mut self) -> Result<char, &'static str> {
         let unit = self.hex(4)?;
         if (0xD800..0xDC00).contains(&unit) && self.text[self.at..].starts_with(b"\\u") {
-            let behind = self.at;
+            let after_first_unit = self.at;
             self.at += 2;
             let low = self.hex(4)?;
             if (0xDC00..0xE000).contains(&low) {
                 let pair = 0x1_0000 + ((unit - 0xD800) << 10) + (low - 0xDC00);
                 return Ok(char::from_u32(pair).unwrap_or(char::REPLACEMENT_CHARACTER));
             }
-            self.at = behind;
+            self.at = after_first_unit;
         }
         Ok(char::from_u32(unit).unwrap_or(char::REPLACEMENT_CHARACTER))
     }
@@ -260,20 +263,20 @@ mod tests {
         for high in digits.chars() {
             for low in digits.chars() {
                 let text = format!("\\u00{high}{low}\"");
-                let mut long = Unescape {
+                let mut long = Unescaper {
                     text: text.as_bytes(),
-                    valid: Some(&text),
+                    utf8_text: Some(&text),
                     at: 1,
                     quote: b'"',
                 };
                 let long = long.escape().ok().filter(char::is_ascii);
-                assert_eq!(control(text.as_bytes()), long, "{text}");
+                assert_eq!(ascii_escape(text.as_bytes()), long, "{text}");
             }
         }
         for text in [
             "", "\\", "\\u", "\\u0", "\\u00", "\\u001", "\\u0101", "\\v0001",
         ] {
-            assert_eq!(control(text.as_bytes()), None, "{text}");
+            assert_eq!(ascii_escape(text.as_bytes()), None, "{text}");
         }
     }
 }

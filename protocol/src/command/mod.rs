@@ -37,7 +37,7 @@ pub enum SerializeType {
 }
 
 impl SerializeType {
-    /// From the top byte of the header word.
+    /// Decodes the top byte of the header word, the four bytes after a frame's length field.
     #[doc(hidden)]
     pub fn from_byte(byte: u8) -> Option<Self> {
         match byte {
@@ -97,11 +97,11 @@ pub struct Command {
 /// The parts of a request that its answer needs, for answers that are sent later.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RequestId {
-    /// To be echoed.
+    /// The correlation id, which the answer repeats.
     pub opaque: i32,
-    /// To be answered in.
+    /// The header encoding, which the answer must use too.
     pub serialize: SerializeType,
-    /// Whether no answer is wanted.
+    /// Whether the request expects no answer.
     pub oneway: bool,
 }
 
@@ -122,7 +122,7 @@ impl Command {
         Self::request(code).with_header(header)
     }
 
-    /// An answer: opaque and encoding of the request, flag rebuilt.
+    /// Creates the answer to `request`, with the same correlation id and header encoding.
     #[doc(hidden)]
     pub fn response_to(request: &Command, code: i32) -> Self {
         Self::response(request.id(), code)

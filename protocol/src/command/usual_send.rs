@@ -9,7 +9,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use smallvec::SmallVec;
 
-use super::json_text::{Unescape, UsualEnd, find_end, usual_int};
+use super::json_text::{HeaderTail, Unescaper, fast_int, find_quote_or_escape};
 use super::{Command, FLAG_ONEWAY, FLAG_RESPONSE, RequestId, SerializeType};
 use crate::acl_signature::{ACCESS_KEY, SECURITY_TOKEN, SIGNATURE};
 use crate::code::request::{SEND_BATCH_MESSAGE, SEND_MESSAGE_V2};
@@ -17,8 +17,8 @@ use crate::ext_fields::Arena;
 use crate::frame::PREFIX_LEN;
 use crate::header::{SendMessageRequest, short_number};
 
-/// The fields `a` to `h`, which every send must have, as bits by their place in [`NAMES`].
-const REQUIRED: u32 = 0xFF << LETTERS;
+/// Bit mask of the fields `a` to `h`, which every send must have. Bit positions are indices into [`NAMES`].
+const REQUIRED: u32 = 0xFF << FIRST_LETTER;
 
 /// The fields that a usual send may have, in the order in which they are signed.
 const NAMES: [&str; 17] = [
@@ -40,13 +40,13 @@ const NAMES: [&str; 17] = [
     "m",
     "n",
 ];
-/// Where the letters begin among them.
-const LETTERS: usize = 3;
+/// The index of `a`, the first one-letter name, in `NAMES`.
+const FIRST_LETTER: usize = 3;
 
-/// A request with the code 310 or 320 and a JSON header.
+/// A `SEND_MESSAGE_V2` or `SEND_BATCH_MESSAGE` request with a JSON header in the usual form.
 #[derive(Debug)]
 pub struct UsualSend {
-    /// What its answer needs.
+    /// What is needed to answer the request.
     pub id: RequestId,
     /// Request code.
     pub code: i32,
@@ -60,15 +60,15 @@ pub struct UsualSend {
     frame: Bytes,
 }
 
-/// The values of a send's fields as its frame has them, by their place in [`NAMES`]. The properties are missing.
+/// The raw values of a send's fields, indexed like [`NAMES`]. Excludes the properties, which need unescaping.
 #[derive(Debug, Default)]
 #[doc(hidden)]
 pub struct FieldTexts<'f>([Option<&'f str>; NAMES.len()]);
 
-/// The fields of the header. The ranges are those of `texts`.
+/// The parsed header fields. The ranges point into `texts`.
 #[derive(Debug, Default)]
 struct Fields {
-    /// Numbers and booleans; its texts are empty.
+    /// Holds the numeric and boolean fields. Its string fields are empty.
     numbers: SendMessageRequest<'static>,
     texts: Arena,
     producer_group: Range<usize>,
@@ -91,7 +91,7 @@ impl UsualSend {
         let (&[.., serialize, a, b, c], rest) = frame.split_first_chunk::<PREFIX_LEN>()?;
         let head = rest.get(..u32::from_be_bytes([0, a, b, c]) as usize)?;
         let rest = head.strip_prefix(b"{\"code\":")?;
-        let (code, len) = usual_int(rest, 0)?;
+        let (code, len) = fast_int(rest, 0)?;
         if serialize != SerializeType::Json.byte()
             || !matches!(code, SEND_MESSAGE_V2 | SEND_BATCH_MESSAGE)
         {
@@ -100,7 +100,7 @@ impl UsualSend {
         let rest = rest.get(len..)?.strip_prefix(b",\"extFields\":{")?;
         let mut fields = Fields::default();
         let len = fields.read(simdutf8::basic::from_utf8(rest).ok()?, texts)?;
-        let end = UsualEnd::read(rest.get(len..)?)?;
+        let end = HeaderTail::read(rest.get(len..)?)?;
         (end.flag & FLAG_RESPONSE == 0).then(|| Self {
             id: RequestId {
                 opaque: end.opaque,
@@ -120,7 +120,7 @@ impl UsualSend {
     #[doc(hidden)]
     pub fn ext_fields<'s>(&'s self, texts: &FieldTexts<'s>) -> SmallVec<[(&'s str, &'s str); 20]> {
         let mut texts = texts.0;
-        texts[LETTERS + usize::from(b'i' - b'a')] = self.header().properties;
+        texts[FIRST_LETTER + usize::from(b'i' - b'a')] = self.header().properties;
         let fields = NAMES.into_iter().zip(texts);
         fields
             .filter_map(|(name, text)| Some((name, text?)))
@@ -133,13 +133,13 @@ impl UsualSend {
         crate::frame::parse(self.frame.clone()).ok()
     }
 
-    /// The account that it names.
+    /// The access key of the sender's account, if the request has one.
     pub fn access_key(&self) -> Option<&str> {
         let range = self.fields.access_key.clone()?;
         self.fields.texts.text().get(range)
     }
 
-    /// Its typed header.
+    /// The request's typed header.
     #[inline]
     pub fn header(&self) -> SendMessageRequest<'_> {
         let fields = &self.fields;
@@ -161,35 +161,35 @@ impl Fields {
         let bytes = text.as_bytes();
         let (mut at, mut seen) = (0, 0);
         loop {
-            let (place, letter) = match *bytes.get(at..)? {
+            let (index, letter) = match *bytes.get(at..)? {
                 [b'"', letter @ b'a'..=b'n', b'"', b':', b'"', ..] => {
-                    (LETTERS + usize::from(letter - b'a'), Some(letter))
+                    (FIRST_LETTER + usize::from(letter - b'a'), Some(letter))
                 }
                 [b'"', ref rest @ ..] => {
                     let is_next = |name: &&str| {
                         let after = rest.strip_prefix(name.as_bytes());
                         after.is_some_and(|after| after.starts_with(b"\":\""))
                     };
-                    (NAMES[..LETTERS].iter().position(is_next)?, None)
+                    (NAMES[..FIRST_LETTER].iter().position(is_next)?, None)
                 }
                 _ => return None,
             };
             // Repeated fields are left to the general parser, which limits their number.
-            if seen & 1 << place != 0 {
+            if seen & 1 << index != 0 {
                 return None;
             }
-            seen |= 1 << place;
-            let start = at + NAMES.get(place)?.len() + 4;
-            let end = find_end(bytes, start, b'"')?;
+            seen |= 1 << index;
+            let start = at + NAMES.get(index)?.len() + 4;
+            let end = find_quote_or_escape(bytes, start, b'"')?;
             at = if letter == Some(b'i') {
                 self.read_properties(text, start, end)?
             } else if bytes.get(end) == Some(&b'"') {
                 let value = text.get(start..end)?;
-                *texts.0.get_mut(place)? = Some(value);
+                *texts.0.get_mut(index)? = Some(value);
                 if let Some(letter) = letter {
                     self.set(letter, value)?;
-                } else if NAMES.get(place) == Some(&ACCESS_KEY) {
-                    self.access_key = Some(self.keep(value));
+                } else if NAMES.get(index) == Some(&ACCESS_KEY) {
+                    self.access_key = Some(self.store_text(value));
                 }
                 end + 1
             } else {
@@ -209,9 +209,9 @@ impl Fields {
         let int = || i32::try_from(long()?).ok();
         let numbers = &mut self.numbers;
         match letter {
-            b'a' => self.producer_group = self.keep(value),
-            b'b' => self.topic = self.keep(value),
-            b'c' => self.default_topic = self.keep(value),
+            b'a' => self.producer_group = self.store_text(value),
+            b'b' => self.topic = self.store_text(value),
+            b'c' => self.default_topic = self.store_text(value),
             b'd' => numbers.default_topic_queue_nums = int()?,
             b'e' => numbers.queue_id = int()?,
             b'f' => numbers.sys_flag = int()?,
@@ -221,13 +221,13 @@ impl Fields {
             b'k' => numbers.unit_mode = crate::header::is_true(value.as_bytes()),
             b'l' => numbers.max_reconsume_times = Some(int()?),
             b'm' => numbers.batch = crate::header::is_true(value.as_bytes()),
-            b'n' => self.bname = Some(self.keep(value)),
+            b'n' => self.bname = Some(self.store_text(value)),
             _ => return None,
         }
         Some(())
     }
 
-    fn keep(&mut self, value: &str) -> Range<usize> {
+    fn store_text(&mut self, value: &str) -> Range<usize> {
         let texts = self.texts.text_mut();
         texts.push_str(value);
         texts.len() - value.len()..texts.len()
@@ -236,9 +236,9 @@ impl Fields {
     /// Reads the one value that usually has escapes. It starts at `start`; `end` is its first backslash or its closing
     /// quote. Returns the position after that quote.
     fn read_properties(&mut self, text: &str, start: usize, end: usize) -> Option<usize> {
-        let mut value = Unescape {
+        let mut value = Unescaper {
             text: text.as_bytes(),
-            valid: Some(text),
+            utf8_text: Some(text),
             at: start,
             quote: b'"',
         };

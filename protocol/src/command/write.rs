@@ -1,5 +1,6 @@
-//! Writers for both encodings of headers. The JSON is what Java writes: members in alphabetical order, and every ext
-//! value as a string. Only `serializeTypeCurrentRPC` is left out, because nobody reads it.
+//! Writes the header of a frame, as JSON or in RocketMQ's binary encoding. The JSON is what Java writes: members in
+//! alphabetical order, and the value of every ext field (the request-specific key-value pairs) as a string. Only
+//! `serializeTypeCurrentRPC` is left out, because nobody reads it.
 
 use bytes::{BufMut, BytesMut};
 
@@ -22,6 +23,7 @@ pub(super) struct Head<'a> {
     pub(super) body_len: usize,
 }
 
+/// Appends a frame without its body, taking the ext fields from a typed header.
 pub(super) fn head_with_header<'h>(
     out: &mut BytesMut,
     head: &Head<'_>,
@@ -37,7 +39,7 @@ pub(super) fn head_with_header<'h>(
                 header.write(&mut sink);
                 sink.close();
             }
-            json_behind_fields(out, head)
+            json_after_fields(out, head)
         }
         SerializeType::Rocketmq => {
             let mut sink = BinarySink::open(out, head);
@@ -50,6 +52,7 @@ pub(super) fn head_with_header<'h>(
     finish(out, start, head, fits);
 }
 
+/// Appends a frame without its body, taking the ext fields from `ext`.
 pub(super) fn head_with_ext(out: &mut BytesMut, head: &Head<'_>, ext: &ExtFields) {
     let start = out.len();
     out.put_bytes(0, PREFIX_LEN);
@@ -63,7 +66,7 @@ pub(super) fn head_with_ext(out: &mut BytesMut, head: &Head<'_>, ext: &ExtFields
                 ext.iter().for_each(|(key, value)| sink.put(key, value));
                 sink.close();
             }
-            json_behind_fields(out, head)
+            json_after_fields(out, head)
         }
         SerializeType::Rocketmq => {
             let mut sink = BinarySink::open(out, head);
@@ -114,7 +117,7 @@ fn json_before_fields(out: &mut BytesMut, head: &Head<'_>) {
 
 /// Always succeeds, because JSON can contain every number and text.
 #[inline]
-fn json_behind_fields(out: &mut BytesMut, head: &Head<'_>) -> bool {
+fn json_after_fields(out: &mut BytesMut, head: &Head<'_>) -> bool {
     out.put_slice(b",\"flag\":");
     put_int(out, head.flag);
     out.put_slice(b",\"language\":\"");
@@ -143,7 +146,7 @@ struct JsonSink<'o> {
     out: &'o mut BytesMut,
     /// What the first field begins with.
     opening: &'static [u8],
-    fields: usize,
+    field_count: usize,
 }
 
 impl<'o> JsonSink<'o> {
@@ -152,25 +155,25 @@ impl<'o> JsonSink<'o> {
         Self {
             out,
             opening: b",\"extFields\":{\"",
-            fields: 0,
+            field_count: 0,
         }
     }
 
     #[inline]
     fn begin_field(&mut self) {
-        let before = match self.fields {
+        let before = match self.field_count {
             0 => self.opening,
-            _ => JSON_BETWEEN,
+            _ => JSON_SEPARATOR,
         };
         self.out.put_slice(before);
-        self.fields += 1;
+        self.field_count += 1;
     }
 
     #[inline]
     fn begin_named(&mut self, name: &FieldName) {
-        if self.fields == 0 {
+        if self.field_count == 0 {
             self.begin_field();
-            self.out.put_slice(&name.json[JSON_BETWEEN.len()..]);
+            self.out.put_slice(&name.json[JSON_SEPARATOR.len()..]);
         } else {
             self.out.put_slice(name.json);
         }
@@ -178,7 +181,7 @@ impl<'o> JsonSink<'o> {
 
     #[inline]
     fn close(&mut self) {
-        if self.fields > 0 {
+        if self.field_count > 0 {
             self.out.put_slice(b"\"}");
         }
     }
@@ -214,7 +217,7 @@ impl FieldSink for JsonSink<'_> {
 }
 
 /// Ends the value of a field and starts the name of the next.
-const JSON_BETWEEN: &[u8] = b"\",\"";
+const JSON_SEPARATOR: &[u8] = b"\",\"";
 
 /// The name of a declared field, and the start of the field in both encodings.
 #[derive(Debug)]
@@ -222,7 +225,7 @@ pub struct FieldName {
     pub(crate) text: &'static str,
     /// `","name":"`
     json: &'static [u8],
-    /// The name behind its length.
+    /// The name with its length prefix.
     binary: &'static [u8],
 }
 
@@ -236,15 +239,15 @@ impl FieldName {
     }
 }
 
-/// Fields that are encoded once and written often, for headers that are mostly the same. They are added like to any
-/// other [`FieldSink`], and then written into others.
+/// Fields that are encoded once and written often, for headers that are mostly the same. Fill it like any other
+/// [`FieldSink`], then pass it to `put_encoded` of another sink.
 #[derive(Clone, Debug, Default)]
 pub struct EncodedFields {
     fields: Vec<(String, String)>,
     json: BytesMut,
     binary: BytesMut,
     /// A field cannot be carried by a binary header.
-    misfit: bool,
+    too_long_for_binary: bool,
 }
 
 impl EncodedFields {
@@ -260,16 +263,16 @@ impl FieldSink for EncodedFields {
         let mut json = JsonSink {
             out: &mut self.json,
             opening: b"",
-            fields: self.fields.len(),
+            field_count: self.fields.len(),
         };
         json.put(key, value);
         let mut binary = BinarySink {
             out: &mut self.binary,
-            block: 0,
+            block_start: 0,
             fits: true,
         };
         binary.put(key, value);
-        self.misfit |= !binary.fits;
+        self.too_long_for_binary |= !binary.fits;
         self.fields.push((key.to_owned(), value.to_owned()));
     }
 }
@@ -301,22 +304,22 @@ fn first_escaped(text: &[u8]) -> Option<usize> {
     const ONES: u64 = u64::MAX / 255;
     const HIGH: u64 = ONES << 7;
     let zero = |bytes: u64| bytes.wrapping_sub(ONES) & !bytes;
-    let is_clean = |eight: &[u8; 8]| {
-        let eight = u64::from_ne_bytes(*eight);
-        let below_blank = eight.wrapping_sub(ONES * 0x20) & !eight;
-        let equal = |byte: u8| zero(eight ^ (ONES * u64::from(byte)));
-        (below_blank | equal(b'"') | equal(b'\\') | equal(0x7F)) & HIGH == 0
+    let is_clean = |chunk: &[u8; 8]| {
+        let chunk = u64::from_ne_bytes(*chunk);
+        let is_control = chunk.wrapping_sub(ONES * 0x20) & !chunk;
+        let equal = |byte: u8| zero(chunk ^ (ONES * u64::from(byte)));
+        (is_control | equal(b'"') | equal(b'\\') | equal(0x7F)) & HIGH == 0
     };
-    let (eights, _) = text.as_chunks::<8>();
-    let clean = 8 * eights.iter().take_while(|eight| is_clean(eight)).count();
-    let must = |byte: &u8| matches!(byte, b'"' | b'\\' | 0..0x20 | 0x7F);
-    Some(clean + text.get(clean..)?.iter().position(must)?)
+    let (chunks, _) = text.as_chunks::<8>();
+    let clean = 8 * chunks.iter().take_while(|chunk| is_clean(chunk)).count();
+    let needs_escape = |byte: &u8| matches!(byte, b'"' | b'\\' | 0..0x20 | 0x7F);
+    Some(clean + text.get(clean..)?.iter().position(needs_escape)?)
 }
 
 /// Writes a binary header with its block of fields.
 struct BinarySink<'o> {
     out: &'o mut BytesMut,
-    block: usize,
+    block_start: usize,
     fits: bool,
 }
 
@@ -333,15 +336,20 @@ impl<'o> BinarySink<'o> {
         let remark = if fits { remark } else { "" };
         out.put_u32(remark.len() as u32);
         out.put_slice(remark.as_bytes());
-        let block = out.len();
+        let block_start = out.len();
         out.put_u32(0);
-        Self { out, block, fits }
+        Self {
+            out,
+            block_start,
+            fits,
+        }
     }
 
     /// Sets the length of the block. Returns false if a field was too long.
     fn close(self) -> bool {
-        let len = self.out.len() - self.block - 4;
-        self.out[self.block..self.block + 4].copy_from_slice(&(len as u32).to_be_bytes());
+        let len = self.out.len() - self.block_start - 4;
+        self.out[self.block_start..self.block_start + 4]
+            .copy_from_slice(&(len as u32).to_be_bytes());
         self.fits && len <= MAX_HEADER_LEN
     }
 }
@@ -369,7 +377,7 @@ impl FieldSink for BinarySink<'_> {
     }
 
     fn put_encoded(&mut self, fields: &EncodedFields) {
-        self.fits &= !fields.misfit;
+        self.fits &= !fields.too_long_for_binary;
         self.out.put_slice(&fields.binary);
     }
 }
