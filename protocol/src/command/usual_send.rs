@@ -15,7 +15,7 @@ use crate::acl_signature::{ACCESS_KEY, SECURITY_TOKEN, SIGNATURE};
 use crate::code::request::{SEND_BATCH_MESSAGE, SEND_MESSAGE_V2};
 use crate::ext_fields::Arena;
 use crate::frame::PREFIX_LEN;
-use crate::header::{SendMessageRequest, short_number};
+use crate::header::{SendMessageRequest, parse_short_number};
 
 /// Bit mask of the fields `a` to `h`, which every send must have. Bit positions are indices into [`NAMES`].
 const REQUIRED: u32 = 0xFF << FIRST_LETTER;
@@ -205,7 +205,7 @@ impl Fields {
 
     /// Sets a field, by the names of [`SendMessageRequestV2`](crate::header::SendMessageRequestV2).
     fn set(&mut self, letter: u8, value: &str) -> Option<()> {
-        let long = || short_number(value.as_bytes());
+        let long = || parse_short_number(value.as_bytes());
         let int = || i32::try_from(long()?).ok();
         let numbers = &mut self.numbers;
         match letter {

@@ -54,9 +54,9 @@ header! {
     pub struct DeleteSubscriptionGroupRequest<'a> {
         /// Consumer group.
         group_name: &'a str = b"groupName",
-        /// Whether its offsets go too.
+        /// Whether to delete the group's offsets too.
         remove_offset: bool = b"removeOffset" or false,
-        /// The same from 5.x.
+        /// The name of `remove_offset` in 5.x.
         clean_offset: Option<bool> = b"cleanOffset",
     }
 
@@ -182,9 +182,9 @@ header! {
         queue_id: i32 = b"queueId" or 0,
         /// First entry.
         index: i64 = b"index" or 0,
-        /// Entries wanted.
+        /// The number of entries to return.
         count: i32 = b"count" or 0,
-        /// Group whose filter is tried on them.
+        /// The group whose filter is evaluated on the entries.
         consumer_group: Option<&'a str> = b"consumerGroup",
     }
 

@@ -1,8 +1,8 @@
-//! Headers of mini-MQ's own requests for backups.
+//! Headers of the requests with which a backup tool copies a broker's commit log. Only mini-MQ has them.
 
 use super::header;
 
-/// The most bytes that one request 31042 reads.
+/// The maximum number of bytes that one `READ_LOG` request reads.
 pub const LONGEST_LOG_READ: i64 = 8 << 20;
 
 header! {
@@ -10,17 +10,17 @@ header! {
     pub struct BeginBackupResponse<'a> {
         /// The name that master and slaves share.
         broker_name: &'a str = b"brokerName",
-        /// The length of a file of the log.
+        /// The size of each commit log file.
         file_size: i64 = b"fileSize",
         /// The first offset of the log.
         first: i64 = b"first",
-        /// Its end. Every message that this broker has acknowledged is below.
+        /// The end of the log. Every message that this broker has acknowledged lies below this offset.
         end: i64 = b"end",
         /// The broker's clock, ms since 1970.
         time: i64 = b"time",
     }
 
-    /// Code 31042. The body of the answer has the bytes, which lie in one file.
+    /// Request `READ_LOG` (31042). The range must lie within one log file. The answer's body has the bytes.
     pub struct ReadLogRequest {
         /// Offset in the log.
         offset: i64 = b"offset",

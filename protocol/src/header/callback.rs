@@ -12,7 +12,7 @@ header! {
         commit_log_offset: i64 = b"commitLogOffset",
         /// Unique id the client gave the message.
         msg_id: Option<&'a str> = b"msgId",
-        /// The same.
+        /// The same value as `msg_id`.
         transaction_id: Option<&'a str> = b"transactionId",
         /// Offset id.
         offset_msg_id: Option<&'a str> = b"offsetMsgId",
@@ -38,7 +38,7 @@ header! {
         default_topic_queue_nums: i32 = b"defaultTopicQueueNums",
         /// Queue.
         queue_id: i32 = b"queueId",
-        /// Bits of the message.
+        /// The message's system flags.
         sys_flag: i32 = b"sysFlag",
         /// The replying side's clock, ms.
         born_timestamp: i64 = b"bornTimestamp",

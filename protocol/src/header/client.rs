@@ -1,4 +1,5 @@
-//! Clients and transactions, as a broker serves them: codes 35, 37, 38, 323 (`RequestCode` of RocketMQ 4.9.8).
+//! Headers of requests to a broker about group membership and transactions (`RequestCode` of RocketMQ 4.9.8). A half
+//! message is a transactional message that is not committed yet.
 
 use super::header;
 
@@ -7,9 +8,9 @@ header! {
     pub struct UnregisterClientRequest<'a> {
         /// Client id.
         client_id: &'a str = b"clientID",
-        /// Producer group left.
+        /// The producer group that the client leaves.
         producer_group: Option<&'a str> = b"producerGroup",
-        /// Consumer group left.
+        /// The consumer group that the client leaves.
         consumer_group: Option<&'a str> = b"consumerGroup",
     }
 
@@ -53,7 +54,7 @@ pub const TRANSACTION_COMMIT: i32 = 8;
 /// `commitOrRollback`: discard the message.
 pub const TRANSACTION_ROLLBACK: i32 = 12;
 
-/// An ext field of mini-MQ in a request for locks: the client also gets the locks whose holders are no members of the group any
-/// more. A broker that knows the field repeats it in its answer.
+/// An ext field of mini-MQ in a request for queue locks: the client also takes over locks whose holders have left the
+/// group. A broker that supports the field echoes it in its answer.
 #[doc(hidden)]
 pub const FROM_FORMER_MEMBERS: &str = "fromFormerMembers";

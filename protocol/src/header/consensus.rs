@@ -1,11 +1,13 @@
-//! Name servers that agree on the masters of broker sets: codes 1005 (`GetMetaDataResponseHeader` of RocketMQ 5.x),
-//! 31020 and 31023, which only our own servers know.
+//! Headers for automatic failover, in which the name servers form a Raft group and elect the master of each broker set
+//! (a master and its slaves). Codes 1005 (`GetMetaDataResponseHeader`) and 1011 are from RocketMQ 5.x; only mini-MQ has
+//! the others.
 
 use std::borrow::Cow;
 
 use super::header;
 
-/// A further field of 31020, `true` while the broker's store cannot write, for instance because its disk is full.
+/// An extra field of `ReportMemberRequest`: `true` while the broker's store cannot write, for instance because its disk
+/// is full.
 pub const CANNOT_WRITE: &str = "cannotWrite";
 
 header! {
@@ -15,7 +17,7 @@ header! {
         group: Cow<'a, str> = b"group",
         /// Id of the leader, if there is one.
         controller_leader_id: Option<Cow<'a, str>> = b"controllerLeaderId",
-        /// Where it is.
+        /// Address of the leader.
         controller_leader_address: Option<Cow<'a, str>> = b"controllerLeaderAddress",
         /// Whether the answering name server is the leader.
         is_leader: bool = b"isLeader" or false,
@@ -27,17 +29,17 @@ header! {
     pub struct ReportMemberRequest<'a> {
         /// Name of the broker set.
         broker_name: &'a str = b"brokerName",
-        /// Which of its brokers.
+        /// The broker's id within the set.
         broker_id: i64 = b"brokerId",
-        /// Id of its store.
+        /// Id of the broker's store.
         store_id: &'a str = b"storeId",
-        /// Where clients reach it.
+        /// The address at which clients reach the broker.
         broker_addr: &'a str = b"brokerAddr",
-        /// Where slaves copy its log.
+        /// The address from which slaves replicate the broker's log.
         ha_server_addr: &'a str = b"haServerAddr",
-        /// The epoch in which it is the master or follows one; 0 after its start.
+        /// The epoch in which the broker is the master or follows one; 0 right after it starts.
         epoch: i64 = b"epoch",
-        /// The newest epoch that its store has heard of.
+        /// The newest epoch known to the broker's store.
         newest_epoch: i64 = b"newestEpoch",
         /// The epoch of the last message in its log.
         log_epoch: i64 = b"logEpoch",
@@ -49,9 +51,9 @@ header! {
         electable: bool = b"electable" or true,
         /// Whether the broker is stopping, so that another one must take over at once.
         leaving: bool = b"leaving" or false,
-        /// From the master: the brokerIds of the in-sync set that it wants, separated by `,`.
+        /// Only from the master: the brokerIds of the proposed in-sync set, separated by `,`.
         in_sync: Option<Cow<'a, str>> = b"inSync",
-        /// From the master: the version of the in-sync set that this one is to replace.
+        /// Only from the master: the version of the in-sync set that the proposal replaces.
         version: Option<i64> = b"version",
     }
 
@@ -67,7 +69,7 @@ header! {
         ha_server_addr: Option<Cow<'a, str>> = b"haServerAddr",
         /// The brokerIds of the in-sync set, separated by `,`.
         in_sync: Cow<'a, str> = b"inSync",
-        /// Counts the changes of that set.
+        /// The version of the in-sync set, which increases with each change.
         version: i64 = b"version",
         /// Whether the master must step down.
         step_down: bool = b"stepDown" or false,
@@ -93,13 +95,13 @@ header! {
         broker_id: i64 = b"brokerControllerIdsToClean",
     }
 
-    /// Code 31023, from a name server to another.
+    /// Request `AGREE` (31023): a Raft message from one name server to another.
     pub struct AgreeRequest<'a> {
         /// `hello`, `append`, `vote` or `snapshot`.
         step: &'a str = b"step",
         /// Id of the receiving name server.
         to: &'a str = b"to",
-        /// Id of its store; `hello` has none.
+        /// Id of the receiver's store; absent in `hello`.
         store: Option<&'a str> = b"store",
     }
 }

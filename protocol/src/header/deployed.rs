@@ -1,18 +1,21 @@
-//! Headers of mini-MQ's own requests about deployed filters.
+//! Headers of mini-MQ's requests about deployed filters: WebAssembly modules that brokers store by name and version,
+//! and that filter servers run. An *attachment* applies a filter to one consumer group and topic.
 
 use super::header;
 
-/// A filter server that knows codes 31011 and 31012 has this field in its registration.
+/// A filter server sets this field in its registration if it can run deployed filters (`LOAD_FILTER`,
+/// `JUDGE_MESSAGES`).
 pub const JUDGES: &str = "judges";
-/// In a pull that a filter server makes under a group of its own: the consumer's group.
+/// The field that names the consumer's group when a filter server pulls under its own group name.
 pub const FOR_GROUP: &str = "forGroup";
 
 header! {
-    /// Codes 31030, 31031 and 31035. The module is the body of the request 31030, and of the answer to 31035.
+    /// Requests `DEPLOY_FILTER` (31030), `DELETE_FILTER` (31031) and `GET_FILTER_MODULE` (31035). The module is the
+    /// body of the deploy request, and of the answer to the get request.
     pub struct FilterVersionRequest<'a> {
         /// The filter's name.
         name: &'a str = b"name",
-        /// From 1.
+        /// The version number, starting at 1.
         version: i32 = b"version",
     }
 
@@ -30,7 +33,8 @@ header! {
         attachment: Option<&'a str> = b"attachment",
     }
 
-    /// Code 31012. The body has the records. Code 22 answers that the attachment is not loaded.
+    /// Request `JUDGE_MESSAGES` (31012): evaluates a filter on the records in the body. The answer is `QUERY_NOT_FOUND`
+    /// if the attachment is not loaded.
     pub struct JudgeMessagesRequest {
         /// The attachment's id.
         id: i64 = b"id",
@@ -38,7 +42,8 @@ header! {
 
     /// The answer to code 31012. The body has the lines that the filter has logged.
     pub struct JudgeMessagesResponse<'a> {
-        /// For each of the first records, `1` if the filter keeps it and `0` if it drops it. The others are not judged.
+        /// One character for each evaluated record, in order: `1` to keep it, `0` to drop it. Any further records were
+        /// not evaluated.
         verdicts: &'a str = b"verdicts" or "",
         /// Why the filter has failed on the next record.
         failure: Option<&'a str> = b"failure",

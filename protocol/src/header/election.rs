@@ -1,4 +1,4 @@
-//! A slave becomes master: codes 31022 and 31024, which only our own brokers know.
+//! Headers of the requests that promote a slave to master and make the old master hand over. Only mini-MQ has them.
 
 use super::header;
 
@@ -13,7 +13,7 @@ header! {
     pub struct ElectMasterResponse<'a> {
         /// The new master's role: `SYNC_MASTER` or `ASYNC_MASTER`.
         broker_role: &'a str = b"brokerRole",
-        /// Where its log ended then.
+        /// Where the new master's log ended at the promotion.
         log_end: i64 = b"logEnd",
         /// The old master's address, if known.
         old_master: Option<&'a str> = b"oldMaster",
@@ -21,10 +21,14 @@ header! {
         handed_over: bool = b"handedOver" or false,
     }
 
-    /// Code 31024, to a master, from the slave that takes its place.
+    /// Request `HAND_OVER` (31024), to a master from the slave that replaces it.
     pub struct HandOverRequest<'a> {
-        /// `pause`: take no messages for now; `resume`: take them again; `stepDown`: become a slave after that pause;
-        /// `follow`: become a slave, another is master already; `elected`: the same, by an election of the name servers.
+        /// The step of the handover:
+        /// - `pause`: stop accepting messages.
+        /// - `resume`: accept messages again.
+        /// - `stepDown`: become a slave, after `pause`.
+        /// - `follow`: become a slave, because another broker is already master.
+        /// - `elected`: like `follow`, after an election by the name servers.
         step: &'a str = b"step",
         /// Name of both brokers.
         broker_name: &'a str = b"brokerName",
@@ -32,7 +36,7 @@ header! {
         broker_id: i64 = b"brokerId",
         /// Where clients reach the new master.
         master_addr: &'a str = b"masterAddr",
-        /// Where slaves copy its log.
+        /// The address from which slaves replicate the new master's log.
         ha_server_addr: &'a str = b"haServerAddr",
         /// Time of the election, ms since 1970; the latest election wins. In the step `elected`, this is the epoch.
         elected: i64 = b"elected",

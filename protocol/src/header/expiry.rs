@@ -1,19 +1,21 @@
-//! Fields of mini-MQ's own that guard messages against early expiry.
+//! Header fields with which mini-MQ guards against deleting messages too early, through a wrong clock or a shortened
+//! retention time.
 
 use super::header;
 
-/// In the answer to the registration of one of our brokers: the name server's wall clock, ms.
+/// The field with the name server's wall clock (ms), in its answer to the registration of a mini-MQ broker.
 #[doc(hidden)]
 pub const NAME_SERVER_TIME: &str = "nameServerTime";
 
 header! {
-    /// Code 31080. Without a topic, the body has settings as that of code 25.
+    /// Request `PREVIEW_EXPIRY` (31080): asks which messages would expire after a change. Without a topic, the body has
+    /// broker settings as in `UPDATE_BROKER_CONFIG`.
     #[doc(hidden)]
     #[non_exhaustive]
     pub struct PreviewExpiryRequest<'a> {
         /// Topic.
         topic: Option<&'a str> = b"topic",
-        /// Changes of its attributes, as in code 17.
+        /// Changes to the topic's attributes: `+key=value` or `-key`, separated by commas.
         attributes: Option<&'a str> = b"attributes",
     }
 
@@ -21,13 +23,13 @@ header! {
     #[doc(hidden)]
     #[non_exhaustive]
     pub struct PreviewExpiryResponse {
-        /// How many topics would get a shorter time.
+        /// How many topics would get a shorter retention time.
         topics: i64 = b"topics" or 0,
         /// How many of their messages are older than that time.
         messages: i64 = b"messages" or 0,
-        /// The longest of their present times.
+        /// The longest current retention time among those topics.
         old_hours: i64 = b"oldHours" or 0,
-        /// The shortest of their new times.
+        /// The shortest new retention time among those topics.
         new_hours: i64 = b"newHours" or 0,
     }
 }

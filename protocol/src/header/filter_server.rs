@@ -1,5 +1,5 @@
-//! Filter servers: codes 301 and 302 (`RequestCode` of RocketMQ 4.9.8). Pulls from them use
-//! [`super::PullMessageRequest`].
+//! Headers for filter servers, which run consumers' message filters next to a broker (`RequestCode` of RocketMQ 4.9.8).
+//! Pulls from a filter server use [`super::PullMessageRequest`].
 
 use super::header;
 
@@ -8,9 +8,9 @@ use super::header;
 pub const OWN_FILTER: &str = "ownFilter";
 
 header! {
-    /// Code 301, to the broker it filters for.
+    /// Request `REGISTER_FILTER_SERVER` (301), from a filter server to its broker.
     pub struct RegisterFilterServerRequest<'a> {
-        /// Where consumers reach it, `ip:port`.
+        /// The `ip:port` at which consumers reach the filter server.
         filter_server_addr: &'a str = b"filterServerAddr",
     }
 

@@ -1,4 +1,5 @@
-//! The macros that declare headers.
+//! The macros that declare typed headers: structs that are decoded from, and written to, the ext fields (key-value
+//! pairs) of a request or an answer.
 
 /// Declares headers: `field: Type = b"wireName"`. `or default` allows a field of a primitive type to be missing.
 macro_rules! header {

@@ -177,7 +177,7 @@ impl<'a> FieldValue<'a> for Cow<'a, str> {
 
 /// Reads the most frequent form of numbers: up to 18 digits and nothing else.
 #[inline]
-pub(crate) fn short_number(digits: &[u8]) -> Option<i64> {
+pub(crate) fn parse_short_number(digits: &[u8]) -> Option<i64> {
     if digits.is_empty() || digits.len() > 18 {
         return None;
     }
@@ -197,7 +197,7 @@ macro_rules! integer_field {
         /// A decimal number as Java parses it: without blanks and within the range. A leading `+` is accepted.
         impl<'a> FieldValue<'a> for $integer {
             fn read(field: &'static str, raw: Text<'a>) -> Result<Self, HeaderError> {
-                if let Some(number) = short_number(raw.as_bytes()) {
+                if let Some(number) = parse_short_number(raw.as_bytes()) {
                     let read = Self::try_from(number);
                     return read.map_err(|_| out_of_range(field, number, $expected));
                 }
@@ -222,8 +222,9 @@ pub fn is_true(text: &[u8]) -> bool {
     text == b"1" || text.eq_ignore_ascii_case(b"true")
 }
 
-/// The fields that choose what an administrative request changes. A misspelt `true` would do something else than was asked for, and
-/// report success. Other fields are read as leniently as RocketMQ reads them, because clients depend on that.
+/// Boolean fields that must be spelled correctly, because they choose what an admin request changes: a misspelt `true`
+/// would otherwise count as false, and the request would still report success. Other fields are parsed as leniently as
+/// in RocketMQ, because clients depend on that.
 const STRICT_BOOLEANS: &[&str] = &[
     "admin",
     "cleanOffset",

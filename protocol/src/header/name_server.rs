@@ -12,23 +12,25 @@ pub const TAKES_PARTS: &str = "takesParts";
 /// server that knows a later one refuses the registration.
 pub const MASTER_EPOCH: &str = "masterEpoch";
 
-/// An ext field of mini-MQ in the answer to a master's registration (103): the address that its name had before, if a broker is
-/// still registered there.
+/// An ext field of mini-MQ in the answer to a master's registration (103): the address of the previous master with this
+/// broker name, if a broker is still registered there.
 pub const REPLACED_MASTER: &str = "replacedMaster";
 
-/// Why a mini-MQ server cannot do its job: a figure of a broker (28), and an ext field in the answers of a name server to 319 and of a
-/// filter server with its statistics. It is absent if all is well.
+/// The key under which a mini-MQ server reports why it cannot do its job; absent if the server is healthy. It appears
+/// in a broker's runtime stats, and as an ext field in the answers to `GET_NAMESRV_CONFIG` and `GET_FILTER_STATS`.
 pub const TROUBLE: &str = "trouble";
-/// Followed by a producer group, a figure of a broker (28): the open transactions about which no producer could be asked.
+/// A key prefix in a broker's runtime stats, followed by a producer group. The value counts the open transactions for
+/// whose state no producer could be asked.
 #[doc(hidden)]
 pub const UNASKED_TRANSACTIONS: &str = "unaskedTransactions.";
 
-/// The figure of a broker (28) that has its version of mini-MQ.
+/// The key of the mini-MQ version in a broker's runtime stats.
 #[doc(hidden)]
 pub const MINIMQ_VERSION: &str = "minimqVersion";
 
-/// With this field in request 106, the clusters of the answer also name the broker sets that have recently lost their last address.
-/// In request 105, the route of an ordered topic also has the queues that the catalog gives to sets which are down.
+/// An ext field that asks to include broker sets (a master and its slaves) that are down. `GET_BROKER_CLUSTER_INFO`
+/// then also lists sets that recently lost their last address. In `GET_ROUTEINFO_BY_TOPIC`, the route of an ordered
+/// topic also has the queues that the cluster's catalog assigns to such sets.
 #[doc(hidden)]
 pub const WITH_ABSENT_SETS: &str = "withAbsentSets";
 
@@ -127,7 +129,7 @@ header! {
     pub struct DeleteTopicFromNamesrvRequest<'a> {
         /// Topic.
         topic: &'a str = b"topic",
-        /// Only there.
+        /// Deletes the topic only in this cluster.
         cluster_name: Option<&'a str> = b"clusterName",
     }
 

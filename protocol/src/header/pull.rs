@@ -11,15 +11,15 @@ header! {
         topic: &'a str = b"topic",
         /// Queue.
         queue_id: i32 = b"queueId",
-        /// First queue offset wanted.
+        /// The queue offset to read from.
         queue_offset: i64 = b"queueOffset",
-        /// Messages wanted at most.
+        /// The maximum number of messages to return.
         max_msg_nums: i32 = b"maxMsgNums",
-        /// Bits of the pull.
+        /// The pull's flag bits (`sys_flag::pull`).
         sys_flag: i32 = b"sysFlag",
         /// Committed for the group if the commit bit is set.
         commit_offset: i64 = b"commitOffset",
-        /// How long the broker may hold the pull.
+        /// How long the broker may wait for messages (long poll).
         suspend_timeout_millis: i64 = b"suspendTimeoutMillis",
         /// Expression, when the subscription bit is set.
         subscription: Option<&'a str> = b"subscription",
@@ -27,13 +27,13 @@ header! {
         sub_version: i64 = b"subVersion",
         /// `TAG` or `SQL92`; none is `TAG`.
         expression_type: Option<&'a str> = b"expressionType",
-        /// Bytes wanted at most (5.x).
+        /// The maximum number of bytes to return (5.x).
         max_msg_bytes: Option<i32> = b"maxMsgBytes",
         /// Broker name.
         bname: Option<&'a str> = b"bname",
     }
 
-    /// Sent with codes 0, 19, 20 and 21.
+    /// The answer to a pull, sent with `SUCCESS`, `PULL_NOT_FOUND`, `PULL_RETRY_IMMEDIATELY` and `PULL_OFFSET_MOVED`.
     pub struct PullMessageResponse {
         /// Broker to pull from next: 0 the master.
         suggest_which_broker_id: i64 = b"suggestWhichBrokerId",
@@ -41,7 +41,7 @@ header! {
         next_begin_offset: i64 = b"nextBeginOffset",
         /// First offset of the queue.
         min_offset: i64 = b"minOffset",
-        /// One behind the last.
+        /// One past the last offset of the queue.
         max_offset: i64 = b"maxOffset",
     }
 
@@ -51,17 +51,17 @@ header! {
         topic: &'a str = b"topic",
         /// A key of the message, or its unique id.
         key: &'a str = b"key",
-        /// Messages wanted at most.
+        /// The maximum number of messages to return.
         max_num: i32 = b"maxNum",
-        /// Stored not before, ms.
+        /// The earliest store time, ms.
         begin_timestamp: i64 = b"beginTimestamp",
-        /// Stored not after, ms.
+        /// The latest store time, ms.
         end_timestamp: i64 = b"endTimestamp",
         /// Whether `key` is a unique key. Then the broker's own limit replaces `max_num`.
         unique_key_query: Option<bool> = b"_UNIQUE_KEY_QUERY",
     }
 
-    /// Answer to 12, on 0 and 22.
+    /// The answer to `QUERY_MESSAGE` (12), sent with `SUCCESS` and `QUERY_NOT_FOUND`.
     pub struct QueryMessageResponse {
         /// Store time of the last message indexed.
         index_last_update_timestamp: i64 = b"indexLastUpdateTimestamp",
@@ -77,7 +77,7 @@ header! {
         topic: &'a str = b"topic",
         /// Queue.
         queue_id: i32 = b"queueId",
-        /// If false, the answer is 22 instead of offset 0 when no offset is stored (5.x).
+        /// If false, the answer is `QUERY_NOT_FOUND` instead of offset 0 when no offset is stored (5.x).
         set_zero_if_not_found: Option<bool> = b"setZeroIfNotFound",
         /// Broker name.
         bname: Option<&'a str> = b"bname",
@@ -135,7 +135,7 @@ header! {
 
     /// Answer to 30.
     pub struct GetMaxOffsetResponse {
-        /// One behind the last.
+        /// One past the last offset of the queue.
         offset: i64 = b"offset",
     }
 

@@ -1,16 +1,18 @@
-//! Fields and flags that concern quotas. RocketMQ has none of them.
+//! Header fields and frame flags for rate quotas on topics, groups and accounts. Only mini-MQ has them.
 
 use super::header;
 
-/// The ext field with the time to wait, in the refusal of a send by a quota.
+/// The ext field that tells a producer how long to wait after a quota has refused its send.
 pub const RETRY_AFTER_MS: &str = "retryAfterMs";
-/// The ext field in which a filter server or a former master names the account of its client, whose quotas then apply.
+/// The ext field that names the client's account when a filter server or a former master makes a request on its behalf.
+/// That account's quotas apply.
 pub const FOR_ACCOUNT: &str = "forAccount";
 
-/// A bit in the flag of a send's frame: the send must not overtake one that a quota has refused. It is refused too if there was such a
-/// refusal for its connection, producer group and queue since the last [`FLAG_RESUMES`]. RocketMQ ignores both bits.
+/// A frame flag that keeps pipelined sends in order. The broker refuses a send with this flag if a quota has refused an
+/// earlier send of the same connection, producer group and queue since the last [`FLAG_RESUMES`]. RocketMQ ignores both
+/// flags.
 pub const FLAG_FOLLOWS: i32 = 1 << 8;
-/// A bit in the flag of a send's frame: the producer has seen all refusals, and goes on with its oldest send.
+/// A frame flag on a send: the producer has seen all quota refusals, and resumes with its oldest send.
 pub const FLAG_RESUMES: i32 = 1 << 9;
 
 header! {

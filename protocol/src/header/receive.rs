@@ -1,18 +1,19 @@
-//! Headers of the requests that receive and acknowledge single messages (POP of RocketMQ 5.x).
+//! Headers for receive mode (POP in RocketMQ 5.x). The broker hands out individual messages and hides each from the
+//! group until it is acknowledged by its receipt handle, or its invisibility timeout expires.
 
 use std::fmt;
 
 use super::header;
 
-/// The answer to code 200050 if a limit is reached. For other requests the number has another meaning.
+/// The result code of `POP_MESSAGE` if a limit is reached. For other requests the number has another meaning.
 pub const POLLING_FULL: i32 = 209;
-/// The answer to code 200050 if no message came in time.
+/// The result code of `POP_MESSAGE` if no message arrived in time.
 pub const POLLING_TIMEOUT: i32 = 210;
-/// The most messages of one request.
+/// The maximum number of messages that one request receives.
 pub const MOST_RECEIVED: i32 = 32;
 /// The longest time for which a request hides a message: 12 hours, as in RocketMQ's proxy.
 pub const LONGEST_INVISIBLE_MS: i64 = 12 * 3_600_000;
-/// In an answer of mini-MQ: how many of the handles belong to an earlier delivery, or to none.
+/// An ext field in mini-MQ's answers: the number of receipt handles that belong to an earlier delivery, or to none.
 pub const STALE: &str = "stale";
 /// An ext field of mini-MQ in a receive: the broker checks the request and stores where a new group begins, but hands out no message.
 #[doc(hidden)]
@@ -33,7 +34,7 @@ header! {
         invisible_time: i64 = b"invisibleTime",
         /// How long the request may wait, ms.
         poll_time: i64 = b"pollTime",
-        /// The client's time. This broker counts from the arrival instead.
+        /// The client's clock. mini-MQ measures from the request's arrival instead.
         born_time: i64 = b"bornTime" or 0,
         /// Where a new group starts: 0 at the beginning, 1 at the end.
         init_mode: i32 = b"initMode" or 1,
@@ -41,13 +42,13 @@ header! {
         exp_type: Option<&'a str> = b"expType",
         /// Tags or SQL.
         exp: Option<&'a str> = b"exp",
-        /// Keeps the order of each message group, even if the consumer group is not set to that.
+        /// Keeps the order of each message group, even if the consumer group is not configured for ordering.
         order: bool = b"order" or false,
-        /// A request that repeats it gets the messages of the lost answer.
+        /// Identifies this attempt. If the answer is lost, a retry with the same id gets the same messages.
         attempt_id: Option<&'a str> = b"attemptId",
-        /// Of mini-MQ: the messages stay hidden while this consumer lives.
+        /// mini-MQ only: the messages stay hidden while this consumer is alive.
         auto_renew: bool = b"autoRenew" or false,
-        /// Of mini-MQ: replaces the group's `retryMaxTimes`.
+        /// mini-MQ only: overrides the group's `retryMaxTimes`.
         max_reconsume_times: Option<i32> = b"maxReconsumeTimes",
     }
 
@@ -59,7 +60,7 @@ header! {
         invisible_time: i64 = b"invisibleTime",
         /// For the receipt handles. mini-MQ gives a checksum of group and topic.
         revive_qid: i32 = b"reviveQid",
-        /// Messages that still wait.
+        /// The number of messages still waiting for delivery.
         rest_num: i64 = b"restNum" or 0,
         /// `0 queueId firstOffset` for each queue, separated by `;`.
         start_offset_info: Option<&'a str> = b"startOffsetInfo",
@@ -83,19 +84,20 @@ header! {
 
     /// Code 200053, beside the fields of [`AckMessageRequest`].
     pub struct ChangeInvisibleTimeRequest<'a> {
-        /// When the message comes again, ms from now.
+        /// When the message becomes visible again, ms from now.
         invisible_time: i64 = b"invisibleTime",
         /// This delivery does not count as an attempt.
         suspend: bool = b"suspend" or false,
-        /// Of mini-MQ, for a message that has failed. With `retry` it becomes a dead letter at once if that was its last attempt,
-        /// and a negative time means the pause of the group's policy. With `reject` it becomes one in any case.
+        /// mini-MQ only, for a failed message. `retry` dead-letters the message at once if this was its last attempt; a
+        /// negative `invisible_time` then selects the backoff of the group's retry policy. `reject` always dead-letters
+        /// the message.
         outcome: Option<&'a str> = b"outcome",
-        /// Of mini-MQ: replaces the group's `retryMaxTimes`.
+        /// mini-MQ only: overrides the group's `retryMaxTimes`.
         max_reconsume_times: Option<i32> = b"maxReconsumeTimes",
     }
 }
 
-/// Names one delivery of a message. Clients make it from the numbers of the answer.
+/// Identifies one delivery of a message. Clients build it from the fields of `PopMessageResponse`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReceiptHandle<'a> {
     /// As in the answer.

@@ -1,4 +1,5 @@
-//! Headers of mini-MQ's own requests about dead letters and blocked queues.
+//! Headers of mini-MQ's admin requests that list, replay or discard dead letters, and that move a group past a message
+//! that blocks its queue. A dead letter is *handled* once it has been replayed or discarded.
 
 use std::ops::Range;
 
@@ -16,15 +17,16 @@ header! {
     pub struct HandleDeadLettersRequest<'a> {
         /// Consumer group.
         group: &'a str = b"group",
-        /// Queue offsets of its dead letters, as [`ranges_text`] writes them. Those that were handled before are left out.
+        /// Queue offsets of the group's dead letters, as [`ranges_text`] writes them. Dead letters that are already
+        /// handled are skipped.
         offsets: &'a str = b"offsets",
-        /// Whether the group gets them again. Otherwise they are discarded.
+        /// Whether to redeliver the dead letters to the group. Otherwise they are discarded.
         replay: bool = b"replay" or false,
     }
 
     /// The answer to code 31006.
     pub struct HandleDeadLettersResponse {
-        /// How many this request has handled.
+        /// The number of dead letters that this request has handled.
         count: i64 = b"count" or 0,
     }
 
@@ -36,19 +38,19 @@ header! {
         topic: &'a str = b"topic",
         /// Queue.
         queue_id: i32 = b"queueId",
-        /// Where the group is now.
+        /// The group's current offset.
         from: i64 = b"from",
-        /// Where it continues.
+        /// The group's new offset.
         to: i64 = b"to",
         /// Whether the message at `from` becomes a dead letter of the group.
         dead_letter: bool = b"deadLetter" or false,
     }
 }
 
-/// The most dead letters that one request 31006 sends again.
+/// The maximum number of dead letters that one `HANDLE_DEAD_LETTERS` request replays.
 pub const MOST_REPLAYED: i64 = 256;
 
-/// `0..5,7..8` for the numbers 0 to 4, and 7.
+/// Formats half-open ranges: `0..5,7..8` stands for the numbers 0 to 4, and 7.
 pub fn ranges_text(ranges: &[Range<i64>]) -> String {
     let texts: Vec<String> = ranges.iter().map(|range| format!("{range:?}")).collect();
     texts.join(",")
@@ -56,13 +58,13 @@ pub fn ranges_text(ranges: &[Range<i64>]) -> String {
 
 /// Reads what [`ranges_text`] writes. `None` unless the ranges ascend from 0 or above and none is empty.
 pub fn ranges_of(text: &str) -> Option<Vec<Range<i64>>> {
-    let mut least = 0;
+    let mut min_start = 0;
     let range = |text: &str| {
         let (start, end) = text.split_once("..")?;
         let range: Range<i64> = start.parse().ok()?..end.parse().ok()?;
-        let is_sound = least <= range.start && !range.is_empty();
-        least = range.end;
-        is_sound.then_some(range)
+        let is_valid = min_start <= range.start && !range.is_empty();
+        min_start = range.end;
+        is_valid.then_some(range)
     };
     text.split_terminator(',').map(range).collect()
 }

@@ -1,4 +1,5 @@
-//! Headers of mini-MQ's own requests about purges and the archive.
+//! Headers of mini-MQ's admin requests that purge a topic or manage the archive, the bucket or folder to which a broker
+//! copies messages for long retention.
 
 use super::header;
 
@@ -22,7 +23,7 @@ header! {
     /// Code 31071.
     #[non_exhaustive]
     pub struct GetArchiveStatusRequest<'a> {
-        /// Only this topic. It is described even if it has no time of its own.
+        /// Only this topic. It is reported even if it has no retention time of its own.
         topic: Option<&'a str> = b"topic",
     }
 
@@ -31,14 +32,14 @@ header! {
     pub struct VerifyArchiveRequest<'a> {
         /// Only this topic.
         topic: Option<&'a str> = b"topic",
-        /// The field `next` of the previous answer.
+        /// The pagination cursor: the field `next` of the previous answer.
         after: Option<&'a str> = b"after",
     }
 
     /// Code 31074.
     #[non_exhaustive]
     pub struct ArchiveOrphansRequest {
-        /// Whether to remove them.
+        /// Whether to remove the orphans (objects that the broker does not use), instead of only listing them.
         remove: bool = b"remove" or false,
     }
 
@@ -47,7 +48,7 @@ header! {
     pub struct RecoverExpiredRequest<'a> {
         /// Topic.
         topic: &'a str = b"topic",
-        /// Raises the topic's `reserve.time` to so many hours.
+        /// Raises the topic's retention time (`reserve.time`) to this number of hours.
         hours: Option<i64> = b"hours",
     }
 }

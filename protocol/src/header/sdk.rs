@@ -1,4 +1,5 @@
-//! What a proxy adds to the requests that it makes for the gRPC SDKs of RocketMQ 5.x.
+//! The header fields (ext fields) that a proxy adds when it calls a broker on behalf of a gRPC SDK client of RocketMQ
+//! 5.x.
 
 use std::net::SocketAddr;
 
@@ -7,10 +8,11 @@ use crate::Command;
 
 /// The ext field that marks the request of a proxy.
 pub const SDK_PEER: &str = "sdkPeer";
-/// A heartbeat with this ext field registers nobody. The broker holds it for so many ms, and refuses it as soon as a right that it needs
-/// is withdrawn.
+/// Turns a heartbeat into a long poll on permissions, which registers no client. The broker holds the request for the
+/// given number of ms, and refuses it as soon as a permission that it needs is revoked.
 pub const WATCH_RIGHTS: &str = "watchRightsMillis";
-/// A heartbeat or a receive with this ext field creates no group, and is refused with code 26 if its group is missing.
+/// A heartbeat or a receive with this ext field creates no group, and is refused with `SUBSCRIPTION_GROUP_NOT_EXIST` if
+/// its group is missing.
 #[doc(hidden)]
 pub const EXISTING_GROUP: &str = "existingGroup";
 /// Request 31040 with this ext field creates nothing. The body of its answer has the group's settings.
@@ -19,27 +21,31 @@ pub const GROUP_SETTINGS: &str = "groupSettings";
 /// The ext field with the broker's `maxMessageSize`, in the answer to request 31040.
 #[doc(hidden)]
 pub const LARGEST_BODY: &str = "maxMessageSize";
-/// The id of the SDK client. With it, a broker renews the client's messages for as long as it calls through any proxy.
+/// The ext field with the SDK client's id. The broker keeps the client's received messages invisible for as long as the
+/// client makes calls through any proxy.
 #[doc(hidden)]
 pub const SDK_CLIENT: &str = "sdkClient";
-/// Code 200053 with this ext field changes nothing. It says that the client has got the answer that began with this message.
+/// `CHANGE_MESSAGE_INVISIBLETIME` with this ext field changes no timeout. It confirms that the client has received the
+/// answer that began with this message.
 #[doc(hidden)]
 pub const SDK_PASSED_ON: &str = "sdkPassedOn";
-/// A heartbeat with this ext field is of a client that has no Telemetry stream at this proxy, so that it cannot be asked anything.
+/// Marks the heartbeat of a client that has no Telemetry stream at this proxy, so the broker cannot send requests to
+/// that client.
 #[doc(hidden)]
 pub const SDK_WITHOUT_STREAM: &str = "sdkWithoutStream";
 
-/// The address of the SDK client for which a proxy makes this request. `None`: the sender asks for itself.
+/// The address of the SDK client for which a proxy makes this request. `None` if the request is not proxied.
 pub fn sdk_peer(request: &Command) -> Option<SocketAddr> {
     request.ext.get(SDK_PEER)?.parse().ok()
 }
 
 header! {
-    /// Beside the fields of each request. A proxy has no account: the broker checks what the client has signed.
+    /// The client's identity, which a proxy adds to each request. A proxy has no account: the broker verifies the
+    /// client's signature.
     pub struct SdkCaller<'a> {
         /// The client's `ip:port`.
         peer: &'a str = b"sdkPeer",
-        /// Its account.
+        /// The client's account.
         access_key: Option<&'a str> = b"sdkAccessKey",
         /// The value of `x-mq-date-time`, which is all that an SDK signs.
         date: Option<&'a str> = b"sdkDate",
@@ -67,9 +73,10 @@ header! {
         message_type: Option<&'a str> = b"messageType",
         /// Whether the group keeps the order of message groups.
         in_order: bool = b"order" or false,
-        /// How often the group gets a message.
+        /// The maximum number of delivery attempts for a message.
         attempts: i32 = b"attempts" or 1,
-        /// The pauses after the first attempts, in ms and separated by commas. The last one also holds for later attempts.
+        /// The backoff after each of the first attempts, in ms and separated by commas. The last value also applies to
+        /// later attempts.
         pauses: Option<&'a str> = b"pauses",
     }
 }

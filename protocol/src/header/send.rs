@@ -1,4 +1,5 @@
-//! Headers of sends: codes 10, 310, 320, 324, 325, 36 (`RequestCode` of RocketMQ 4.9.8).
+//! Headers of the requests that send messages, return them for a retry, and list or recall timed messages
+//! (`RequestCode` of RocketMQ 4.9.8).
 
 use super::{EncodedFields, FieldSink, Header, HeaderError, header, header_fields};
 use crate::code::request;
@@ -15,11 +16,11 @@ header! {
         topic: &'a str = b"topic",
         /// The topic whose settings are used if the topic must be created, usually `TBW102`.
         default_topic: &'a str = b"defaultTopic",
-        /// Queues wanted when the topic is created.
+        /// The number of queues if the topic must be created.
         default_topic_queue_nums: i32 = b"defaultTopicQueueNums",
         /// Negative: the broker picks a write queue.
         queue_id: i32 = b"queueId",
-        /// Bits of the message.
+        /// The message's system flags.
         sys_flag: i32 = b"sysFlag",
         /// The sender's clock, ms.
         born_timestamp: i64 = b"bornTimestamp",
@@ -39,7 +40,8 @@ header! {
         bname: Option<&'a str> = b"bname",
     }
 
-    /// Describes the stored message. Sent with codes 0, 10, 11 and 12. Refusals have [`SendMessageRefusal`].
+    /// Describes the stored message. Sent with `SUCCESS`, `FLUSH_DISK_TIMEOUT`, `SLAVE_NOT_AVAILABLE` and
+    /// `FLUSH_SLAVE_TIMEOUT`. Refusals have [`SendMessageRefusal`].
     pub struct SendMessageResponse<'a> {
         /// Offset message id. For a batch, the ids are joined by `,`.
         msg_id: &'a str = b"msgId",
@@ -61,9 +63,9 @@ header! {
         msg_id: &'a str = b"msgId",
         /// Queue the broker chose or was told.
         queue_id: i32 = b"queueId",
-        /// Offset in that queue, or in the one in which the message waits.
+        /// Offset in that queue, or in the internal queue in which the message awaits delivery.
         queue_offset: i64 = b"queueOffset",
-        /// Recalls a timed message.
+        /// The handle for recalling (cancelling) a timed message.
         recall_handle: Option<&'a str> = b"recallHandle",
         /// The broker's region, `DefaultRegion`.
         msg_region: Option<&'a str> = b"MSG_REGION",
@@ -93,11 +95,11 @@ header! {
         topic: &'a str = b"topic",
         /// Only those with this key or unique key.
         key: Option<&'a str> = b"key",
-        /// Most messages in the answer.
+        /// The maximum number of messages to return.
         max_num: i32 = b"maxNum",
-        /// `lastTimestamp` of the answer before.
+        /// For pagination: `lastTimestamp` of the previous answer.
         after_timestamp: i64 = b"afterTimestamp" or -1,
-        /// `lastOffset` of the answer before.
+        /// For pagination: `lastOffset` of the previous answer.
         after_offset: i64 = b"afterOffset" or -1,
     }
 
@@ -134,34 +136,34 @@ header! {
 /// An ext field of mini-MQ in request 36: why the consumer has failed. The broker keeps it as the property `LAST_ERROR`.
 pub const LAST_ERROR: &str = "lastError";
 
-/// The most bytes of that text that are kept.
-const LONGEST_ERROR: usize = 1024;
+/// The maximum length of a consumer's error text, in bytes.
+const MAX_ERROR_LEN: usize = 1024;
 
-/// The beginning of such a text, on one line.
+/// Truncates a consumer's error text to the maximum length, and puts it on one line.
 #[must_use]
 pub fn error_text(text: &str) -> String {
-    text[..text.floor_char_boundary(LONGEST_ERROR)]
+    text[..text.floor_char_boundary(MAX_ERROR_LEN)]
         .replace(char::is_control, " ")
         .trim()
         .to_owned()
 }
 
-/// The properties of a retry or dead letter with this error. The message counts for more than the text, which is cut to the room
-/// that is left.
+/// Sets `LAST_ERROR` in the properties of a retry or dead letter. The text is truncated to the room that is left, so
+/// that it never makes the properties too long.
 #[must_use]
 pub fn with_error(properties: PropertiesBuf, text: &str) -> PropertiesBuf {
-    /// More than a broker adds while the message waits.
-    const ROOM: usize = 1024;
-    let (mut all, text) = (PropertiesBuf::new(), error_text(text));
-    all.extend(properties.properties(), |name| {
+    /// Room for the properties that a broker adds while the message awaits delivery.
+    const RESERVED_LEN: usize = 1024;
+    let (mut updated, text) = (PropertiesBuf::new(), error_text(text));
+    updated.extend(properties.properties(), |name| {
         name != properties::name::LAST_ERROR
     });
-    let room = properties::MAX_PROPERTIES_LEN.saturating_sub(all.as_str().len() + ROOM);
+    let room = properties::MAX_PROPERTIES_LEN.saturating_sub(updated.as_str().len() + RESERVED_LEN);
     let text = &text[..text.floor_char_boundary(room)];
     if !text.is_empty() {
-        all.push(properties::name::LAST_ERROR, text);
+        updated.push(properties::name::LAST_ERROR, text);
     }
-    all
+    updated
 }
 
 impl<'a> SendMessageRequest<'a> {
@@ -206,14 +208,14 @@ impl<'a> Header<'a> for SendMessageRequestV2<'a> {
     }
 
     fn write(&self, sink: &mut impl FieldSink) {
-        write_before(&self.0, sink);
+        write_leading_fields(&self.0, sink);
         header_fields!(@write self.0, sink, born_timestamp = b"g", flag = b"h", properties = b"i",);
-        write_after(&self.0, sink);
+        write_trailing_fields(&self.0, sink);
     }
 }
 
 /// Writes the fields before those that differ from message to message.
-fn write_before(request: &SendMessageRequest<'_>, sink: &mut impl FieldSink) {
+fn write_leading_fields(request: &SendMessageRequest<'_>, sink: &mut impl FieldSink) {
     header_fields!(@write request, sink,
         producer_group = b"a",
         topic = b"b",
@@ -224,8 +226,8 @@ fn write_before(request: &SendMessageRequest<'_>, sink: &mut impl FieldSink) {
     );
 }
 
-/// Writes the fields after those.
-fn write_after(request: &SendMessageRequest<'_>, sink: &mut impl FieldSink) {
+/// Writes the fields after those that differ from message to message.
+fn write_trailing_fields(request: &SendMessageRequest<'_>, sink: &mut impl FieldSink) {
     header_fields!(@write request, sink,
         reconsume_times = b"j",
         unit_mode = b"k",
@@ -246,8 +248,8 @@ impl SendMessageTemplate {
     /// Encodes all fields of `request` except time, flag and properties.
     pub fn new(request: &SendMessageRequest<'_>) -> Self {
         let (mut before, mut after) = (EncodedFields::default(), EncodedFields::default());
-        write_before(request, &mut before);
-        write_after(request, &mut after);
+        write_leading_fields(request, &mut before);
+        write_trailing_fields(request, &mut after);
         Self { before, after }
     }
 }

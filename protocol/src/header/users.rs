@@ -2,8 +2,8 @@
 
 use super::header;
 
-/// The value of [`ListUsersRequest::reveal`]. A signature covers only the values of fields, so with a common word such as
-/// `true` the signature of another request would fit.
+/// The value of [`ListUsersRequest::reveal`]. A signature covers the values of fields but not their names, so with a
+/// common value such as `true`, the signature of another request could be replayed.
 pub const REVEAL_PASSWORDS: &str = "passwords of all users";
 
 header! {
@@ -17,9 +17,9 @@ header! {
     /// Code 3005.
     #[non_exhaustive]
     pub struct ListUsersRequest<'a> {
-        /// A part of the names.
+        /// Lists only users whose name contains this text.
         filter: Option<&'a str> = b"filter",
-        /// Our own: [`REVEAL_PASSWORDS`], with which a Super user copies users.
+        /// mini-MQ only: [`REVEAL_PASSWORDS`] includes the passwords, so that a Super user can copy users.
         reveal: Option<&'a str> = b"reveal",
     }
 
@@ -28,18 +28,18 @@ header! {
     pub struct AclRequest<'a> {
         /// `User:NAME`. A subject in the body overrides it.
         subject: Option<&'a str> = b"subject",
-        /// For 3008: the policy of the entry.
+        /// For a deletion: the policy type of the entry.
         policy_type: Option<&'a str> = b"policyType",
-        /// For 3008: the resource of the entry.
+        /// For a deletion: the resource of the entry.
         resource: Option<&'a str> = b"resource",
     }
 
     /// Code 3010.
     #[non_exhaustive]
     pub struct ListAclsRequest<'a> {
-        /// A part of the subjects.
+        /// Lists only subjects that contain this text.
         subject_filter: Option<&'a str> = b"subjectFilter",
-        /// A part of the resources.
+        /// Lists only resources that contain this text.
         resource_filter: Option<&'a str> = b"resourceFilter",
     }
 
@@ -56,7 +56,8 @@ header! {
         source_ip: Option<&'a str> = b"sourceIp",
     }
 
-    /// Code 31051. The body is the client's frame. The optional fields are for the master's audit log.
+    /// Request `FORWARD_USER_CHANGE` (31051): a slave forwards a client's change to its master. The body is the
+    /// client's frame. The optional fields are for the master's audit log.
     #[non_exhaustive]
     pub struct ForwardUserChangeRequest<'a> {
         /// The IP address from which the slave has got the request.
