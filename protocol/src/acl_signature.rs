@@ -25,7 +25,7 @@ pub const UNIQUE_KEY_QUERY: &str = "_UNIQUE_KEY_QUERY";
 const SIGNATURE_LEN: usize = 20;
 
 /// The sorted fields of a request. Ordinary requests have fewer, so this does not allocate.
-type Sorted<'a> = SmallVec<[(&'a str, &'a str); 24]>;
+type SortedFields<'a> = SmallVec<[(&'a str, &'a str); 24]>;
 
 /// The bytes that the signature covers.
 #[must_use]
@@ -41,9 +41,9 @@ pub fn content<'a>(fields: impl IntoIterator<Item = (&'a str, &'a str)>, body: &
 /// A secret, prepared for signing.
 #[derive(Clone)]
 pub struct SigningKey {
-    requests: Hmac<Sha1>,
-    /// With another function, so that no proof can pass for the signature of a request.
-    proofs: Hmac<Sha256>,
+    request_mac: Hmac<Sha1>,
+    /// Uses a different hash function, so that a proof is never valid as a request signature.
+    proof_mac: Hmac<Sha256>,
 }
 
 /// Shows that its sender knows a secret: see [`SigningKey::prove`].
@@ -55,22 +55,23 @@ impl SigningKey {
     pub fn new(secret: &str) -> Self {
         let secret = secret.as_bytes();
         Self {
-            requests: Hmac::new_from_slice(secret).expect("HMAC takes a key of any length"),
-            proofs: Hmac::new_from_slice(secret).expect("HMAC takes a key of any length"),
+            request_mac: Hmac::new_from_slice(secret).expect("HMAC takes a key of any length"),
+            proof_mac: Hmac::new_from_slice(secret).expect("HMAC takes a key of any length"),
         }
     }
 
-    /// Signs what is no request: between brokers, a challenge and what its receiver says of itself.
+    /// Signs data other than a request. Brokers authenticate to each other by signing a challenge together with their
+    /// description of themselves.
     #[must_use]
     pub fn prove(&self, content: &[u8]) -> Proof {
-        let mac = self.proofs.clone().chain_update(content);
+        let mac = self.proof_mac.clone().chain_update(content);
         mac.finalize().into_bytes().into()
     }
 
     /// Whether `proof` is that of `content`, compared in constant time.
     #[must_use]
     pub fn proves(&self, content: &[u8], proof: &Proof) -> bool {
-        let mac = self.proofs.clone().chain_update(content);
+        let mac = self.proof_mac.clone().chain_update(content);
         mac.verify_slice(proof).is_ok()
     }
 
@@ -115,24 +116,25 @@ impl SigningKey {
                 .is_ok()
     }
 
-    /// Whether `signature` is what a gRPC SDK makes of `date`: its HMAC in hex. Compares in constant time.
+    /// Whether `signature` is the hex HMAC of `date`, which is how a gRPC SDK signs. Compares in constant time.
     ///
-    /// Only a date counts. Otherwise the content and signature of any overheard request would pass for ever.
+    /// `date` must look like a date. Otherwise the content and signature of any captured request would be valid
+    /// credentials for ever.
     #[must_use]
     pub fn verify_date(&self, date: &str, signature: &str) -> bool {
-        let fits = |byte: u8| byte.is_ascii_digit() || b"TZ:+-. ".contains(&byte);
+        let is_date_char = |byte: u8| byte.is_ascii_digit() || b"TZ:+-. ".contains(&byte);
         let mut decoded = [0; SIGNATURE_LEN];
-        let mac = self.requests.clone().chain_update(date);
+        let mac = self.request_mac.clone().chain_update(date);
         (1..=40).contains(&date.len())
-            && date.bytes().all(fits)
+            && date.bytes().all(is_date_char)
             && crate::hex::decode_into(signature, &mut decoded).is_some()
             && mac.verify_slice(&decoded).is_ok()
     }
 
-    fn mac(&self, fields: &Sorted<'_>, left_out: Option<&str>, body: &[u8]) -> Hmac<Sha1> {
-        let mut mac = self.requests.clone();
+    fn mac(&self, fields: &SortedFields<'_>, excluded: Option<&str>, body: &[u8]) -> Hmac<Sha1> {
+        let mut mac = self.request_mac.clone();
         for (name, value) in fields {
-            if Some(*name) != left_out {
+            if Some(*name) != excluded {
                 mac.update(value.as_bytes());
             }
         }
@@ -169,8 +171,8 @@ pub fn verify<'a>(
 }
 
 /// The signed fields in Java's order. If a name occurs twice, the last value counts.
-fn sorted<'a>(fields: impl IntoIterator<Item = (&'a str, &'a str)>) -> Sorted<'a> {
-    let mut sorted: Sorted<'a> = fields
+fn sorted<'a>(fields: impl IntoIterator<Item = (&'a str, &'a str)>) -> SortedFields<'a> {
+    let mut sorted: SortedFields<'a> = fields
         .into_iter()
         .filter(|(name, _)| *name != SIGNATURE)
         .collect();

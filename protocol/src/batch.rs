@@ -33,9 +33,9 @@ pub enum BatchError {
         at: usize,
         /// What was being read.
         part: &'static str,
-        /// Bytes it takes.
+        /// The number of bytes required.
         need: usize,
-        /// Bytes there are.
+        /// The number of bytes available.
         have: usize,
     },
     /// A negative length.
@@ -120,7 +120,7 @@ impl<'a> BatchRecords<'a> {
         let mut at = self.at;
         let mut take = |part: &'static str, need: usize| {
             let rest = self.body.get(at..).unwrap_or_default();
-            let cut = BatchError::Cut {
+            let truncated = BatchError::Cut {
                 index: self.index,
                 at: self.at,
                 part,
@@ -128,7 +128,7 @@ impl<'a> BatchRecords<'a> {
                 have: rest.len(),
             };
             at = at.saturating_add(need);
-            rest.get(..need).ok_or(cut)
+            rest.get(..need).ok_or(truncated)
         };
         let negative = |part: &'static str, len: i32| BatchError::Negative {
             index: self.index,

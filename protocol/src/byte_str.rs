@@ -1,4 +1,5 @@
-//! [`ByteStr`]: text in a [`Bytes`], so that a remark can be a slice of its frame.
+//! [`ByteStr`]: text in a [`Bytes`], so that a string such as an answer's remark (its error text) can be a slice of the
+//! received frame.
 
 use std::fmt;
 use std::ops::Deref;
@@ -14,7 +15,7 @@ use bytes::Bytes;
 pub struct ByteStr(Bytes);
 
 impl ByteStr {
-    /// A text of the program. Needs neither a copy nor a reference count.
+    /// Wraps a static string, without a copy or a reference count.
     pub const fn from_static(text: &'static str) -> Self {
         Self(Bytes::from_static(text.as_bytes()))
     }

@@ -2,6 +2,8 @@
 
 use crate::internal::request_traits::Trait::{self, *};
 
+/// Declares a module of codes from rows of `NAME = number, "doc";`. A request row also lists the request's traits in
+/// brackets, such as `Changes` (it modifies state) or `Audited` (it is written to the audit log).
 macro_rules! codes {
     ($(#[$attribute:meta])* request { $($name:ident = $code:literal, [$($trait:ident),*], $doc:literal;)* }) => {
         codes! { $(#[$attribute])* request { $($name = $code, $doc;)* } }
@@ -18,7 +20,7 @@ macro_rules! codes {
         pub mod $module {
             $( #[doc = $doc] pub const $name: i32 = $code; )*
 
-            /// All of them with their names, by number.
+            /// All codes with their names, sorted by number.
             pub const ALL: &[(i32, &str)] = &[$( ($code, stringify!($name)), )*];
 
             /// The name of a code.
@@ -31,8 +33,8 @@ macro_rules! codes {
 }
 
 codes! {
-    /// Request codes. The first word says who handles them: B broker, N name server, F filter server, C client, –
-    /// nobody.
+    /// Request codes. Each description starts with the receiver: B broker, N name server, F filter server, C client, –
+    /// unused. "Our own" marks a request that only mini-MQ has. A "set" is a broker set: a master and its slaves.
     request {
         SEND_MESSAGE = 10, [Traffic], "B: one message or a batch, long header names.";
         PULL_MESSAGE = 11, [Traffic, LongPoll], "B, F: messages of a queue.";

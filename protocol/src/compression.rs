@@ -1,5 +1,5 @@
-//! Compression of message bodies (`UtilAll` of RocketMQ 4.9.8). The producer compresses, the consumer decompresses,
-//! and the broker does neither.
+//! Compression of message bodies (`UtilAll` of RocketMQ 4.9.8). The producer compresses, the consumer decompresses, and
+//! the broker does neither. The message's flag word (`sysFlag`) records the algorithm.
 
 #![cfg_attr(
     not(any(feature = "lz4", feature = "zlib", feature = "zstd")),
@@ -70,7 +70,7 @@ pub enum CompressionError {
     /// Compression failed.
     #[error("a body of {len} bytes cannot be compressed as {kind:?}: {reason}")]
     Compress {
-        /// The kind wanted.
+        /// The requested algorithm.
         kind: CompressionType,
         /// Bytes of the plain body.
         len: usize,
@@ -80,7 +80,7 @@ pub enum CompressionError {
 }
 
 impl CompressionError {
-    /// Of an error of decompression: whether a build with another feature could read the body.
+    /// Whether this decompression error only means that the algorithm's Cargo feature is off.
     #[must_use]
     #[doc(hidden)]
     pub fn is_missing_feature(&self) -> bool {
@@ -236,13 +236,13 @@ fn read_limited(
     compressed_len: usize,
     limit: usize,
 ) -> std::io::Result<Vec<u8>> {
-    let mut plain = Vec::with_capacity(first_capacity(compressed_len, limit));
+    let mut plain = Vec::with_capacity(initial_capacity(compressed_len, limit));
     std::io::Read::read_to_end(&mut decoder.take(limit as u64 + 1), &mut plain)?;
     Ok(plain)
 }
 
 /// An estimate of the decompressed size. It is bounded, so that a small malicious body does not reserve much memory.
-fn first_capacity(compressed_len: usize, limit: usize) -> usize {
+fn initial_capacity(compressed_len: usize, limit: usize) -> usize {
     compressed_len
         .saturating_mul(4)
         .clamp(4096, 64 * 1024)

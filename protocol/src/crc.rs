@@ -1,5 +1,5 @@
-//! The checksum of a message's body (`MessageDecoder` of RocketMQ 4.9.8). The seal covers the whole record: see
-//! [`crate::message::check`].
+//! The checksum of a message's body (`MessageDecoder` of RocketMQ 4.9.8). A second checksum, the seal, covers the whole
+//! stored record: see [`crate::message::check`].
 
 /// The bits of a CRC-32 that RocketMQ stores.
 pub(crate) const CRC_BITS: u32 = 0x7FFF_FFFF;
@@ -12,7 +12,7 @@ pub fn body_crc(body: &[u8]) -> i32 {
     BodyHash::of(body).crc()
 }
 
-/// All 32 bits of a body's CRC, which the seal needs. The default is that of an empty body.
+/// All 32 bits of a body's CRC, which the whole-record checksum needs. The default is the CRC of an empty body.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct BodyHash(pub(crate) u32);
 

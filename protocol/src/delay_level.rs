@@ -7,7 +7,7 @@ pub const DEFAULT: &str = "1s 5s 10s 30s 1m 2m 3m 4m 5m 6m 7m 8m 9m 10m 20m 30m 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DelayLevels(Vec<i64>);
 
-/// An item that is no delay.
+/// An item of the setting that is not a valid delay.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "delay level {level} is \"{item}\": a whole number and one of s, m, h, d was expected, items apart by one blank"

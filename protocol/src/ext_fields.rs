@@ -43,6 +43,7 @@ pub(crate) struct Span {
     len: u32,
 }
 
+/// Set in `Span::start` if the span refers to the arena.
 const IN_ARENA: u32 = 1 << 31;
 
 /// The header bytes and the arena.
@@ -122,8 +123,8 @@ impl ExtFields {
         Self::default()
     }
 
-    /// Notes that an empty value means a missing field, as in binary headers.
-    pub(crate) fn read_from_binary(&mut self) {
+    /// Makes an empty value count as a missing field, as binary headers require.
+    pub(crate) fn treat_empty_as_absent(&mut self) {
         self.empty_is_absent = true;
     }
 
@@ -135,7 +136,7 @@ impl ExtFields {
     }
 
     /// Removes the fields read so far, because a JSON header has a second `extFields`. Spans stay valid.
-    pub(crate) fn restart(&mut self, present: bool) {
+    pub(crate) fn reset(&mut self, present: bool) {
         self.fields.clear();
         self.present = present;
     }
@@ -302,33 +303,33 @@ impl fmt::Debug for ExtFields {
     }
 }
 
-/// Text that belongs to one command. Its memory is returned to the thread's spare buffers, so that escaped values do
-/// not need an allocation each. Every send in JSON has them, in its properties.
+/// Text that belongs to one command. Its memory is returned to a thread-local pool, so that escaped values do not need
+/// an allocation each. Every JSON send has escapes, in its properties.
 #[derive(Debug, Default)]
 pub(crate) struct Arena(String);
 
-/// The number of spare buffers of a thread (usually enough for the commands of one read), their largest size, and
-/// their total size.
-const SPARE_BUFFERS: usize = 512;
-const SPARE_BUFFER_LEN: usize = 32 * 1024;
-const SPARE_BYTES: usize = 256 * 1024;
+/// Limits of a thread's pool: the number of buffers (usually enough for the commands of one read), the size of each,
+/// and their total size.
+const MAX_POOLED_BUFFERS: usize = 512;
+const MAX_POOLED_BUFFER_LEN: usize = 32 * 1024;
+const MAX_POOLED_BYTES: usize = 256 * 1024;
 
-/// The spare buffers of a thread.
-struct Spare {
+/// The reusable arena buffers of a thread.
+struct BufferPool {
     buffers: Vec<String>,
     bytes: usize,
 }
 
-impl Spare {
+impl BufferPool {
     fn take(&mut self) -> Option<String> {
         let text = self.buffers.pop()?;
         self.bytes -= text.capacity();
         Some(text)
     }
 
-    fn give(&mut self, mut text: String) {
+    fn put(&mut self, mut text: String) {
         let bytes = self.bytes + text.capacity();
-        if self.buffers.len() < SPARE_BUFFERS && bytes <= SPARE_BYTES {
+        if self.buffers.len() < MAX_POOLED_BUFFERS && bytes <= MAX_POOLED_BYTES {
             text.clear();
             self.bytes = bytes;
             self.buffers.push(text);
@@ -337,7 +338,7 @@ impl Spare {
 }
 
 thread_local! {
-    static SPARE: RefCell<Spare> = const { RefCell::new(Spare { buffers: Vec::new(), bytes: 0 }) };
+    static POOL: RefCell<BufferPool> = const { RefCell::new(BufferPool { buffers: Vec::new(), bytes: 0 }) };
 }
 
 impl Arena {
@@ -347,8 +348,8 @@ impl Arena {
 
     pub(crate) fn text_mut(&mut self) -> &mut String {
         if self.0.capacity() == 0 {
-            let spare = SPARE.try_with(|spare| spare.borrow_mut().take());
-            self.0 = spare.ok().flatten().unwrap_or_default();
+            let pool = POOL.try_with(|pool| pool.borrow_mut().take());
+            self.0 = pool.ok().flatten().unwrap_or_default();
         }
         &mut self.0
     }
@@ -366,12 +367,12 @@ impl Clone for Arena {
 
 impl Drop for Arena {
     fn drop(&mut self) {
-        if self.0.capacity() == 0 || self.0.capacity() > SPARE_BUFFER_LEN {
+        if self.0.capacity() == 0 || self.0.capacity() > MAX_POOLED_BUFFER_LEN {
             return;
         }
         let text = std::mem::take(&mut self.0);
         // This fails while the thread ends. Then the buffer is freed.
-        let _ = SPARE.try_with(|spare| spare.borrow_mut().give(text));
+        let _ = POOL.try_with(|pool| pool.borrow_mut().put(text));
     }
 }
 

@@ -2,7 +2,8 @@
 //! complete and within the limits. [`parse`] makes a [`Command`] from a complete frame without copying. Neither
 //! panics on any input.
 //!
-//! [`crate::command`] reads and writes headers.
+//! A frame consists of a 4-byte length, a 4-byte header word (one byte for the header's encoding, three for its
+//! length), the header and the body. [`crate::command`] reads and writes headers.
 
 use bytes::{Buf, Bytes};
 

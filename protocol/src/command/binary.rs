@@ -55,7 +55,7 @@ pub(crate) fn read(head: Bytes, command: &mut Command) -> Result<(), FrameError>
         end: block.end,
     };
     let ext = &mut command.ext;
-    ext.read_from_binary();
+    ext.treat_empty_as_absent();
     while reader.at < reader.end {
         let at = reader.at;
         let key = reader.read_i16_prefixed("key longer than the ext fields")?;

@@ -180,7 +180,7 @@ impl Reader<'_, '_> {
 
     fn ext_fields(&mut self) -> Result<()> {
         if self.peek() == Some(b'{') {
-            self.ext.restart(true);
+            self.ext.reset(true);
             self.at += 1;
             loop {
                 self.fast_fields();
@@ -190,7 +190,7 @@ impl Reader<'_, '_> {
             }
         }
         match self.value()? {
-            None => self.ext.restart(false),
+            None => self.ext.reset(false),
             Some(_) => return Err(self.fail("extFields is not an object")),
         }
         Ok(())

@@ -1,4 +1,4 @@
-//! The LZ4 frame format.
+//! Compresses and decompresses message bodies in the LZ4 frame format.
 
 use std::io::{self, Read, Write};
 
@@ -17,25 +17,25 @@ pub(super) fn compress(body: &[u8]) -> Result<Vec<u8>, lz4_flex::frame::Error> {
 pub(super) fn decompress(body: &[u8], limit: usize) -> io::Result<Vec<u8>> {
     let mut decoder = FrameDecoder::new(Source {
         rest: body,
-        starved: false,
+        read_past_end: false,
     });
     let plain = read_limited(&mut decoder, body.len(), limit)?;
     // The decoder does not notice if the end mark of a frame is missing.
-    if decoder.get_ref().starved {
+    if decoder.get_ref().read_past_end {
         return Err(io::Error::other("it ends too early"));
     }
     Ok(plain)
 }
 
-/// The compressed bytes. Notes if the decoder wants to read more than there are.
+/// Reads the compressed bytes, and records whether the decoder asked for more than were left.
 struct Source<'a> {
     rest: &'a [u8],
-    starved: bool,
+    read_past_end: bool,
 }
 
 impl Read for Source<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        self.starved |= self.rest.len() < buffer.len();
+        self.read_past_end |= self.rest.len() < buffer.len();
         self.rest.read(buffer)
     }
 }

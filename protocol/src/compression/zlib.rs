@@ -1,8 +1,8 @@
-//! RFC 1950.
+//! Compresses and decompresses message bodies in the zlib format (RFC 1950).
 
 use flate2::{Compress, Compression, Decompress, FlushCompress, FlushDecompress, Status};
 
-use super::first_capacity;
+use super::initial_capacity;
 
 pub(super) fn deflate(body: &[u8], level: i32) -> Result<Vec<u8>, flate2::CompressError> {
     let level = Compression::new(u32::try_from(level.clamp(0, 9)).unwrap_or(5));
@@ -10,7 +10,9 @@ pub(super) fn deflate(body: &[u8], level: i32) -> Result<Vec<u8>, flate2::Compre
     // If data cannot be compressed, it grows by a few bytes for each block.
     let mut out = Vec::with_capacity(body.len() / 2 + 64);
     loop {
-        let rest = body.get(taken(compressor.total_in())..).unwrap_or_default();
+        let rest = body
+            .get(saturating_usize(compressor.total_in())..)
+            .unwrap_or_default();
         if compressor.compress_vec(rest, &mut out, FlushCompress::Finish)? == Status::StreamEnd {
             return Ok(out);
         }
@@ -21,25 +23,27 @@ pub(super) fn deflate(body: &[u8], level: i32) -> Result<Vec<u8>, flate2::Compre
 /// Returns at most one byte more than `limit`. Unlike a reader over the stream, it notices if the stream is
 /// incomplete.
 pub(super) fn inflate(body: &[u8], limit: usize) -> Result<Vec<u8>, &'static str> {
-    let most = limit.saturating_add(1);
+    let max_len = limit.saturating_add(1);
     let mut inflater = Decompress::new(true);
-    let mut out = Vec::with_capacity(first_capacity(body.len(), limit));
+    let mut out = Vec::with_capacity(initial_capacity(body.len(), limit));
     loop {
-        let rest = body.get(taken(inflater.total_in())..).unwrap_or_default();
+        let rest = body
+            .get(saturating_usize(inflater.total_in())..)
+            .unwrap_or_default();
         let status = inflater
             .decompress_vec(rest, &mut out, FlushDecompress::None)
             .map_err(|_| "corrupt data")?;
-        if status == Status::StreamEnd || out.len() >= most {
-            out.truncate(most);
+        if status == Status::StreamEnd || out.len() >= max_len {
+            out.truncate(max_len);
             return Ok(out);
         }
         if out.len() < out.capacity() {
             return Err("it ends too early");
         }
-        out.reserve_exact(out.len().min(most - out.len()));
+        out.reserve_exact(out.len().min(max_len - out.len()));
     }
 }
 
-fn taken(total: u64) -> usize {
+fn saturating_usize(total: u64) -> usize {
     usize::try_from(total).unwrap_or(usize::MAX)
 }

@@ -1,4 +1,4 @@
-//! Zstandard.
+//! Decompresses Zstandard message bodies, with limits on the output size and on the decoder's window.
 
 use super::read_limited;
 
