@@ -13,7 +13,7 @@ use minimq_protocol::body::FilterAttachment;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{JudgeMessagesRequest, JudgeMessagesResponse, LoadFilterRequest};
 use minimq_protocol::internal::sql::{MismatchReport, WhereExpression};
-use minimq_protocol::internal::verdicts::{IGNORES_BODIES, MOST_KEPT, STILL_COMPILING, TRIAL};
+use minimq_protocol::internal::verdicts::{DRY_RUN, IGNORES_BODIES, MAX_KEPT, STILL_COMPILING};
 use minimq_remoting::{Answers, ServerRequests};
 use tokio::time::{Instant, timeout_at};
 
@@ -136,7 +136,7 @@ async fn evaluate(state: &State, command: &Command) -> Result<Command, String> {
     let Some(mut filter) = state.deployed.get_and_touch(header.id) else {
         return Ok(Command::response_to(command, response::QUERY_NOT_FOUND));
     };
-    if command.ext.contains(TRIAL) {
+    if command.ext.contains(DRY_RUN) {
         filter = Arc::new(filter.for_trial());
     }
     if let Some(reason) = filter.backoff_reason() {
@@ -144,7 +144,7 @@ async fn evaluate(state: &State, command: &Command) -> Result<Command, String> {
     }
     let max_kept = command
         .ext
-        .get(MOST_KEPT)
+        .get(MAX_KEPT)
         .map_or(Ok(u64::MAX), str::parse)
         .map_err(error_text)?;
     let mut permit = state.flow.try_acquire(&filter.key.group)?;

@@ -10,7 +10,7 @@ use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{
     JUDGES, PullMessageRequest, RegisterFilterServerRequest, RegisterFilterServerResponse,
 };
-use minimq_protocol::internal::gateway::ADMITS_ANYBODY_FIELD;
+use minimq_protocol::internal::gateway::OPEN_ACCESS_FIELD;
 use minimq_protocol::sys_flag::pull as pull_flag;
 use minimq_remoting::{CallError, Client, Connection, Credentials, RequestSigner};
 use parking_lot::Mutex;
@@ -179,7 +179,7 @@ impl Registration {
         let identity = BrokerIdentity {
             name: header.broker_name.to_owned(),
             id: header.broker_id,
-            allows_anonymous: answer.ext.contains(ADMITS_ANYBODY_FIELD),
+            allows_anonymous: answer.ext.contains(OPEN_ACCESS_FIELD),
         };
         Ok((connection, identity))
     }

@@ -8,7 +8,7 @@ use minimq_protocol::Command;
 use minimq_protocol::body::FilterAttachment;
 use minimq_protocol::code::request;
 use minimq_protocol::header::PullMessageRequest;
-use minimq_protocol::internal::verdicts::{KEPT, TRIAL};
+use minimq_protocol::internal::verdicts::{DRY_RUN, KEPT};
 use minimq_protocol::sys_flag::pull::SUBSCRIPTION;
 use minimq_remoting::{Credentials, RequestSigner};
 use serde_json::json;
@@ -489,7 +489,7 @@ accounts:
     let trial = Command::request(request::GET_DEPLOYED_FILTERS)
         .with_ext("consumerGroup", "G")
         .with_ext("topic", "T")
-        .with_ext(TRIAL, "true")
+        .with_ext(DRY_RUN, "true")
         .with_body(Wire::connect(lab.broker(0)).unwrap().call(&pull).body);
     lab.ok("updateGlobalWhiteAddr -c DefaultCluster -g 127.0.0.2");
     let mut wire = Wire::connect(lab.broker(0)).unwrap();

@@ -16,7 +16,7 @@ use minimq_protocol::header::{
     ReportMemberRequest, ReportMemberResponse, UnRegisterBrokerRequest,
 };
 use minimq_protocol::internal::catalog::sets::MembershipReport;
-use minimq_protocol::internal::sickness::{Verdict, Vitals};
+use minimq_protocol::internal::member_health::{HealthSample, UnhealthyMembers};
 use minimq_remoting::internal::NameServers;
 use minimq_remoting::{CallError, Client, ClientConfig, Credentials, TlsError};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -221,14 +221,14 @@ pub(crate) struct ReportExtras {
     pub(crate) cannot_write: bool,
     /// How long this broker may go without a heartbeat before it counts as failed. Set only with `quickFailover`.
     pub(crate) allowed_silence_ms: Option<i64>,
-    pub(crate) vitals: Vitals,
+    pub(crate) vitals: HealthSample,
 }
 
 /// A name server's answer to a heartbeat.
 pub(crate) struct ReportAnswer {
     pub(crate) header: ReportMemberResponse<'static>,
     /// Present only if the name server is the Raft leader.
-    pub(crate) verdict: Option<Verdict>,
+    pub(crate) verdict: Option<UnhealthyMembers>,
 }
 
 /// The optional fields of a registration.

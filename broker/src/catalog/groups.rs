@@ -122,11 +122,11 @@ impl Catalog {
             for mut group in groups.iter().cloned() {
                 let mut entry = self.current_group(content, &group.group_name)?;
                 let before = settings_of(&entry, &group.group_name)?.extras.attributes;
-                let changes = Owner::Group.without_done_removals(
+                let changes = Owner::Group.without_redundant_removals(
                     group.extras.attributes.as_ref(),
                     before.as_ref().unwrap_or(&BTreeMap::new()),
                 );
-                group.extras.attributes = Owner::Group.changed(before, &changes)?;
+                group.extras.attributes = Owner::Group.apply_changes(before, &changes)?;
                 entry.set_settings(&group);
                 edits.set(&group.group_name, &entry);
             }

@@ -58,9 +58,10 @@ impl Catalog {
         self.change_authorized(requester, |catalog, edits| {
             check()?;
             let mut quota: QuotaEntry = catalog.get(account)?.unwrap_or_default();
-            let changes = Owner::Account.without_done_removals(Some(changes), &quota.attributes);
+            let changes =
+                Owner::Account.without_redundant_removals(Some(changes), &quota.attributes);
             quota.attributes = Owner::Account
-                .changed(Some(quota.attributes), &changes)?
+                .apply_changes(Some(quota.attributes), &changes)?
                 .unwrap_or_default();
             if quota == QuotaEntry::default() {
                 edits.remove(Kind::AccountQuota, account);

@@ -141,7 +141,7 @@ impl Catalog {
         let exists = existing.is_some();
         let mut entry = existing.unwrap_or_default();
         let changes = Owner::Topic
-            .without_done_removals(requested.extras.attributes.as_ref(), &entry.attributes);
+            .without_redundant_removals(requested.extras.attributes.as_ref(), &entry.attributes);
         let before = FullTopic {
             extras: extras_of(&entry),
             base: requested.base.clone(),
@@ -257,7 +257,7 @@ impl Catalog {
             .topics
             .entry(&topic.topic_name)
             .and_then(|existing| existing.extras.attributes);
-        let mut asked = Owner::Topic.without_done_removals(
+        let mut asked = Owner::Topic.without_redundant_removals(
             topic.extras.attributes.as_ref(),
             &existing.unwrap_or_default(),
         );

@@ -9,7 +9,9 @@ use std::time::Duration;
 
 use minimq_common::internal::blocking_ticks;
 use minimq_protocol::internal::health::{Impact, Problem, ProblemKind};
-use minimq_protocol::internal::sickness::{HUNG_AFTER_MS, SyncTimes, Verdict, Vitals};
+use minimq_protocol::internal::member_health::{
+    HUNG_AFTER_MS, HealthSample, SyncTimes, UnhealthyMembers,
+};
 use minimq_store::Refusal;
 use minimq_store::internal::{set_disk_hung, sync_monitor};
 
@@ -34,20 +36,20 @@ pub(crate) enum MachineFault {
 #[derive(Debug, Default)]
 pub(crate) struct MachineHealth {
     /// The name servers' last verdict, and the [`boot_time`] of its arrival.
-    verdict: Mutex<Option<(Verdict, Duration)>>,
+    verdict: Mutex<Option<(UnhealthyMembers, Duration)>>,
     /// What the last check has found.
     last_fault: Mutex<Option<MachineFault>>,
 }
 
 impl MachineHealth {
-    pub(super) fn set_verdict(&self, verdict: Verdict) {
+    pub(super) fn set_verdict(&self, verdict: UnhealthyMembers) {
         *self.verdict.lock() = Some((verdict, boot_time()));
     }
 
-    fn read_verdict<T>(&self, read: impl FnOnce(&Verdict) -> T) -> T {
+    fn read_verdict<T>(&self, read: impl FnOnce(&UnhealthyMembers) -> T) -> T {
         match &*self.verdict.lock() {
             Some((verdict, arrival)) if boot_time() < *arrival + VERDICT_TTL => read(verdict),
-            _ => read(&Verdict::default()),
+            _ => read(&UnhealthyMembers::default()),
         }
     }
 
@@ -73,14 +75,14 @@ impl Replication {
     }
 
     /// The disk and network measurements for the heartbeat to the name servers.
-    pub(super) fn vitals(&self) -> Vitals {
+    pub(super) fn vitals(&self) -> HealthSample {
         // Discard the fsync times of a slave that is catching up: its fsyncs are slow because they are large.
         if self.lag_problem().is_some() {
             sync_monitor(&self.store).reset_times();
         }
         let sends_wait_for_syncs = self.store.log_store().is_sync_flush();
         let sync_times = self.sync_times().filter(|_| sends_wait_for_syncs);
-        Vitals::new(self.slaves.is_isolated(), self.disk_stall_ms(), sync_times)
+        HealthSample::new(self.slaves.is_isolated(), self.disk_stall_ms(), sync_times)
     }
 
     pub(crate) fn machine_fault(&self) -> Option<MachineFault> {

@@ -31,7 +31,7 @@ impl Metadata {
                 .entry(&group.group_name)
                 .and_then(|known| known.extras.attributes);
             let changes = group.extras.attributes.take().unwrap_or_default();
-            group.extras.attributes = Owner::Group.changed(before, &changes)?;
+            group.extras.attributes = Owner::Group.apply_changes(before, &changes)?;
         }
         self.check_new_groups(&groups)?;
         let now_ms = self.clock.now_ms();
@@ -79,7 +79,7 @@ impl Metadata {
     pub(crate) fn copy_group(&self, mut group: FullGroup, from: &str) -> Result<(), Refusal> {
         check_group(&group)?;
         let attributes = group.extras.attributes.take().unwrap_or_default();
-        group.extras.attributes = Owner::Group.changed(None, &attributes)?;
+        group.extras.attributes = Owner::Group.apply_changes(None, &attributes)?;
         let name = group.group_name.clone();
         check_new_name(&name).map_err(Refusal::error)?;
         let mut writer = self.log.writer()?;

@@ -191,7 +191,7 @@ pub(crate) fn change_attributes(
     topic: &mut FullTopic,
     changes: &Attributes,
 ) -> Result<(), Refusal> {
-    let changed = Owner::Topic.changed(topic.extras.attributes.take(), changes);
+    let changed = Owner::Topic.apply_changes(topic.extras.attributes.take(), changes);
     topic.extras.attributes =
         changed.map_err(|why| Refusal::error(format!("topic {}: {why}", topic.topic_name)))?;
     if changes

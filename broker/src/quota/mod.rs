@@ -161,7 +161,7 @@ impl Quotas {
         let mut writer = self.log.writer()?;
         let table = &self.log.tables().account_quotas;
         let attributes = Owner::Account
-            .changed(Some(table.attributes_of(account)), changes)?
+            .apply_changes(Some(table.attributes_of(account)), changes)?
             .unwrap_or_default();
         self.check_room_for(account)?;
         writer.write([Change::AccountQuota {

@@ -57,7 +57,7 @@ fn topic_reduction(broker: &Broker, name: &str, changes: &str) -> Option<Retenti
     let changes = attribute_changes(changes).ok().filter(changes_retention)?;
     let mut topic = broker.topics.entry(name)?;
     topic.extras.attributes = Owner::Topic
-        .changed(topic.extras.attributes, &changes)
+        .apply_changes(topic.extras.attributes, &changes)
         .ok()?;
     broker.metadata.reduction_by_attribute(&topic)
 }

@@ -3,7 +3,7 @@
 
 use minimq_protocol::Command;
 use minimq_protocol::header::{JUDGES, RegisterFilterServerRequest, RegisterFilterServerResponse};
-use minimq_protocol::internal::gateway::ADMITS_ANYBODY_FIELD;
+use minimq_protocol::internal::gateway::OPEN_ACCESS_FIELD;
 use minimq_remoting::Connection;
 
 use crate::base::Refusal;
@@ -42,7 +42,7 @@ pub(crate) fn register(cx: &RequestContext<'_, '_>, request: &Command) -> Handle
     // Tell the filter server if this broker allows anonymous clients. Only mini-MQ's filter servers understand that
     // field.
     if request.ext.contains(JUDGES) && broker.config.get().allows_anonymous() {
-        answer.ext.push(ADMITS_ANYBODY_FIELD, "true");
+        answer.ext.push(OPEN_ACCESS_FIELD, "true");
     }
     Ok(answer)
 }

@@ -8,7 +8,7 @@ use minimq_common::acl::internal::{AccessLevel, Rights};
 use minimq_protocol::body::{DeployedFilters, FilterAttachment};
 use minimq_protocol::code::request;
 use minimq_protocol::header::{DetachFilterRequest, FilterVersionRequest};
-use minimq_protocol::internal::verdicts::{FAILURE, KEPT, TRIAL};
+use minimq_protocol::internal::verdicts::{DRY_RUN, FAILURE, KEPT};
 use minimq_protocol::{Command, MessageView};
 
 use crate::base::{Peer, Refusal};
@@ -61,10 +61,10 @@ fn visible(mut body: DeployedFilters, rights: &Rights) -> DeployedFilters {
     body
 }
 
-/// Lists filters and attachments (code 31034). With `TRIAL`, runs an attached filter on the message in the body
+/// Lists filters and attachments (code 31034). With `DRY_RUN`, runs an attached filter on the message in the body
 /// instead.
 pub(super) fn query(cx: &mut RequestContext<'_, '_>, command: Command) -> Result<(), Refusal> {
-    if command.ext.contains(TRIAL) {
+    if command.ext.contains(DRY_RUN) {
         cx.await_peer(Peer::FilterServers, command, |broker, request| {
             Box::pin(try_out(&broker.filters, request))
         })

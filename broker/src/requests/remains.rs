@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use minimq_protocol::body::MessageQueue;
-use minimq_protocol::internal::remains::{Remainder, Remains, RemainsKind, RemainsQuery};
+use minimq_protocol::internal::remains::{RemainingMessages, Remains, RemainsKind, RemainsQuery};
 use minimq_protocol::{Command, name};
 
 use crate::base::{Refusal, block_on};
@@ -128,7 +128,7 @@ struct Counter<'b> {
     broadcasters: Broadcasters,
     /// The number of queues that the store has for each topic, including queues that were removed from the topic.
     stored_queues: BTreeMap<String, i32>,
-    items: Vec<Remainder>,
+    items: Vec<RemainingMessages>,
 }
 
 /// A queue that has messages.
@@ -165,7 +165,7 @@ impl Counter<'_> {
             clients,
             ..
         } = self.broker;
-        let mut lag = Remainder::default();
+        let mut lag = RemainingMessages::default();
         lag.kind = kind_of_lag(topic);
         lag.topic = Some(topic.to_owned());
         lag.group = Some(group.to_owned());
@@ -210,7 +210,7 @@ impl Counter<'_> {
         for (topic, &first) in topics {
             if let Some(group) = name::group_of_dlq_topic(topic) {
                 let open = self.broker.retries.unhandled_letters(group)?;
-                let mut remainder = Remainder::default();
+                let mut remainder = RemainingMessages::default();
                 remainder.kind = RemainsKind::DeadLetters;
                 remainder.topic = Some(topic.clone());
                 remainder.count = open.iter().map(|range| range.end - range.start).sum();
@@ -252,7 +252,7 @@ impl Counter<'_> {
     }
 
     fn add_unknown(&mut self, kind: RemainsKind) {
-        let mut remainder = Remainder::default();
+        let mut remainder = RemainingMessages::default();
         remainder.kind = kind;
         remainder.is_count_unknown = true;
         self.items.push(remainder);
@@ -260,7 +260,7 @@ impl Counter<'_> {
 
     fn count_all(&mut self, kind: RemainsKind, topic: &str, first: i32) {
         let queues = self.queues(topic, first);
-        let mut remainder = Remainder::default();
+        let mut remainder = RemainingMessages::default();
         remainder.kind = kind;
         remainder.topic = Some(topic.to_owned());
         remainder.count = queues
@@ -274,7 +274,7 @@ impl Counter<'_> {
         self.add(remainder);
     }
 
-    fn add(&mut self, item: Remainder) {
+    fn add(&mut self, item: RemainingMessages) {
         if item.count > 0 {
             self.items.push(item);
         }

@@ -12,7 +12,7 @@ use minimq_protocol::code::{request, response};
 use minimq_protocol::command::UsualSend;
 use minimq_protocol::header::{SDK_PASSED_ON, WATCH_RIGHTS};
 use minimq_protocol::internal::fingerprint::FINGERPRINT_FIELD;
-use minimq_protocol::internal::request_traits::{Trait, whole_code};
+use minimq_protocol::internal::request_traits::{Trait, untruncated_code};
 use minimq_remoting::{Answers, CloseReason, Connection, Service};
 
 use crate::base::{Peer, Refusal};
@@ -110,7 +110,7 @@ impl Service for BrokerService {
     }
 
     fn request(&self, session: &mut Session, mut command: Command, answers: &mut Answers<'_>) {
-        command.code = whole_code(&command);
+        command.code = untruncated_code(&command);
         // Answered without authentication: the client may have reached another cluster's broker, where it has no
         // account.
         if command.code == request::GET_BROKER_FINGERPRINT {

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-use minimq_protocol::internal::remains::{Remainder, RemainsKind};
+use minimq_protocol::internal::remains::{RemainingMessages, RemainsKind};
 use minimq_protocol::name;
 
 use crate::base::Refusal;
@@ -23,7 +23,7 @@ const MAX_READ_BYTES: i64 = 16 << 20;
 /// Counts of waiting messages, which can be extended incrementally.
 #[derive(Default)]
 pub(crate) struct Census {
-    items: BTreeMap<(RemainsKind, Option<String>), Remainder>,
+    items: BTreeMap<(RemainsKind, Option<String>), RemainingMessages>,
     /// How far each queue was counted.
     counted_to: HashMap<WaitKind, i64>,
     /// The transactions already counted, by their first half message. Each check of a transaction makes another copy of
@@ -37,7 +37,7 @@ impl Census {
             .items
             .entry((kind, topic))
             .or_insert_with_key(|(_, topic)| {
-                let mut remainder = Remainder::default();
+                let mut remainder = RemainingMessages::default();
                 remainder.kind = kind;
                 remainder.topic = topic.clone();
                 remainder
@@ -46,7 +46,7 @@ impl Census {
         item.ends_ms = item.ends_ms.max(ends_ms);
     }
 
-    pub(crate) fn into_items(self) -> impl Iterator<Item = Remainder> {
+    pub(crate) fn into_items(self) -> impl Iterator<Item = RemainingMessages> {
         self.items.into_values()
     }
 }

@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use minimq_protocol::internal::sickness::SyncTimes;
+use minimq_protocol::internal::member_health::SyncTimes;
 use parking_lot::Mutex;
 
 /// A sync is overdue only after the time that its bytes need on a disk that writes 10 MB/s.

@@ -4,7 +4,7 @@
 use minimq_protocol::body::FilterAttachment;
 use minimq_protocol::code::response;
 use minimq_protocol::internal::on_error::OnError;
-use minimq_protocol::internal::verdicts::{FAILURE, KEPT, TRIAL};
+use minimq_protocol::internal::verdicts::{DRY_RUN, FAILURE, KEPT};
 use minimq_protocol::name::RETRY_PREFIX;
 use minimq_protocol::properties::name::RETRY_TOPIC;
 
@@ -85,7 +85,7 @@ impl Admin {
         message: &Delivery,
     ) -> Result<FilterVerdict> {
         let request = attachment_request(&attachment.group, &attachment.topic)
-            .with_ext(TRIAL, "true")
+            .with_ext(DRY_RUN, "true")
             .with_body(message.record().clone().into_raw());
         let answer = self.call(addr, request).await?;
         let policy = &*attachment.on_error;

@@ -4,7 +4,7 @@ use minimq_protocol::Command;
 use minimq_protocol::body::MessageQueue;
 use minimq_protocol::code::response;
 use minimq_protocol::header::SendMessageResponse;
-use minimq_protocol::internal::dedup::{PLACEMENTS, Placement, repeats_in};
+use minimq_protocol::internal::dedup::{PLACEMENTS, Placement, duplicate_flags};
 use minimq_protocol::timer::RecallHandle;
 
 use crate::core::header_of;
@@ -61,12 +61,12 @@ impl SendReceipt {
     /// Only a topic with the attribute `dedup.window` recognises duplicates. The first copy may be from an earlier attempt of this send.
     pub fn is_duplicate(&self) -> bool {
         self.placements()
-            .is_some_and(|all| repeats_in(all).all(|is_repeat| is_repeat))
+            .is_some_and(|all| duplicate_flags(all).all(|is_repeat| is_repeat))
     }
 
     /// The indexes of the messages of a batch that are [duplicates](Self::is_duplicate).
     pub fn duplicates(&self) -> Vec<usize> {
-        let repeats = repeats_in(self.placements().unwrap_or_default()).enumerate();
+        let repeats = duplicate_flags(self.placements().unwrap_or_default()).enumerate();
         repeats
             .filter_map(|(index, is_repeat)| is_repeat.then_some(index))
             .collect()

@@ -34,7 +34,7 @@ impl Health {
             })),
             Err(error) if is_denied(error) => Self::NeedsAccount,
             Err(error) if error.code().is_some() => {
-                Self::Reported(ProblemList::of_trouble(Some(error.to_string())))
+                Self::Reported(ProblemList::from_reason(Some(error.to_string())))
             }
             Err(error) => Self::Unreachable(error.to_string()),
         }

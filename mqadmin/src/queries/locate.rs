@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use minimq_client::internal::{FilterTrial, locate_at, take_message, try_attached_filter};
 use minimq_client::{Delivery, Error, MessageQueue};
 use minimq_protocol::internal::locate::{
-    Consumption, FailedDelivery, GroupState, LocateQuery, Location, Stage, original_of,
+    Consumption, FailedDelivery, GroupState, LocateQuery, Location, Stage, original_message_key,
 };
 
 use super::answers::is_unsupported_request;
@@ -168,7 +168,7 @@ fn apply_failures(messages: &mut [Located], mut failures: Vec<FailedDelivery>) {
         message, location, ..
     } in messages
     {
-        let original = original_of(&location.topic, message.record());
+        let original = original_message_key(&location.topic, message.record());
         let matching = Vec::from_iter(
             failures
                 .iter()

@@ -24,7 +24,7 @@ impl ProxyState {
                 known.silent_ms / 1000
             ))
         } else {
-            let mut problems = ProblemList::of_trouble(report.trouble.take());
+            let mut problems = ProblemList::from_reason(report.trouble.take());
             problems.extend(report.warnings.take().into_iter().flatten());
             Health::Reported(problems)
         };

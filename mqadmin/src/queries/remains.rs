@@ -1,7 +1,7 @@
 //! Formats the counts of messages, such as unconsumed ones, that are still left at a broker and keep its queues from
 //! being removed in a resize or retirement.
 
-use minimq_protocol::internal::remains::{Remainder, RemainsKind};
+use minimq_protocol::internal::remains::{RemainingMessages, RemainsKind};
 
 use crate::output::text;
 
@@ -9,8 +9,8 @@ use crate::output::text;
 const MAX_NAMED: usize = 20;
 
 /// One line, such as `lag: 3 of billing in Orders (until 2026-12-24 13:00:00)`.
-pub(crate) fn summary(items: &[Remainder]) -> String {
-    let describe = |item: &Remainder| {
+pub(crate) fn summary(items: &[RemainingMessages]) -> String {
+    let describe = |item: &RemainingMessages| {
         let group = item.group.iter().map(|group| format!(" of {group}"));
         let topic = item.topic.iter().map(|topic| format!(" in {topic}"));
         let end = item

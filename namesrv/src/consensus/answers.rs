@@ -15,8 +15,10 @@ use minimq_protocol::header::{
     AgreeRequest, CANNOT_WRITE, ElectMemberRequest, GetMetaDataResponse, RemoveMemberRequest,
     ReportMemberRequest, ReportMemberResponse,
 };
-use minimq_protocol::internal::sickness::{VERDICT_FIELD, VITALS_FIELD, Vitals};
-use minimq_protocol::internal::{ALLOWED_SILENCE_FIELD, NAME_SERVER_COUNT_FIELD};
+use minimq_protocol::internal::member_health::{
+    HEALTH_FIELD, HealthSample, UNHEALTHY_MEMBERS_FIELD,
+};
+use minimq_protocol::internal::{HEARTBEAT_TIMEOUT_FIELD, NAME_SERVER_COUNT_FIELD};
 use minimq_remoting::Answers;
 use openraft::LogIdOptionExt;
 use openraft::error::{CheckIsLeaderError, RaftError};
@@ -163,11 +165,11 @@ impl Consensus {
             }
             recorded => recorded?,
         }
-        if let Some(ms) = request.ext.get(ALLOWED_SILENCE_FIELD) {
+        if let Some(ms) = request.ext.get(HEARTBEAT_TIMEOUT_FIELD) {
             brokers.watch(&report, ms.parse()?, connection);
         }
-        let vitals = request.ext.get(VITALS_FIELD);
-        let vitals = vitals.map(|json| Vitals::from_json(json.as_bytes()));
+        let vitals = request.ext.get(HEALTH_FIELD);
+        let vitals = vitals.map(|json| HealthSample::from_json(json.as_bytes()));
         let vitals = vitals.transpose()?.unwrap_or_default();
         let is_too_slow = brokers.examine(&report, vitals, &set, self.now_ms());
         self.heartbeat_received.notify_one();
@@ -196,7 +198,10 @@ impl Consensus {
                 .brokers
                 .lock()
                 .verdict(report.broker_name, self.now_ms());
-            success.with_ext(VERDICT_FIELD, &String::from_utf8_lossy(&verdict.to_wire()))
+            success.with_ext(
+                UNHEALTHY_MEMBERS_FIELD,
+                &String::from_utf8_lossy(&verdict.to_wire()),
+            )
         } else {
             success
         };

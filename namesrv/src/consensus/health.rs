@@ -13,7 +13,9 @@
 use std::collections::BTreeMap;
 
 use minimq_protocol::header::ReportMemberRequest;
-use minimq_protocol::internal::sickness::{HUNG_AFTER_MS, SyncTimes, Verdict, Vitals};
+use minimq_protocol::internal::member_health::{
+    HUNG_AFTER_MS, HealthSample, SyncTimes, UnhealthyMembers,
+};
 
 use super::decide::{Decision, WRITE_FAILURE_PENALTY_MS, elect_successor};
 use super::heartbeats::{Broker, Brokers};
@@ -38,7 +40,7 @@ const MAX_ISOLATION_MS: i64 = 3_000;
 /// What the reports of one member have shown about its health. Times are those of this name server, ms.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct MemberHealth {
-    vitals: Vitals,
+    vitals: HealthSample,
     /// When the member last reported a stall longer than [`STALL_MS`].
     stalled_ms: Option<i64>,
     /// Since when the member has been a master that its slaves cannot reach.
@@ -96,7 +98,13 @@ impl MemberHealth {
 
     /// The health after a heartbeat. `others` are the sync times of the healthy members. `has_successor` means that the
     /// member is master, and a slave could take over.
-    fn updated(self, vitals: Vitals, others: &[SyncTimes], has_successor: bool, now: i64) -> Self {
+    fn updated(
+        self,
+        vitals: HealthSample,
+        others: &[SyncTimes],
+        has_successor: bool,
+        now: i64,
+    ) -> Self {
         let mut next = Self { vitals, ..self };
         if vitals.stall_ms > STALL_MS {
             next.stalled_ms = Some(now);
@@ -148,7 +156,7 @@ impl Brokers {
     pub fn examine(
         &mut self,
         report: &ReportMemberRequest<'_>,
-        vitals: Vitals,
+        vitals: HealthSample,
         set: &BrokerSet,
         now: i64,
     ) -> bool {
@@ -184,13 +192,13 @@ impl Brokers {
     }
 
     /// The slow and the unreachable members of a set.
-    pub fn verdict(&self, set: &str, now: i64) -> Verdict {
+    pub fn verdict(&self, set: &str, now: i64) -> UnhealthyMembers {
         let ids = |is_sick: fn(&MemberHealth, i64) -> bool| {
             let members = self.sets.get(set).into_iter().flatten();
             let sick = members.filter(|(_, broker)| is_sick(&broker.health, now));
             sick.map(|(id, _)| *id).collect()
         };
-        let mut verdict = Verdict::default();
+        let mut verdict = UnhealthyMembers::default();
         verdict.slow = ids(MemberHealth::is_slow);
         verdict.unreachable = ids(MemberHealth::is_unreachable);
         verdict

@@ -13,7 +13,7 @@ use minimq_protocol::header::{
 };
 use minimq_protocol::internal::MASTER_ADDRESS_FIELD;
 use minimq_protocol::internal::gateway::{
-    ACCESS_ADDRESS, ADMITS_ANYBODY_FIELD, SetTopology, Topology,
+    ACCESS_ADDRESS, OPEN_ACCESS_FIELD, SetTopology, Topology,
 };
 use minimq_remoting::Connection;
 
@@ -85,7 +85,7 @@ impl State {
         self.record_fingerprint(header.broker_addr, request, &registry);
         drop(registry);
         if header.broker_id == 0 {
-            if request.ext.contains(ADMITS_ANYBODY_FIELD) {
+            if request.ext.contains(OPEN_ACCESS_FIELD) {
                 self.open_sets.write().insert(header.broker_name.to_owned());
             } else {
                 self.open_sets.write().remove(header.broker_name);

@@ -7,15 +7,15 @@ use crate::body::Attributes;
 
 /// One attribute.
 pub struct Attribute {
-    /// Its name.
+    /// The attribute's name.
     pub key: &'static str,
-    values: Values,
-    /// It cannot be removed once it is set.
+    values: AllowedValues,
+    /// Whether the attribute cannot be removed once it is set.
     is_fixed: bool,
 }
 
 /// The values that brokers honour.
-enum Values {
+enum AllowedValues {
     OneOf(&'static [&'static str]),
     Number {
         range: RangeInclusive<i64>,
@@ -23,9 +23,9 @@ enum Values {
     },
 }
 
-/// For how long the topic recognises a message that is sent again.
+/// How long a topic recognises a resent message as a duplicate.
 pub const DEDUP_WINDOW: Attribute = Attribute::number(WINDOW_ATTRIBUTE, 1..=7 * 86_400, "seconds");
-/// How long the topic keeps its messages. As in RocketMQ 5.x, -1 and 0 leave that to the broker.
+/// The topic's retention time. As in RocketMQ 5.x, -1 and 0 select the broker's default.
 pub const RESERVE_TIME: Attribute = Attribute::number("reserve.time", -1..=i64::MAX, "hours");
 /// A quota of a topic's or an account's producers.
 pub const SEND_RATE: Attribute =
@@ -38,7 +38,7 @@ pub const CONSUME_RATE: Attribute =
 /// The share of a group's requests that get the highest priorities first.
 pub const PRIORITY_FACTOR: Attribute = Attribute::number("priority.factor", 0..=100, "percent");
 
-const OF_TOPICS: &[Attribute] = &[
+const TOPIC_ATTRIBUTES: &[Attribute] = &[
     Attribute::one_of("cleanup.policy", &["DELETE"]).fixed(),
     DEDUP_WINDOW,
     Attribute::one_of(
@@ -103,7 +103,7 @@ impl Attribute {
     const fn number(key: &'static str, range: RangeInclusive<i64>, unit: &'static str) -> Self {
         Self {
             key,
-            values: Values::Number { range, unit },
+            values: AllowedValues::Number { range, unit },
             is_fixed: false,
         }
     }
@@ -111,7 +111,7 @@ impl Attribute {
     const fn one_of(key: &'static str, values: &'static [&'static str]) -> Self {
         Self {
             key,
-            values: Values::OneOf(values),
+            values: AllowedValues::OneOf(values),
             is_fixed: false,
         }
     }
@@ -129,18 +129,18 @@ impl Attribute {
     fn check(&self, value: &str) -> Result<(), AttributeError> {
         let key = self.key;
         match &self.values {
-            Values::OneOf(allowed) if allowed.contains(&value) => Ok(()),
-            Values::OneOf(allowed) => Err(AttributeError::UnknownValue {
+            AllowedValues::OneOf(allowed) if allowed.contains(&value) => Ok(()),
+            AllowedValues::OneOf(allowed) => Err(AttributeError::UnknownValue {
                 key,
                 value: value.to_owned(),
                 allowed,
             }),
-            Values::Number { range, .. }
+            AllowedValues::Number { range, .. }
                 if value.parse().is_ok_and(|number| range.contains(&number)) =>
             {
                 Ok(())
             }
-            Values::Number { range, unit } => Err(AttributeError::OutOfRange {
+            AllowedValues::Number { range, unit } => Err(AttributeError::OutOfRange {
                 key,
                 value: value.to_owned(),
                 range: range.clone(),
@@ -150,7 +150,7 @@ impl Attribute {
     }
 }
 
-/// What has attributes.
+/// The kind of object that has attributes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Owner {
     /// A topic.
@@ -162,7 +162,7 @@ pub enum Owner {
 }
 
 impl Owner {
-    /// The word for it.
+    /// The name of this kind, for error messages.
     pub fn noun(self) -> &'static str {
         match self {
             Self::Topic => "topic",
@@ -176,20 +176,25 @@ impl Owner {
         format!("{article} {}", self.noun())
     }
 
-    fn known(self) -> &'static [Attribute] {
+    fn supported_attributes(self) -> &'static [Attribute] {
         match self {
-            Self::Topic => OF_TOPICS,
+            Self::Topic => TOPIC_ATTRIBUTES,
             Self::Group => &[PRIORITY_FACTOR, CONSUME_RATE],
             Self::Account => &[CONSUME_RATE, SEND_BYTES, SEND_RATE],
         }
     }
 
     fn keys(self) -> Vec<&'static str> {
-        self.known().iter().map(|attribute| attribute.key).collect()
+        self.supported_attributes()
+            .iter()
+            .map(|attribute| attribute.key)
+            .collect()
     }
 
     fn find(self, key: &str) -> Option<&'static Attribute> {
-        self.known().iter().find(|attribute| attribute.key == key)
+        self.supported_attributes()
+            .iter()
+            .find(|attribute| attribute.key == key)
     }
 
     /// Checks one attribute.
@@ -201,15 +206,16 @@ impl Owner {
         self.find(key).ok_or_else(unknown)?.check(value)
     }
 
-    /// The attributes after these changes, whose keys have signs. Attributes that are not named stay.
-    pub fn changed(
+    /// Returns the attributes after applying `changes`, in which `+key` sets and `-key` removes an attribute. Other
+    /// attributes are kept. Returns `None` if none are left.
+    pub fn apply_changes(
         self,
         before: Option<Attributes>,
         changes: &Attributes,
     ) -> Result<Option<Attributes>, AttributeError> {
         let mut attributes = before.unwrap_or_default();
-        for (signed, value) in changes {
-            if let Some(key) = signed.strip_prefix('-') {
+        for (prefixed_key, value) in changes {
+            if let Some(key) = prefixed_key.strip_prefix('-') {
                 let key = key.to_owned();
                 if changes.contains_key(&format!("+{key}")) {
                     return Err(AttributeError::NamedTwice(key));
@@ -222,11 +228,13 @@ impl Owner {
                 }
                 continue;
             }
-            let key = match signed.strip_prefix('+') {
+            let key = match prefixed_key.strip_prefix('+') {
                 Some(key) => key,
-                None if self == Self::Topic => return Err(AttributeError::NoSign(signed.clone())),
+                None if self == Self::Topic => {
+                    return Err(AttributeError::NoSign(prefixed_key.clone()));
+                }
                 // Tools write back the settings of a group as they have read them.
-                None => signed,
+                None => prefixed_key,
             };
             self.check(key, value)?;
             attributes.insert(key.to_owned(), value.clone());
@@ -234,8 +242,10 @@ impl Owner {
         Ok(Some(attributes).filter(|all| !all.is_empty()))
     }
 
-    /// Stock tools repeat a request at every set. So with a catalog, the removal of an attribute that is gone has to succeed.
-    pub fn without_done_removals(
+    /// Drops from `changes` the removals of attributes that are already absent. RocketMQ's tools send the same request
+    /// to every broker set. If the sets share their settings through a catalog, the first request removes the
+    /// attribute, and the others must still succeed.
+    pub fn without_redundant_removals(
         self,
         changes: Option<&Attributes>,
         present: &Attributes,

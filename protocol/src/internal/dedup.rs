@@ -1,4 +1,5 @@
-//! What brokers, proxies and clients share about topics that store a repeated send once.
+//! Protocol fields for deduplicating sends, shared by brokers, proxies and clients. A topic with a deduplication window
+//! stores a message only once if it is sent again within that time.
 
 use std::fmt;
 
@@ -8,28 +9,31 @@ use crate::{ExtFields, FieldSink, Header, HeaderError};
 
 /// The topic attribute with the window, in seconds.
 pub const WINDOW_ATTRIBUTE: &str = "dedup.window";
-/// The property with which an application gives a message its identity.
+/// The message property in which an application sets the deduplication id.
 pub const DEDUP_ID: &str = "DEDUP_ID";
 /// The ext field with a topic's window, in the answer to `DESCRIBE_FOR_SDK`.
 pub const WINDOW_FIELD: &str = "dedupWindow";
 /// The ext field of a send's answer that is `true` if all of its messages were stored before.
 pub const DUPLICATE: &str = "duplicate";
-/// The ext field of a send's answer with the [`Placement`] of each message, joined by `,`. It is there if any is a repeat.
+/// The ext field of a send's answer with the [`Placement`] of each message, joined by `,`. Present if any message is a
+/// duplicate.
 pub const PLACEMENTS: &str = "placements";
-/// In a broker's runtime information, followed by a topic: the seconds that it holds of a window that it cannot hold in full.
+/// A key prefix in a broker's runtime stats, followed by a topic whose window the broker cannot cover in full. The
+/// value is the number of seconds that are covered.
 pub const SHORT_WINDOW: &str = "dedupShortWindow@";
 
 /// A longer key is left out of a placement, so that the answer to a batch stays small.
-const LONGEST_KEY: usize = 128;
+const MAX_KEY_LEN: usize = 128;
 
-/// Where one message of a send is. Its text is `QUEUE:OFFSET`, or `QUEUE:OFFSET:KEY` for a repeat.
+/// Where one message of a send is stored. Formatted as `QUEUE:OFFSET`, or `QUEUE:OFFSET:KEY` for a duplicate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Placement<'a> {
-    /// Its queue.
+    /// The message's queue.
     pub queue_id: i32,
-    /// Its offset in that queue, or in the one in which it waits.
+    /// The offset in that queue, or in the internal queue in which the message awaits delivery.
     pub queue_offset: i64,
-    /// Of a repeat: the unique key of the first copy. It is empty if that has none that fits.
+    /// Set for a duplicate: the unique key of the first copy. Empty if that key is missing, too long or has unsuitable
+    /// characters.
     pub first_key: Option<&'a str>,
 }
 
@@ -44,9 +48,11 @@ impl<'a> Placement<'a> {
         })
     }
 
-    /// The id under which consumers get the message that was sent with the id `own`.
-    pub fn id_for(&self, own: &'a str) -> &'a str {
-        self.first_key.filter(|key| !key.is_empty()).unwrap_or(own)
+    /// The id under which consumers get the message that was sent with `sent_id`.
+    pub fn id_for(&self, sent_id: &'a str) -> &'a str {
+        self.first_key
+            .filter(|key| !key.is_empty())
+            .unwrap_or(sent_id)
     }
 }
 
@@ -55,7 +61,7 @@ impl fmt::Display for Placement<'_> {
         write!(out, "{}:{}", self.queue_id, self.queue_offset)?;
         let is_plain = |byte: u8| byte.is_ascii_graphic() && byte != b',';
         match self.first_key {
-            Some(key) if key.len() <= LONGEST_KEY && key.bytes().all(is_plain) => {
+            Some(key) if key.len() <= MAX_KEY_LEN && key.bytes().all(is_plain) => {
                 write!(out, ":{key}")
             }
             Some(_) => out.write_str(":"),
@@ -64,8 +70,8 @@ impl fmt::Display for Placement<'_> {
     }
 }
 
-/// For each message in the field [`PLACEMENTS`], whether it is a repeat.
-pub fn repeats_in(placements: &str) -> impl Iterator<Item = bool> {
+/// For each message in the field [`PLACEMENTS`], whether it is a duplicate.
+pub fn duplicate_flags(placements: &str) -> impl Iterator<Item = bool> {
     placements
         .split(',')
         .map(|text| Placement::parse(text).is_some_and(|placement| placement.first_key.is_some()))
@@ -73,14 +79,15 @@ pub fn repeats_in(placements: &str) -> impl Iterator<Item = bool> {
 
 const TRANSACTION_ID: &str = "transactionId";
 
-/// The answer to a send that may have repeats.
+/// The answer to a send that may contain duplicates.
 #[derive(Debug)]
 pub struct SendAnswer<'a> {
-    /// What every client reads.
+    /// The standard fields, which every client reads.
     pub stored: SendMessageAnswer<'a>,
     /// See [`PLACEMENTS`].
     pub placements: Option<&'a str>,
-    /// The unique key of a half message. RocketMQ 5.x names it, and some clients file the transaction under it.
+    /// The unique key of a half (uncommitted transactional) message. RocketMQ 5.x returns it, and some clients track
+    /// the transaction by it.
     pub transaction_id: Option<&'a str>,
 }
 
@@ -100,7 +107,7 @@ impl<'a> Header<'a> for SendAnswer<'a> {
         }
         if let Some(placements) = self.placements {
             sink.put(PLACEMENTS, placements);
-            if repeats_in(placements).all(|is_repeat| is_repeat) {
+            if duplicate_flags(placements).all(|is_duplicate| is_duplicate) {
                 sink.put(DUPLICATE, "true");
             }
         }
@@ -111,14 +118,14 @@ impl<'a> Header<'a> for SendAnswer<'a> {
 /// removed moves only its own share of the ids.
 pub fn home_set<'n>(id: &str, broker_names: impl IntoIterator<Item = &'n str>) -> Option<&'n str> {
     let hash = |text: &str| u64::from(java_string_hash(text).cast_unsigned());
-    let of_id = hash(id) << 32;
+    let id_bits = hash(id) << 32;
     broker_names
         .into_iter()
-        .max_by_key(|name| (mixed(of_id | hash(name)), *name))
+        .max_by_key(|name| (mix64(id_bits | hash(name)), *name))
 }
 
 /// The output function of SplitMix64: each bit of the input changes about half of the result.
-fn mixed(bits: u64) -> u64 {
+fn mix64(bits: u64) -> u64 {
     let bits = (bits ^ (bits >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
     let bits = (bits ^ (bits >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
     bits ^ (bits >> 31)
@@ -130,7 +137,7 @@ mod tests {
 
     #[test]
     fn a_placement_leaves_out_a_key_that_would_break_the_list() {
-        let long = "k".repeat(LONGEST_KEY + 1);
+        let long = "k".repeat(MAX_KEY_LEN + 1);
         for (first_key, read) in [
             (None, None),
             (Some("a:b"), Some("a:b")),

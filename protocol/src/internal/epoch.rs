@@ -1,7 +1,8 @@
-//! The numbers of a broker set's epochs.
+//! Numbering of the master epochs of a broker set (a master and its slaves).
 //!
-//! An epoch usually gets the next number. If an operator overrides the set, by a promotion or by a forced or unclean election, the
-//! numbers jump to a new *generation*. So a member can tell from the epochs alone whether a loss of messages was chosen.
+//! A new epoch normally gets the next number. If an operator overrides the set, by a promotion or by a forced or
+//! unclean election, the number jumps to the start of a new *generation*. A broker can therefore see from the epochs
+//! alone whether an operator has accepted a loss of messages.
 
 /// A generation begins at a multiple of this number. A master that does not know of the new generation adds 1 at each start, so
 /// its epochs stay below those of its successor.

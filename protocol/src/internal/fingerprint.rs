@@ -4,10 +4,11 @@
 
 use crate::Command;
 
-/// In a registration, and in the answer to `GET_BROKER_FINGERPRINT`.
+/// The header field with a broker's fingerprint, in its registration and in the answer to `GET_BROKER_FINGERPRINT`.
 pub const FINGERPRINT_FIELD: &str = "fingerprint";
 
-/// In a request for a route or the clusters, it asks for the brokers' fingerprints. In the answer, it lists them.
+/// The header field with which a route or cluster request asks for the brokers' fingerprints, and in which the answer
+/// lists them.
 pub const FINGERPRINTS_FIELD: &str = "fingerprints";
 
 /// Adds pairs of an address and a fingerprint to an answer.

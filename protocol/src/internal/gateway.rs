@@ -1,4 +1,5 @@
-//! What clients and servers exchange with a gateway: the part of a proxy that relays the classic protocol.
+//! Header fields and bodies that clients and servers exchange with a gateway: the part of a proxy that relays
+//! RocketMQ's remoting protocol. An *inner address* is the real address of a server behind the gateway.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -29,11 +30,12 @@ pub const CLIENT_ADDRESS_FIELD: &str = "clientAddress";
 /// Beside the client's address in a forwarded request: the IP address of the gateway through which that client has come.
 pub const CLIENT_GATEWAY_FIELD: &str = "clientGateway";
 
-/// In a broker's registration, and in its answer to that of a filter server: it admits anybody. Otherwise a name server or filter server
-/// without access control may rely on a firewall, and must not open up to the clients of a gateway.
-pub const ADMITS_ANYBODY_FIELD: &str = "admitsAnybody";
+/// In a broker's registration, and in its answer to a filter server's registration: the broker admits any client.
+/// Without this field, a name server or filter server that has no access control may be relying on a firewall, and must
+/// not admit the clients of a gateway.
+pub const OPEN_ACCESS_FIELD: &str = "admitsAnybody";
 
-/// The key with a set's advertised address, and the field of a registration that carries it.
+/// The configuration key for the address that a broker set advertises, and the registration field that carries it.
 pub const ACCESS_ADDRESS: &str = "remotingAccessAddr";
 
 /// Where a request comes from.
@@ -41,18 +43,18 @@ pub const ACCESS_ADDRESS: &str = "remotingAccessAddr";
 pub struct Source {
     /// The other end of the connection.
     pub peer: IpAddr,
-    /// The client that the peer has introduced. Any peer can pose as a gateway.
+    /// The client's address, as claimed by a gateway. Not trustworthy by itself: any peer can pose as a gateway.
     pub gateway_client: Option<IpAddr>,
 }
 
 impl Source {
-    /// The address of the client, if the peer tells the truth.
+    /// The client's address: the one that a gateway claims, or else the peer's.
     pub fn client(self) -> IpAddr {
         self.gateway_client.unwrap_or(self.peer).to_canonical()
     }
 
-    /// Lets a request that a slave forwards name the gateway, if there is one.
-    pub fn name_gateway_in(self, forwarded: &mut Command) {
+    /// Adds the gateway's address, if any, to a request that a slave forwards to its master.
+    pub fn add_gateway_field(self, forwarded: &mut Command) {
         if self.gateway_client.is_some() {
             forwarded
                 .ext
@@ -60,8 +62,8 @@ impl Source {
         }
     }
 
-    /// The source that the slave has seen.
-    pub fn of_forwarded(forwarded: &Command, client: IpAddr) -> Self {
+    /// Reconstructs the source of a forwarded request as the forwarding slave saw it.
+    pub fn from_forwarded(forwarded: &Command, client: IpAddr) -> Self {
         let gateway: Option<IpAddr> = forwarded
             .ext
             .get(CLIENT_GATEWAY_FIELD)
@@ -96,9 +98,9 @@ body! {
     #[derive(Eq)]
     #[non_exhaustive]
     pub struct SetTopology: Standard {
-        /// The address at which stock clients reach its gateways.
+        /// The address at which RocketMQ's clients reach the set's gateways.
         advertised: Option<String> = "advertised";
-        /// Its cluster.
+        /// The set's cluster.
         cluster: Option<String> = "cluster";
         /// The filter servers, by the address of their broker.
         filter_servers: BTreeMap<String, Vec<String>> = "filterServers";
@@ -112,7 +114,7 @@ body! {
     #[derive(Eq)]
     #[non_exhaustive]
     pub struct Topology: Standard {
-        /// Whether this name server is cut off, so that others may know newer masters.
+        /// Whether this name server is partitioned from the others, which may know newer masters.
         is_in_doubt: bool = "inDoubt";
         /// All sets by name, including those that are down.
         sets: BTreeMap<String, SetTopology> = "sets";

@@ -1,4 +1,6 @@
-//! What a server says about its own health.
+//! The health problems that a server reports about itself, and the description of its deployment. A broker puts them in
+//! its runtime table (the key-value answer to `GET_BROKER_RUNTIME_INFO`); other servers put them in header fields of an
+//! answer.
 
 use std::collections::HashSet;
 
@@ -7,17 +9,19 @@ use crate::header::TROUBLE;
 
 /// The field of an answer, or the key in a broker's runtime table, that has a [`ProblemList`].
 pub const PROBLEMS: &str = "problems";
-/// The key in the runtime table of a master that confirms sends alone. An elected one shows `SYNC_MASTER` even then.
+/// The runtime table key that marks a master which acknowledges sends without a slave. The role does not reveal this:
+/// an elected master shows `SYNC_MASTER` even then.
 pub const NEEDS_NO_SLAVE: &str = "needsNoSlave";
 /// The key in the runtime table of a node that has no peers.
 pub const IS_LONE_NODE: &str = "isLoneNode";
-/// The key in a broker's runtime table that has the usual duration of its latest syncs, in microseconds.
+/// The runtime table key with the typical duration of a broker's recent fsyncs, in microseconds.
 pub const SYNC_MICROS: &str = "syncMicros";
 /// The field of a name server's answer, or the key in a broker's runtime table, that has a [`Deployment`].
 pub const DEPLOYMENT: &str = "deployment";
 
 body! {
-    /// The `minimq` in which a server runs. With it, tools can name the nodes that no longer answer.
+    /// Describes the all-in-one `minimq` process in which a server runs, and its peers. Tools use this to name the
+    /// nodes that no longer answer.
     #[derive(Eq)]
     #[non_exhaustive]
     pub struct Deployment: Standard {
@@ -25,7 +29,7 @@ body! {
         cluster: String = "cluster";
         /// The position of this node in `peers`, which is its `brokerId`.
         id: i64 = "id";
-        /// The nodes of its set. Plain `minimq` has none.
+        /// The nodes of this node's broker set. Empty without `--peers`.
         peers: Vec<PeerAddresses> = "peers";
         /// `brokerName`.
         set: String = "set";
@@ -37,11 +41,11 @@ body! {
     #[derive(Eq)]
     #[non_exhaustive]
     pub struct PeerAddresses: Standard {
-        /// Its broker, unless that advertises another host.
+        /// The address of the node's broker, unless the broker advertises another host.
         broker: String = "broker";
-        /// As the list has it.
+        /// The node as written in `--peers`.
         name: String = "name";
-        /// Only the nodes of the first set run one.
+        /// The address of the node's name server. Only the nodes of the first broker set run one.
         name_server: Option<String> = "nameServer";
     }
 }
@@ -52,7 +56,7 @@ impl Deployment {
         String::from_utf8_lossy(&self.to_wire()).into_owned()
     }
 
-    /// `None` for a separate role, or a server of an earlier release.
+    /// Parses the field. `None` for a server that runs outside `minimq`, or is of an earlier release.
     pub fn from_field(field: Option<&str>) -> Option<Self> {
         Self::from_json(field?.as_bytes()).ok()
     }
@@ -64,10 +68,11 @@ wire_enum! {
     pub enum Impact {
         /// The server should get no requests.
         NotReady = "not-ready",
-        /// A part of its job is not done. It counts as ready, because it serves the rest or only waits for other servers.
+        /// Some functions are unavailable. The server counts as ready, because it serves the rest or only waits for
+        /// other servers.
         #[default]
         Degraded = "degraded",
-        /// It does its whole job, but something puts messages or secrets at risk.
+        /// The server is fully functional, but something puts messages or secrets at risk.
         Warning = "warning",
     }
 }
@@ -76,7 +81,7 @@ wire_enum! {
     /// The part of a server that has a problem.
     #[derive(Default, PartialOrd, Ord)]
     pub enum ProblemKind {
-        /// The server as a whole. It also stands for the kinds of later releases.
+        /// The server as a whole. Unknown kinds from later releases are also read as this.
         #[default]
         Server = "server",
         /// Accounts, users and permissions.
@@ -85,7 +90,7 @@ wire_enum! {
         Archive = "archive",
         /// The cluster's catalog.
         Catalog = "catalog",
-        /// The room on a disk.
+        /// Free disk space.
         Disk = "disk",
         /// The elections of masters.
         Elections = "elections",
@@ -97,11 +102,11 @@ wire_enum! {
         Proxy = "proxy",
         /// The registration at a name server or a broker.
         Registration = "registration",
-        /// The copies within a broker set.
+        /// Replication within a broker set.
         Replication = "replication",
         /// The expiry of messages.
         Retention = "retention",
-        /// Taking messages.
+        /// Accepting messages from producers.
         Sends = "sends",
         /// The log and its journal.
         Store = "store",
@@ -117,11 +122,11 @@ body! {
     #[derive(Eq)]
     #[non_exhaustive]
     pub struct Problem: Standard {
-        /// How bad it is.
+        /// The severity.
         impact: Impact = "impact";
-        /// Where it is.
+        /// The affected component.
         kind: ProblemKind = "kind";
-        /// Its cause, and the remedy if there is one.
+        /// The cause, and the remedy if there is one.
         reason: String = "reason";
     }
 }
@@ -142,7 +147,7 @@ body! {
     #[derive(Eq)]
     #[non_exhaustive]
     pub struct ProblemList: Standard {
-        /// The worst first. Those with the same impact keep the order in which they were added.
+        /// The problems, worst first. Problems with the same impact keep the order in which they were added.
         problems: Vec<Problem> = "problems";
     }
 }
@@ -167,7 +172,7 @@ impl ProblemList {
             .all(|problem| problem.impact != Impact::NotReady)
     }
 
-    /// The fields that tell tools about these problems. Earlier releases read only [`TROUBLE`], which has the worst failure.
+    /// Encodes the problems as fields for tools. Earlier releases read only [`TROUBLE`], which has the worst failure.
     pub fn to_fields(&self) -> Vec<(&'static str, String)> {
         let mut fields = Vec::new();
         if let Some(worst) = self.failures().next() {
@@ -185,11 +190,11 @@ impl ProblemList {
     /// Reads the fields of a server of any release.
     pub fn from_fields<'f>(field: impl Fn(&str) -> Option<&'f str>) -> Self {
         let listed = field(PROBLEMS).and_then(|json| Self::from_json(json.as_bytes()).ok());
-        listed.unwrap_or_else(|| Self::of_trouble(field(TROUBLE)))
+        listed.unwrap_or_else(|| Self::from_reason(field(TROUBLE)))
     }
 
-    /// For a server that gives only a reason.
-    pub fn of_trouble(reason: Option<impl Into<String>>) -> Self {
+    /// Builds the list for a server that reports only a single reason, without impact and kind.
+    pub fn from_reason(reason: Option<impl Into<String>>) -> Self {
         let mut list = Self::default();
         list.add(Impact::Degraded, ProblemKind::Server, reason);
         list
@@ -197,7 +202,7 @@ impl ProblemList {
 }
 
 impl Extend<Problem> for ProblemList {
-    /// Two checks may find the same thing, which is listed once.
+    /// Keeps the list sorted by impact. If several checks report the same reason, it is listed once.
     fn extend<I: IntoIterator<Item = Problem>>(&mut self, problems: I) {
         self.problems.extend(problems);
         self.problems.sort_by_key(|problem| problem.impact);

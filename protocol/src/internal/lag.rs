@@ -1,4 +1,5 @@
-//! How far consumer groups are behind at one broker.
+//! The JSON request and answer with which tools ask a broker for the lag of its consumer groups, as a message count and
+//! as a time.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +18,8 @@ body! {
 }
 
 body! {
-    /// Messages per second in the last minute. The lag grows by the difference.
+    /// The rates of production and consumption over the last minute, in messages per second. The lag grows by their
+    /// difference.
     #[derive(Copy)]
     #[non_exhaustive]
     pub struct Flow: Standard {
@@ -29,35 +31,37 @@ body! {
 }
 
 body! {
-    /// A group in all queues of one topic.
+    /// The lag of one group over all queues of one topic.
     #[non_exhaustive]
     pub struct TopicLag: Standard {
         /// Messages per second that the members have fetched.
         delivery_rate: f64 = "deliveryRate";
-        /// `None` until the broker has watched the group for some seconds.
+        /// The rates at which messages arrive and are consumed. `None` until the broker has observed the group for some
+        /// seconds.
         flow: Option<Flow> = "flow";
         /// Whether a deployed filter may yet drop some of the messages.
         has_deployed_filter: bool = "hasDeployedFilter";
-        /// Whether the last members of this stopped group subscribed only other topics.
+        /// Whether the group is offline, and its last members no longer subscribed to this topic.
         is_unsubscribed: bool = "isUnsubscribed";
         /// Messages that are not consumed, including those in flight.
         messages: i64 = "messages";
         /// The number of queues.
         queues: i32 = "queues";
-        /// The age of the oldest message that the group's filter keeps. 0 only if there is none; `None` if it is not known.
+        /// The age of the oldest unconsumed message that passes the group's filter. 0 only if there is none; `None` if
+        /// unknown.
         time_ms: Option<i64> = "timeMillis";
     }
 }
 
 body! {
-    /// A group at one broker.
+    /// The members and the lag of one group at one broker.
     #[non_exhaustive]
     pub struct GroupReport: Standard {
         /// Whether delivery is switched off.
         is_paused: bool = "isPaused";
         /// The client ids of the members.
         members: Vec<String> = "members";
-        /// By topic.
+        /// Topic → lag.
         topics: BTreeMap<String, TopicLag> = "topics";
     }
 }
@@ -66,7 +70,7 @@ body! {
     /// Answer to GET_GROUP_LAGS.
     #[non_exhaustive]
     pub struct LagReport: Standard, large {
-        /// By name.
+        /// Group name → report.
         groups: BTreeMap<String, GroupReport> = "groups";
     }
 }

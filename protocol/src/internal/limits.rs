@@ -1,12 +1,13 @@
-//! The values that the settings of topics and groups may have. Brokers and tools share these rules.
+//! Validates the settings of topics and consumer groups. Brokers and admin tools share these rules.
 
 use super::attributes::{DEDUP_WINDOW, SEND_BYTES, SEND_RATE};
 use crate::body::{FullGroup, FullTopic, RetryPolicy};
 use crate::{name, perm};
 
-/// Most queues of one topic at one set. Many requests walk over all of them.
+/// The maximum number of queues of one topic at one broker set. Many requests iterate over all of them.
 pub const MAX_QUEUES: i32 = 16_384;
-/// Most bytes of the JSON of a group. A list may have larger ones than the journal reads back.
+/// The maximum size of a group's settings as JSON. Without this limit, a request with a list of groups could store a
+/// group that is too large to be read back from the broker's journal.
 const MAX_GROUP_LEN: usize = 32 * 1024;
 
 /// Why a setting is refused.
@@ -28,11 +29,11 @@ pub enum SettingError {
     )]
     SysFlag(i32),
     #[error("topic {0} cannot have dedup.window: retries and dead letters are never repeats")]
-    WindowOnRetries(String),
+    DedupOnRetryTopic(String),
     #[error(
         "topic {topic} cannot have the attribute {key}, because retries and dead letters are never limited: give its group a consume.rate"
     )]
-    QuotaOnRetries { topic: String, key: &'static str },
+    QuotaOnRetryTopic { topic: String, key: &'static str },
     #[error("the body is not a consumer group: groupName is missing")]
     NoGroupName,
     #[error("the settings of a group have {0} bytes, at most {MAX_GROUP_LEN} are allowed")]
@@ -40,7 +41,7 @@ pub enum SettingError {
     #[error("groupRetryPolicy: type is {0}, it must be CUSTOMIZED or EXPONENTIAL")]
     PolicyType(String),
     #[error("groupRetryPolicy: next must list at least one pause, and none below 0")]
-    PolicyPauses,
+    PolicyDelays,
     #[error("groupRetryPolicy: {key} is {value}, it must be at least {min}")]
     PolicyNumber {
         key: &'static str,
@@ -56,11 +57,11 @@ impl SettingError {
             Self::QueueCount { key, .. } | Self::TooSmall { key, .. } => key,
             Self::Permission(_) => "perm",
             Self::SysFlag(_) => "topicSysFlag",
-            Self::WindowOnRetries(_) | Self::QuotaOnRetries { .. } => "attributes",
+            Self::DedupOnRetryTopic(_) | Self::QuotaOnRetryTopic { .. } => "attributes",
             Self::NoGroupName => "groupName",
             Self::GroupTooLarge(_)
             | Self::PolicyType(_)
-            | Self::PolicyPauses
+            | Self::PolicyDelays
             | Self::PolicyNumber { .. } => "groupRetryPolicy",
         }
     }
@@ -73,7 +74,7 @@ fn check_queues(key: &'static str, count: i32) -> Result<(), SettingError> {
     }
 }
 
-/// Checks a topic as a request has it, so its attributes have signs.
+/// Validates a topic from a create or update request, in which attribute keys start with `+` or `-`.
 pub fn check_topic(topic: &FullTopic) -> Result<(), SettingError> {
     check_queues("readQueueNums", topic.read_queue_nums)?;
     check_queues("writeQueueNums", topic.write_queue_nums)?;
@@ -89,10 +90,10 @@ pub fn check_topic(topic: &FullTopic) -> Result<(), SettingError> {
     {
         let is_set = |key: &&str| changes.contains_key(&format!("+{key}"));
         if is_set(&DEDUP_WINDOW.key) {
-            return Err(SettingError::WindowOnRetries(name.clone()));
+            return Err(SettingError::DedupOnRetryTopic(name.clone()));
         }
         if let Some(key) = [SEND_RATE.key, SEND_BYTES.key].into_iter().find(is_set) {
-            return Err(SettingError::QuotaOnRetries {
+            return Err(SettingError::QuotaOnRetryTopic {
                 topic: name.clone(),
                 key,
             });
@@ -136,18 +137,18 @@ fn check_policy(policy: &RetryPolicy) -> Result<(), SettingError> {
     {
         return Err(SettingError::PolicyType(kind.clone()));
     }
-    let pauses = policy
+    let delays = policy
         .customized
         .as_ref()
         .and_then(|listed| listed.next.as_ref());
-    if pauses.is_some_and(|pauses| pauses.is_empty() || pauses.iter().any(|ms| *ms < 0)) {
-        return Err(SettingError::PolicyPauses);
+    if delays.is_some_and(|delays| delays.is_empty() || delays.iter().any(|ms| *ms < 0)) {
+        return Err(SettingError::PolicyDelays);
     }
-    let growing = policy.exponential.clone().unwrap_or_default();
+    let exponential = policy.exponential.clone().unwrap_or_default();
     for (key, value, min) in [
-        ("initial", growing.initial, 0),
-        ("max", growing.max, 0),
-        ("multiplier", growing.multiplier, 1),
+        ("initial", exponential.initial, 0),
+        ("max", exponential.max, 0),
+        ("multiplier", exponential.multiplier, 1),
     ] {
         if let Some(value) = value.filter(|value| *value < min) {
             return Err(SettingError::PolicyNumber { key, value, min });

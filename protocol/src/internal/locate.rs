@@ -1,4 +1,5 @@
-//! Where the messages with a key are, and what each group has done with them.
+//! The JSON request and answer of LOCATE_MESSAGES, with which a tool finds the messages that have a key at one broker,
+//! and learns what each consumer group has done with them.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -16,7 +17,7 @@ body! {
         begin_ms: i64 = "beginMillis";
         /// Stored before this time.
         end_ms: i64 = "endMillis", default i64::MAX;
-        /// A key, or a producer's id.
+        /// A message key, or the message id that the producer assigned.
         key: String = "key";
         /// Maximum number of messages.
         max: i32 = "max";
@@ -34,11 +35,11 @@ wire_enum! {
         Timer = "timer",
         /// In an open transaction.
         Transaction = "transaction",
-        /// In a transaction that the broker has stopped asking about.
+        /// In a transaction whose state the broker has stopped checking with the producer.
         AbandonedTransaction = "abandoned-transaction",
         /// Waiting for another attempt by one group.
         Retry = "retry",
-        /// Among the dead letters that nobody has handled.
+        /// A dead letter that has been neither replayed nor discarded.
         DeadLetter = "dead-letter",
     }
 }
@@ -82,11 +83,11 @@ body! {
         blocking_filter: Option<String> = "blockingFilter";
         /// The group.
         group: String = "group";
-        /// Whether a filter is attached. The state does not include its verdict.
+        /// Whether a server-side filter is attached to the group. `state` does not take its verdict into account.
         has_filter: bool = "hasFilter";
         /// Whether the group has a member.
         is_online: bool = "isOnline";
-        /// According to the group's position. A [`FailedDelivery`] overrides it.
+        /// The state according to the group's offset. A [`FailedDelivery`] overrides it.
         state: Consumption = "state";
     }
 }
@@ -98,7 +99,7 @@ body! {
     pub struct Location: Standard {
         /// When a timer or a retry is due.
         due_ms: Option<i64> = "dueMillis";
-        /// The states in the groups of a queued message.
+        /// For a queued message, its state in each consumer group.
         groups: Vec<GroupState> = "groups";
         /// The group of a retry or a dead letter.
         owner: Option<String> = "owner";
@@ -131,18 +132,18 @@ body! {
     pub struct FailedDelivery: Standard {
         /// The group that has failed.
         group: String = "group";
-        /// See [`original_of`].
+        /// Identifies the original message: the result of `original_message_key`.
         original: String = "original";
-        /// The state of the original, if this is its newest copy.
+        /// The state of the original message, provided that this retry or dead letter is its newest copy.
         state: Consumption = "state";
         /// When the copy was stored.
         stored_ms: i64 = "storedMillis";
     }
 }
 
-/// A name that a message of this topic shares with its retries and dead letters.
+/// A key that is the same for a message of this topic, its retries and its dead letters.
 #[must_use]
-pub fn original_of(topic: &str, record: &MessageView) -> String {
+pub fn original_message_key(topic: &str, record: &MessageView) -> String {
     // An orderly Java consumer names the topic of its retries without the namespace.
     let topic = name::without_any_namespace(topic);
     let first_id = record.properties().get(property::ORIGIN_MESSAGE_ID);
@@ -157,13 +158,13 @@ body! {
     #[derive(Eq)]
     #[non_exhaustive]
     pub struct Locations: Standard, large {
-        /// The newest first.
+        /// The retries and dead letters found, newest first.
         failures: Vec<FailedDelivery> = "failures";
-        /// What the broker could not search, as sentences.
+        /// Human-readable descriptions of what the broker could not search.
         gaps: Vec<String> = "gaps";
-        /// Whether older messages may have the key too.
+        /// Whether the result is truncated: older messages may have the key too.
         is_cut: bool = "isCut";
-        /// The newest first.
+        /// The messages found, newest first.
         messages: Vec<Location> = "messages";
     }
 }

@@ -1,4 +1,5 @@
-//! What would be lost if a broker set, or some of its queues, went away.
+//! The JSON request and answer of COUNT_REMAINS. Before a broker set (a master and its slaves) or some of its queues
+//! are removed, a tool counts the *remains*: the messages there that are still needed, and would be lost.
 
 use std::collections::BTreeMap;
 
@@ -9,9 +10,9 @@ body! {
     #[derive(Eq)]
     #[non_exhaustive]
     pub struct RemainsQuery: Standard, large {
-        /// By topic, the lowest queue id that counts. `None`: everything at the set.
+        /// Topic → the lowest queue id to count. `None` counts everything at the broker set.
         first_queues: Option<BTreeMap<String, i32>> = "firstQueues";
-        /// Leaves out all but the groups' lag and messages in flight, which are cheap to count.
+        /// Counts only the groups' lag and in-flight messages, which is cheap.
         only_lag: bool = "onlyLag";
         /// Also counts the queues that their topics no longer have.
         with_removed_queues: bool = "withRemovedQueues";
@@ -22,44 +23,45 @@ wire_enum! {
     /// Why a message is still needed.
     #[derive(Default, PartialOrd, Ord)]
     pub enum RemainsKind {
-        /// A group has not consumed it, or its topic has no group yet.
+        /// A group has not consumed the message, or its topic has no group yet.
         #[default]
         Lag = "lag",
-        /// It has failed, and waits for another attempt.
+        /// Consumption has failed, and the message awaits a retry.
         Retries = "retries",
-        /// It was received, and is not acknowledged.
+        /// The message was received, but is not acknowledged.
         InFlight = "in-flight",
-        /// It waits for a delay level.
+        /// The message is delayed by a delay level.
         Delays = "delays",
-        /// It waits for its time.
+        /// The message is scheduled for a later time.
         Timers = "timers",
-        /// Its transaction is open.
+        /// The message's transaction is open.
         Transactions = "transactions",
-        /// It is a dead letter that nobody has handled, or a transaction that the broker has given up.
+        /// An unhandled dead letter, or a transaction that the broker has abandoned.
         DeadLetters = "dead-letters",
-        /// Its topic is archived, and its time is not over.
+        /// The message's topic is archived, and its retention time has not expired.
         Archived = "archived",
     }
 }
 
 body! {
-    /// The messages of one kind, topic and group.
+    /// The remaining messages of one kind, topic and group.
     #[derive(Eq)]
     #[non_exhaustive]
-    pub struct Remainder: Standard {
-        /// Their number, which is above 0 unless it is unknown.
+    pub struct RemainingMessages: Standard {
+        /// The number of messages, which is above 0 unless it is unknown.
         count: i64 = "count";
-        /// When the last of them is due, or expires.
+        /// When the last of the messages is due, or expires.
         ends_ms: Option<i64> = "endsMillis";
-        /// The group that needs them.
+        /// The group that needs the messages.
         group: Option<String> = "group";
         /// Whether a connected member of that group reads the topic.
         has_members: bool = "hasMembers";
         /// Whether the archive or an earlier store of the set may hold messages that this store does not know.
         is_count_unknown: bool = "isCountUnknown";
-        /// Their kind.
+        /// Why the messages are still needed.
         kind: RemainsKind = "kind";
-        /// `None`: waiting messages that were counted without being read, or the unknown ones of an archive.
+        /// The topic. `None` for waiting messages that were counted without being read, and for unknown messages in an
+        /// archive.
         topic: Option<String> = "topic";
     }
 }
@@ -71,7 +73,7 @@ body! {
     pub struct Remains: Standard, large {
         /// The counted topics that have a running group which broadcasts.
         broadcast_topics: Vec<String> = "broadcastTopics";
-        /// Empty if nothing is left.
-        items: Vec<Remainder> = "items";
+        /// The counts. Empty if no message is still needed.
+        items: Vec<RemainingMessages> = "items";
     }
 }

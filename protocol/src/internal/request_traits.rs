@@ -1,45 +1,51 @@
-//! How brokers, gateways and tools treat a request. Each code names its traits where it is declared, in [`crate::code::request`].
+//! Properties of request codes that determine how brokers, gateways (proxies that relay this protocol) and admin tools
+//! treat a request. Each code lists its traits where it is declared, in [`crate::code::request`].
 
 use crate::code::{request, traits_of};
 use crate::{Command, SerializeType};
 
-/// Something that is true of some requests.
+/// A property of a request code.
 #[derive(Clone, Copy, Debug)]
 pub enum Trait {
-    /// A tool changes something with it, so a dry run does not send it.
+    /// The request modifies state, so a tool's dry run does not send it.
     Changes,
-    /// With `plain_acl.yml`, a broker takes it only from an admin account.
+    /// With `plain_acl.yml`, a broker accepts the request only from an admin account.
     Admin,
     /// A broker writes a line into the audit log.
     Audited,
-    /// It produces or consumes. A set that has yet to join the catalog refuses it.
+    /// The request produces or consumes messages. A broker set that has yet to join the catalog (the cluster-wide
+    /// settings) refuses it.
     Traffic,
-    /// A broker serves it before it has caught up with the catalog.
+    /// A broker serves the request even before it has caught up with the catalog.
     ServedEarly,
-    /// The same, if a member of its set asks.
+    /// Like `ServedEarly`, but only for requests from a member of the same broker set.
     ServedEarlyToSet,
-    /// A proxy makes it for its clients. An SDK's signature does not cover the request, so it counts for no other one.
+    /// A proxy makes the request on behalf of gRPC SDK clients. An SDK's signature does not cover the request's
+    /// content, so it is accepted only for these codes.
     ForSdks,
-    /// A slave passes it on to its master unread. Sends are passed on too, after their quotas are checked.
+    /// A slave forwards the request to its master without parsing it. Sends are forwarded too, after their quotas are
+    /// checked.
     Forwarded,
-    /// A send that overtook it could count as the repeat of a message that then disappears.
+    /// The request removes messages. A send that overtook it could be dropped as the duplicate of a message that then
+    /// disappears.
     RemovesMessages,
-    /// Only servers send it, so it never passes a gateway.
+    /// Only servers send the request, so a gateway never relays it.
     ServersOnly,
-    /// A gateway passes it to a name server, or to all of them if it [changes](Self::Changes) something. A request without such a trait
-    /// goes to the master.
+    /// A gateway relays the request to a name server, or to all of them if it [changes](Self::Changes) something. A
+    /// request without any `To…` trait goes to the master.
     ToNameServer,
-    /// A gateway passes it to the master's filter server.
+    /// A gateway relays the request to the master's filter server.
     ToFilterServer,
-    /// It is meant for one particular server, so a gateway passes it only on a connection that has selected one.
+    /// The request is meant for one particular server, so a gateway relays it only on a connection that has selected a
+    /// server.
     ToSelectedServer,
-    /// The server may hold it for long, so a gateway that leaves the server does not wait for the answer.
+    /// The request is a long poll, so a gateway that disconnects from the server does not wait for the answer.
     LongPoll,
 }
 
 // A `const fn` can use no iterator.
 impl Trait {
-    /// Whether requests with this code have it.
+    /// Whether requests with this code have the trait.
     pub const fn applies_to(self, code: i32) -> bool {
         let mut traits = traits_of(code);
         while let [first, rest @ ..] = traits {
@@ -51,14 +57,14 @@ impl Trait {
         false
     }
 
-    /// The codes that have it. `N` is their [count](Self::count).
+    /// The codes that have this trait. `N` is their [count](Self::count).
     pub const fn codes<const N: usize>(self) -> [i32; N] {
         let mut codes = [0; N];
         assert!(self.fill(&mut codes) == N);
         codes
     }
 
-    /// How many codes have it.
+    /// The number of codes that have this trait.
     pub const fn count(self) -> usize {
         self.fill(&mut [0; request::ALL.len()])
     }
@@ -76,16 +82,18 @@ impl Trait {
     }
 }
 
-/// The code of a request. A binary header has 16 bits for it, and the Java client cuts longer codes to that length.
-pub fn whole_code(request: &Command) -> i32 {
-    let long = [
+/// The full code of a request. A binary header has only 16 bits for the code, to which the Java client truncates larger
+/// codes.
+pub fn untruncated_code(request: &Command) -> i32 {
+    let large_codes = [
         request::POP_MESSAGE,
         request::ACK_MESSAGE,
         request::CHANGE_MESSAGE_INVISIBLETIME,
         request::BATCH_ACK_MESSAGE,
     ];
     let is_binary = request.serialize == SerializeType::Rocketmq;
-    long.into_iter()
+    large_codes
+        .into_iter()
         .find(|long| is_binary && i32::from(*long as i16) == request.code)
         .unwrap_or(request.code)
 }

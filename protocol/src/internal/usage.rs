@@ -1,4 +1,5 @@
-//! What fills a broker's disk.
+//! How a broker reports its disk usage: the JSON request and answer for the usage by topic, and keys in its runtime
+//! table (the key-value answer to `GET_BROKER_RUNTIME_INFO`).
 
 use std::collections::BTreeMap;
 
@@ -24,18 +25,18 @@ body! {
 }
 
 body! {
-    /// All queues of a topic at one broker.
+    /// The usage of one topic at one broker, over all its queues.
     #[non_exhaustive]
     pub struct TopicUsage: Standard {
-        /// Estimated bytes of its readable messages in the log.
+        /// Estimated bytes of the topic's readable messages in the commit log.
         bytes: i64 = "bytes";
-        /// When its newest message was stored; 0 if it has none.
+        /// When the newest message was stored; 0 if there is none.
         last_ms: i64 = "lastMillis";
-        /// Its readable messages, including archived ones.
+        /// The number of readable messages, including archived ones.
         messages: i64 = "messages";
-        /// Estimated bytes of its purged or expired messages that the log still has.
+        /// Estimated bytes of purged or expired messages that are still in the commit log.
         purged_bytes: i64 = "purgedBytes";
-        /// The queues that take or have messages.
+        /// The number of queues that are writable or hold messages.
         queues: i32 = "queues";
         /// Messages stored per second, in the last minute.
         rate: f64 = "rate";
@@ -46,7 +47,7 @@ body! {
     /// Answer to GET_TOPIC_USAGE.
     #[non_exhaustive]
     pub struct UsageReport: Standard, large {
-        /// By name.
+        /// Topic name → usage.
         topics: BTreeMap<String, TopicUsage> = "topics";
     }
 }

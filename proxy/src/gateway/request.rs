@@ -6,7 +6,7 @@ use minimq_protocol::code::{request, response};
 use minimq_protocol::command::UsualSend;
 use minimq_protocol::header::{PullMessageRequest, SDK_PEER};
 use minimq_protocol::internal::gateway::CLIENT_ADDRESS_FIELD;
-use minimq_protocol::internal::request_traits::{Trait, whole_code};
+use minimq_protocol::internal::request_traits::{Trait, untruncated_code};
 use minimq_protocol::refusal::{self, FORWARDED, RefusalKind};
 use minimq_protocol::sys_flag::pull as pull_flag;
 use minimq_protocol::{Command, FrameError, RequestId, frame};
@@ -78,7 +78,7 @@ impl Request {
     pub(super) fn of(command: &Command) -> Self {
         Self {
             id: command.id(),
-            code: whole_code(command),
+            code: untruncated_code(command),
         }
     }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use minimq_common::acl::internal::UserError;
 use minimq_protocol::header::{BeginBackupResponse, LONGEST_LOG_READ, ReadLogRequest};
-use minimq_protocol::internal::{BACKED_UP_FIELD, DAMAGED_FIELD};
+use minimq_protocol::internal::{BACKED_UP_FIELD, CORRUPT_FIELD};
 use minimq_protocol::{Command, CompressionType};
 use minimq_store::{LogRead, PhysicalOffset, backup, internal};
 
@@ -62,7 +62,7 @@ pub(crate) fn begin(broker: &Arc<Broker>, request: &Command) -> Handled {
 }
 
 /// Returns a range of the commit log (code 31042). With `BACKED_UP_FIELD`, only records that a backup has succeeded.
-/// With `DAMAGED_FIELD`, also scans the range for corruption.
+/// With `CORRUPT_FIELD`, also scans the range for corruption.
 pub(crate) fn read_log(broker: &Arc<Broker>, request: &Command) -> Handled {
     let ReadLogRequest { offset, length } = request.header()?;
     if offset < 0 || !(1..=LONGEST_LOG_READ).contains(&length) {
@@ -81,7 +81,7 @@ pub(crate) fn read_log(broker: &Arc<Broker>, request: &Command) -> Handled {
         .read(PhysicalOffset(offset), length as usize, true)?
     {
         LogRead::Found(bytes) => {
-            if request.ext.get(DAMAGED_FIELD).is_some() {
+            if request.ext.get(CORRUPT_FIELD).is_some() {
                 internal::find_damage(&broker.store, offset..offset + length)?;
             }
             Ok(success(request).with_body(bytes))

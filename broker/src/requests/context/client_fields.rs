@@ -41,7 +41,7 @@ pub(super) fn wrap_forwarded(request: &Command, source: Source, signing: Signing
     forwarded
         .ext
         .push(CLIENT_ADDRESS_FIELD, &source.client().to_string());
-    source.name_gateway_in(&mut forwarded);
+    source.add_gateway_field(&mut forwarded);
     for (field, carrier) in CARRIED_FIELDS {
         forwarded.ext.remove(carrier);
         if let Some(value) = request.ext.get(field) {
@@ -66,7 +66,7 @@ pub(crate) fn unwrap_forwarded(
     forwarded: &Command,
 ) -> Option<(Source, Command)> {
     let client: IpAddr = forwarded.ext.get(CLIENT_ADDRESS_FIELD)?.parse().ok()?;
-    let source = Source::of_forwarded(forwarded, client);
+    let source = Source::from_forwarded(forwarded, client);
     let mut request = forwarded.clone();
     request.ext.remove(CLIENT_ADDRESS_FIELD);
     request.ext.remove(CLIENT_GATEWAY_FIELD);

@@ -12,7 +12,7 @@ use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{JudgeMessagesRequest, JudgeMessagesResponse, LoadFilterRequest};
 use minimq_protocol::internal::sql::MismatchReport;
 use minimq_protocol::internal::verdicts::{
-    IGNORES_BODIES, MOST_KEPT, STILL_COMPILING, TRIAL, append_without_body,
+    DRY_RUN, IGNORES_BODIES, MAX_KEPT, STILL_COMPILING, append_without_body,
 };
 use minimq_protocol::message::MessageView;
 use minimq_protocol::{Command, SerializeType};
@@ -135,8 +135,8 @@ impl ConnectedFilterServers {
             .with_serialize(SerializeType::Rocketmq)
             .with_body(records_for(attached, messages));
         let request = match purpose {
-            Purpose::Delivery { max_kept } => request.with_ext(MOST_KEPT, &max_kept.to_string()),
-            Purpose::Trial => request.with_ext(TRIAL, "true"),
+            Purpose::Delivery { max_kept } => request.with_ext(MAX_KEPT, &max_kept.to_string()),
+            Purpose::Trial => request.with_ext(DRY_RUN, "true"),
         };
         // The queues of a topic are spread over the servers.
         let affinity =

@@ -26,10 +26,12 @@ use minimq_protocol::header::{
 use minimq_protocol::internal::catalog::map::announces_catalog;
 use minimq_protocol::internal::catalog::sets::MembershipReport;
 use minimq_protocol::internal::fingerprint::FINGERPRINT_FIELD;
-use minimq_protocol::internal::gateway::{ACCESS_ADDRESS, ADMITS_ANYBODY_FIELD};
-use minimq_protocol::internal::sickness::{VERDICT_FIELD, VITALS_FIELD, Verdict};
+use minimq_protocol::internal::gateway::{ACCESS_ADDRESS, OPEN_ACCESS_FIELD};
+use minimq_protocol::internal::member_health::{
+    HEALTH_FIELD, UNHEALTHY_MEMBERS_FIELD, UnhealthyMembers,
+};
 use minimq_protocol::internal::{
-    ALLOWED_SILENCE_FIELD, MASTER_ADDRESS_FIELD, NAME_SERVER_COUNT_FIELD,
+    HEARTBEAT_TIMEOUT_FIELD, MASTER_ADDRESS_FIELD, NAME_SERVER_COUNT_FIELD,
 };
 use minimq_remoting::Client;
 use minimq_remoting::internal::{NameServers, local_address};
@@ -176,7 +178,7 @@ impl Peers for RemotePeers {
             request.ext.push(MASTER_ADDRESS_FIELD, address);
         }
         if extras.allows_anonymous {
-            request.ext.push(ADMITS_ANYBODY_FIELD, "true");
+            request.ext.push(OPEN_ACCESS_FIELD, "true");
         }
         if let Some(address) = extras.access_address {
             request.ext.push(ACCESS_ADDRESS, address);
@@ -339,7 +341,7 @@ impl Peers for RemotePeers {
         let count = extras.name_server_count.to_string();
         request.ext.push(NAME_SERVER_COUNT_FIELD, &count);
         if let Some(ms) = extras.allowed_silence_ms {
-            request.ext.push(ALLOWED_SILENCE_FIELD, &ms.to_string());
+            request.ext.push(HEARTBEAT_TIMEOUT_FIELD, &ms.to_string());
         }
         if extras.cannot_write {
             request.ext.push(CANNOT_WRITE, "true");
@@ -347,7 +349,7 @@ impl Peers for RemotePeers {
         let vitals = extras.vitals.to_wire();
         request
             .ext
-            .push(VITALS_FIELD, &String::from_utf8_lossy(&vitals));
+            .push(HEALTH_FIELD, &String::from_utf8_lossy(&vitals));
         self.call(server, request, |answer| {
             let owned = |text: Cow<'_, str>| Cow::Owned(text.into_owned());
             let header = answer.header::<ReportMemberResponse<'_>>().ok();
@@ -361,8 +363,9 @@ impl Peers for RemotePeers {
                 step_down: header.step_down,
                 time: header.time,
             });
-            let verdict = answer.ext.get(VERDICT_FIELD);
-            let verdict = verdict.and_then(|json| Verdict::from_json(json.as_bytes()).ok());
+            let verdict = answer.ext.get(UNHEALTHY_MEMBERS_FIELD);
+            let verdict =
+                verdict.and_then(|json| UnhealthyMembers::from_json(json.as_bytes()).ok());
             Ok(header.map(|header| ReportAnswer { header, verdict }))
         })
     }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use minimq_archive::KeyQuery;
 use minimq_common::acl::internal::{AccessLevel, Rights, is_retry_or_dlq_topic};
 use minimq_protocol::internal::locate::{
-    FailedDelivery, LocateQuery, Location, Locations, Stage, original_of,
+    FailedDelivery, LocateQuery, Location, Locations, Stage, original_message_key,
 };
 use minimq_protocol::{Command, MessageView, name};
 use minimq_store::ReadError;
@@ -210,7 +210,7 @@ impl Search<'_> {
         {
             let mut failure = FailedDelivery::default();
             failure.group = group.to_owned();
-            failure.original = original_of(state.topic, &record);
+            failure.original = original_message_key(state.topic, &record);
             failure.state = consumption;
             failure.stored_ms = record.store_timestamp();
             self.answer.failures.push(failure);

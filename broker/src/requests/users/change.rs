@@ -67,7 +67,7 @@ pub(crate) fn change_for_slave(
         .client_addr
         .parse::<IpAddr>()
         .ok()
-        .map(|client| Source::of_forwarded(envelope, client));
+        .map(|client| Source::from_forwarded(envelope, client));
     let request = frame::parse(envelope.body.clone()).ok();
     let Some((address, request)) = address.zip(request.as_ref()) else {
         return Err(Refusal::error(
@@ -268,7 +268,7 @@ impl ClientChange<'_> {
         header.target = field("username").or_else(|| field("subject"));
         let mut envelope = Command::request_with(request::FORWARD_USER_CHANGE, &header)
             .with_body(self.request.to_frame());
-        self.address.name_gateway_in(&mut envelope);
+        self.address.add_gateway_field(&mut envelope);
         let answer = self
             .broker
             .client

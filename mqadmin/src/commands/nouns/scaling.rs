@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
 use minimq_protocol::internal::catalog::entries::SetState;
-use minimq_protocol::internal::remains::{Remainder, RemainsKind, RemainsQuery};
+use minimq_protocol::internal::remains::{RemainingMessages, RemainsKind, RemainsQuery};
 use serde_json::json;
 
 use crate::connection::context::{BrokerAddress, Context};
@@ -217,7 +217,7 @@ fn moves_table(moves: &[TopicMove]) -> Report {
     }
 }
 
-fn remains_table(items: &[Remainder]) -> Report {
+fn remains_table(items: &[RemainingMessages]) -> Report {
     if items.is_empty() {
         return Report::new(json!([])).line("No message is left.");
     }

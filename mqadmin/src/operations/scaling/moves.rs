@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use minimq_protocol::internal::catalog::entries::{
     Placement, Placements, Resize, ResizeStep, TopicEntry,
 };
-use minimq_protocol::internal::remains::{Remainder, Remains, RemainsQuery};
+use minimq_protocol::internal::remains::{RemainingMessages, Remains, RemainsQuery};
 
 use super::fitness::SetCapabilities;
 use super::routes::{KeyMapping, check_name_servers, store_order_configs, wait_for_routes};
@@ -492,7 +492,7 @@ impl Session<'_> {
     }
 
     /// The unconsumed messages that new ones could overtake, except those that the options ignore.
-    async fn lag(&self, moves: &[&TopicMove]) -> Result<Vec<Remainder>, Failure> {
+    async fn lag(&self, moves: &[&TopicMove]) -> Result<Vec<RemainingMessages>, Failure> {
         let mut lag = self.unconsumed(moves).await?.items;
         lag.retain(|item| match &item.group {
             Some(group) => !self.args.ignore_group.contains(group),

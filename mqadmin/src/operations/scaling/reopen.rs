@@ -7,7 +7,7 @@ use minimq_protocol::internal::catalog::entries::{
     Placement, Resize, ResizeStep, SetState, TopicEntry,
 };
 use minimq_protocol::internal::limits::MAX_QUEUES;
-use minimq_protocol::internal::remains::{Remainder, RemainsQuery};
+use minimq_protocol::internal::remains::{RemainingMessages, RemainsQuery};
 
 use super::moves::paused_error;
 use super::session::{Session, taken_over};
@@ -31,7 +31,8 @@ pub(super) async fn reopen(session: &Session<'_>, set: &str) -> Result<(), Failu
     }
     let mut placements = BTreeMap::new();
     for (topic, entry) in session.all::<TopicEntry>()? {
-        let may_belong = |item: &Remainder| item.topic.as_ref().is_none_or(|name| *name == topic);
+        let may_belong =
+            |item: &RemainingMessages| item.topic.as_ref().is_none_or(|name| *name == topic);
         if entry.left.contains(set)
             && abandoned.iter().any(may_belong)
             && let Some(template) = entry.sets.values().max_by_key(|other| other.read)
@@ -103,7 +104,7 @@ async fn count_remains(
     session: &Session<'_>,
     set: &str,
     first_queues: Option<BTreeMap<String, i32>>,
-) -> Result<Vec<Remainder>, Failure> {
+) -> Result<Vec<RemainingMessages>, Failure> {
     let mut query = RemainsQuery::default();
     query.first_queues = first_queues;
     query.with_removed_queues = true;

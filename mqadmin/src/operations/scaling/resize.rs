@@ -8,7 +8,7 @@ use std::time::Duration;
 use clap::Args;
 use minimq_protocol::internal::catalog::entries::{Placement, Placements, ResizeStep, TopicEntry};
 use minimq_protocol::internal::limits::MAX_QUEUES;
-use minimq_protocol::internal::remains::{Remainder, RemainsQuery};
+use minimq_protocol::internal::remains::{RemainingMessages, RemainsQuery};
 
 use super::moves::{TopicMove, paused_error, replace_placements};
 use super::session::{ScalingArgs, Session, not_yet};
@@ -41,7 +41,7 @@ pub(crate) struct ResizeRequest {
 pub(crate) struct Resized {
     pub(crate) change: TopicMove,
     /// The messages left in the old queues, which stay readable because of them.
-    remains: Vec<Remainder>,
+    remains: Vec<RemainingMessages>,
 }
 
 impl Resized {
@@ -288,7 +288,10 @@ async fn run(session: &Session<'_>, change: TopicMove) -> Result<Resized, Failur
 }
 
 /// Removes the old queues, or returns the messages left in them. Waits only for groups that have connected members.
-async fn shrink(session: &Session<'_>, change: &TopicMove) -> Result<Vec<Remainder>, Failure> {
+async fn shrink(
+    session: &Session<'_>,
+    change: &TopicMove,
+) -> Result<Vec<RemainingMessages>, Failure> {
     let switched = change.switched();
     if let Some(set) = session
         .skipped_sets

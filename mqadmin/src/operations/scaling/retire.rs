@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use minimq_protocol::internal::catalog::entries::{SetEntry, SetState, TopicEntry};
-use minimq_protocol::internal::remains::{Remainder, RemainsKind, RemainsQuery};
+use minimq_protocol::internal::remains::{RemainingMessages, RemainsKind, RemainsQuery};
 
 use super::drain::{Direction, drain_or_resume, is_only_set};
 use super::moves::paused_error;
@@ -18,7 +18,7 @@ pub(crate) async fn retire(
     mut session: Session<'_>,
     set: &str,
     abandoned: &BTreeSet<RemainsKind>,
-) -> Result<Vec<Remainder>, Failure> {
+) -> Result<Vec<RemainingMessages>, Failure> {
     let was_retired = session.set_entry(set)?.state == SetState::Retired;
     if !session.masters().await?.contains_key(set) {
         if !was_retired && abandoned.len() < RemainsKind::ALL.len() {
@@ -88,7 +88,7 @@ fn check_drained(session: &Session<'_>, set: &str) -> Result<(), Failure> {
 pub(crate) async fn count_remains(
     session: &Session<'_>,
     set: &str,
-) -> Result<Vec<Remainder>, Failure> {
+) -> Result<Vec<RemainingMessages>, Failure> {
     session.wait_for_set(set).await?;
     session
         .retry(async || Ok(session.remains(set, &RemainsQuery::default()).await?.items))
@@ -97,7 +97,7 @@ pub(crate) async fn count_remains(
 
 fn check_abandoned(
     set: &str,
-    remains: &[Remainder],
+    remains: &[RemainingMessages],
     abandoned: &BTreeSet<RemainsKind>,
 ) -> Result<(), Failure> {
     let needed = Vec::from_iter(

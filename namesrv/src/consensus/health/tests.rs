@@ -4,17 +4,17 @@ use std::time::Duration;
 use super::*;
 use crate::consensus::fixtures::{report_of, set_of_three};
 
-fn syncs_in(ms: u64) -> Vitals {
+fn syncs_in(ms: u64) -> HealthSample {
     let time = Duration::from_millis(ms);
-    Vitals::new(false, 0, Some(SyncTimes::new(time, time)))
+    HealthSample::new(false, 0, Some(SyncTimes::new(time, time)))
 }
 
-fn stalled(stall_ms: i64) -> Vitals {
-    Vitals::new(false, stall_ms, None)
+fn stalled(stall_ms: i64) -> HealthSample {
+    HealthSample::new(false, stall_ms, None)
 }
 
-fn isolated() -> Vitals {
-    Vitals::new(true, 0, None)
+fn isolated() -> HealthSample {
+    HealthSample::new(true, 0, None)
 }
 
 /// Broker 0 is master, and all three are in sync.
@@ -36,7 +36,7 @@ impl Scene {
     }
 
     /// The first brokers report these vitals four times a second.
-    fn report(&mut self, all: &[Vitals], for_ms: i64) -> &mut Self {
+    fn report(&mut self, all: &[HealthSample], for_ms: i64) -> &mut Self {
         for _ in 0..for_ms / 250 {
             self.now += 250;
             for (broker_id, vitals) in (0..).zip(all) {
@@ -71,13 +71,13 @@ impl Scene {
 
 #[test]
 fn a_disk_is_slow_only_beside_two_that_are_much_quicker() {
-    let slow_among = |all: &[Vitals]| Scene::new().report(all, 1_000).slow();
+    let slow_among = |all: &[HealthSample]| Scene::new().report(all, 1_000).slow();
     assert_eq!(slow_among(&[1, 100, 19].map(syncs_in)), [1]);
     for healthy in [[100, 100, 100], [1, 100, 100], [1, 100, 20], [1, 20, 1]] {
         assert!(slow_among(&healthy.map(syncs_in)).is_empty(), "{healthy:?}");
     }
     assert!(slow_among(&[1, 100].map(syncs_in)).is_empty());
-    let earlier_release = Vitals::default();
+    let earlier_release = HealthSample::default();
     assert!(slow_among(&[syncs_in(1), syncs_in(100), earlier_release]).is_empty());
 }
 

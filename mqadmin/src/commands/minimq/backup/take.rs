@@ -13,7 +13,7 @@ use indicatif::ProgressBar;
 use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{BeginBackupResponse, LONGEST_LOG_READ, ReadLogRequest};
-use minimq_protocol::internal::{BACKED_UP_FIELD, DAMAGED_FIELD};
+use minimq_protocol::internal::{BACKED_UP_FIELD, CORRUPT_FIELD};
 use serde_json::json;
 
 use super::files::BackupStorage;
@@ -294,7 +294,7 @@ impl Copier<'_> {
         };
         let request =
             Command::request_with(request::READ_LOG, &ReadLogRequest { offset, length: 1 });
-        send_request(self.cx, self.addr, request.with_ext(DAMAGED_FIELD, "true")).await?;
+        send_request(self.cx, self.addr, request.with_ext(CORRUPT_FIELD, "true")).await?;
         Err(Failure::Refused(format!(
             "the log of {} is damaged at offset {offset}, so this run does not count. The broker was asked to repair the record, or \
              else to give it up: run the command again in a few seconds, or back up another member of the set",

@@ -1,0 +1,77 @@
+//! Health data for automatic failover. Each member of a broker set (a master and its slaves) reports the state of its
+//! disk and replication links in its heartbeat. The name servers, which elect the master, answer with the members that
+//! they consider unhealthy.
+
+use std::time::Duration;
+
+use crate::body::body;
+
+/// The heartbeat field that holds the `HealthSample`.
+pub const HEALTH_FIELD: &str = "vitals";
+/// The answer field that holds the `UnhealthyMembers`. Only the leader of the name servers sets it, so that members get
+/// no conflicting answers.
+pub const UNHEALTHY_MEMBERS_FIELD: &str = "verdict";
+
+/// A disk hangs when a write or a sync has waited longer than this, ms.
+pub const HUNG_AFTER_MS: i64 = 3_000;
+
+body! {
+    /// The durations of the commit log's fsyncs, over the last seconds in which there were any.
+    #[derive(Copy, Eq)]
+    #[non_exhaustive]
+    pub struct SyncTimes: Standard {
+        /// The median duration, µs.
+        median_us: i64 = "medianMicros";
+        /// The minimum duration, µs.
+        min_us: i64 = "minMicros";
+    }
+}
+
+impl SyncTimes {
+    /// Converts the durations to microseconds.
+    pub fn new(median: Duration, min: Duration) -> Self {
+        Self {
+            median_us: median.as_micros() as i64,
+            min_us: min.as_micros() as i64,
+        }
+    }
+}
+
+body! {
+    /// A member's measurements of its health. The default is a healthy member, and is used for earlier releases, which
+    /// report nothing.
+    #[derive(Copy, Eq)]
+    #[non_exhaustive]
+    pub struct HealthSample: Standard {
+        /// Whether the member is a master that needs a slave, but holds no lease from any slave.
+        is_isolated: bool = "isolated";
+        /// How long the oldest unfinished write or sync has waited for the disk, ms.
+        stall_ms: i64 = "stallMillis";
+        /// `None` if the member has had too few syncs, or if sends do not wait for them.
+        sync_times: Option<SyncTimes> = "syncTimes";
+    }
+}
+
+impl HealthSample {
+    /// Creates a report from the measurements.
+    pub fn new(is_isolated: bool, stall_ms: i64, sync_times: Option<SyncTimes>) -> Self {
+        Self {
+            is_isolated,
+            stall_ms,
+            sync_times,
+        }
+    }
+}
+
+body! {
+    /// The members of a set that the name servers consider unhealthy, by `brokerId`. Hung disks are not listed, because
+    /// a member detects those itself.
+    #[derive(Eq)]
+    #[non_exhaustive]
+    pub struct UnhealthyMembers: Standard {
+        /// Members whose disks are much slower than those of the others.
+        slow: Vec<i64> = "slow";
+        /// Members that no slave could reach while they were master.
+        unreachable: Vec<i64> = "unreachable";
+    }
+}
