@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use minimq_filter_engine::internal::Explained;
 use minimq_filter_engine::{Instance, InstanceError};
-use minimq_protocol::internal::sql::MismatchTally;
+use minimq_protocol::internal::sql::MismatchCounter;
 use minimq_protocol::message::{MessageView, split_records};
 use minimq_protocol::properties::name::UNIQ_KEY;
 use tokio::sync::Semaphore;
@@ -71,7 +71,7 @@ pub(crate) struct BatchResult {
     /// For each message before the end, `1` if it is kept and `0` if not.
     pub(crate) verdicts: String,
     /// Counts the values whose type did not fit a filter expression. Empty for a WebAssembly module.
-    pub(crate) mismatches: MismatchTally,
+    pub(crate) mismatches: MismatchCounter,
     /// How the batch ended.
     pub(crate) end: BatchEnd,
     /// Whether any message was decided.
@@ -142,7 +142,7 @@ struct BatchProgress<'b> {
     remaining: u64,
     verdicts: String,
     counts: BatchCounts,
-    mismatches: MismatchTally,
+    mismatches: MismatchCounter,
 }
 
 impl BatchProgress<'_> {
@@ -185,7 +185,7 @@ fn run_batch(
         remaining: max_kept,
         verdicts: String::new(),
         counts: BatchCounts::default(),
-        mismatches: MismatchTally::default(),
+        mismatches: MismatchCounter::default(),
     };
     let end = evaluate_records(filter, slot, &mut progress, policy, limits);
     filter.record_duration(begin.elapsed());

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use minimq_filter_engine::internal::{self as engine, Explained};
 use minimq_filter_engine::{Batch, Failure, Filter, FilterHash};
 use minimq_protocol::internal::sql::{
-    MismatchReport, MismatchTally, UnreadableBody, WhereExpression,
+    MismatchCounter, MismatchReport, UnreadableBody, WhereExpression,
 };
 use minimq_protocol::message::MessageView;
 use minimq_protocol::sys_flag::message::is_compressed;
@@ -50,7 +50,7 @@ impl FilterCode {
     }
 
     /// Reports the values whose type did not fit the expression. `None` for a module.
-    pub(crate) fn mismatches(&self, tally: &MismatchTally) -> Option<MismatchReport> {
+    pub(crate) fn mismatches(&self, tally: &MismatchCounter) -> Option<MismatchReport> {
         match self {
             Self::Module(_) => None,
             Self::Expression(expression) => Some(expression.compiled.mismatches(tally)),
@@ -90,7 +90,7 @@ impl Evaluator<'_> {
     pub(crate) fn keeps(
         &mut self,
         message: &MessageView,
-        mismatches: &mut MismatchTally,
+        mismatches: &mut MismatchCounter,
     ) -> Result<bool, EvaluationError> {
         match self {
             Self::Module(batch) => engine::run(batch, message).map_err(EvaluationError::Module),

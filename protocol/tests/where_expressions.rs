@@ -2,7 +2,7 @@
 
 use minimq_protocol::compression::CompressionType;
 use minimq_protocol::internal::sql::{
-    MAX_BODY_DEPTH, MAX_DEPTH, MAX_WHERE_LENGTH, MismatchReport, MismatchTally, Selector,
+    MAX_BODY_DEPTH, MAX_DEPTH, MAX_WHERE_LENGTH, MismatchCounter, MismatchReport, Selector,
     UnreadableBody, WhereExpression,
 };
 use minimq_protocol::message::{MessageView, RecordFields};
@@ -37,7 +37,7 @@ pub(crate) fn keeps(expression: &str, body: impl AsRef<[u8]>) -> Result<bool, Un
     compiled.keeps(
         &message(body.as_ref(), 0),
         usize::MAX,
-        &mut MismatchTally::default(),
+        &mut MismatchCounter::default(),
     )
 }
 
@@ -276,11 +276,11 @@ fn a_compressed_body_is_read_up_to_the_limit() {
             COMPRESSED | kind.sys_flag(),
         );
         assert_eq!(
-            expression.keeps(&message, ORDER.len(), &mut MismatchTally::default()),
+            expression.keeps(&message, ORDER.len(), &mut MismatchCounter::default()),
             Ok(true)
         );
         assert!(matches!(
-            expression.keeps(&message, ORDER.len() - 1, &mut MismatchTally::default()),
+            expression.keeps(&message, ORDER.len() - 1, &mut MismatchCounter::default()),
             Err(UnreadableBody::Compression(_))
         ));
     }
@@ -390,7 +390,7 @@ fn an_attached_expression_keeps_its_literal_backslash() {
     let attached = WhereExpression::parse_attached(r"$['C:\temp'] = 1").unwrap();
     let message = message(br#"{"C:\\temp": 1}"#, 0);
     assert_eq!(
-        attached.keeps(&message, usize::MAX, &mut MismatchTally::default()),
+        attached.keeps(&message, usize::MAX, &mut MismatchCounter::default()),
         Ok(true)
     );
 }
@@ -417,13 +417,16 @@ fn patterns_and_wildcards_take_linear_time_up_to_a_limit() {
 /// The mismatches in two carts, and the absences.
 fn hints(text: &str) -> (MismatchReport, Vec<String>) {
     let expression = WhereExpression::parse(text).unwrap();
-    let mut tally = MismatchTally::default();
+    let mut tally = MismatchCounter::default();
     for body in [CART, CART] {
         expression
             .keeps(&message(body.as_bytes(), 0), usize::MAX, &mut tally)
             .unwrap();
     }
-    (expression.mismatches(&tally), expression.absences(&tally))
+    (
+        expression.mismatches(&tally),
+        expression.never_found(&tally),
+    )
 }
 
 #[test]

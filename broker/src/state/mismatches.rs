@@ -38,7 +38,7 @@ impl Mismatches {
             .iter()
             .find(|kind| kind.is_missing_property())
         {
-            return Some(missing.sentence(self.total.checked));
+            return Some(missing.describe(self.total.checked));
         }
         let mut recent = self.previous.clone();
         recent.add(&self.current);
@@ -46,6 +46,6 @@ impl Mismatches {
             .kinds
             .iter()
             .find(|kind| !kind.is_missing_property())?;
-        (recent.mistyped * 2 > recent.checked).then(|| main.sentence(recent.checked))
+        (recent.mistyped * 2 > recent.checked).then(|| main.describe(recent.checked))
     }
 }

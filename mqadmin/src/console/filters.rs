@@ -29,7 +29,7 @@ let mismatches = &row.totals.mismatches;
             let link = page_url("/filter", &[("group", &attachment.group), ("topic", &attachment.topic)]);
             html! {
                 a href=(link) { (attachment.filter()) }
-                @for sentence in mismatches.sentences() { br; (badge("bad", "mismatch")) " " bdi { (sentence) } }
+                @for sentence in mismatches.descriptions() { br; (badge("bad", "mismatch")) " " bdi { (sentence) } }
             }
         })
         .text("Parameters", |row| {

@@ -114,7 +114,7 @@ impl Attachment {
     /// A line for each kind of mismatch that the attachment's expression has met in messages.
     pub(crate) fn mismatch_lines(&self) -> impl Iterator<Item = String> {
         let FilterAttachment { group, topic, .. } = &self.totals.attachment;
-        self.totals.mismatches.sentences().map(move |sentence| {
+        self.totals.mismatches.descriptions().map(move |sentence| {
             format!("Mismatch in the filter of {group} for {topic}: {sentence}")
         })
     }

@@ -122,7 +122,7 @@ impl Selection {
         let mismatches = self.condition.as_ref()?.mismatches();
         // Report mismatches only once, because the `tail` command calls this after every batch.
         if !mismatches.kinds.is_empty() && !self.has_warned_of_mismatches.replace(true) {
-            warnings.extend(mismatches.sentences());
+            warnings.extend(mismatches.descriptions());
         }
         (!warnings.is_empty()).then(|| warnings.join("; "))
     }

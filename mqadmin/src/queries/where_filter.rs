@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use std::str::FromStr;
 
 use minimq_protocol::internal::sql::{
-    DEFAULT_MAX_BODY, MismatchReport, MismatchTally, UnreadableBody, WhereExpression,
+    DEFAULT_MAX_BODY, MismatchCounter, MismatchReport, UnreadableBody, WhereExpression,
 };
 use minimq_protocol::message::MessageView;
 
@@ -40,7 +40,7 @@ impl WhereFilter {
 /// Evaluates an expression on messages, and counts its mismatches: values that it could not compare.
 pub(crate) struct WhereEvaluator {
     pub(crate) expression: WhereExpression,
-    tally: RefCell<MismatchTally>,
+    tally: RefCell<MismatchCounter>,
 }
 
 impl WhereEvaluator {
@@ -55,7 +55,7 @@ impl WhereEvaluator {
 
     /// A line for each kind of mismatch, and for each name that was never found.
     pub(crate) fn hints(&self) -> Vec<String> {
-        let absences = self.expression.absences(&self.tally.borrow());
-        self.mismatches().sentences().chain(absences).collect()
+        let absences = self.expression.never_found(&self.tally.borrow());
+        self.mismatches().descriptions().chain(absences).collect()
     }
 }

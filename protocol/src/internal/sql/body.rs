@@ -1,5 +1,8 @@
-//! Checks that a body is JSON (RFC 8259), and finds the values of an expression's paths, in one pass.
-//! The reader in `crate::json` does not fit: it accepts what only Java accepts, rounds numbers, and builds a whole tree.
+//! Reads a message's body for a SQL filter expression. One pass validates the body as JSON (RFC 8259) and extracts the
+//! values at the expression's paths, such as `$.order.total`.
+//!
+//! The reader in `crate::json` is unsuitable: it accepts Java's non-standard syntax, rounds numbers, and builds a whole
+//! tree.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -17,15 +20,15 @@ pub const MAX_BODY_DEPTH: usize = 128;
 pub(super) const MAX_STEPS: usize = 200_000_000;
 
 /// An expression with up to this many paths needs no allocation for them.
-const USUAL_PATHS: usize = 8;
+const INLINE_PATHS: usize = 8;
 
 /// Why an expression cannot read a body. Positions count from 0, after decompression.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum UnreadableBody {
-    /// It is damaged, or grows beyond the limit.
+    /// The compressed body is corrupt, or decompresses to more than the limit.
     #[error("{0}")]
     Compression(String),
-    /// It is binary, or a text in another encoding.
+    /// The body is binary, or text in another encoding.
     #[error("the body is not UTF-8, at byte {0}")]
     NotUtf8(usize),
     /// The expression would take too long.
@@ -33,10 +36,10 @@ pub enum UnreadableBody {
         "[*], LIKE and LENGTH need more than {MAX_STEPS} steps for this body: use fewer of them, or a shorter list behind IN"
     )]
     TooManySteps,
-    /// It is not one JSON value.
+    /// The body is not a single JSON value.
     #[error("the body is not JSON, at byte {0}")]
     NotJson(usize),
-    /// It is nested deeper than [`MAX_BODY_DEPTH`].
+    /// The body is nested deeper than [`MAX_BODY_DEPTH`].
     #[error("the body is nested deeper than {MAX_BODY_DEPTH} levels, at byte {0}")]
     TooDeep(usize),
     /// A number that the expression names cannot be compared.
@@ -46,7 +49,7 @@ pub enum UnreadableBody {
     Number(usize),
 }
 
-/// What a path leads to.
+/// The value at a path.
 pub(super) enum Field<'b> {
     Text(Cow<'b, str>),
     Other(Value<'b>),
@@ -54,7 +57,7 @@ pub(super) enum Field<'b> {
 
 impl<'b> Field<'b> {
     /// `json` is a valid value, or empty. `None` for a number past the limits.
-    fn of(json: &'b str) -> Option<Self> {
+    fn parse(json: &'b str) -> Option<Self> {
         Some(Self::Other(match json.bytes().next() {
             Some(b'"') => return Some(Self::Text(unescape(&json[1..json.len() - 1]))),
             None | Some(b'n') => Value::Null,
@@ -77,21 +80,21 @@ impl<'b> Field<'b> {
 /// A body that is JSON.
 pub(super) struct Document<'b> {
     text: &'b str,
-    /// By [`PathId`]. A path with `[*]` has NULL.
+    /// The value of each path, indexed by [`PathId`]. NULL for a path with `[*]`.
     pub(super) fields: Vec<Field<'b>>,
 }
 
 impl Document<'_> {
     /// Reads a value that [`children`] has found in this document.
     pub(super) fn field<'j>(&self, json: &'j str) -> Result<Field<'j>, UnreadableBody> {
-        Field::of(json)
+        Field::parse(json)
             .ok_or_else(|| UnreadableBody::Number(json.as_ptr().addr() - self.text.as_ptr().addr()))
     }
 }
 
 /// An element of an array, or a member of an object.
 pub(super) struct Child<'b> {
-    /// With its escapes. Empty for an element.
+    /// The member's name, still escaped. Empty for an array element.
     name: &'b str,
     pub(super) json: &'b str,
 }
@@ -116,10 +119,14 @@ pub(super) fn children(json: &str) -> impl Iterator<Item = Child<'_>> {
     std::iter::from_fn(move || {
         let mut name = "";
         if has_names {
-            let start = scanner.word(scanner.blanks(at), b"\"").ok()?;
+            let start = scanner
+                .expect_bytes(scanner.skip_whitespace(at), b"\"")
+                .ok()?;
             let end = scanner.rest_of_string(start).ok()?;
             name = &json[start..end - 1];
-            at = scanner.word(scanner.blanks(end), b":").ok()?;
+            at = scanner
+                .expect_bytes(scanner.skip_whitespace(end), b":")
+                .ok()?;
         }
         let end = scanner.value(at, None, 0).ok()?;
         let json = json[at..end].trim_ascii();
@@ -128,7 +135,7 @@ pub(super) fn children(json: &str) -> impl Iterator<Item = Child<'_>> {
     })
 }
 
-/// `paths` must not be empty.
+/// Validates `body` and extracts the values of `paths`, which must not be empty.
 pub(super) fn read_document<'b>(
     body: &'b [u8],
     paths: &Paths,
@@ -140,41 +147,41 @@ pub(super) fn read_document<'b>(
         paths,
         spans: smallvec![0..0; paths.nodes.len()],
     };
-    scanner.document().map_err(|fault| match fault {
+    scanner.document().map_err(|error| match error {
         // ASCII characters in UTF-16 are valid UTF-8, with a zero in every other byte.
-        Fault::Syntax(at) if matches!(body, [_, 0, _, 0, ..] | [0, _, 0, _, ..]) => {
+        ScanError::Syntax(at) if matches!(body, [_, 0, _, 0, ..] | [0, _, 0, _, ..]) => {
             UnreadableBody::NotUtf8(at)
         }
-        Fault::Syntax(at) => UnreadableBody::NotJson(at),
-        Fault::Depth(at) => UnreadableBody::TooDeep(at),
+        ScanError::Syntax(at) => UnreadableBody::NotJson(at),
+        ScanError::Depth(at) => UnreadableBody::TooDeep(at),
     })?;
     let mut spans = scanner.spans;
     let mut fields = Vec::with_capacity(spans.len());
     for (id, node) in paths.nodes.iter().enumerate() {
-        // Of two members with one name the last counts, so what was found inside the first is void.
+        // If a member name is duplicated the last one wins, so discard what was found inside an earlier one.
         if !spans[node.parent].contains(&spans[id].start) {
             spans[id] = 0..0;
         }
-        let field = Field::of(&text[spans[id].clone()]);
+        let field = Field::parse(&text[spans[id].clone()]);
         fields.push(field.ok_or(UnreadableBody::Number(spans[id].start))?);
     }
     Ok(Document { text, fields })
 }
 
 /// Smaller than [`UnreadableBody`], which makes the scan quicker.
-enum Fault {
+enum ScanError {
     Syntax(usize),
     Depth(usize),
 }
 
 /// The position after what was scanned.
-type Scanned = Result<usize, Fault>;
+type ScanResult = Result<usize, ScanError>;
 
 struct Scanner<'s> {
     text: &'s str,
     paths: &'s Paths,
-    /// By [`PathId`]. Empty while the path is not found.
-    spans: SmallVec<[Range<usize>; USUAL_PATHS]>,
+    /// The byte range of each path's value, indexed by [`PathId`]. Empty until the path is found.
+    spans: SmallVec<[Range<usize>; INLINE_PATHS]>,
 }
 
 impl Scanner<'_> {
@@ -182,68 +189,68 @@ impl Scanner<'_> {
         self.text.as_bytes().get(at).copied()
     }
 
-    fn blanks(&self, mut at: usize) -> usize {
+    fn skip_whitespace(&self, mut at: usize) -> usize {
         while matches!(self.byte(at), Some(b' ' | b'\t' | b'\n' | b'\r')) {
             at += 1;
         }
         at
     }
 
-    fn word<const N: usize>(&self, at: usize, word: &[u8; N]) -> Scanned {
-        let is_there = (0..N).all(|index| self.byte(at + index) == Some(word[index]));
-        is_there.then_some(at + N).ok_or(Fault::Syntax(at))
+    fn expect_bytes<const N: usize>(&self, at: usize, expect_bytes: &[u8; N]) -> ScanResult {
+        let is_match = (0..N).all(|index| self.byte(at + index) == Some(expect_bytes[index]));
+        is_match.then_some(at + N).ok_or(ScanError::Syntax(at))
     }
 
-    fn document(&mut self) -> Scanned {
+    fn document(&mut self) -> ScanResult {
         const BYTE_ORDER_MARK: &[u8; 3] = b"\xef\xbb\xbf";
-        let start = self.word(0, BYTE_ORDER_MARK).unwrap_or(0);
+        let start = self.expect_bytes(0, BYTE_ORDER_MARK).unwrap_or(0);
         let end = self.value(start, Some(ROOT), 0)?;
         (end == self.text.len())
             .then_some(end)
-            .ok_or(Fault::Syntax(end))
+            .ok_or(ScanError::Syntax(end))
     }
 
     /// A value with the blanks around it. `path` is `None` if no path leads to it or through it.
     #[inline(always)]
-    fn value(&mut self, at: usize, path: Option<PathId>, depth: usize) -> Scanned {
-        let at = self.blanks(at);
+    fn value(&mut self, at: usize, path: Option<PathId>, depth: usize) -> ScanResult {
+        let at = self.skip_whitespace(at);
         let end = match self.byte(at) {
             Some(b'"') => self.rest_of_string(at + 1),
-            Some(b'{' | b'[') if depth == MAX_BODY_DEPTH => Err(Fault::Depth(at)),
+            Some(b'{' | b'[') if depth == MAX_BODY_DEPTH => Err(ScanError::Depth(at)),
             Some(b'{') => self.rest_of_object(at + 1, path, depth + 1),
             Some(b'[') => self.rest_of_array(at + 1, path, depth + 1),
-            Some(b't') => self.word(at, b"true"),
-            Some(b'f') => self.word(at, b"false"),
-            Some(b'n') => self.word(at, b"null"),
+            Some(b't') => self.expect_bytes(at, b"true"),
+            Some(b'f') => self.expect_bytes(at, b"false"),
+            Some(b'n') => self.expect_bytes(at, b"null"),
             _ => self.number(at),
         }?;
         if let Some(path) = path {
             self.spans[path] = at..end;
         }
-        Ok(self.blanks(end))
+        Ok(self.skip_whitespace(end))
     }
 
-    fn rest_of_object(&mut self, mut at: usize, path: Option<PathId>, depth: usize) -> Scanned {
-        if let Ok(end) = self.word(self.blanks(at), b"}") {
+    fn rest_of_object(&mut self, mut at: usize, path: Option<PathId>, depth: usize) -> ScanResult {
+        if let Ok(end) = self.expect_bytes(self.skip_whitespace(at), b"}") {
             return Ok(end);
         }
         loop {
-            let name = self.word(self.blanks(at), b"\"")?;
+            let name = self.expect_bytes(self.skip_whitespace(at), b"\"")?;
             at = self.rest_of_string(name)?;
             let inner = path.and_then(|path| {
                 self.paths.nodes[path].member(&unescape(&self.text[name..at - 1]))
             });
-            at = self.word(self.blanks(at), b":")?;
+            at = self.expect_bytes(self.skip_whitespace(at), b":")?;
             at = self.value(at, inner, depth)?;
             if self.byte(at) != Some(b',') {
-                return self.word(at, b"}");
+                return self.expect_bytes(at, b"}");
             }
             at += 1;
         }
     }
 
-    fn rest_of_array(&mut self, mut at: usize, path: Option<PathId>, depth: usize) -> Scanned {
-        if let Ok(end) = self.word(self.blanks(at), b"]") {
+    fn rest_of_array(&mut self, mut at: usize, path: Option<PathId>, depth: usize) -> ScanResult {
+        if let Ok(end) = self.expect_bytes(self.skip_whitespace(at), b"]") {
             return Ok(end);
         }
         let mut index = 0;
@@ -251,7 +258,7 @@ impl Scanner<'_> {
             let inner = path.and_then(|path| self.paths.nodes[path].element(index));
             at = self.value(at, inner, depth)?;
             if self.byte(at) != Some(b',') {
-                return self.word(at, b"]");
+                return self.expect_bytes(at, b"]");
             }
             at += 1;
             index += 1;
@@ -259,7 +266,7 @@ impl Scanner<'_> {
     }
 
     #[inline(always)]
-    fn rest_of_string(&self, mut at: usize) -> Scanned {
+    fn rest_of_string(&self, mut at: usize) -> ScanResult {
         let bytes = self.text.as_bytes();
         loop {
             at = end_of_plain(bytes, at);
@@ -275,15 +282,15 @@ impl Scanner<'_> {
                 [b'\\', b'u', a, b, c, d, ..] if [a, b, c, d].iter().all(u8::is_ascii_hexdigit) => {
                     6
                 }
-                _ => return Err(Fault::Syntax(at)),
+                _ => return Err(ScanError::Syntax(at)),
             };
         }
     }
 
     #[inline(always)]
-    fn number(&self, mut at: usize) -> Scanned {
+    fn number(&self, mut at: usize) -> ScanResult {
         at += usize::from(self.byte(at) == Some(b'-'));
-        at = self.word(at, b"0").or_else(|_| self.digits(at))?;
+        at = self.expect_bytes(at, b"0").or_else(|_| self.digits(at))?;
         if self.byte(at) == Some(b'.') {
             at = self.digits(at + 1)?;
         }
@@ -294,25 +301,25 @@ impl Scanner<'_> {
         Ok(at)
     }
 
-    fn digits(&self, at: usize) -> Scanned {
+    fn digits(&self, at: usize) -> ScanResult {
         let mut end = at;
         while matches!(self.byte(end), Some(b'0'..=b'9')) {
             end += 1;
         }
-        (end > at).then_some(end).ok_or(Fault::Syntax(at))
+        (end > at).then_some(end).ok_or(ScanError::Syntax(at))
     }
 }
 
 /// The position of the next quote, backslash or control character, or of the end. Looks at eight bytes at a time.
 #[inline(always)]
 fn end_of_plain(bytes: &[u8], mut at: usize) -> usize {
-    let each = |byte: u8| u64::from_le_bytes([byte; 8]);
+    let splat = |byte: u8| u64::from_le_bytes([byte; 8]);
     // Sets the top bit of the first byte that is below the limit, and of none before it.
-    let below = |word: u64, limit: u8| word.wrapping_sub(each(limit)) & !word & each(0x80);
+    let below = |word: u64, limit: u8| word.wrapping_sub(splat(limit)) & !word & splat(0x80);
     while let Some(chunk) = bytes[at..].first_chunk() {
         let word = u64::from_le_bytes(*chunk);
         // Flipping one bit swaps the quote with the blank, which puts it next to the control characters.
-        let found = below(word ^ each(b'"' ^ b' '), b' ' + 1) | below(word ^ each(b'\\'), 1);
+        let found = below(word ^ splat(b'"' ^ b' '), b' ' + 1) | below(word ^ splat(b'\\'), 1);
         if found != 0 {
             return at + found.trailing_zeros() as usize / 8;
         }

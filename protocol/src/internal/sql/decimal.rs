@@ -1,18 +1,19 @@
-//! Decimal numbers that are compared digit by digit, so that none is rounded.
+//! Decimal numbers for SQL filters on JSON bodies. They are compared digit by digit, so that none is rounded.
 
 use std::cmp::Ordering;
 
-/// Longest text of a number. An expression may compare one number a thousand times.
+/// The maximum length of a number's text. This bounds the work, since an expression may compare one number a thousand
+/// times.
 pub(super) const MAX_NUMBER_LEN: usize = 1000;
 
 /// The value `0.DIGITS` times ten to the power of `exponent`.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Decimal<'t> {
-    /// As it was written, before any negation.
+    /// The source text, before any negation.
     pub(super) text: &'t str,
     /// How the value compares with zero.
     sign: Ordering,
-    /// From the first digit that is not zero to the last such digit. The point may stand among them.
+    /// The significant digits, without leading and trailing zeros. May contain the decimal point.
     digits: &'t str,
     exponent: i64,
 }
@@ -68,14 +69,14 @@ impl<'t> Decimal<'t> {
 
     pub(super) fn compare(self, other: Self) -> Ordering {
         let digits = |number: Self| number.digits.bytes().filter(u8::is_ascii_digit);
-        let by_size = self
+        let by_magnitude = self
             .exponent
             .cmp(&other.exponent)
             .then_with(|| digits(self).cmp(digits(other)));
         self.sign.cmp(&other.sign).then(match self.sign {
-            Ordering::Less => by_size.reverse(),
+            Ordering::Less => by_magnitude.reverse(),
             Ordering::Equal => Ordering::Equal,
-            Ordering::Greater => by_size,
+            Ordering::Greater => by_magnitude,
         })
     }
 }

@@ -1,4 +1,4 @@
-//! Limits of selectors, and why one does not compile.
+//! Size limits and compile errors of selectors: the SQL expressions that filter messages.
 
 /// Longest selector accepted, in bytes.
 pub const MAX_LENGTH: usize = 64 * 1024;
@@ -27,7 +27,7 @@ pub enum SelectorError {
     Unterminated {
         /// "string" or "comment".
         what: &'static str,
-        /// Byte offset of its begin.
+        /// Byte offset of its start.
         at: usize,
     },
     /// A number that Java's parser refuses (too large, or a float that is zero).
@@ -35,7 +35,7 @@ pub enum SelectorError {
     Number {
         /// As written.
         text: String,
-        /// Byte offset of its begin.
+        /// Byte offset of its start.
         at: usize,
     },
     /// The grammar expects another token here.
@@ -48,12 +48,12 @@ pub enum SelectorError {
         /// Byte offset of the token.
         at: usize,
     },
-    /// The parts do not fit: a comparison with something that cannot be compared, and the like.
+    /// The syntax is valid but the meaning is not, as in a comparison of incompatible types.
     #[error("{what} near byte {at}")]
-    Meaning {
-        /// What does not fit.
+    Semantic {
+        /// What is invalid.
         what: &'static str,
-        /// Byte offset just behind the operator's operands.
+        /// Byte offset just after the operator's operands.
         at: usize,
     },
 }

@@ -1,10 +1,11 @@
-//! Runs a selector against a message's properties, with three-valued logic and the conversions of RocketMQ 4.9.8. Allocates nothing.
+//! Evaluates a selector (a consumer's SQL92 subscription) against a message's properties, with the conversions of
+//! RocketMQ 4.9.8. The logic is three-valued: `None` is SQL's unknown. Allocates nothing.
 
 use std::cmp::Ordering;
 
 use super::logic::try_chain;
 use super::number;
-use super::parser::{Constant, Expression, Place};
+use super::parser::{Constant, Expression, SearchKind};
 use super::value::Value;
 
 /// Why an expression cannot be evaluated for a message. A pull treats this as "no match".
@@ -18,17 +19,17 @@ pub enum EvaluationError {
     BooleanWithText,
 }
 
-type Outcome<T> = Result<T, EvaluationError>;
+type EvalResult<T> = Result<T, EvaluationError>;
 
 pub(super) fn evaluate<'p>(
     expression: &Expression,
     lookup: &impl Fn(&str) -> Option<&'p str>,
-) -> Outcome<Option<bool>> {
+) -> EvalResult<Option<bool>> {
     Ok(match expression {
         Expression::Constant(Constant::Bool(value)) => Some(*value),
-        // Constants of other types are refused as conditions when compiling, and so are the others here.
+        // NULL is unknown. The parser never lets the other expressions of this arm be a condition.
         Expression::Constant(_) | Expression::Property(_) | Expression::Negate(_) => None,
-        // Only where expressions have these.
+        // These occur only in filters on JSON bodies (`WhereExpression`), never in a selector.
         Expression::Field(_)
         | Expression::Elements { .. }
         | Expression::Call(..)
@@ -53,10 +54,10 @@ pub(super) fn evaluate<'p>(
         } => lookup(property).map(|text| values.iter().any(|value| value == text) != *negated),
         Expression::Search {
             within,
-            wanted,
-            place,
+            needle,
+            kind,
             negated,
-        } => Some(search(within, wanted, *place, lookup)?.is_some_and(|found| found != *negated)),
+        } => Some(search(within, needle, *kind, lookup)?.is_some_and(|found| found != *negated)),
         Expression::And(operands) => {
             try_chain(operands.iter().map(|part| evaluate(part, lookup)), false)?
         }
@@ -66,27 +67,27 @@ pub(super) fn evaluate<'p>(
     })
 }
 
-/// `None` if there is nothing to search for, or no text to search in. In RocketMQ 5.x the operator and its negation are then both
-/// false, not unknown.
+/// Evaluates CONTAINS, STARTSWITH or ENDSWITH. Returns `None` if the needle is empty or the operand is not text. In
+/// RocketMQ 5.x the operator and its negation are then both false, not unknown.
 fn search<'p>(
     within: &Expression,
-    wanted: &str,
-    place: Place,
+    needle: &str,
+    kind: SearchKind,
     lookup: &impl Fn(&str) -> Option<&'p str>,
-) -> Outcome<Option<bool>> {
-    if wanted.is_empty() {
+) -> EvalResult<Option<bool>> {
+    if needle.is_empty() {
         return Ok(None);
     }
     let Value::Text(text) = value(within, lookup)? else {
         return Ok(None);
     };
-    Ok(Some(place.finds(wanted, text)))
+    Ok(Some(kind.matches(needle, text)))
 }
 
 fn value<'v, 'p: 'v>(
     expression: &'v Expression,
     lookup: &impl Fn(&str) -> Option<&'p str>,
-) -> Outcome<Value<'v>> {
+) -> EvalResult<Value<'v>> {
     Ok(match expression {
         Expression::Constant(constant) => constant.value(),
         Expression::Property(name) => lookup(name).map_or(Value::Null, Value::Text),
@@ -104,7 +105,7 @@ fn equal<'p>(
     left: &Expression,
     right: &Expression,
     lookup: &impl Fn(&str) -> Option<&'p str>,
-) -> Outcome<Option<bool>> {
+) -> EvalResult<Option<bool>> {
     Ok(match (value(left, lookup)?, value(right, lookup)?) {
         (Value::Null, Value::Null) => Some(true),
         (Value::Null, _) => None,
@@ -119,7 +120,7 @@ fn equal<'p>(
 }
 
 /// Orders two numbers or texts. Returns `None` if either is NULL. The compiler has refused booleans.
-fn compare(left: Value<'_>, right: Value<'_>) -> Outcome<Option<Ordering>> {
+fn compare(left: Value<'_>, right: Value<'_>) -> EvalResult<Option<Ordering>> {
     Ok(Some(match (left, right) {
         (Value::Text(left), Value::Text(right)) => double_order(double(left)?, double(right)?),
         (Value::Text(text), number) => match number_order(number, text)? {
@@ -141,7 +142,7 @@ fn compare(left: Value<'_>, right: Value<'_>) -> Outcome<Option<Ordering>> {
 }
 
 /// Compares a number with a text, which is parsed as that number's type.
-fn number_order(number: Value<'_>, text: &str) -> Outcome<Option<Ordering>> {
+fn number_order(number: Value<'_>, text: &str) -> EvalResult<Option<Ordering>> {
     Ok(match number {
         Value::Int(n) => {
             Some(n.cmp(&number::int(text).ok_or(EvaluationError::NotANumber("32-bit integer"))?))
@@ -154,7 +155,7 @@ fn number_order(number: Value<'_>, text: &str) -> Outcome<Option<Ordering>> {
     })
 }
 
-fn double(text: &str) -> Outcome<f64> {
+fn double(text: &str) -> EvalResult<f64> {
     number::double(text).ok_or(EvaluationError::NotANumber("number"))
 }
 

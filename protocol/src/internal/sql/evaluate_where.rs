@@ -1,18 +1,20 @@
-//! Runs a where expression against one message, and records the mismatches that it meets.
+//! Evaluates a where expression (a SQL filter on a message's JSON body and properties) against one message. Also
+//! records mismatches, values whose type does not fit the operation, so that tools can point out mistakes in the
+//! expression.
 
 use std::cell::{Cell, OnceCell, RefCell};
 
 use super::body::{Child, Document, Field, MAX_STEPS, UnreadableBody, children};
+use super::counter::MismatchCounter;
 use super::decimal::Decimal;
-use super::find::{Found, Names};
+use super::find::{PropertyLookup, PropertyNames};
 use super::logic::chain;
 use super::mismatch::{Expected, Mismatch, Subject, Type};
-use super::parser::{Constant, Expression, Function, Order};
+use super::parser::{CompareOp, Constant, Expression, Function};
 use super::paths::{PathId, Paths, ROOT, Step};
-use super::tally::MismatchTally;
 use super::value::Value;
 
-/// What the comparison of one element costs of [`MAX_STEPS`].
+/// The cost of comparing one array element, charged against the budget of [`MAX_STEPS`].
 const STEPS_PER_COMPARISON: usize = 10;
 
 /// `None` is SQL's unknown.
@@ -25,21 +27,23 @@ struct Operand<'v> {
     value: Value<'v>,
 }
 
+/// The state of one evaluation. The body is parsed lazily, when the first path is reached.
 pub(super) struct Evaluation<'e, 'm> {
     pub(super) paths: &'e Paths,
-    pub(super) names: &'e Names,
-    pub(super) properties: Found<'e, 'm>,
+    pub(super) names: &'e PropertyNames,
+    pub(super) properties: PropertyLookup<'e, 'm>,
     pub(super) read_document: &'e dyn Fn() -> Result<Document<'m>, UnreadableBody>,
     pub(super) document: OnceCell<Option<Document<'m>>>,
     /// The first error. With one, the verdict means nothing.
     pub(super) error: OnceCell<UnreadableBody>,
     pub(super) steps: Cell<usize>,
-    pub(super) tally: RefCell<&'e mut MismatchTally>,
+    pub(super) counter: RefCell<&'e mut MismatchCounter>,
 }
 
 /// Conditions.
 impl Evaluation<'_, '_> {
-    /// SQL's AND goes on after an unknown. Stopping there lets `TAGS = 'json' AND …` pass over the body of a message without a tag.
+    /// Whether the condition is true. Unlike SQL's AND, this stops at an unknown operand, so that `TAGS = 'json' AND …`
+    /// does not parse the body of a message without a tag.
     pub(super) fn is_true(&self, condition: &Expression) -> bool {
         match condition {
             Expression::And(parts) => parts.iter().all(|part| self.is_true(part)),
@@ -78,22 +82,22 @@ impl Evaluation<'_, '_> {
                 negated,
             } => self.any_between(operand, bounds, *negated),
             // As in a subscription, a search is never unknown.
-            Expression::Search { wanted, .. } if wanted.is_empty() => Some(false),
+            Expression::Search { needle, .. } if needle.is_empty() => Some(false),
             Expression::Search {
                 within,
-                wanted,
-                place,
+                needle,
+                kind,
                 negated,
             } => self.test(within, |within| {
                 let text = self.searched_text(within);
-                Some(text.is_some_and(|text| place.finds(wanted, text) != *negated))
+                Some(text.is_some_and(|text| kind.matches(needle, text) != *negated))
             }),
             Expression::Like {
                 operand,
                 pattern,
                 negated,
             } => self.test(operand, |operand| {
-                Some(pattern.matches(self.read(self.searched_text(operand)?)?) != *negated)
+                Some(pattern.matches(self.charge_scan(self.searched_text(operand)?)?) != *negated)
             }),
             // Of these, the parser lets only NULL be a condition of a where expression.
             Expression::Constant(_)
@@ -140,7 +144,7 @@ impl Evaluation<'_, '_> {
         }
         let values = Vec::from_iter(values);
         self.test(left, |left| {
-            self.spend((values.len() - 1) * STEPS_PER_COMPARISON)?;
+            self.charge_steps((values.len() - 1) * STEPS_PER_COMPARISON)?;
             Some(self.equals_any(left, values.iter().copied())? != negated)
         })
     }
@@ -149,8 +153,8 @@ impl Evaluation<'_, '_> {
         let (low, high) = (self.operand(&bounds[0]), self.operand(&bounds[1]));
         self.test(left, |left| {
             let halves = [
-                self.is_ordered(Order::GreaterOrEqual, left, low),
-                self.is_ordered(Order::LessOrEqual, left, high),
+                self.is_ordered(CompareOp::GreaterOrEqual, left, low),
+                self.is_ordered(CompareOp::LessOrEqual, left, high),
             ];
             Some(chain(halves, false)? != negated)
         })
@@ -162,25 +166,26 @@ impl Evaluation<'_, '_> {
         left: Operand<'_>,
         values: impl IntoIterator<Item = Operand<'v>>,
     ) -> Truth {
-        let mut has_fit = false;
-        let mut misfit = None;
+        let mut has_comparable = false;
+        let mut incomparable = None;
         let comparisons = values.into_iter().map(|right| {
             let is_equal = left.value.equals(right.value);
-            has_fit |= is_equal.is_some();
+            has_comparable |= is_equal.is_some();
             is_equal.or_else(|| {
-                misfit.get_or_insert(right);
+                incomparable.get_or_insert(right);
                 left.value.equals_across_types(right.value)
             })
         });
         let truth = chain(comparisons, true);
-        if !has_fit && let Some(right) = misfit {
+        if !has_comparable && let Some(right) = incomparable {
             self.record_pair(left, right);
         }
         truth
     }
 
-    /// Only the expression can ask for the order of texts: between two fields, `"9"` would be greater than `"10"`.
-    fn is_ordered(&self, order: Order, left: Operand<'_>, right: Operand<'_>) -> Truth {
+    /// Compares as text only if one side is a text literal or a cast to text, and otherwise as numbers. Between two
+    /// fields, text order would make `"9"` greater than `"10"`.
+    fn is_ordered(&self, order: CompareOp, left: Operand<'_>, right: Operand<'_>) -> Truth {
         let ordering = if left.expression.is_text() || right.expression.is_text() {
             left.value.text_order(right.value)
         } else {
@@ -230,7 +235,7 @@ impl<'m> Evaluation<'_, 'm> {
             Expression::Elements { path, route } => {
                 let array = self.field(self.paths.nodes[route[0]].parent, *path);
                 self.any_along(array, route, &|value| {
-                    self.tally.borrow_mut().record_field(*path, value);
+                    self.counter.borrow_mut().record_field(*path, value);
                     test(value)
                 })
             }
@@ -246,10 +251,11 @@ impl<'m> Evaluation<'_, 'm> {
         test: &dyn Fn(Value<'_>) -> bool,
     ) -> bool {
         let [next, rest @ ..] = route else {
-            return self.spend(STEPS_PER_COMPARISON).is_some() && test(value);
+            return self.charge_steps(STEPS_PER_COMPARISON).is_some() && test(value);
         };
         let descend = |child: Option<Child<'_>>| {
-            let field = child.and_then(|child| self.or_fail(self.document()?.field(child.json)));
+            let field =
+                child.and_then(|child| self.ok_or_record_error(self.document()?.field(child.json)));
             self.any_along(field.as_ref().map_or(Value::Null, Field::value), rest, test)
         };
         match (&self.paths.nodes[*next].step, value) {
@@ -257,7 +263,7 @@ impl<'m> Evaluation<'_, 'm> {
             (_, Value::Null) => {
                 let is_wildcard =
                     |path: &PathId| self.paths.nodes[*path].step == Some(Step::Wildcard);
-                self.spend(route.len()).is_some()
+                self.charge_steps(route.len()).is_some()
                     && !route.iter().any(is_wildcard)
                     && self.any_along(value, &[], test)
             }
@@ -275,7 +281,7 @@ impl<'m> Evaluation<'_, 'm> {
                     .last(),
             ),
             _ => {
-                self.record_dead_end(value, *next, route[route.len() - 1]);
+                self.record_step_mismatch(value, *next, route[route.len() - 1]);
                 descend(None)
             }
         }
@@ -294,13 +300,13 @@ impl<'m> Evaluation<'_, 'm> {
                 | (Some(Step::Member(_)), Value::Object(_))
                 | (Some(Step::Element(_)), Value::Array(_)) => next = node.parent,
                 (_, parent) => {
-                    self.record_dead_end(parent, next, whole_path);
+                    self.record_step_mismatch(parent, next, whole_path);
                     return Value::Null;
                 }
             }
         }
         let value = fields[path].value();
-        self.tally.borrow_mut().record_field(path, value);
+        self.counter.borrow_mut().record_field(path, value);
         value
     }
 
@@ -322,7 +328,7 @@ impl<'m> Evaluation<'_, 'm> {
                 Some(Long(self.children(json).count() as i64))
             }
             (Function::Length, Text(text) | Property(text)) => self
-                .read(text)
+                .charge_scan(text)
                 .map(|text| Long(text.chars().count() as i64)),
             (Function::CastToNumber, Text(text) | Property(text)) => {
                 Decimal::cast(text).map(Value::Decimal)
@@ -341,46 +347,46 @@ impl<'m> Evaluation<'_, 'm> {
 
     fn document(&self) -> Option<&Document<'m>> {
         self.document
-            .get_or_init(|| self.or_fail((self.read_document)()))
+            .get_or_init(|| self.ok_or_record_error((self.read_document)()))
             .as_ref()
     }
 
     fn children<'j>(&self, json: &'j str) -> impl Iterator<Item = Child<'j>> {
-        self.read(json).into_iter().flat_map(children)
+        self.charge_scan(json).into_iter().flat_map(children)
     }
 
-    /// Pays for one pass over a text.
-    fn read<'t>(&self, text: &'t str) -> Option<&'t str> {
-        self.spend(text.len()).map(|()| text)
+    /// Charges one pass over `text` to the step budget. `None` if the budget is exhausted.
+    fn charge_scan<'t>(&self, text: &'t str) -> Option<&'t str> {
+        self.charge_steps(text.len()).map(|()| text)
     }
 
-    fn spend(&self, steps: usize) -> Option<()> {
+    fn charge_steps(&self, steps: usize) -> Option<()> {
         self.steps.set(self.steps.get().saturating_add(steps));
         if self.steps.get() > MAX_STEPS {
-            return self.or_fail(Err(UnreadableBody::TooManySteps));
+            return self.ok_or_record_error(Err(UnreadableBody::TooManySteps));
         }
         Some(())
     }
 
-    fn or_fail<T>(&self, result: Result<T, UnreadableBody>) -> Option<T> {
+    fn ok_or_record_error<T>(&self, result: Result<T, UnreadableBody>) -> Option<T> {
         result
             .map_err(|error| self.error.get_or_init(|| error))
             .ok()
     }
 }
 
-/// Mismatches. NULL is never one.
+/// Recording of type mismatches. NULL never counts as a mismatch.
 impl Evaluation<'_, '_> {
-    /// Blames the side that the author more likely has to change.
+    /// Records a mismatch for the operand that the expression's author more likely has to change.
     fn record_pair(&self, left: Operand<'_>, right: Operand<'_>) {
-        let suspicion = |side: Operand<'_>| {
+        let blame_rank = |side: Operand<'_>| {
             (
                 side.expression.is_reference(),
                 side.value.is_structure(),
                 side.value.decimal().is_none(),
             )
         };
-        let (blamed, other) = if suspicion(right) > suspicion(left) {
+        let (blamed, other) = if blame_rank(right) > blame_rank(left) {
             (right, left)
         } else {
             (left, right)
@@ -399,7 +405,7 @@ impl Evaluation<'_, '_> {
             _ => None,
         };
         if let (Some(subject), Some(found)) = (subject, Type::of(operand.value)) {
-            self.tally.borrow_mut().record(Mismatch {
+            self.counter.borrow_mut().record(Mismatch {
                 subject,
                 found,
                 expected,
@@ -408,7 +414,7 @@ impl Evaluation<'_, '_> {
     }
 
     /// The step to `next` does not fit the type of `value`.
-    fn record_dead_end(&self, value: Value<'_>, next: PathId, whole_path: PathId) {
+    fn record_step_mismatch(&self, value: Value<'_>, next: PathId, whole_path: PathId) {
         let expression = &Expression::Field(self.paths.nodes[next].parent);
         self.record(
             Operand { expression, value },

@@ -1,5 +1,6 @@
-//! Finds the properties that a selector names in a message's properties text, which is most of a selector's cost. Each one
-//! is searched for when the selector needs it, without parsing the others.
+//! Looks up the properties that a selector (a SQL message filter) refers to in a message's encoded properties,
+//! `name 0x01 value 0x02 …`. This is most of a selector's cost, so each property is searched for on demand, without
+//! parsing the others.
 
 use std::cell::OnceCell;
 
@@ -8,32 +9,32 @@ use memchr::memchr;
 use memchr::memmem::Finder;
 
 /// How many values are remembered while one message is evaluated.
-const KEPT: usize = 8;
+const MAX_CACHED: usize = 8;
 
 /// One property, ready to be searched for.
 #[derive(Debug, Clone)]
 struct PropertyFinder {
     name: Box<str>,
-    /// Of the name between its separators.
+    /// Searches for the name together with the separators around it.
     finder: Finder<'static>,
 }
 
-/// The properties a selector names, each once and sorted.
+/// The properties that a selector refers to, sorted and without duplicates.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Names(Vec<PropertyFinder>);
+pub(super) struct PropertyNames(Vec<PropertyFinder>);
 
-impl Names {
+impl PropertyNames {
     pub(super) fn new(mut names: Vec<Box<str>>) -> Self {
         names.sort_unstable();
         names.dedup();
-        let wanted = names.into_iter().map(|name| {
+        let finders = names.into_iter().map(|name| {
             let mut needle = vec![PAIR_SEPARATOR];
             needle.extend_from_slice(name.as_bytes());
             needle.push(NAME_SEPARATOR);
             let finder = Finder::new(&needle).into_owned();
             PropertyFinder { name, finder }
         });
-        Self(wanted.collect())
+        Self(finders.collect())
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = &str> {
@@ -47,46 +48,48 @@ impl Names {
             .ok()
     }
 
-    /// What is found in one text.
-    pub(super) fn of<'t>(&self, text: &'t [u8]) -> Found<'_, 't> {
-        Found {
+    /// Starts a lookup in the encoded properties of one message.
+    pub(super) fn lookup_in<'t>(&self, text: &'t [u8]) -> PropertyLookup<'_, 't> {
+        PropertyLookup {
             names: &self.0,
             text,
-            kept: [const { OnceCell::new() }; KEPT],
+            cached: [const { OnceCell::new() }; MAX_CACHED],
         }
     }
 }
 
-/// Values in one properties text.
-pub(super) struct Found<'n, 't> {
+/// Looks up and caches the property values of one message.
+pub(super) struct PropertyLookup<'n, 't> {
     names: &'n [PropertyFinder],
     text: &'t [u8],
-    kept: [OnceCell<Option<&'t str>>; KEPT],
+    cached: [OnceCell<Option<&'t str>>; MAX_CACHED],
 }
 
-impl<'t> Found<'_, 't> {
+impl<'t> PropertyLookup<'_, 't> {
     /// The value of a property, by the rules of [`crate::properties::Properties`].
     pub(super) fn get(&self, name: &str) -> Option<&'t str> {
-        let at = if self.names.len() <= KEPT {
-            self.names.iter().position(|wanted| *wanted.name == *name)?
+        let at = if self.names.len() <= MAX_CACHED {
+            self.names
+                .iter()
+                .position(|property| *property.name == *name)?
         } else {
             self.names
-                .binary_search_by(|wanted| (*wanted.name).cmp(name))
+                .binary_search_by(|property| (*property.name).cmp(name))
                 .ok()?
         };
         let search = || {
             let value = self.names.get(at)?.last_value(self.text)?;
             std::str::from_utf8(value).ok()
         };
-        match self.kept.get(at) {
-            Some(kept) => *kept.get_or_init(search),
+        match self.cached.get(at) {
+            Some(cached) => *cached.get_or_init(search),
             None => search(),
         }
     }
 }
 
 impl PropertyFinder {
-    /// The value of the last pair with this name; a pair without a value is none.
+    /// The value of the last pair with this name. Pairs with an empty value are ignored.
     fn last_value<'t>(&self, text: &'t [u8]) -> Option<&'t [u8]> {
         let first = text
             .strip_prefix(self.name.as_bytes())
@@ -130,8 +133,8 @@ mod tests {
         #[test]
         fn a_search_finds_the_same_values_as_the_property_parser(bytes in text()) {
             let all = ["a", "b", "ab", "aaa", "c", "d", "e", "f", "bb", "ba"];
-            let names = Names::new(all.map(Into::into).to_vec());
-            let found = names.of(&bytes);
+            let names = PropertyNames::new(all.map(Into::into).to_vec());
+            let found = names.lookup_in(&bytes);
             let properties = Properties::from_bytes(&bytes);
             for name in all.iter().chain(&all) {
                 prop_assert_eq!(found.get(name), properties.get(name));

@@ -1,5 +1,4 @@
-//! Splits text into tokens. The longest match wins, as in the original's generated scanner. Only reads as far as tokens
-//! are requested.
+//! Splits a SQL message filter into tokens, on demand. The longest match wins, as in RocketMQ's generated scanner.
 
 use super::decimal::Decimal;
 use super::error::SelectorError;
@@ -8,9 +7,9 @@ use super::paths::Step;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Dialect {
-    /// Exactly RocketMQ's: properties, and Java's numbers.
+    /// A consumer's SQL92 subscription, exactly as in RocketMQ: properties, and Java's numbers.
     Subscription,
-    /// Properties, paths into the body, and exact numbers.
+    /// mini-MQ's where expression: properties, paths into a JSON body, and exact numbers.
     Where,
 }
 
@@ -59,7 +58,7 @@ const TOO_MANY_WILDCARDS: &str = "a path has more than 8 [*]";
 
 const SYMBOLS: [&str; 11] = ["<>", ">=", "<=", "=", ">", "<", "(", ")", ",", "+", "-"];
 
-/// What people write who think of another language, and what a where expression needs instead.
+/// Syntax from other languages that users often write, each with the correct form for the error message.
 const FOREIGN_SPELLINGS: [(&str, &str); 8] = [
     ("==", "="),
     ("!=", "<>"),
@@ -140,17 +139,17 @@ impl<'t> Lexer<'t> {
         }
     }
 
-    fn take(&mut self, wanted: char) -> bool {
-        let is_there = self.rest().starts_with(wanted);
-        if is_there {
-            self.at += wanted.len_utf8();
+    fn take(&mut self, expected: char) -> bool {
+        let is_next = self.rest().starts_with(expected);
+        if is_next {
+            self.at += expected.len_utf8();
         }
-        is_there
+        is_next
     }
 
-    /// The text from here on whose characters are all wanted.
-    fn peek_while(&self, is_wanted: impl Fn(char) -> bool) -> &'t str {
-        self.rest().split(|c| !is_wanted(c)).next().unwrap_or("")
+    /// The longest prefix of the remaining text whose characters satisfy `predicate`.
+    fn peek_while(&self, predicate: impl Fn(char) -> bool) -> &'t str {
+        self.rest().split(|c| !predicate(c)).next().unwrap_or("")
     }
 
     fn unexpected(&self, expected: &'static str) -> SelectorError {
@@ -189,7 +188,7 @@ impl<'t> Lexer<'t> {
 
     fn path(&mut self) -> Result<Vec<Step>, SelectorError> {
         if self.dialect == Dialect::Subscription {
-            return Err(SelectorError::Meaning {
+            return Err(SelectorError::Semantic {
                 what: "an SQL subscription cannot read the body: use `mqadmin filter attach --where` for the `$.` path",
                 at: self.at,
             });
@@ -205,7 +204,7 @@ impl<'t> Lexer<'t> {
                     return Err(self.unexpected("]"));
                 }
             } else if steps.iter().filter(|step| **step == Step::Wildcard).count() > MAX_WILDCARDS {
-                return Err(SelectorError::Meaning {
+                return Err(SelectorError::Semantic {
                     what: TOO_MANY_WILDCARDS,
                     at: self.at,
                 });

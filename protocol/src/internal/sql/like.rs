@@ -1,4 +1,5 @@
-//! The patterns of LIKE. A match follows all positions in the pattern at once, as the bits of one word, so it never backtracks.
+//! Matches the patterns of SQL's LIKE in message filters. The matcher is a bit-parallel NFA (shift-and): it tracks all
+//! positions in the pattern at once as the bits of one integer, so it never backtracks.
 
 use std::collections::BTreeMap;
 
@@ -60,8 +61,8 @@ impl Pattern {
             if is_decided {
                 break;
             }
-            let fitting = self.any_character | self.literals.get(&character).unwrap_or(&0);
-            reached = ((reached & fitting) << 1) | (reached & self.any_text);
+            let matching = self.any_character | self.literals.get(&character).unwrap_or(&0);
+            reached = ((reached & matching) << 1) | (reached & self.any_text);
         }
         reached & self.end != 0
     }

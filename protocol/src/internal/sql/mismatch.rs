@@ -1,15 +1,19 @@
-//! A value whose type does not fit what an expression does with it, and what to write instead.
-//! A hint quotes neither a message nor a constant, because people who may read neither see it in metrics and health.
+//! Type mismatches in SQL message filters: a value in a message has a type that does not fit what the expression does
+//! with it. Each mismatch has a hint that says how to correct the expression.
+//!
+//! A hint never quotes message content or the expression's constants. Hints appear in metrics and health reports, whose
+//! readers may have no permission to see those.
 
 use super::decimal::Decimal;
 use super::parser::Function;
 use super::paths::{PathId, Paths, Step};
 use super::value::Value;
 
+/// The body path or property whose value has the wrong type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Subject {
     Path(PathId),
-    /// Its index among the expression's property names.
+    /// The index among the expression's property names.
     Property(usize),
 }
 
@@ -50,12 +54,13 @@ impl Type {
     }
 }
 
+/// What the expression needed the value to be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Expected {
     ComparableWith(Type),
     Searchable,
     ArgumentOf(Function),
-    /// An object or an array in which `whole_path` can go on to `next`.
+    /// An object or array, so that `whole_path` can continue with the step `next`.
     ParentOf {
         next: PathId,
         whole_path: PathId,
@@ -70,12 +75,12 @@ pub(super) struct Mismatch {
 }
 
 impl Mismatch {
-    /// `path` is the text of the subject.
+    /// Suggests how to correct the expression. `path` is the subject as the expression writes it.
     pub(super) fn hint(self, path: &str, paths: &Paths) -> String {
         use Expected::{ArgumentOf, ComparableWith, ParentOf, Searchable};
         use Type::{Array, Boolean, Number, NumericText, Object, Text};
         match (self.found, self.expected) {
-            (_, ParentOf { next, whole_path }) => self.dead_end_hint(
+            (_, ParentOf { next, whole_path }) => self.step_mismatch_hint(
                 path,
                 paths.nodes[next].step.as_ref(),
                 &paths.text(whole_path),
@@ -105,7 +110,7 @@ impl Mismatch {
         }
     }
 
-    fn dead_end_hint(self, path: &str, step: Option<&Step>, whole_path: &str) -> String {
+    fn step_mismatch_hint(self, path: &str, step: Option<&Step>, whole_path: &str) -> String {
         let rest = &whole_path[path.len()..];
         let means_length = matches!(rest, ".length" | ".size" | ".count");
         match (self.found, step) {

@@ -2,13 +2,17 @@
 //! broker reads and evaluates it (`SelectorParser` of RocketMQ 4.9.8). A [`WhereExpression`] also has paths into a JSON body, and
 //! exact numbers.
 //!
-//! `lexer` makes tokens, and `parser` the checked expression. `evaluate` runs a selector, and `evaluate_where` a where expression.
-//! `find` finds the properties that an expression names, and `body` the values of its `paths`. `number` reads numbers as Java does,
-//! and `decimal` without rounding. A `mismatch` is a value of the wrong type: `tally` counts mismatches, and servers exchange a `report`.
+//! - `lexer` and `parser` turn the text into a checked expression tree.
+//! - `evaluate` runs a selector, and `evaluate_where` runs a where expression.
+//! - `find` looks up message properties, and `body` extracts the values at the JSON `paths`.
+//! - `number` parses numbers as Java does, and `decimal` parses them without rounding.
+//! - `mismatch` describes a value of the wrong type, `counter` counts such mismatches, and `report` is their wire
+//!   format.
 
 use crate::properties::Properties;
 
 mod body;
+mod counter;
 mod decimal;
 mod error;
 mod evaluate;
@@ -22,18 +26,18 @@ mod number;
 mod parser;
 mod paths;
 mod report;
-mod tally;
 mod value;
 mod where_expression;
 
 pub use body::{MAX_BODY_DEPTH, UnreadableBody};
+pub use counter::MismatchCounter;
 pub use error::{MAX_DEPTH, MAX_LENGTH, SelectorError};
 pub use evaluate::EvaluationError;
 pub use report::{MismatchCount, MismatchReport};
-pub use tally::MismatchTally;
 pub use where_expression::{DEFAULT_MAX_BODY, MAX_WHERE_LENGTH, WhereExpression};
 
-/// Roughly the most memory that the selector of this text takes. Each name gets a searcher of some hundred bytes.
+/// A rough upper bound on the memory of the selector compiled from `text`. Each property name gets a searcher of a few
+/// hundred bytes.
 pub fn compiled_bytes(text: &str) -> usize {
     text.len().min(MAX_LENGTH) * 32
 }
@@ -42,8 +46,8 @@ pub fn compiled_bytes(text: &str) -> usize {
 #[derive(Debug, Clone)]
 pub struct Selector {
     root: parser::Expression,
-    names: find::Names,
-    /// See `compiled_bytes`.
+    names: find::PropertyNames,
+    /// The estimated memory use; see `compiled_bytes`.
     pub bytes: usize,
 }
 
@@ -62,7 +66,7 @@ impl Selector {
         }
         let tree = parser::parse(text, lexer::Dialect::Subscription)?;
         Ok(Self {
-            names: find::Names::new(tree.property_names()),
+            names: find::PropertyNames::new(tree.property_names()),
             root: tree.root,
             bytes: compiled_bytes(text),
         })
@@ -85,7 +89,7 @@ impl Selector {
     /// As [`Selector::matches`], for the text of a message's properties. Only searches for properties that the selector
     /// needs.
     pub fn matches_properties(&self, properties: Properties<'_>) -> bool {
-        let found = self.names.of(properties.as_bytes());
+        let found = self.names.lookup_in(properties.as_bytes());
         self.matches(|name| found.get(name))
     }
 }

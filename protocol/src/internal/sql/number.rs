@@ -1,21 +1,23 @@
-//! Text to numbers exactly as Java's `Integer`, `Long` and `Double.valueOf` read it.
+//! Parses numbers exactly like Java's `Integer`, `Long` and `Double.valueOf`, so that SQL subscriptions match the same
+//! messages as in RocketMQ.
 
-/// The decimal digits of the basic multilingual plane that Java takes beside ASCII: the zero of each block.
-const OTHER_ZEROS: [u32; 36] = [
+/// Java also accepts non-ASCII decimal digits. These are the code points of the zero of each such block in the basic
+/// multilingual plane.
+const UNICODE_ZEROS: [u32; 36] = [
     0x0660, 0x06F0, 0x07C0, 0x0966, 0x09E6, 0x0A66, 0x0AE6, 0x0B66, 0x0BE6, 0x0C66, 0x0CE6, 0x0D66,
     0x0DE6, 0x0E50, 0x0ED0, 0x0F20, 0x1040, 0x1090, 0x17E0, 0x1810, 0x1946, 0x19D0, 0x1A80, 0x1A90,
     0x1B50, 0x1BB0, 0x1C40, 0x1C50, 0xA620, 0xA8D0, 0xA900, 0xA9D0, 0xA9F0, 0xAA50, 0xABF0, 0xFF10,
 ];
 
-/// Digits of which every number fits into 64 bits.
-const NEVER_TOO_LONG: usize = 18;
+/// A number with at most this many digits always fits an `i64`.
+const MAX_SAFE_DIGITS: usize = 18;
 
 fn digit(c: char) -> Option<i64> {
     if let Some(d) = c.to_digit(10) {
         return Some(i64::from(d));
     }
     let code = c as u32;
-    OTHER_ZEROS
+    UNICODE_ZEROS
         .iter()
         .find(|&&zero| (zero..zero + 10).contains(&code))
         .map(|zero| i64::from(code - zero))
@@ -31,7 +33,7 @@ pub(super) fn long(text: &str) -> Option<i64> {
     if digits.is_empty() {
         return None;
     }
-    if digits.len() <= NEVER_TOO_LONG
+    if digits.len() <= MAX_SAFE_DIGITS
         && let Some(n) = digits.bytes().try_fold(0, |sum: i64, byte| {
             let digit = byte.wrapping_sub(b'0');
             (digit < 10).then(|| sum * 10 + i64::from(digit))

@@ -1,5 +1,8 @@
-//! Tokens to a checked expression: the grammar and the compile-time checks of `SelectorParser` in RocketMQ 4.9.8.
-//! The searches in text are those of 5.x. Chains of AND and OR are flat, so that a long selector does not nest.
+//! A recursive-descent parser for SQL message filters, with the grammar and compile-time checks of `SelectorParser` in
+//! RocketMQ 4.9.8, plus CONTAINS, STARTSWITH and ENDSWITH from 5.x.
+//!
+//! It parses two dialects: selectors (consumers' subscriptions, over properties), and where expressions, which can also
+//! refer to a JSON body. Chains of AND and OR are flat, so that a long expression does not nest.
 
 use std::cmp::Ordering;
 
@@ -13,9 +16,9 @@ use super::value::Value;
 mod where_syntax;
 
 /// Nesting up to which a selector is compiled on the caller's own stack.
-const SHALLOW: usize = 32;
-/// Stack of the thread that compiles a deeper one, in bytes.
-const DEEP_STACK: usize = 32 * 1024 * 1024;
+const MAX_INLINE_DEPTH: usize = 32;
+/// Stack size of the thread that parses more deeply nested expressions, in bytes.
+const DEEP_STACK_SIZE: usize = 32 * 1024 * 1024;
 /// Deepest nesting on the left of BETWEEN. That side is copied, so each BETWEEN inside it doubles the size.
 const MAX_COPIED_DEPTH: usize = 8;
 
@@ -47,14 +50,14 @@ impl Constant {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Order {
+pub(super) enum CompareOp {
     Greater,
     GreaterOrEqual,
     Less,
     LessOrEqual,
 }
 
-impl Order {
+impl CompareOp {
     pub(super) fn holds(self, ordering: Ordering) -> bool {
         match self {
             Self::Greater => ordering.is_gt(),
@@ -72,29 +75,30 @@ pub(super) enum Function {
     CastToText,
 }
 
-/// Where in a text another one is searched for.
+/// Where a substring must occur in a text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Place {
+pub(super) enum SearchKind {
     Anywhere,
     Start,
     End,
 }
 
-impl Place {
-    pub(super) fn finds(self, part: &str, text: &str) -> bool {
+impl SearchKind {
+    pub(super) fn matches(self, needle: &str, text: &str) -> bool {
         match self {
-            Self::Anywhere => text.contains(part),
-            Self::Start => text.starts_with(part),
-            Self::End => text.ends_with(part),
+            Self::Anywhere => text.contains(needle),
+            Self::Start => text.starts_with(needle),
+            Self::End => text.ends_with(needle),
         }
     }
 }
 
-/// These are no keywords, so that properties can have such names. Where an operator stands, no name can.
-const SEARCHES: [(&str, Place); 3] = [
-    ("CONTAINS", Place::Anywhere),
-    ("STARTSWITH", Place::Start),
-    ("ENDSWITH", Place::End),
+/// These words are not reserved, so properties can have such names. That is unambiguous, because a name never appears
+/// in the position of an operator.
+const SEARCH_OPERATORS: [(&str, SearchKind); 3] = [
+    ("CONTAINS", SearchKind::Anywhere),
+    ("STARTSWITH", SearchKind::Start),
+    ("ENDSWITH", SearchKind::End),
 ];
 
 #[derive(Debug, Clone, PartialEq)]
@@ -109,7 +113,7 @@ pub(super) enum Expression {
     NotEqual(Box<Expression>, Box<Expression>),
     IsNull(Box<Expression>),
     IsNotNull(Box<Expression>),
-    Compare(Order, Box<Expression>, Box<Expression>),
+    Compare(CompareOp, Box<Expression>, Box<Expression>),
     In {
         property: String,
         values: Vec<String>,
@@ -117,13 +121,13 @@ pub(super) enum Expression {
     },
     Search {
         within: Box<Expression>,
-        wanted: Box<str>,
-        place: Place,
+        needle: Box<str>,
+        kind: SearchKind,
         negated: bool,
     },
     And(Vec<Expression>),
     Or(Vec<Expression>),
-    // Only in where expressions.
+    // The remaining variants occur only in where expressions.
     Field(PathId),
     /// A path with `[*]`. See [`Paths::route_from_wildcard`].
     Elements {
@@ -201,7 +205,7 @@ impl Expression {
         )
     }
 
-    /// Whether the value is a text by its form.
+    /// Whether the value is statically known to be text.
     pub(super) fn is_text(&self) -> bool {
         matches!(
             self,
@@ -209,7 +213,7 @@ impl Expression {
         )
     }
 
-    /// Whether the value is a number by its form, in a where expression.
+    /// Whether the value is statically known to be a number, in a where expression.
     fn is_number(&self) -> bool {
         matches!(
             self,
@@ -245,7 +249,7 @@ impl Node {
         }
     }
 
-    /// Whether the value is a boolean by its form (a bare property is not).
+    /// Whether the value is statically known to be a boolean (a bare property is not).
     fn is_boolean(&self) -> bool {
         !matches!(
             self.expression,
@@ -298,8 +302,8 @@ impl Tree {
 }
 
 pub(super) fn parse(text: &str, dialect: Dialect) -> Result<Tree, SelectorError> {
-    if possible_depth(text) <= SHALLOW {
-        parse_here(text, dialect)
+    if possible_depth(text) <= MAX_INLINE_DEPTH {
+        parse_inline(text, dialect)
     } else {
         parse_deep(text, dialect)
     }
@@ -322,22 +326,22 @@ fn possible_depth(text: &str) -> usize {
 fn parse_deep(text: &str, dialect: Dialect) -> Result<Tree, SelectorError> {
     std::thread::scope(|scope| {
         std::thread::Builder::new()
-            .stack_size(DEEP_STACK)
-            .spawn_scoped(scope, || parse_here(text, dialect))
+            .stack_size(DEEP_STACK_SIZE)
+            .spawn_scoped(scope, || parse_inline(text, dialect))
             .ok()
             .and_then(|thread| thread.join().ok())
             .unwrap_or(Err(SelectorError::TooDeep(0)))
     })
 }
 
-fn parse_here(text: &str, dialect: Dialect) -> Result<Tree, SelectorError> {
+fn parse_inline(text: &str, dialect: Dialect) -> Result<Tree, SelectorError> {
     let mut lexer = Lexer::new(text, dialect);
     let (token, at) = lexer.next()?;
     let mut parser = Parser {
         lexer,
         token,
         at,
-        open: 0,
+        nesting: 0,
         paths: Paths::default(),
     };
     let node = parser.or()?;
@@ -355,7 +359,7 @@ struct Parser<'t> {
     lexer: Lexer<'t>,
     token: Token,
     at: usize,
-    open: usize,
+    nesting: usize,
     paths: Paths,
 }
 
@@ -376,7 +380,7 @@ impl Parser<'_> {
         Ok(found)
     }
 
-    /// Nothing but a comment is left. One that no line end closes comes as two minus signs.
+    /// Whether only ignorable text is left. The lexer returns a `--` comment without a line end as two minus signs.
     fn is_at_end(&self) -> bool {
         let rest = self.lexer.text.get(self.at..).unwrap_or("");
         self.token == Token::End || rest.starts_with("--") || self.is_number_suffix(rest)
@@ -422,27 +426,27 @@ impl Parser<'_> {
         }
     }
 
-    fn wrong(&self, what: &'static str) -> SelectorError {
-        SelectorError::Meaning { what, at: self.at }
+    fn semantic_error(&self, what: &'static str) -> SelectorError {
+        SelectorError::Semantic { what, at: self.at }
     }
 
     /// Enters one more level of parentheses or unary operators.
-    fn deeper(&mut self) -> Result<(), SelectorError> {
-        self.open += 1;
-        if self.open > MAX_DEPTH {
+    fn enter_nesting(&mut self) -> Result<(), SelectorError> {
+        self.nesting += 1;
+        if self.nesting > MAX_DEPTH {
             Err(SelectorError::TooDeep(self.at))
         } else {
             Ok(())
         }
     }
 
-    fn node(&self, expression: Expression, below: usize) -> Parsed {
-        if below >= MAX_DEPTH {
+    fn node(&self, expression: Expression, child_depth: usize) -> Parsed {
+        if child_depth >= MAX_DEPTH {
             return Err(SelectorError::TooDeep(self.at));
         }
         Ok(Node {
             expression,
-            depth: below + 1,
+            depth: child_depth + 1,
         })
     }
 
@@ -452,10 +456,10 @@ impl Parser<'_> {
         right: Node,
         join: fn(Box<Expression>, Box<Expression>) -> Expression,
     ) -> Parsed {
-        let below = left.depth.max(right.depth);
+        let child_depth = left.depth.max(right.depth);
         self.node(
             join(Box::new(left.expression), Box::new(right.expression)),
-            below,
+            child_depth,
         )
     }
 
@@ -470,7 +474,7 @@ impl Parser<'_> {
             }
             Expression::Property(name) => Ok(Node::leaf(Expression::AsBool(name))),
             _ if node.is_boolean() => Ok(node),
-            _ => Err(self.wrong("a number or text where a condition is needed")),
+            _ => Err(self.semantic_error("a number or text where a condition is needed")),
         }
     }
 
@@ -493,15 +497,15 @@ impl Parser<'_> {
             return Ok(first);
         }
         let first = self.boolean(first)?;
-        let mut below = first.depth;
+        let mut child_depth = first.depth;
         let mut operands = vec![first.expression];
         while self.take_keyword(keyword)? {
             let next = operand(self)?;
             let next = self.boolean(next)?;
-            below = below.max(next.depth);
+            child_depth = child_depth.max(next.depth);
             operands.push(next.expression);
         }
-        self.node(join(operands), below)
+        self.node(join(operands), child_depth)
     }
 
     fn equality(&mut self) -> Parsed {
@@ -541,12 +545,12 @@ impl Parser<'_> {
         let right = self.comparison()?;
         let null = Some(&Constant::Null);
         if left.constant() == null || right.constant() == null {
-            return Err(self.wrong("NULL cannot be compared, use IS NULL"));
+            return Err(self.semantic_error("NULL cannot be compared, use IS NULL"));
         }
         if let (Some(Constant::Bool(_)), Some(other)) = (left.constant(), right.constant())
             && !matches!(other, Constant::Bool(_))
         {
-            return Err(self.wrong("a boolean compared with something else"));
+            return Err(self.semantic_error("a boolean compared with something else"));
         }
         self.check_comparable(left, &right)?;
         Ok(right)
@@ -556,10 +560,10 @@ impl Parser<'_> {
         let mut left = self.unary()?;
         loop {
             let order = match self.token {
-                Token::Symbol(">") => Some(Order::Greater),
-                Token::Symbol(">=") => Some(Order::GreaterOrEqual),
-                Token::Symbol("<") => Some(Order::Less),
-                Token::Symbol("<=") => Some(Order::LessOrEqual),
+                Token::Symbol(">") => Some(CompareOp::Greater),
+                Token::Symbol(">=") => Some(CompareOp::GreaterOrEqual),
+                Token::Symbol("<") => Some(CompareOp::Less),
+                Token::Symbol("<=") => Some(CompareOp::LessOrEqual),
                 _ => None,
             };
             left = if let Some(order) = order {
@@ -572,8 +576,8 @@ impl Parser<'_> {
                     self.between(left, negated)?
                 } else if self.take_keyword(Keyword::In)? {
                     self.in_list(left, negated)?
-                } else if let Some(place) = self.search_operator() {
-                    self.search(left, place, negated)?
+                } else if let Some(kind) = self.search_operator() {
+                    self.search(left, kind, negated)?
                 } else if self.lexer.dialect == Dialect::Where && self.take_word("LIKE")? {
                     self.like(left, negated)?
                 } else if negated {
@@ -595,24 +599,24 @@ impl Parser<'_> {
     fn check_ordered(&self, left: &Node, right: &Node) -> Result<(), SelectorError> {
         for (side, other) in [(left, right), (right, left)] {
             if side.is_boolean() {
-                return Err(self.wrong("a boolean or NULL cannot be ordered"));
+                return Err(self.semantic_error("a boolean or NULL cannot be ordered"));
             }
             if side.expression.is_text() && self.lexer.dialect == Dialect::Subscription {
-                return Err(self.wrong("text cannot be ordered, only numbers can"));
+                return Err(self.semantic_error("text cannot be ordered, only numbers can"));
             }
             if side.expression.is_text() && other.expression.is_number() {
-                return Err(self.wrong("a text and a number have no order"));
+                return Err(self.semantic_error("a text and a number have no order"));
             }
         }
         self.check_comparable(left, right)
     }
 
-    fn ordered(&self, order: Order, left: Node, right: Node) -> Parsed {
+    fn ordered(&self, order: CompareOp, left: Node, right: Node) -> Parsed {
         self.check_ordered(&left, &right)?;
-        let below = left.depth.max(right.depth);
+        let child_depth = left.depth.max(right.depth);
         self.node(
             Expression::Compare(order, Box::new(left.expression), Box::new(right.expression)),
-            below,
+            child_depth,
         )
     }
 
@@ -627,13 +631,13 @@ impl Parser<'_> {
             && let (Some(low), Some(high)) = (low.constant(), high.constant())
             && is_above(low, high, self.lexer.dialect) == Some(true)
         {
-            return Err(self.wrong("the lower bound of BETWEEN is above the upper one"));
+            return Err(self.semantic_error("the lower bound of BETWEEN is above the upper one"));
         }
         if value.depth > MAX_COPIED_DEPTH {
-            return Err(self.wrong("BETWEEN needs a number on its left, not a condition"));
+            return Err(self.semantic_error("BETWEEN needs a number on its left, not a condition"));
         }
         if low.expression.has_wildcard() || high.expression.has_wildcard() {
-            return Err(self.wrong("[*] must stand on the left of BETWEEN"));
+            return Err(self.semantic_error("[*] must stand on the left of BETWEEN"));
         }
         if value.expression.has_wildcard() {
             return self.any_between(value, low, high, negated);
@@ -643,13 +647,13 @@ impl Parser<'_> {
             depth: value.depth,
         };
         let (first, second) = if negated {
-            (Order::Less, Order::Greater)
+            (CompareOp::Less, CompareOp::Greater)
         } else {
-            (Order::GreaterOrEqual, Order::LessOrEqual)
+            (CompareOp::GreaterOrEqual, CompareOp::LessOrEqual)
         };
         let first = self.ordered(first, value, low)?;
         let second = self.ordered(second, copy, high)?;
-        let below = first.depth.max(second.depth);
+        let child_depth = first.depth.max(second.depth);
         let halves = vec![first.expression, second.expression];
         self.node(
             if negated {
@@ -657,7 +661,7 @@ impl Parser<'_> {
             } else {
                 Expression::And(halves)
             },
-            below,
+            child_depth,
         )
     }
 
@@ -684,31 +688,31 @@ impl Parser<'_> {
                 values,
                 negated,
             })),
-            _ => Err(self.wrong("IN needs a property name on its left")),
+            _ => Err(self.semantic_error("IN needs a property name on its left")),
         }
     }
 
-    fn search_operator(&self) -> Option<Place> {
+    fn search_operator(&self) -> Option<SearchKind> {
         let Token::Name(name) = &self.token else {
             return None;
         };
-        let found = SEARCHES
+        let found = SEARCH_OPERATORS
             .iter()
             .find(|(word, _)| word.eq_ignore_ascii_case(name));
-        found.map(|(_, place)| *place)
+        found.map(|(_, kind)| *kind)
     }
 
     /// The current token is the operator.
-    fn search(&mut self, within: Node, place: Place, negated: bool) -> Parsed {
+    fn search(&mut self, within: Node, kind: SearchKind, negated: bool) -> Parsed {
         self.check_searchable(&within)?;
         self.advance()?;
-        let Token::Text(wanted) = &self.token else {
+        let Token::Text(needle) = &self.token else {
             return Err(self.unexpected("a text in quotes to search for"));
         };
         let search = Expression::Search {
             within: Box::new(within.expression),
-            wanted: wanted.as_str().into(),
-            place,
+            needle: needle.as_str().into(),
+            kind,
             negated,
         };
         self.advance()?;
@@ -717,23 +721,23 @@ impl Parser<'_> {
 
     fn unary(&mut self) -> Parsed {
         if self.take(&Token::Symbol("+"))? {
-            self.deeper()?;
+            self.enter_nesting()?;
             let node = self.unary();
-            self.open -= 1;
+            self.nesting -= 1;
             node
         } else if self.take(&Token::Symbol("-"))? {
-            self.deeper()?;
+            self.enter_nesting()?;
             let inner = self.unary()?;
-            self.open -= 1;
+            self.nesting -= 1;
             self.negate(inner)
         } else if self.take_keyword(Keyword::Not)? {
-            self.deeper()?;
+            self.enter_nesting()?;
             let inner = match self.lexer.dialect {
                 Dialect::Subscription => self.unary()?,
                 // As in standard SQL. RocketMQ reads `NOT a = 'x'` as `(NOT a) = 'x'`, which no message matches.
                 Dialect::Where => self.equality()?,
             };
-            self.open -= 1;
+            self.nesting -= 1;
             match self.boolean(inner)? {
                 // NOT NOT x is x in three-valued logic too.
                 Node {
@@ -750,7 +754,7 @@ impl Parser<'_> {
         }
     }
 
-    /// `- - - x` is `- x`; two signs stay, since they make NULL of what is no number.
+    /// Simplifies `- - - x` to `- x`. A double negation is kept, because it turns a non-number into NULL.
     fn negate(&self, inner: Node) -> Parsed {
         match inner {
             Node {
@@ -801,9 +805,9 @@ impl Parser<'_> {
             }
             Token::Symbol("(") => {
                 self.advance()?;
-                self.deeper()?;
+                self.enter_nesting()?;
                 let inner = self.or()?;
-                self.open -= 1;
+                self.nesting -= 1;
                 self.expect(Token::Symbol(")"), ") to close the parenthesis")?;
                 return Ok(inner);
             }
@@ -814,7 +818,7 @@ impl Parser<'_> {
     }
 }
 
-/// `None` if the two have no order.
+/// Whether `left` is greater than `right`. `None` if they cannot be compared.
 fn is_above(left: &Constant, right: &Constant, dialect: Dialect) -> Option<bool> {
     Some(match (left, right) {
         (Constant::Text(left), Constant::Text(right)) if dialect == Dialect::Where => left > right,

@@ -1,4 +1,5 @@
-//! The paths of an expression, joined into a tree, so that one pass over a body finds them all.
+//! The JSON paths of a SQL message filter, such as `$.items[0].price`, merged into a trie so that one pass over a
+//! message's body finds them all.
 
 use std::fmt;
 
@@ -7,7 +8,7 @@ use std::fmt;
 pub(super) enum Step {
     Member(String),
     Element(usize),
-    /// `[*]`. The pass over the body stops before it.
+    /// `[*]`. The single pass does not follow wildcards; they are expanded during evaluation.
     Wildcard,
 }
 
@@ -26,22 +27,22 @@ impl fmt::Display for Step {
     }
 }
 
-/// A path's place in [`Paths::nodes`].
+/// A path's index in [`Paths::nodes`].
 pub(super) type PathId = usize;
 
 /// The path `$`.
 pub(super) const ROOT: PathId = 0;
 
-/// A path, and those that are one step longer.
+/// A node of the trie: one path, with links to the paths that are one step longer.
 #[derive(Debug, Clone, Default)]
 pub(super) struct PathNode {
     pub(super) parent: PathId,
     /// The step from the parent. `None` for the root.
     pub(super) step: Option<Step>,
     wildcard: Option<PathId>,
-    /// Sorted by length first, which tells most names apart.
+    /// Children by member name. Sorted by length first, which distinguishes most names cheaply.
     members: Vec<(String, PathId)>,
-    /// Sorted.
+    /// Children by array index, sorted.
     elements: Vec<(usize, PathId)>,
 }
 
@@ -58,17 +59,17 @@ impl PathNode {
 
     fn search_member(&self, name: &str) -> Result<usize, usize> {
         self.members
-            .binary_search_by_key(&(name.len(), name), |(own, _)| (own.len(), own))
+            .binary_search_by_key(&(name.len(), name), |(key, _)| (key.len(), key))
     }
 
     fn search_element(&self, index: usize) -> Result<usize, usize> {
-        self.elements.binary_search_by_key(&index, |(own, _)| *own)
+        self.elements.binary_search_by_key(&index, |(key, _)| *key)
     }
 }
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct Paths {
-    /// Each comes after its parent. Empty if the expression has no path.
+    /// Each node comes after its parent. Empty if the expression has no path.
     pub(super) nodes: Vec<PathNode>,
 }
 

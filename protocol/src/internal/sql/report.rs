@@ -1,13 +1,14 @@
-//! The mismatches of an expression, as filter servers report them to brokers, and brokers to tools.
+//! The report on a SQL filter's mismatches: values of the wrong type, and properties that no message has. Both suggest
+//! a mistake in the expression. Filter servers send the report to brokers, and brokers to admin tools.
 
 use std::cmp::Reverse;
 
 use crate::body::body;
 use crate::properties::name::{KEYS, TAGS};
 
-/// A report keeps this many kinds, the most frequent ones. Each is a series of a metric.
+/// A report keeps only this many of the most frequent kinds, because each kind becomes a metric series.
 pub(super) const MAX_KINDS: usize = 16;
-/// Longer paths and hints are cut, so that the reports of a broker's thousand attachments fit a frame.
+/// Longer paths and hints are truncated, so that the reports for a thousand filters at one broker fit in a frame.
 const MAX_TEXT_BYTES: usize = 240;
 /// Stands for the type of a property that no message has.
 const MISSING: &str = "missing";
@@ -17,7 +18,7 @@ body! {
     #[derive(Eq)]
     #[non_exhaustive]
     pub struct MismatchCount: Standard {
-        /// What to write instead.
+        /// How to correct the expression.
         hint: String = "hint";
         /// The number of messages.
         messages: i64 = "messages";
@@ -50,8 +51,8 @@ impl MismatchCount {
         self.found == MISSING
     }
 
-    /// Says what has happened among `checked` messages, and what to write instead.
-    pub fn sentence(&self, checked: i64) -> String {
+    /// Describes the mismatch, its frequency among `checked` messages, and the correction.
+    pub fn describe(&self, checked: i64) -> String {
         let Self {
             hint,
             messages,
@@ -74,7 +75,7 @@ body! {
     pub struct MismatchReport: Standard {
         /// Messages that the expression kept or dropped.
         checked: i64 = "checked";
-        /// The most frequent first.
+        /// The counts by kind, most frequent first.
         kinds: Vec<MismatchCount> = "kinds";
         /// Messages with at least one value of the wrong type.
         mistyped: i64 = "mistyped";
@@ -82,10 +83,10 @@ body! {
 }
 
 impl MismatchReport {
-    /// The field of a filter server's answer to code 31012 that holds the report on that batch, as JSON.
+    /// The header field of a filter server's answer to `JUDGE_MESSAGES` that holds the report on that batch, as JSON.
     pub const FIELD: &str = "mismatches";
 
-    /// Adds the report on other messages.
+    /// Merges in a report that covers other messages.
     pub fn add(&mut self, other: &Self) {
         self.checked += other.checked;
         self.mistyped += other.mistyped;
@@ -103,7 +104,7 @@ impl MismatchReport {
                 None => self.kinds.push(new),
             }
         }
-        // A property that any message has is optional, and no mistake.
+        // If at least one message has the property, it is optional rather than misspelt.
         self.kinds
             .retain(|kind| !kind.is_missing_property() || kind.messages == self.checked);
         self.kinds.sort_by_key(|kind| Reverse(kind.messages));
@@ -111,8 +112,8 @@ impl MismatchReport {
     }
 
     /// A line for each kind.
-    pub fn sentences(&self) -> impl Iterator<Item = String> {
-        self.kinds.iter().map(|kind| kind.sentence(self.checked))
+    pub fn descriptions(&self) -> impl Iterator<Item = String> {
+        self.kinds.iter().map(|kind| kind.describe(self.checked))
     }
 }
 

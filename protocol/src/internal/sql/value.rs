@@ -1,4 +1,5 @@
-//! The values that expressions compare.
+//! The runtime values of SQL message filters, for both dialects: RocketMQ's subscriptions over properties, and where
+//! expressions, which can also read a JSON body.
 
 use std::cmp::Ordering;
 
@@ -16,11 +17,11 @@ pub(super) enum Value<'v> {
     Double(f64),
     // Only in where expressions.
     Decimal(Decimal<'v>),
-    /// Read as the type that it is compared with.
+    /// A message property. Its text is converted to the type that it is compared with.
     Property(&'v str),
-    /// Valid JSON.
+    /// The valid JSON text of an array.
     Array(&'v str),
-    /// Valid JSON.
+    /// The valid JSON text of an object.
     Object(&'v str),
 }
 
@@ -37,7 +38,7 @@ impl<'v> Value<'v> {
         }
     }
 
-    /// The result of `=` where [`Self::equals`] has none. `None` is SQL's unknown.
+    /// The result of `=` when [`Self::equals`] returns `None`. Here, `None` is SQL's unknown.
     pub(super) fn equals_across_types(self, other: Self) -> Option<bool> {
         match (self, other) {
             (Self::Null, _) | (_, Self::Null) => None,
@@ -61,7 +62,7 @@ impl<'v> Value<'v> {
         }
     }
 
-    /// By code points.
+    /// Compares two texts by code points.
     pub(super) fn text_order(self, other: Self) -> Option<Ordering> {
         Some(self.text()?.cmp(other.text()?))
     }

@@ -1,18 +1,20 @@
-//! Expressions over a message's JSON body and its properties.
+//! Where expressions: SQL filters over a message's JSON body and properties, such as `$.total > 100`. An operator
+//! attaches one to a consumer group and topic, and a filter server evaluates it.
 
 use std::cell::{Cell, OnceCell, RefCell};
 
 use super::body::{UnreadableBody, read_document};
+use super::counter::MismatchCounter;
 use super::error::SelectorError;
 use super::evaluate_where::Evaluation;
-use super::find::Names;
+use super::find::PropertyNames;
 use super::lexer::Dialect;
 use super::parser::{Tree, parse};
 use super::report::MismatchReport;
-use super::tally::MismatchTally;
 use crate::MessageView;
 
-/// Longest where expression, in bytes. It is stored as the parameter of an attachment, and bounds the work for a message.
+/// The maximum length of an expression, in bytes. The text must fit in a stored filter parameter, and its length bounds
+/// the work per message.
 pub const MAX_WHERE_LENGTH: usize = 4000;
 
 /// Largest body that a filter reads after decompression, in bytes, unless its filter server has another `maxMessageSize`.
@@ -23,7 +25,7 @@ pub const DEFAULT_MAX_BODY: usize = 4 << 20;
 pub struct WhereExpression {
     text: String,
     tree: Tree,
-    names: Names,
+    names: PropertyNames,
 }
 
 impl WhereExpression {
@@ -31,7 +33,7 @@ impl WhereExpression {
     pub fn parse(text: &str) -> Result<Self, SelectorError> {
         let expression = Self::parse_attached(text)?;
         match expression.tree.escaped_name_at {
-            Some(at) => Err(SelectorError::Meaning {
+            Some(at) => Err(SelectorError::Semantic {
                 what: "a quoted name takes no escapes with a backslash: write the character itself, and double a quote,",
                 at,
             }),
@@ -39,10 +41,11 @@ impl WhereExpression {
         }
     }
 
-    /// Compiles an expression that any release may have attached. A backslash in a name stands for itself.
+    /// Compiles a stored expression, which an earlier release may have accepted. A backslash in a name is taken
+    /// literally.
     pub fn parse_attached(text: &str) -> Result<Self, SelectorError> {
         if text.len() > MAX_WHERE_LENGTH {
-            return Err(SelectorError::Meaning {
+            return Err(SelectorError::Semantic {
                 what: "the expression is too long: it reaches the limit",
                 at: MAX_WHERE_LENGTH,
             });
@@ -50,63 +53,65 @@ impl WhereExpression {
         let tree = parse(text, Dialect::Where)?;
         Ok(Self {
             text: text.to_owned(),
-            names: Names::new(tree.property_names()),
+            names: PropertyNames::new(tree.property_names()),
             tree,
         })
     }
 
-    /// As it was written.
+    /// The source text.
     pub fn text(&self) -> &str {
         &self.text
     }
 
-    /// Whether it has a path.
+    /// Whether the expression has a path into the body.
     pub fn reads_bodies(&self) -> bool {
         !self.tree.paths.nodes.is_empty()
     }
 
-    /// Whether it is true for the message. The body is read only when a path is reached, and is decompressed up to `max_body` bytes.
+    /// Whether the expression is true for the message. The body is read only when a path is reached, and is
+    /// decompressed up to `max_body` bytes.
     pub fn keeps(
         &self,
         message: &MessageView,
         max_body: usize,
-        tally: &mut MismatchTally,
+        counter: &mut MismatchCounter,
     ) -> Result<bool, UnreadableBody> {
-        tally.start_message(&self.tree, &self.names);
-        let plain = OnceCell::new();
+        counter.start_message(&self.tree, &self.names);
+        let decompressed = OnceCell::new();
         let evaluation = Evaluation {
             paths: &self.tree.paths,
             names: &self.names,
-            properties: self.names.of(message.properties().as_bytes()),
+            properties: self.names.lookup_in(message.properties().as_bytes()),
             read_document: &|| {
                 let body = message
                     .plain_body(max_body)
                     .map_err(|error| UnreadableBody::Compression(error.to_string()))?;
-                read_document(plain.get_or_init(|| body), &self.tree.paths)
+                read_document(decompressed.get_or_init(|| body), &self.tree.paths)
             },
             document: OnceCell::new(),
             error: OnceCell::new(),
             steps: Cell::new(0),
-            tally: RefCell::new(tally),
+            counter: RefCell::new(counter),
         };
         let is_kept = evaluation.is_true(&self.tree.root);
         if let Some(error) = evaluation.error.into_inner() {
             return Err(error);
         }
         evaluation
-            .tally
+            .counter
             .into_inner()
             .finish_message(&self.names, &evaluation.properties);
         Ok(is_kept)
     }
 
-    /// The mismatches that [`Self::keeps`] has counted in `tally`.
-    pub fn mismatches(&self, tally: &MismatchTally) -> MismatchReport {
-        tally.report(&self.tree, &self.names)
+    /// The type mismatches that [`Self::keeps`] has recorded in `counter`.
+    pub fn mismatches(&self, counter: &MismatchCounter) -> MismatchReport {
+        counter.report(&self.tree, &self.names)
     }
 
-    /// A sentence for each field or optional property that was never found. It may be misspelt, or only rare.
-    pub fn absences(&self, tally: &MismatchTally) -> Vec<String> {
-        tally.absences(&self.tree, &self.names)
+    /// Describes each body field or optional property that was never found. Such a name may be misspelt, or merely
+    /// rare.
+    pub fn never_found(&self, counter: &MismatchCounter) -> Vec<String> {
+        counter.never_found(&self.tree, &self.names)
     }
 }

@@ -1,8 +1,9 @@
-//! The grammar that only where expressions have. Its words are no keywords, so that properties can have such names.
+//! Parses the syntax that only where expressions (SQL filters on a message's JSON body) have: CAST, LENGTH, LIKE, and
+//! the extended forms of IN and BETWEEN. The added words are not reserved, so properties can have such names.
 
 use super::{Expression, Function, Node, Parsed, Parser, Pattern, SelectorError, Token};
 
-/// INTEGER is not among them, because a cast never rounds.
+/// The target types of CAST. INTEGER is not supported, because a cast never rounds.
 const CAST_TYPES: [(&str, Function); 8] = [
     ("NUMBER", Function::CastToNumber),
     ("NUMERIC", Function::CastToNumber),
@@ -16,48 +17,52 @@ const CAST_TYPES: [(&str, Function); 8] = [
 
 impl Parser<'_> {
     pub(super) fn take_word(&mut self, word: &str) -> Result<bool, SelectorError> {
-        let is_there = matches!(&self.token, Token::Name(name) if name.eq_ignore_ascii_case(word));
-        if is_there {
+        let is_next = matches!(&self.token, Token::Name(name) if name.eq_ignore_ascii_case(word));
+        if is_next {
             self.advance()?;
         }
-        Ok(is_there)
+        Ok(is_next)
     }
 
     pub(super) fn check_comparable(&self, left: &Node, right: &Node) -> Result<(), SelectorError> {
         let (left, right) = (&left.expression, &right.expression);
         // Comparing all pairs would take quadratic time.
         if left.has_wildcard() && right.has_wildcard() {
-            return Err(self.wrong("only one side of a comparison can have [*]"));
+            return Err(self.semantic_error("only one side of a comparison can have [*]"));
         }
-        let may_fit = left.is_reference()
+        let may_be_comparable = left.is_reference()
             || right.is_reference()
             || left.is_text() && right.is_text()
             || left.is_number() && right.is_number();
-        if (left.is_call() || right.is_call()) && !may_fit {
-            return Err(self.wrong("the result of CAST or LENGTH is compared with another type"));
+        if (left.is_call() || right.is_call()) && !may_be_comparable {
+            return Err(
+                self.semantic_error("the result of CAST or LENGTH is compared with another type")
+            );
         }
         Ok(())
     }
 
     pub(super) fn check_searchable(&self, operand: &Node) -> Result<(), SelectorError> {
         if operand.expression.is_call() && operand.expression.is_number() {
-            return Err(self.wrong("only a text can be searched, not a number"));
+            return Err(self.semantic_error("only a text can be searched, not a number"));
         }
         Ok(())
     }
 
-    /// The current token is the parenthesis after the function's name.
+    /// Parses a call of CAST or LENGTH. The current token is the parenthesis after the function's name.
     pub(super) fn call(&mut self, name: &str) -> Parsed {
         let is_cast = name.eq_ignore_ascii_case("CAST");
         if !is_cast && !name.eq_ignore_ascii_case("LENGTH") {
-            return Err(self.wrong("the only functions are LENGTH(path) and CAST(path AS type)"));
+            return Err(
+                self.semantic_error("the only functions are LENGTH(path) and CAST(path AS type)")
+            );
         }
         self.advance()?;
-        self.deeper()?;
+        self.enter_nesting()?;
         let argument = self.primary()?;
-        self.open -= 1;
+        self.nesting -= 1;
         if !argument.expression.is_reference() {
-            return Err(self.wrong("CAST and LENGTH need a path or a property name"));
+            return Err(self.semantic_error("CAST and LENGTH need a path or a property name"));
         }
         let function = if is_cast {
             self.cast_type()?
@@ -82,24 +87,26 @@ impl Parser<'_> {
         Err(self.unexpected("AS NUMBER or AS TEXT"))
     }
 
-    /// The rest of a list of IN.
+    /// Parses the list of IN, after its opening parenthesis.
     pub(super) fn one_of(&mut self, left: Node, negated: bool) -> Parsed {
         if !left.expression.is_reference() && !left.expression.is_call() {
-            return Err(self.wrong("IN needs a path or a property name on its left"));
+            return Err(self.semantic_error("IN needs a path or a property name on its left"));
         }
         let mut values = Vec::new();
-        let mut below = left.depth;
-        self.deeper()?;
+        let mut child_depth = left.depth;
+        self.enter_nesting()?;
         while values.is_empty() || self.take(&Token::Symbol(","))? {
             let value = self.equal_operand(&left)?;
             if value.expression.has_wildcard() {
-                return Err(self.wrong("[*] cannot stand in the list of IN: compare it with ="));
+                return Err(
+                    self.semantic_error("[*] cannot stand in the list of IN: compare it with =")
+                );
             }
             // The list is a level of its own.
-            below = below.max(value.depth + 1);
+            child_depth = child_depth.max(value.depth + 1);
             values.push(value.expression);
         }
-        self.open -= 1;
+        self.nesting -= 1;
         self.expect(Token::Symbol(")"), ") behind the list of IN")?;
         let operand = Box::new(left.expression);
         self.node(
@@ -108,7 +115,7 @@ impl Parser<'_> {
                 values,
                 negated,
             },
-            below,
+            child_depth,
         )
     }
 
@@ -123,19 +130,19 @@ impl Parser<'_> {
         self.node(between, left.depth.max(low.depth).max(high.depth))
     }
 
-    /// The current token is the pattern.
+    /// Parses the rest of LIKE. The current token is the pattern.
     pub(super) fn like(&mut self, left: Node, negated: bool) -> Parsed {
         if !left.expression.is_reference() && !left.expression.is_text() {
-            return Err(self.wrong("LIKE needs a text on its left"));
+            return Err(self.semantic_error("LIKE needs a text on its left"));
         }
         let text = self.text("a pattern in quotes behind LIKE")?;
         let escape = if self.take_word("ESCAPE")? {
             let escape = self.text("a character in quotes behind ESCAPE")?.parse();
-            Some(escape.map_err(|_| self.wrong("ESCAPE takes exactly one character"))?)
+            Some(escape.map_err(|_| self.semantic_error("ESCAPE takes exactly one character"))?)
         } else {
             None
         };
-        let pattern = Pattern::parse(&text, escape).map_err(|what| self.wrong(what))?;
+        let pattern = Pattern::parse(&text, escape).map_err(|what| self.semantic_error(what))?;
         let like = Expression::Like {
             operand: Box::new(left.expression),
             pattern: Box::new(pattern),

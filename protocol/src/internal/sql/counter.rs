@@ -1,12 +1,14 @@
-//! Counts the mismatches of one expression over a sequence of messages.
+//! Counts the signs of a mistake in a SQL message filter over a sequence of messages: type mismatches, and properties
+//! or body fields that are never found.
 
-use super::find::{Found, Names};
+use super::find::{PropertyLookup, PropertyNames};
 use super::mismatch::{Expected, Mismatch, Subject};
 use super::parser::Tree;
 use super::paths::PathId;
 use super::report::{MAX_KINDS, MismatchCount, MismatchReport};
 use super::value::Value;
 
+/// What the evaluations so far have found at a body path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Presence {
     NotReached,
@@ -14,23 +16,24 @@ enum Presence {
     Found,
 }
 
-/// What one expression has met so far. Only that expression can make a report of it.
+/// The mismatches of one expression so far. They refer to paths and properties by index, so a report needs the same
+/// expression.
 #[derive(Debug, Default)]
-pub struct MismatchTally {
+pub struct MismatchCounter {
     checked: i64,
     mistyped: i64,
-    /// Each with its number of messages.
+    /// Each mismatch with the number of messages that had it.
     counts: Vec<(Mismatch, i64)>,
-    /// Those of the current message.
+    /// The mismatches of the current message.
     pending: Vec<Mismatch>,
-    /// By [`PathId`].
+    /// The presence of each body path, indexed by [`PathId`].
     fields: Vec<Presence>,
-    /// Whether any message had the property, in the order of [`Names`].
+    /// Whether any message had the property, in the order of `PropertyNames`.
     properties: Vec<bool>,
 }
 
-impl MismatchTally {
-    pub(super) fn start_message(&mut self, tree: &Tree, names: &Names) {
+impl MismatchCounter {
+    pub(super) fn start_message(&mut self, tree: &Tree, names: &PropertyNames) {
         self.pending.clear();
         self.fields
             .resize(tree.paths.nodes.len(), Presence::NotReached);
@@ -56,8 +59,12 @@ impl MismatchTally {
         self.fields[path] = self.fields[path].max(presence);
     }
 
-    /// Counts a message that has got a verdict.
-    pub(super) fn finish_message(&mut self, names: &Names, properties: &Found<'_, '_>) {
+    /// Counts the current message, after it was evaluated without an error.
+    pub(super) fn finish_message(
+        &mut self,
+        names: &PropertyNames,
+        properties: &PropertyLookup<'_, '_>,
+    ) {
         self.checked += 1;
         self.mistyped += i64::from(!self.pending.is_empty());
         for mismatch in &self.pending {
@@ -71,7 +78,7 @@ impl MismatchTally {
         }
     }
 
-    fn missing_properties(&self, names: &Names) -> impl Iterator<Item = MismatchCount> {
+    fn missing_properties(&self, names: &PropertyNames) -> impl Iterator<Item = MismatchCount> {
         names
             .iter()
             .zip(&self.properties)
@@ -79,7 +86,7 @@ impl MismatchTally {
             .map(|(name, _)| MismatchCount::missing_property(name, self.checked))
     }
 
-    pub(super) fn report(&self, tree: &Tree, names: &Names) -> MismatchReport {
+    pub(super) fn report(&self, tree: &Tree, names: &PropertyNames) -> MismatchReport {
         let mistyped = self.counts.iter().map(|(mismatch, messages)| {
             let path = match mismatch.subject {
                 Subject::Path(path) => tree.paths.text(path),
@@ -104,8 +111,9 @@ impl MismatchTally {
         report
     }
 
-    pub(super) fn absences(&self, tree: &Tree, names: &Names) -> Vec<String> {
-        let has_dead_end = |path: PathId| {
+    /// Describes each optional property and body field that was never found.
+    pub(super) fn never_found(&self, tree: &Tree, names: &PropertyNames) -> Vec<String> {
+        let has_step_mismatch = |path: PathId| {
             self.counts
                 .iter()
                 .any(|(mismatch, _)| match mismatch.expected {
@@ -114,7 +122,7 @@ impl MismatchTally {
                 })
         };
         let fields = (0..self.fields.len())
-            .filter(|path| self.fields[*path] == Presence::AlwaysNull && !has_dead_end(*path))
+            .filter(|path| self.fields[*path] == Presence::AlwaysNull && !has_step_mismatch(*path))
             .map(|path| {
                 format!(
                     "{} was always missing or null: check its spelling and case",
@@ -123,7 +131,7 @@ impl MismatchTally {
             });
         self.missing_properties(names)
             .filter(|property| tree.is_optional(&property.path))
-            .map(|property| property.sentence(self.checked))
+            .map(|property| property.describe(self.checked))
             .chain(fields)
             .collect()
     }
