@@ -1,5 +1,5 @@
-//! JSON as RocketMQ reads and writes it (`RemotingSerializable` of RocketMQ 4.9.8): a tolerant reader, and a writer
-//! with two flavours.
+//! JSON as RocketMQ reads and writes it with the Java library fastjson (`RemotingSerializable` of RocketMQ 4.9.8): a
+//! tolerant reader, and a writer with two flavours, standard JSON and fastjson's dialect.
 //!
 //! * `error`: what can be wrong with a text or with a value in it.
 //! * `value`: the parsed tree, member lookup as the Java library does it.

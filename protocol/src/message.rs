@@ -1,7 +1,7 @@
 //! The record of a stored message, which is the same on the wire and on disk (`MessageDecoder` of RocketMQ 4.9.8).
 //!
 //! [`MessageView`] reads a record in place, in [`Bytes`] or in a slice ([`RecordRef`]). `check` distinguishes valid
-//! records, damaged records and other bytes. [`RecordFields`] writes a record. The messages of a batch have another
+//! records, corrupt records and other bytes. [`RecordFields`] writes a record. The messages of a batch have another
 //! form: [`crate::batch`].
 
 use std::net::{IpAddr, SocketAddr};
@@ -13,14 +13,14 @@ use crate::properties::{self, Properties};
 use crate::sys_flag;
 
 mod check;
+mod checksum;
 mod encode;
 mod layout;
-mod seal;
 
 pub use check::{Damage, Verdict, VerifyBody, check};
+pub use checksum::SEAL_LEN;
 pub use encode::{EncodeError, RecordFields};
 pub use layout::*;
-pub use seal::SEAL_LEN;
 
 /// A record that was checked once, so that reading its fields cannot fail.
 ///
@@ -134,7 +134,7 @@ impl<B: AsRef<[u8]>> MessageView<B> {
         read_i32(self.bytes(), SYS_FLAG_AT)
     }
 
-    /// When the producer created it, ms since 1970.
+    /// When the producer created the message, ms since 1970.
     #[must_use]
     pub fn born_timestamp(&self) -> i64 {
         read_i64(self.bytes(), BORN_TIMESTAMP_AT)
@@ -146,13 +146,13 @@ impl<B: AsRef<[u8]>> MessageView<B> {
         self.host(BORN_HOST_AT, sys_flag::message::BORN_HOST_V6)
     }
 
-    /// When the broker stored it, ms since 1970.
+    /// When the broker stored the message, ms since 1970.
     #[must_use]
     pub fn store_timestamp(&self) -> i64 {
         read_i64(self.bytes(), store_timestamp_at(self.sys_flag()))
     }
 
-    /// Address of the broker that stored it.
+    /// Address of the broker that stored the message.
     #[must_use]
     pub fn store_host(&self) -> SocketAddr {
         self.host(
@@ -193,10 +193,10 @@ impl<B: AsRef<[u8]>> MessageView<B> {
     /// The properties text, without the checksum that the broker has added at its end.
     #[must_use]
     pub fn properties(&self) -> Properties<'_> {
-        Properties::from_bytes(seal::without_seal(self.stored_properties()))
+        Properties::from_bytes(checksum::strip_checksum(self.stored_properties()))
     }
 
-    /// The properties text with the seal.
+    /// The properties text as stored, including the record's checksum at its end.
     #[must_use]
     #[doc(hidden)]
     pub fn stored_properties(&self) -> &[u8] {
@@ -239,7 +239,7 @@ impl<B: AsRef<[u8]>> MessageView<B> {
         body.is_empty() || crate::crc::body_crc(body) == self.body_crc()
     }
 
-    /// All fields but the seal, for writing the record again or with changes.
+    /// All fields except the record's checksum, for writing the record again or with changes.
     #[must_use]
     #[doc(hidden)]
     pub fn fields(&self) -> RecordFields<'_> {

@@ -11,9 +11,9 @@ use sha2::{Digest, Sha256};
 pub const RETRY_PREFIX: &str = "%RETRY%";
 /// Prefix of a group's dead-letter topic.
 pub const DLQ_PREFIX: &str = "%DLQ%";
-/// Prefix of a light queue.
+/// Prefix of a light message queue (LMQ).
 pub const LMQ_PREFIX: &str = "%LMQ%";
-/// End of a cluster's reply topic, behind the cluster name.
+/// Suffix of a cluster's reply topic, after the cluster name.
 pub const REPLY_TOPIC_POSTFIX: &str = "REPLY_TOPIC";
 /// Prefix of groups that exist without being created and have no namespace.
 pub const SYSTEM_GROUP_PREFIX: &str = "CID_RMQ_SYS_";
@@ -28,7 +28,7 @@ pub const AUTO_CREATE_TOPIC: &str = "TBW102";
 pub const SCHEDULE_TOPIC: &str = "SCHEDULE_TOPIC_XXXX";
 /// Topic of the benchmark tools.
 pub const BENCHMARK_TOPIC: &str = "BenchmarkTest";
-/// Topic of half messages.
+/// Topic of half messages: transactional messages that are not committed yet.
 pub const TRANS_HALF_TOPIC: &str = "RMQ_SYS_TRANS_HALF_TOPIC";
 /// Topic that marks half messages as finished.
 pub const TRANS_OP_HALF_TOPIC: &str = "RMQ_SYS_TRANS_OP_HALF_TOPIC";
@@ -143,7 +143,7 @@ pub enum ClientNameError {
 pub fn validate_topic(topic: &str) -> Result<(), TopicNameError> {
     if is_blank(topic) {
         Err(TopicNameError::Blank)
-    } else if !is_of_alphabet(topic) {
+    } else if !has_valid_characters(topic) {
         Err(TopicNameError::IllegalCharacters)
     } else if topic.len() > MAX_TOPIC_LEN {
         Err(TopicNameError::TooLong)
@@ -177,7 +177,7 @@ pub fn check_send_allowed(topic: &str) -> Result<(), ClientNameError> {
 pub fn check_group(group: &str) -> Result<(), ClientNameError> {
     if is_blank(group) {
         Err(ClientNameError::GroupBlank)
-    } else if !is_of_alphabet(group) {
+    } else if !has_valid_characters(group) {
         Err(ClientNameError::GroupIllegalCharacters {
             group: group.to_owned(),
         })
@@ -200,7 +200,7 @@ pub fn is_blank(text: &str) -> bool {
     })
 }
 
-fn is_of_alphabet(name: &str) -> bool {
+fn has_valid_characters(name: &str) -> bool {
     name.bytes().all(
         |byte| matches!(byte, b'%' | b'|' | b'-' | b'_' | b'0'..=b'9' | b'A'..=b'Z' | b'a'..=b'z'),
     )
@@ -258,7 +258,8 @@ pub fn dlq_topic(group: &str) -> String {
     topic_of_group(DLQ_PREFIX, group)
 }
 
-/// Brokers refuse a new group whose name does not fit, but a store may have one. The end of its name is replaced by a hash.
+/// Joins prefix and group. If the result is too long for a topic, the end of the group's name is replaced by a hash.
+/// Brokers refuse new groups with such long names, but an existing store may have one.
 fn topic_of_group(prefix: &str, group: &str) -> String {
     if prefix.len() + group.len() <= MAX_TOPIC_LEN {
         return format!("{prefix}{group}");

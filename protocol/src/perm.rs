@@ -1,6 +1,6 @@
 //! Permission bits of a topic on one broker.
 
-/// Known but never used.
+/// Defined by RocketMQ, but never used.
 pub const PRIORITY: i32 = 8;
 /// Messages may be consumed.
 pub const READ: i32 = 4;

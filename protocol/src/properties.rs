@@ -91,21 +91,21 @@ pub mod name {
     pub const START_DELIVER_TIME: &str = "__STARTDELIVERTIME";
     /// Why a consumer has failed on a message, in its retries and its dead letter. Only mini-MQ has it.
     pub const LAST_ERROR: &str = "LAST_ERROR";
-    /// Asks for a delivery after so many seconds.
+    /// Requests delivery after this number of seconds.
     pub const TIMER_DELAY_SEC: &str = "TIMER_DELAY_SEC";
-    /// Asks for a delivery after so many ms.
+    /// Requests delivery after this number of ms.
     pub const TIMER_DELAY_MS: &str = "TIMER_DELAY_MS";
     /// Asks for a delivery at this time, ms since 1970.
     pub const TIMER_DELIVER_MS: &str = "TIMER_DELIVER_MS";
     /// When a timed message is due, ms since 1970.
     pub const TIMER_OUT_MS: &str = "TIMER_OUT_MS";
-    /// When it reached the broker.
+    /// When a timed message reached the broker.
     pub const TIMER_ENQUEUE_MS: &str = "TIMER_ENQUEUE_MS";
-    /// When it was delivered.
+    /// When a timed message was delivered.
     pub const TIMER_DEQUEUE_MS: &str = "TIMER_DEQUEUE_MS";
-    /// How often it was moved to the end of the log.
+    /// How often a timed message was moved to the end of the log.
     pub const TIMER_ROLL_TIMES: &str = "TIMER_ROLL_TIMES";
-    /// Messages with the same one are consumed in order.
+    /// Messages with the same sharding key are consumed in order.
     pub const SHARDING_KEY: &str = "__SHARDINGKEY";
     /// The priority of a message: see [`priority_of`](super::priority_of).
     pub const PRIORITY: &str = "_SYS_MSG_PRIORITY_";
@@ -295,13 +295,13 @@ impl<'a> Iterator for Pairs<'a> {
                 self.rest = &[];
                 return None;
             };
-            let (name, after) = cut(self.rest, at);
+            let (name, after) = split_around(self.rest, at);
             if self.rest.get(at) == Some(&PAIR_SEPARATOR) {
                 self.rest = after;
                 continue;
             }
             let (value, rest) = match memchr(PAIR_SEPARATOR, after) {
-                Some(at) => cut(after, at),
+                Some(at) => split_around(after, at),
                 None => (after, &[][..]),
             };
             self.rest = rest;
@@ -314,7 +314,7 @@ impl<'a> Iterator for Pairs<'a> {
 }
 
 /// The bytes before and after position `at`.
-fn cut(bytes: &[u8], at: usize) -> (&[u8], &[u8]) {
+fn split_around(bytes: &[u8], at: usize) -> (&[u8], &[u8]) {
     (
         bytes.get(..at).unwrap_or_default(),
         bytes.get(at + 1..).unwrap_or_default(),

@@ -1,5 +1,5 @@
-//! Why a broker did not do what it was asked. The kind travels in the field `refusal` of the answer, beside code and remark.
-//! RocketMQ and mini-MQ 0.1.1 do not send it.
+//! Machine-readable reasons why a broker refused a request. The reason is sent in the answer's header field `refusal`,
+//! in addition to the result code and the error text (remark). RocketMQ and mini-MQ 0.1.1 do not send it.
 
 use crate::Command;
 
@@ -15,13 +15,13 @@ pub const FORWARDED: &str = "forwarded";
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum RefusalKind {
-    /// Another broker of the set is master, or is about to be. Ask the name servers and try again.
+    /// Another member of the broker set is master, or is about to be. Ask the name servers and try again.
     NotMaster,
     /// The broker is stopping. Ask the name servers and try again.
     Stopping,
     /// The broker's disk is full.
     DiskFull,
-    /// Too few slaves are in sync, or a silent one may have become master.
+    /// Too few slaves are in sync, or an unresponsive slave may have become master.
     TooFewInSync,
     /// The broker cannot write its store.
     StoreFailed,
@@ -64,7 +64,7 @@ impl RefusalKind {
         found.map_or("", |(_, name)| name)
     }
 
-    /// `None` for a kind that a later release has added.
+    /// Parses the field's value. `None` for a kind that a later release has added.
     #[doc(hidden)]
     pub fn from_name(name: &str) -> Option<Self> {
         let found = NAMES.iter().find(|(_, known)| *known == name);

@@ -74,23 +74,27 @@ impl TagExpression {
     /// hash.
     #[must_use]
     pub fn matches(&self, tag: Option<&str>) -> bool {
-        self.takes_all() || tag.is_some_and(|tag| self.tags.iter().any(|wanted| wanted == tag))
+        self.takes_all()
+            || tag.is_some_and(|tag| self.tags.iter().any(|subscribed| subscribed == tag))
     }
 }
 
-/// The items in their order, each once.
+/// Removes duplicates, and keeps the order.
 fn distinct<T: Clone + Eq + Hash>(items: impl Iterator<Item = T>) -> Vec<T> {
-    // So many are searched one by one. Most expressions have no more, and need no set.
-    const FEW: usize = 16;
-    let mut all = Vec::new();
+    // The first items are searched linearly. Most expressions have no more, and need no hash set.
+    const MAX_LINEAR_SEARCH: usize = 16;
+    let mut unique = Vec::new();
     let mut later = HashSet::new();
     for item in items {
-        let is_among_first = all.iter().take(FEW).any(|known| *known == item);
-        if !is_among_first && (all.len() < FEW || later.insert(item.clone())) {
-            all.push(item);
+        let is_among_first = unique
+            .iter()
+            .take(MAX_LINEAR_SEARCH)
+            .any(|known| *known == item);
+        if !is_among_first && (unique.len() < MAX_LINEAR_SEARCH || later.insert(item.clone())) {
+            unique.push(item);
         }
     }
-    all
+    unique
 }
 
 #[cfg(test)]

@@ -1,5 +1,5 @@
-//! The machine's time zone. Unique keys contain the time since the start of the local month, and texts show local
-//! times.
+//! Determines the machine's time zone. Producers' message ids contain the time since the start of the local month, and
+//! output for people shows local times.
 
 use std::ffi::OsString;
 use std::sync::OnceLock;

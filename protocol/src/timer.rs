@@ -1,4 +1,5 @@
-//! Timed messages as in RocketMQ 5.x: the properties that ask for a time, and the handle with which a message is recalled.
+//! Timed (scheduled) messages as in RocketMQ 5.x: the properties that request a delivery time, and the handle with
+//! which a producer recalls (cancels) such a message.
 
 use std::fmt;
 use std::str::FromStr;
@@ -8,7 +9,7 @@ use base64::engine::general_purpose::{URL_SAFE, URL_SAFE_NO_PAD};
 
 use crate::properties::{NAME_SEPARATOR, PAIR_SEPARATOR, Properties, name};
 
-/// The properties that ask for a time. The first one that a message has counts.
+/// The properties with which a producer requests a delivery time, in order of precedence.
 pub const WISHES: [&str; 4] = [
     name::TIMER_DELAY_SEC,
     name::TIMER_DELAY_MS,
@@ -30,24 +31,26 @@ pub fn is_timer_property(name: &str) -> bool {
     WISHES.contains(&name) || MARKS.contains(&name)
 }
 
-/// The property with which a message asks for a time.
+/// The delivery time that a producer has requested: the name and value of the property.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Wish<'p> {
     /// One of [`WISHES`].
     pub name: &'static str,
-    /// As it was sent.
+    /// The property's raw value.
     pub value: &'p [u8],
 }
 
 impl<'p> Wish<'p> {
-    /// The one that counts, if there is any.
+    /// Finds the delivery-time property with the highest precedence, if the message has any.
     #[must_use]
     pub fn of(properties: Properties<'p>) -> Option<Self> {
-        let wishes = properties.iter_bytes().filter_map(|(name, value)| {
-            let rank = WISHES.iter().position(|wish| wish.as_bytes() == name)?;
+        let candidates = properties.iter_bytes().filter_map(|(name, value)| {
+            let rank = WISHES
+                .iter()
+                .position(|property| property.as_bytes() == name)?;
             Some((rank, value))
         });
-        let (rank, value) = wishes.min_by_key(|(rank, _)| *rank)?;
+        let (rank, value) = candidates.min_by_key(|(rank, _)| *rank)?;
         Some(Self {
             name: WISHES[rank],
             value,
@@ -88,16 +91,16 @@ pub fn stored_due_ms(properties: Properties<'_>) -> Option<i64> {
 pub struct RecallHandle<S = String> {
     /// The topic to which the message was sent.
     pub topic: S,
-    /// The broker that has it.
+    /// The broker that stores the message.
     pub broker_name: S,
-    /// When it is due, ms since 1970.
+    /// When the message is due, ms since 1970.
     pub due_ms: i64,
-    /// Its `UNIQ_KEY`.
+    /// The message's `UNIQ_KEY`.
     pub id: S,
 }
 
 impl<'h> RecallHandle<&'h str> {
-    /// The text for a message with these properties. `None` if it has no id that a handle can hold.
+    /// The encoded handle of a message with these properties. `None` if its `UNIQ_KEY` is missing or contains a space.
     #[must_use]
     pub fn text(
         topic: &'h str,
@@ -136,7 +139,7 @@ impl<S: fmt::Display> RecallHandle<S> {
     }
 }
 
-/// A text is no recall handle.
+/// The error for a text that is not a valid recall handle.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
     "this is no recall handle: use the one in the answer to the send, or from `mqadmin timer list`"

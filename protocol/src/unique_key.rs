@@ -1,6 +1,6 @@
 //! The id that the producer assigns to a message: property `UNIQ_KEY` (`MessageClientIDSetter` of RocketMQ 4.9.8).
 //!
-//! For servers it has no structure. Tools read the time from it, to know where to search for the message.
+//! Servers treat the key as opaque. Tools read the time from it, to know where to search for the message.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::RwLock;
@@ -163,11 +163,11 @@ impl UniqueKey {
     #[must_use]
     pub fn near_time(&self, now: i64, zone: &TimeZone) -> Option<i64> {
         let since = i64::from(self.since_month_start_ms);
-        let this = month_of(now, zone)?.start;
-        if this + since < now {
-            return Some(this + since);
+        let month_start = month_of(now, zone)?.start;
+        if month_start + since < now {
+            return Some(month_start + since);
         }
-        Some(month_of(this - 1, zone)?.start + since)
+        Some(month_of(month_start - 1, zone)?.start + since)
     }
 }
 

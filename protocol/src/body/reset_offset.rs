@@ -66,13 +66,14 @@ impl FromValue for ResetOffsetBody {
             None => {}
             Some(Value::Array(entries)) => {
                 for entry in entries {
-                    let read = array_entry(entry).map_err(|error| error.inside("offsetTable"))?;
+                    let read =
+                        array_entry(entry).map_err(|error| error.with_parent("offsetTable"))?;
                     offset_table.extend(read);
                 }
             }
             Some(table) => {
-                let read =
-                    BTreeMap::from_value(table).map_err(|error| error.inside("offsetTable"))?;
+                let read = BTreeMap::from_value(table)
+                    .map_err(|error| error.with_parent("offsetTable"))?;
                 offset_table = read.unwrap_or_default();
             }
         }

@@ -1,6 +1,6 @@
-//! Conversions between Rust values and JSON, as the Java library does them (`RemotingSerializable` of RocketMQ
-//! 4.9.8). It reads numbers from strings and strings from numbers, booleans from both, and objects as keys, also if
-//! they are written as a string.
+//! Conversions between Rust values and JSON, as lenient as Java's fastjson (`RemotingSerializable` of RocketMQ 4.9.8).
+//! Numbers are read from strings and strings from numbers, and booleans from both. A map key may be an object, or a
+//! string that holds an object's JSON.
 
 use super::error::BodyError;
 use super::value::Value;
@@ -67,7 +67,7 @@ impl FromValue for bool {
 }
 
 /// Reads a whole number in any accepted form.
-fn whole(value: &Value<'_>) -> Result<Option<i64>, BodyError> {
+fn read_integer(value: &Value<'_>) -> Result<Option<i64>, BodyError> {
     let text = match value {
         Value::Null | Value::Reference(_) => return Ok(None),
         Value::Bool(value) => return Ok(Some(i64::from(*value))),
@@ -92,13 +92,13 @@ fn whole(value: &Value<'_>) -> Result<Option<i64>, BodyError> {
 
 impl FromValue for i64 {
     fn from_value(value: &Value<'_>) -> Result<Option<Self>, BodyError> {
-        whole(value)
+        read_integer(value)
     }
 }
 
 impl FromValue for i32 {
     fn from_value(value: &Value<'_>) -> Result<Option<Self>, BodyError> {
-        let Some(number) = whole(value)? else {
+        let Some(number) = read_integer(value)? else {
             return Ok(None);
         };
         i32::try_from(number)
@@ -158,7 +158,9 @@ impl<T: FromValue> FromValue for Vec<T> {
         };
         let mut read = Vec::with_capacity(items.len());
         for (index, item) in items.iter().enumerate() {
-            read.extend(T::from_value(item).map_err(|error| error.inside(&format!("[{index}]")))?);
+            read.extend(
+                T::from_value(item).map_err(|error| error.with_parent(&format!("[{index}]")))?,
+            );
         }
         Ok(Some(read))
     }
@@ -180,7 +182,7 @@ impl<K: MapKey, T: FromValue> FromValue for BTreeMap<K, T> {
         let mut map = BTreeMap::new();
         for (key, item) in value.members()?.iter() {
             let inside = |error: BodyError| match String::from_value(key) {
-                Ok(Some(key)) => error.inside(&key),
+                Ok(Some(key)) => error.with_parent(&key),
                 _ => error,
             };
             let Some(key) = K::from_key(key).map_err(inside)? else {

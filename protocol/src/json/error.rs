@@ -1,4 +1,4 @@
-//! Errors in a JSON text or in one of its values.
+//! Errors from parsing the JSON body of a request or an answer, and from converting it to a typed value.
 
 use thiserror::Error;
 
@@ -18,7 +18,7 @@ pub enum Problem {
     /// The text ends inside a value.
     #[error("the text ends too early")]
     Ended,
-    /// Something else was found instead of this.
+    /// The named token was expected, but something else was found.
     #[error("expected {0}")]
     Expected(&'static str),
     /// An unknown escape.
@@ -49,9 +49,9 @@ pub enum BodyError {
     Mismatch {
         /// Path of the value, such as `brokerDatas[1].brokerAddrs`; `body` for the outermost one.
         at: String,
-        /// What would have been right.
+        /// The expected type.
         expected: &'static str,
-        /// What stands there, shortened.
+        /// The actual value, shortened.
         found: String,
     },
     /// The compressed form of a broker registration is broken.
@@ -61,7 +61,7 @@ pub enum BodyError {
 
 impl BodyError {
     /// Adds a member name or `[index]` at the start of the path.
-    pub(crate) fn inside(self, step: &str) -> Self {
+    pub(crate) fn with_parent(self, step: &str) -> Self {
         match self {
             BodyError::Mismatch {
                 at,

@@ -1,4 +1,4 @@
-//! Parses JSON, and everything else that the Java library accepts (`RemotingSerializable` of RocketMQ 4.9.8).
+//! Parses JSON, and everything else that Java's fastjson accepts (`RemotingSerializable` of RocketMQ 4.9.8).
 //!
 //! It accepts more than JSON: keys that are numbers, objects or unquoted names; single quotes; additional commas;
 //! comments; `undefined` and `NaN` as null; suffixes of numbers; the escapes `\x41`, `\'`, `\v` and `\0` to `\7`;
@@ -57,7 +57,7 @@ pub fn read_with(text: &str, limits: Limits) -> Result<Value<'_>, JsonError> {
         saw_reference: false,
     };
     let mut value = reader.value()?;
-    reader.skip_blanks()?;
+    reader.skip_whitespace()?;
     if reader.at < reader.bytes.len() {
         return Err(reader.error(Problem::Trailing));
     }
@@ -110,7 +110,7 @@ impl<'a> Reader<'a> {
         self.text.get(start..self.at).unwrap_or_default()
     }
 
-    fn skip_blanks(&mut self) -> Result<(), JsonError> {
+    fn skip_whitespace(&mut self) -> Result<(), JsonError> {
         loop {
             match self.peek() {
                 Some(b' ' | b'\n' | b'\r' | b'\t' | 0x0c | 0x08) => self.at += 1,
@@ -150,7 +150,7 @@ impl<'a> Reader<'a> {
     }
 
     fn value(&mut self) -> Result<Value<'a>, JsonError> {
-        self.skip_blanks()?;
+        self.skip_whitespace()?;
         self.count_node()?;
         match self.peek() {
             Some(b'{') => self.nested(Self::object),
@@ -185,7 +185,7 @@ impl<'a> Reader<'a> {
                 return Ok(Value::Array(items));
             }
             items.push(self.value()?);
-            self.skip_blanks()?;
+            self.skip_whitespace()?;
             if !matches!(self.peek(), Some(b',' | b']')) {
                 return Err(self.missing("',' or ']'"));
             }
@@ -201,13 +201,13 @@ impl<'a> Reader<'a> {
                 return Ok(self.object_or_reference(members));
             }
             let key = self.key()?;
-            self.skip_blanks()?;
+            self.skip_whitespace()?;
             if !self.take(b':') {
                 return Err(self.missing("':'"));
             }
             let value = self.value()?;
             members.push((key, value));
-            self.skip_blanks()?;
+            self.skip_whitespace()?;
             if !matches!(self.peek(), Some(b',' | b'}')) {
                 return Err(self.missing("',' or '}'"));
             }
@@ -233,9 +233,9 @@ impl<'a> Reader<'a> {
     }
 
     fn skip_commas(&mut self) -> Result<(), JsonError> {
-        self.skip_blanks()?;
+        self.skip_whitespace()?;
         while self.take(b',') {
-            self.skip_blanks()?;
+            self.skip_whitespace()?;
         }
         Ok(())
     }
@@ -287,10 +287,10 @@ impl<'a> Reader<'a> {
         let start = self.at;
         self.take(b'-');
         let mut digits = self.skip_digits();
-        let mut whole = true;
+        let mut is_integer = true;
         if self.take(b'.') {
             digits += self.skip_digits();
-            whole = false;
+            is_integer = false;
         }
         if digits == 0 {
             return Err(self.missing("a digit"));
@@ -303,7 +303,7 @@ impl<'a> Reader<'a> {
             if self.skip_digits() == 0 {
                 return Err(self.missing("an exponent"));
             }
-            whole = false;
+            is_integer = false;
         }
         let text = self.since(start);
         // Skips the type suffixes of Java numbers.
@@ -311,8 +311,8 @@ impl<'a> Reader<'a> {
             self.at += 1;
         }
         match text.parse() {
-            Ok(number) if whole => Ok(Value::Integer(number)),
-            _ => Ok(Value::Decimal(legal_number(text))),
+            Ok(number) if is_integer => Ok(Value::Integer(number)),
+            _ => Ok(Value::Decimal(normalize_number(text))),
         }
     }
 
@@ -409,7 +409,7 @@ impl<'a> Reader<'a> {
 }
 
 /// Adds the digits that JSON requires before and after the decimal point, so that the number can be written again.
-fn legal_number(text: &str) -> Cow<'_, str> {
+fn normalize_number(text: &str) -> Cow<'_, str> {
     let (sign, digits) = match text.strip_prefix('-') {
         Some(digits) => ("-", digits),
         None => ("", text),

@@ -1,58 +1,61 @@
 //! Replaces `{"$ref":"$.path"}` with the value at that path (`RemotingSerializable` of RocketMQ 4.9.8).
 //!
-//! Java writes a reference if an object occurs twice; it always refers to the earlier place. A reference remains a
-//! [`Value::Reference`] if its target contains itself (`$`, `..`, `@`), does not exist, or would exceed the limits.
+//! Java's fastjson writes a reference if an object occurs twice; it always points to the earlier occurrence. A
+//! reference remains a [`Value::Reference`] if its target contains itself (`$`, `..`, `@`), does not exist, or would
+//! exceed the limits.
 
 use super::reader::Limits;
 use super::value::Value;
 
 /// Limit of the references that are resolved in a text.
-const MOST_REFERENCES: usize = 10_000;
+const MAX_REFERENCES: usize = 10_000;
 
 /// Replaces the references in `root`, in the order of the text.
 pub(super) fn resolve(root: &mut Value<'_>, limits: Limits) {
-    let mut places = Vec::new();
-    find(root, &mut Vec::new(), &mut places);
+    let mut positions = Vec::new();
+    find_references(root, &mut Vec::new(), &mut positions);
     // Searching and copying share one budget, so that many references to a large table cost no more than reading a
     // text of the allowed size.
     let mut budget = limits.nodes;
-    for place in places {
-        let Some(Value::Reference(path)) = at(root, &place) else {
+    for position in positions {
+        let Some(Value::Reference(path)) = value_at(root, &position) else {
             continue;
         };
         let Some(target) = lookup(root, path, &mut budget) else {
             continue;
         };
-        let Some(depth) = measure(target, &mut budget) else {
+        let Some(depth) = measure_depth(target, &mut budget) else {
             continue;
         };
-        if place.len() + depth > limits.depth {
+        if position.len() + depth > limits.depth {
             continue;
         }
         let copy = target.clone();
-        if let Some(slot) = at_mut(root, &place) {
+        if let Some(slot) = value_at_mut(root, &position) {
             *slot = copy;
         }
     }
 }
 
 /// Collects the positions of all references, each as the indices in arrays and objects from the root on.
-fn find(value: &Value<'_>, place: &mut Vec<usize>, places: &mut Vec<Vec<usize>>) {
+fn find_references(value: &Value<'_>, position: &mut Vec<usize>, positions: &mut Vec<Vec<usize>>) {
     let children: &mut dyn Iterator<Item = &Value<'_>> = match value {
-        Value::Reference(_) if places.len() < MOST_REFERENCES => return places.push(place.clone()),
+        Value::Reference(_) if positions.len() < MAX_REFERENCES => {
+            return positions.push(position.clone());
+        }
         Value::Array(items) => &mut items.iter(),
         Value::Object(members) => &mut members.iter().map(|(_, child)| child),
         _ => return,
     };
     for (index, child) in children.enumerate() {
-        place.push(index);
-        find(child, place, places);
-        place.pop();
+        position.push(index);
+        find_references(child, position, positions);
+        position.pop();
     }
 }
 
-fn at<'v, 'a>(mut value: &'v Value<'a>, place: &[usize]) -> Option<&'v Value<'a>> {
-    for index in place {
+fn value_at<'v, 'a>(mut value: &'v Value<'a>, position: &[usize]) -> Option<&'v Value<'a>> {
+    for index in position {
         value = match value {
             Value::Array(items) => items.get(*index)?,
             Value::Object(members) => &members.get(*index)?.1,
@@ -62,8 +65,11 @@ fn at<'v, 'a>(mut value: &'v Value<'a>, place: &[usize]) -> Option<&'v Value<'a>
     Some(value)
 }
 
-fn at_mut<'v, 'a>(mut value: &'v mut Value<'a>, place: &[usize]) -> Option<&'v mut Value<'a>> {
-    for index in place {
+fn value_at_mut<'v, 'a>(
+    mut value: &'v mut Value<'a>,
+    position: &[usize],
+) -> Option<&'v mut Value<'a>> {
+    for index in position {
         value = match value {
             Value::Array(items) => items.get_mut(*index)?,
             Value::Object(members) => &mut members.get_mut(*index)?.1,
@@ -74,21 +80,21 @@ fn at_mut<'v, 'a>(mut value: &'v mut Value<'a>, place: &[usize]) -> Option<&'v m
 }
 
 /// The depth of `value`. `None` if it contains a reference or the budget is used up.
-fn measure(value: &Value<'_>, budget: &mut usize) -> Option<usize> {
+fn measure_depth(value: &Value<'_>, budget: &mut usize) -> Option<usize> {
     *budget = budget.checked_sub(1)?;
     let mut deepest = 0;
     match value {
         Value::Reference(_) => return None,
         Value::Array(items) => {
             for item in items {
-                deepest = deepest.max(measure(item, budget)?);
+                deepest = deepest.max(measure_depth(item, budget)?);
             }
         }
         Value::Object(members) => {
             for (key, child) in members {
                 deepest = deepest
-                    .max(measure(key, budget)?)
-                    .max(measure(child, budget)?);
+                    .max(measure_depth(key, budget)?)
+                    .max(measure_depth(child, budget)?);
             }
         }
         _ => return Some(0),
@@ -134,11 +140,11 @@ fn child<'v, 'a>(value: &'v Value<'a>, step: &str, budget: &mut usize) -> Option
         Value::Object(members) => {
             *budget = budget.checked_sub(members.len())?;
             let number = step.parse().ok().map(Value::Integer);
-            let called =
+            let matches_step =
                 |key: &Value<'_>| key.as_text() == Some(step) || number.as_ref() == Some(key);
             members
                 .iter()
-                .find(|(key, _)| called(key))
+                .find(|(key, _)| matches_step(key))
                 .map(|(_, child)| child)
         }
         _ => None,

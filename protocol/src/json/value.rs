@@ -1,4 +1,4 @@
-//! A parsed JSON value. Members of an object are found with the tolerance of the Java library (`RemotingSerializable`
+//! A parsed JSON value. Members of an object are looked up as leniently as by Java's fastjson (`RemotingSerializable`
 //! of RocketMQ 4.9.8).
 
 use super::error::BodyError;
@@ -95,16 +95,16 @@ impl<'v, 'a> Members<'v, 'a> {
                 .rev()
                 .find(|(key, _)| key.as_text() == Some(name))
         };
-        let alike = |name: &str| {
+        let loose = |name: &str| {
             self.0
                 .iter()
                 .rev()
-                .find(|(key, _)| key.as_text().is_some_and(|key| alike(key, name)))
+                .find(|(key, _)| key.as_text().is_some_and(|key| eq_loosely(key, name)))
         };
         let found = names
             .iter()
             .find_map(|name| exact(name))
-            .or_else(|| names.iter().find_map(|name| alike(name)));
+            .or_else(|| names.iter().find_map(|name| loose(name)));
         found.map(|(_, value)| value)
     }
 
@@ -119,13 +119,13 @@ impl<'v, 'a> Members<'v, 'a> {
             return Ok(default());
         };
         let read = T::from_value(value)
-            .map_err(|error| error.inside(names.first().copied().unwrap_or_default()))?;
+            .map_err(|error| error.with_parent(names.first().copied().unwrap_or_default()))?;
         Ok(read.unwrap_or_else(default))
     }
 }
 
 /// Whether two names are equal if case, `_` and `-` are ignored.
-fn alike(left: &str, right: &str) -> bool {
+fn eq_loosely(left: &str, right: &str) -> bool {
     fn folded(text: &str) -> impl Iterator<Item = u8> {
         text.bytes()
             .filter(|byte| !matches!(byte, b'_' | b'-'))

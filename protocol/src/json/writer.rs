@@ -1,4 +1,5 @@
-//! Writes JSON in both flavours, compact or indented like Java's configuration files.
+//! Writes standard JSON or the dialect of Java's fastjson, either compact or indented like RocketMQ's configuration
+//! files.
 
 use super::convert::{ToJson, WriteKey};
 
@@ -69,8 +70,8 @@ impl Writer {
 
     /// Writes an array, including null items. If the writer indents, each item gets its own line, except for numbers.
     pub fn array<T: ToJson>(&mut self, items: &[T]) {
-        let lines = self.indented && !items.iter().all(ToJson::is_number);
-        self.items(items.iter(), lines);
+        let is_multiline = self.indented && !items.iter().all(ToJson::is_number);
+        self.items(items.iter(), is_multiline);
     }
 
     /// Writes an array on one line, like a Java set.
@@ -78,20 +79,24 @@ impl Writer {
         self.items(items, false);
     }
 
-    fn items<'i, T: ToJson + 'i>(&mut self, items: impl Iterator<Item = &'i T>, lines: bool) {
+    fn items<'i, T: ToJson + 'i>(
+        &mut self,
+        items: impl Iterator<Item = &'i T>,
+        is_multiline: bool,
+    ) {
         self.raw("[");
         self.level += 1;
         for (index, item) in items.enumerate() {
             if index > 0 {
                 self.raw(",");
             }
-            if lines {
+            if is_multiline {
                 self.new_line();
             }
             item.write(self);
         }
         self.level -= 1;
-        if lines {
+        if is_multiline {
             self.new_line();
         }
         self.raw("]");
@@ -100,20 +105,20 @@ impl Writer {
     /// Writes a string with its quotes.
     pub fn text(&mut self, text: &str) {
         self.raw("\"");
-        let mut plain = 0;
+        let mut unwritten_from = 0;
         for (at, character) in text.char_indices() {
-            if self.writes_as_it_is(character) {
+            if self.needs_no_escape(character) {
                 continue;
             }
-            self.raw(text.get(plain..at).unwrap_or_default());
+            self.raw(text.get(unwritten_from..at).unwrap_or_default());
             self.escape(character);
-            plain = at + character.len_utf8();
+            unwritten_from = at + character.len_utf8();
         }
-        self.raw(text.get(plain..).unwrap_or_default());
+        self.raw(text.get(unwritten_from..).unwrap_or_default());
         self.raw("\"");
     }
 
-    fn writes_as_it_is(&self, character: char) -> bool {
+    fn needs_no_escape(&self, character: char) -> bool {
         match character {
             '"' | '\\' | '\0'..='\u{1f}' | '\u{7f}' => false,
             ' '..='~' => true,

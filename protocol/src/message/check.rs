@@ -1,8 +1,10 @@
-//! Distinguishes valid records, damaged records and other bytes, for recovery, scans and tools (`CommitLog` of
-//! RocketMQ 4.9.8).
+//! Distinguishes valid commit log records, corrupt records and other bytes, for recovery, scans and tools (`CommitLog`
+//! of RocketMQ 4.9.8).
+//!
+//! Every record has a checksum of its body. It may also end with a *seal*: a checksum of the whole record.
 
+use super::checksum::ChecksumStatus;
 use super::layout::{Layout, MessageError};
-use super::seal::Seal;
 use super::{MessageView, RecordRef};
 use crate::properties::Soundness;
 
@@ -44,13 +46,13 @@ pub enum Verdict<'a> {
 /// What is wrong in a record with consistent lengths.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Damage {
-    /// The body does not have the stored checksum, or the seal does not match. If the two numbers are equal, the body is sound,
-    /// and any other field may be wrong.
+    /// The body's checksum or the seal does not match. If the two numbers are equal, only the seal failed: the body is
+    /// intact, but any other field may be corrupt.
     #[error("{}", self.checksum_fault(*.stored, *.computed))]
     BodyCrc {
-        /// What the record says about its body.
+        /// The body checksum stored in the record.
         stored: i32,
-        /// The checksum of what is there.
+        /// The checksum computed from the body.
         computed: i32,
     },
     /// The topic is not UTF-8, or a host has an impossible port.
@@ -60,7 +62,7 @@ pub enum Damage {
     #[error("the topic holds a zero byte")]
     TopicZeroByte,
     /// The properties contain zero bytes or are not UTF-8. Because a producer may write a zero byte into a value, the
-    /// caller must decide whether the record is damaged. See [`Soundness`].
+    /// caller must decide whether the record is corrupt. See [`Soundness`].
     #[error("the properties text is not sound: {0:?}")]
     Properties(Soundness),
 }
@@ -74,7 +76,7 @@ impl Damage {
         }
     }
 
-    /// Whether the body is sound and the seal is not, so that no other field can be trusted.
+    /// Whether the body is intact but the seal does not match, so that no other field can be trusted.
     #[doc(hidden)]
     #[must_use]
     pub fn is_broken_seal(&self) -> bool {
@@ -114,12 +116,15 @@ pub fn check(bytes: &[u8], verify_body: VerifyBody) -> Verdict<'_> {
         layout,
     };
     let damage = match verify_body {
-        VerifyBody::Crc => match Seal::of(&record) {
-            Seal::Holds => None,
-            Seal::Broken => body_damage(&record).or_else(|| Some(Damage::broken_seal(&record))),
-            Seal::Absent => body_damage(&record).or_else(|| text_damage(&record)),
+        VerifyBody::Crc => match ChecksumStatus::of(&record) {
+            ChecksumStatus::Valid => None,
+            ChecksumStatus::Mismatch => {
+                body_corruption(&record).or_else(|| Some(Damage::broken_seal(&record)))
+            }
+            ChecksumStatus::Absent => body_corruption(&record).or_else(|| text_corruption(&record)),
         },
-        VerifyBody::Skip => text_damage(&record).filter(|_| Seal::of(&record) != Seal::Holds),
+        VerifyBody::Skip => text_corruption(&record)
+            .filter(|_| ChecksumStatus::of(&record) != ChecksumStatus::Valid),
     };
     match damage {
         None => Verdict::Whole(record),
@@ -131,19 +136,19 @@ pub fn check(bytes: &[u8], verify_body: VerifyBody) -> Verdict<'_> {
     }
 }
 
-fn body_damage(record: &RecordRef<'_>) -> Option<Damage> {
+fn body_corruption(record: &RecordRef<'_>) -> Option<Damage> {
     (!record.body_crc_holds()).then(|| Damage::BodyCrc {
         stored: record.body_crc(),
         computed: crate::crc::body_crc(record.body()),
     })
 }
 
-fn text_damage(record: &RecordRef<'_>) -> Option<Damage> {
+fn text_corruption(record: &RecordRef<'_>) -> Option<Damage> {
     if record.topic().as_bytes().contains(&0) {
         return Some(Damage::TopicZeroByte);
     }
     match record.properties().soundness() {
         Soundness::Sound => None,
-        unsound => Some(Damage::Properties(unsound)),
+        problem => Some(Damage::Properties(problem)),
     }
 }

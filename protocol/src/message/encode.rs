@@ -1,4 +1,4 @@
-//! Writes a record (V1) into the caller's memory.
+//! Encodes a message as a commit log record, in the V1 format of RocketMQ 4.x, into the caller's buffer.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -132,7 +132,7 @@ impl RecordFields<'_> {
             return Err(EncodeError::Room { need: len, have });
         };
         let (head, head_len) = self.head(len);
-        let joint = needs_separator(self.properties, self.appended_properties);
+        let has_separator = needs_separator(self.properties, self.appended_properties);
         let properties_len = joined_len(self.properties, self.appended_properties) + gap;
 
         // `validate` has checked the lengths, and all parts together have `len` bytes, so the cursor never runs out
@@ -144,7 +144,7 @@ impl RecordFields<'_> {
         out.put(self.topic.as_bytes());
         out.put(&(properties_len as u16).to_be_bytes());
         out.put(self.properties);
-        if joint {
+        if has_separator {
             out.put(&[PAIR_SEPARATOR]);
         }
         out.put(self.appended_properties);

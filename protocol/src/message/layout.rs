@@ -1,4 +1,5 @@
-//! The positions of the fields in a record, and the function that finds its parts.
+//! The byte layout of a commit log record: the positions of its fields, and `Layout`, which locates the body, topic and
+//! properties. The "born" host and timestamp are the producer's; the flag word is RocketMQ's `sysFlag`.
 
 use std::ops::Range;
 
@@ -209,7 +210,7 @@ impl Layout {
             Ok(size) if size >= MIN_RECORD_LEN => bytes.get(..size).ok_or(wrong_size)?,
             _ => return Err(wrong_size),
         };
-        let wrong = |part: &'static str| MessageError::Lengths {
+        let bad_length = |part: &'static str| MessageError::Lengths {
             size: record.len(),
             part,
         };
@@ -217,26 +218,27 @@ impl Layout {
         // The sum cannot overflow: each length has at most 31 bits and is checked against the size before the next is
         // added.
         let body_at = body_at(read_i32(record, SYS_FLAG_AT));
-        let body_len = u32::try_from(read_i32(record, body_at - 4)).map_err(|_| wrong("body"))?;
+        let body_len =
+            u32::try_from(read_i32(record, body_at - 4)).map_err(|_| bad_length("body"))?;
         let topic_length_at = body_at + body_len as usize;
         let topic_at = topic_length_at + topic_length_len;
         if topic_at > record.len() {
-            return Err(wrong("body"));
+            return Err(bad_length("body"));
         }
         let topic_len = if topic_length_len == 1 {
             u16::try_from(i8::from_be_bytes(read(record, topic_length_at)))
         } else {
             u16::try_from(i16::from_be_bytes(read(record, topic_length_at)))
         }
-        .map_err(|_| wrong("topic"))?;
+        .map_err(|_| bad_length("topic"))?;
         let properties_length_at = topic_at + usize::from(topic_len);
         if properties_length_at + 2 > record.len() {
-            return Err(wrong("topic"));
+            return Err(bad_length("topic"));
         }
         let properties_len = u16::try_from(i16::from_be_bytes(read(record, properties_length_at)))
-            .map_err(|_| wrong("properties text"))?;
+            .map_err(|_| bad_length("properties text"))?;
         if properties_length_at + 2 + usize::from(properties_len) != record.len() {
-            return Err(wrong("properties text"));
+            return Err(bad_length("properties text"));
         }
         // All these values are at most `size`, which is an i32.
         Ok(Self {

@@ -1,10 +1,12 @@
-//! The seal: a checksum over a whole record, in the form of RocketMQ 5 (`enabledAppendPropCRC`).
+//! The checksum over a whole commit log record, called the *seal*, in the format of RocketMQ 5
+//! (`enabledAppendPropCRC`).
 //!
-//! It is the last 20 bytes of the properties: `__CRC32#`, 0x01, ten digits with the lowest first, 0x02. The number is the CRC-32 of
-//! all bytes before these 20, without its highest bit.
+//! The seal is the last 20 bytes of the properties: `__CRC32#`, 0x01, ten decimal digits with the lowest first, 0x02.
+//! The number is the CRC-32 of all bytes before these 20, without its highest bit.
 //!
-//! Brokers that know no seals copy one into other records, where it is stale. They drop the last 0x02 or add properties after it,
-//! so it does not count there. For the one exception, see [`WAITING_MARK`].
+//! A broker without support for seals treats one as an ordinary property, and copies it into derived records, where it
+//! is stale. Such a broker drops the last 0x02 or appends more properties, so the copy is not recognised as a seal. For
+//! the one exception, see `DEFERRED_MARKER`.
 
 use crc32fast::Hasher;
 
@@ -16,53 +18,55 @@ use crate::properties::{MAX_PROPERTIES_LEN, PAIR_SEPARATOR, joined_len, name};
 
 /// Bytes of a seal, without the separators before it.
 pub const SEAL_LEN: usize = 20;
-const START: &[u8] = b"__CRC32#\x01";
+const PREFIX: &[u8] = b"__CRC32#\x01";
 const DIGITS: usize = 10;
 /// Bytes of a seal that are always the same.
-const FRAME_LEN: usize = SEAL_LEN - DIGITS;
+const FIXED_LEN: usize = SEAL_LEN - DIGITS;
 
-/// Comes before the seal of a delayed, timed or half message. Readers of properties skip such empty pairs.
+/// Precedes the seal of a deferred message: a delayed, timed or uncommitted transactional one. Readers of properties
+/// skip such empty pairs.
 ///
-/// mini-MQ up to 0.1.4 copies the properties of these messages byte for byte when their wait ends. So a seal with this mark is stale
-/// in a record that is delivered or given up. With one separator less, a flipped bit could make the mark.
-const WAITING_MARK: [u8; 3] = [PAIR_SEPARATOR; 3];
-/// Room that a waiting message must have left after its seal. When 0.1.4 moves one to the end of the log, it adds a property.
-/// Without room for that, the stale seal would stay last.
-const ROOM_TO_MOVE: usize = 32;
+/// mini-MQ up to 0.1.4 copies the properties of these messages byte for byte when it delivers or abandons them. In such
+/// a copy, this marker shows that the seal is stale. With only two separators, a single flipped bit could produce the
+/// marker.
+const DEFERRED_MARKER: [u8; 3] = [PAIR_SEPARATOR; 3];
+/// Room that a deferred message must have left after its seal. When mini-MQ 0.1.4 moves such a message to the end of
+/// the log, it appends a property. Without room for that property, the stale seal would stay last and look corrupt.
+const DEFERRED_RESERVE: usize = 32;
 
 /// Up to this length, hashing a body again is faster than combining its hash with that of the head.
 const MAX_REHASHED_BODY: usize = 4096;
 
-/// What the seal says about a record.
+/// The result of verifying a record's seal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Seal {
-    Holds,
-    Broken,
-    /// There is none, or that of another record.
+pub(super) enum ChecksumStatus {
+    Valid,
+    Mismatch,
+    /// The record has no seal, or a stale one that was copied from another record.
     Absent,
 }
 
-impl Seal {
+impl ChecksumStatus {
     pub(super) fn of(record: &RecordRef<'_>) -> Self {
         let Some((before, found)) = record.stored_properties().split_last_chunk() else {
             return Self::Absent;
         };
-        let frame = matching_frame_bytes(found);
-        if frame < FRAME_LEN / 2 {
+        let fixed_bytes = matching_fixed_bytes(found);
+        if fixed_bytes < FIXED_LEN / 2 {
             return Self::Absent;
         }
         let covered = record.raw().get(..record.size() - SEAL_LEN);
-        let expected = text(crc32fast::hash(covered.unwrap_or_default()));
+        let expected = encode_seal(crc32fast::hash(covered.unwrap_or_default()));
         let is_stale = || {
-            before.ends_with(&WAITING_MARK)
+            before.ends_with(&DEFERRED_MARKER)
                 && (record.properties().get(name::REAL_TOPIC) == Some(record.topic())
                     || record.topic() == TRANS_CHECK_MAX_TIME_TOPIC)
         };
         if *found == expected {
-            Self::Holds
-        } else if digits(found) == digits(&expected) || frame == FRAME_LEN && !is_stale() {
-            // Either half of a seal shows that there is one.
-            Self::Broken
+            Self::Valid
+        } else if digits(found) == digits(&expected) || fixed_bytes == FIXED_LEN && !is_stale() {
+            // Matching digits or intact fixed bytes each prove that this was written as a seal.
+            Self::Mismatch
         } else {
             Self::Absent
         }
@@ -70,9 +74,9 @@ impl Seal {
 }
 
 /// A properties text without the seal at its end, and without the separators before that.
-pub(super) fn without_seal(properties: &[u8]) -> &[u8] {
+pub(super) fn strip_checksum(properties: &[u8]) -> &[u8] {
     match properties.split_last_chunk::<SEAL_LEN>() {
-        Some((mut before, seal @ [.., PAIR_SEPARATOR])) if seal.starts_with(START) => {
+        Some((mut before, seal @ [.., PAIR_SEPARATOR])) if seal.starts_with(PREFIX) => {
             while let [rest @ .., PAIR_SEPARATOR] = before {
                 before = rest;
             }
@@ -82,20 +86,20 @@ pub(super) fn without_seal(properties: &[u8]) -> &[u8] {
     }
 }
 
-fn matching_frame_bytes(seal: &[u8; SEAL_LEN]) -> usize {
-    let start = seal.iter().zip(START);
+fn matching_fixed_bytes(seal: &[u8; SEAL_LEN]) -> usize {
+    let start = seal.iter().zip(PREFIX);
     start.filter(|(found, expected)| found == expected).count()
         + usize::from(seal.ends_with(&[PAIR_SEPARATOR]))
 }
 
 fn digits(seal: &[u8; SEAL_LEN]) -> &[u8] {
-    seal.get(START.len()..SEAL_LEN - 1).unwrap_or_default()
+    seal.get(PREFIX.len()..SEAL_LEN - 1).unwrap_or_default()
 }
 
-fn text(crc: u32) -> [u8; SEAL_LEN] {
+fn encode_seal(crc: u32) -> [u8; SEAL_LEN] {
     let mut seal = [PAIR_SEPARATOR; SEAL_LEN];
-    let (start, rest) = seal.split_at_mut(START.len());
-    start.copy_from_slice(START);
+    let (start, rest) = seal.split_at_mut(PREFIX.len());
+    start.copy_from_slice(PREFIX);
     let mut number = crc & CRC_BITS;
     for digit in rest.iter_mut().take(DIGITS) {
         *digit = b'0' + (number % 10) as u8;
@@ -109,15 +113,17 @@ impl RecordFields<'_> {
     #[must_use]
     pub fn seal_len(&self, max_len: usize) -> usize {
         let last = self.appended_properties.last().or(self.properties.last());
-        let (separators, spare) = match self.topic {
-            SCHEDULE_TOPIC | TIMER_TOPIC | TRANS_HALF_TOPIC => (WAITING_MARK.len(), ROOM_TO_MOVE),
+        let (separators, reserve) = match self.topic {
+            SCHEDULE_TOPIC | TIMER_TOPIC | TRANS_HALF_TOPIC => {
+                (DEFERRED_MARKER.len(), DEFERRED_RESERVE)
+            }
             _ if last.is_none_or(|last| *last == PAIR_SEPARATOR) => (0, 0),
             _ => (1, 0),
         };
         let len = separators + SEAL_LEN;
         let properties_len = joined_len(self.properties, self.appended_properties);
-        let has_room = properties_len + len + spare <= MAX_PROPERTIES_LEN
-            && self.encoded_len() + len + spare <= max_len;
+        let has_room = properties_len + len + reserve <= MAX_PROPERTIES_LEN
+            && self.encoded_len() + len + reserve <= max_len;
         if has_room { len } else { 0 }
     }
 
@@ -137,7 +143,7 @@ impl RecordFields<'_> {
             for byte in covered.iter_mut().rev().take(separators) {
                 *byte = PAIR_SEPARATOR;
             }
-            *seal = text(self.crc_of(covered, body));
+            *seal = encode_seal(self.crc_of(covered, body));
         }
         Ok(len)
     }
