@@ -14,7 +14,7 @@ use minimq_protocol::body::ClusterInfo;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::internal::fingerprint::{FINGERPRINT_FIELD, fingerprints_in};
 use minimq_protocol::internal::gateway::SERVER_FIELD;
-use minimq_remoting::internal::{Attempt, NewConnection, Opened, Opener};
+use minimq_remoting::internal::{Attempt, NewConnection, OpenResult, Opener};
 use minimq_remoting::{CallError, Client as Remoting};
 
 use crate::name_servers::{NameServers, with_lookup_fields};
@@ -32,7 +32,7 @@ pub(crate) struct Dialler {
 }
 
 impl Opener for Dialler {
-    fn open<'a>(&'a self, addr: &'a str, mut attempt: Attempt<'a>) -> BoxFuture<'a, Opened> {
+    fn open<'a>(&'a self, addr: &'a str, mut attempt: Attempt<'a>) -> BoxFuture<'a, OpenResult> {
         Box::pin(async move {
             if self.name_servers.list().contains(&addr.into()) {
                 attempt.dial(addr).await
@@ -50,7 +50,7 @@ impl Opener for Dialler {
 }
 
 impl Dialler {
-    async fn dial_through_gateway(&self, addr: &str, mut attempt: Attempt<'_>) -> Opened {
+    async fn dial_through_gateway(&self, addr: &str, mut attempt: Attempt<'_>) -> OpenResult {
         let mut failures = Vec::new();
         for gateway in self.name_servers.chosen_first() {
             match select_server(&gateway, addr, &mut attempt).await {
@@ -61,7 +61,7 @@ impl Dialler {
         Err(failures.join("; ").into())
     }
 
-    async fn dial_directly(&self, addr: &str, mut attempt: Attempt<'_>) -> Opened {
+    async fn dial_directly(&self, addr: &str, mut attempt: Attempt<'_>) -> OpenResult {
         let (connection, remoting) = (attempt.dial(addr).await?, attempt.client);
         let fingerprints = &self.name_servers.fingerprints;
         if fingerprints.expected_at(addr).is_some() {
@@ -131,7 +131,7 @@ impl Dialler {
     }
 }
 
-async fn select_server(gateway: &str, addr: &str, attempt: &mut Attempt<'_>) -> Opened {
+async fn select_server(gateway: &str, addr: &str, attempt: &mut Attempt<'_>) -> OpenResult {
     let connection = attempt.dial(gateway).await?;
     let selection = Command::request(request::SELECT_SERVER).with_ext(SERVER_FIELD, addr);
     match connection.call(selection).await {

@@ -5,8 +5,8 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 
 use tokio::net::TcpSocket;
 
-/// Binds `addr` without listening. The system then gives the port to nobody who asks for any free one, but a listener can still
-/// bind it by number.
+/// Reserves a port by binding `addr` without listening. The kernel then no longer hands it out as an ephemeral port,
+/// but a listener can still bind it explicitly.
 ///
 /// # Errors
 /// If the address is in use, or not one of this machine.
@@ -23,15 +23,15 @@ pub fn reserve(addr: SocketAddr) -> io::Result<TcpSocket> {
 /// The address at which other machines reach this one: that of the interface with the default route, else that of any
 /// interface other than loopback, IPv4 first. Loopback if there is no other.
 pub fn own_ip() -> IpAddr {
-    leading_to("0.0.0.0:0", "192.0.2.1:9")
-        .or_else(|| of_interface(IpAddr::is_ipv4))
-        .or_else(|| leading_to("[::]:0", "[2001:db8::1]:9"))
-        .or_else(|| of_interface(IpAddr::is_ipv6))
+    source_ip_for("0.0.0.0:0", "192.0.2.1:9")
+        .or_else(|| interface_ip(IpAddr::is_ipv4))
+        .or_else(|| source_ip_for("[::]:0", "[2001:db8::1]:9"))
+        .or_else(|| interface_ip(IpAddr::is_ipv6))
         .unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST))
 }
 
 /// The local address that the kernel would use to reach `to`. Connecting a datagram socket sends no packet.
-pub(crate) fn leading_to(from: &str, to: &str) -> Option<IpAddr> {
+pub(crate) fn source_ip_for(from: &str, to: &str) -> Option<IpAddr> {
     let socket = UdpSocket::bind(from).ok()?;
     socket.connect(to).ok()?;
     Some(socket.local_addr().ok()?.ip()).filter(|ip| !ip.is_unspecified())
@@ -39,7 +39,7 @@ pub(crate) fn leading_to(from: &str, to: &str) -> Option<IpAddr> {
 
 /// An address of an interface other than loopback. For networks without a default route, such as those between
 /// containers.
-fn of_interface(family: fn(&IpAddr) -> bool) -> Option<IpAddr> {
+fn interface_ip(family: fn(&IpAddr) -> bool) -> Option<IpAddr> {
     let interfaces = if_addrs::get_if_addrs().ok()?;
     let usable = interfaces.iter().filter(|interface| {
         interface.is_oper_up() && !interface.is_loopback() && !interface.is_link_local()
@@ -58,11 +58,11 @@ pub async fn resolve(address: &str) -> io::Result<SocketAddr> {
 }
 
 fn ipv4_first(found: impl Iterator<Item = SocketAddr>) -> Option<SocketAddr> {
-    found.map(plain).min_by_key(SocketAddr::is_ipv6)
+    found.map(canonical_addr).min_by_key(SocketAddr::is_ipv6)
 }
 
 /// A socket that serves both families shows an IPv4 peer as `::ffff:10.0.0.9`. This returns 10.0.0.9.
-pub(crate) fn plain(addr: SocketAddr) -> SocketAddr {
+pub(crate) fn canonical_addr(addr: SocketAddr) -> SocketAddr {
     SocketAddr::new(addr.ip().to_canonical(), addr.port())
 }
 

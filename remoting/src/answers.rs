@@ -1,5 +1,8 @@
-//! Three ways to answer: at once ([`Answers`]), later and one by one ([`Responder`]), or later and all together
-//! ([`DeferredAnswers`], for the sends of one read that wait for the same flush).
+//! The handles through which a service answers requests: immediately ([`Answers`]), later and one by one
+//! ([`Responder`]), or later as a batch ([`DeferredAnswers`], for sends that wait for the same flush).
+//!
+//! A *read* is the batch of requests that one socket read returned. The *outbox* is a connection's queue of frames to
+//! write. The *opaque* is a request's correlation id, and the *remark* is an answer's error text.
 
 use bytes::Bytes;
 use minimq_protocol::code::response;
@@ -9,37 +12,37 @@ use smallvec::SmallVec;
 use crate::connection::Connection;
 use crate::error::{CloseReason, SendError};
 use crate::frame_buffer::FrameBuffer;
-use crate::latencies::{Later, Tally};
+use crate::latencies::{DeferredLatency, LatencyRecorder};
 
 /// How far "system busy" answers may exceed the limit of an outbox.
 const BUSY_SLACK: usize = 1 << 20;
 /// The remark for a request whose handle is dropped.
-const GIVEN_UP: &str = "the request was given up before it was answered";
+const DROPPED_REMARK: &str = "the request was given up before it was answered";
 
 /// Answers to the requests of one read. They are written together after [`end_of_read`](crate::Service::end_of_read).
 pub struct Answers<'a> {
     frames: &'a mut FrameBuffer,
     connection: &'a Connection,
-    tally: &'a mut Tally,
+    recorder: &'a mut LatencyRecorder,
 }
 
 impl<'a> Answers<'a> {
     pub(crate) fn new(
         frames: &'a mut FrameBuffer,
         connection: &'a Connection,
-        tally: &'a mut Tally,
+        recorder: &'a mut LatencyRecorder,
     ) -> Self {
         Self {
             frames,
             connection,
-            tally,
+            recorder,
         }
     }
 
-    /// Says which request code the next answers belong to, for requests that were kept until the end of the read.
-    /// Only latency figures use it.
+    /// Sets the request code to which the next answers belong, for requests that were kept until the end of the read.
+    /// Only the latency metrics use it.
     pub fn answers_to(&mut self, request_code: i32) {
-        self.tally.request = request_code;
+        self.recorder.request = request_code;
     }
 
     /// The connection the requests came on.
@@ -49,7 +52,7 @@ impl<'a> Answers<'a> {
 
     /// Answers a request. Sets opaque, encoding and flag. Sends nothing if the request is one-way.
     pub fn answer(&mut self, to: RequestId, answer: Command) {
-        self.tally.answered(answer.code, to.oneway);
+        self.recorder.answered(answer.code, to.oneway);
         push_command(self.frames, self.connection, to, answer, &[]);
     }
 
@@ -63,7 +66,7 @@ impl<'a> Answers<'a> {
         header: Option<&impl Header<'h>>,
         body: &[Bytes],
     ) {
-        self.tally.answered(code, to.oneway);
+        self.recorder.answered(code, to.oneway);
         push_head(self.frames, self.connection, to, code, remark, header, body);
     }
 
@@ -72,7 +75,7 @@ impl<'a> Answers<'a> {
         self.answer_head(to, code, Some(remark), None::<&NoHeader>, &[]);
     }
 
-    /// Answers a request whose code this role does not know (3).
+    /// Answers `REQUEST_CODE_NOT_SUPPORTED`.
     pub fn unknown_code(&mut self, request: &Command) {
         let remark = format!("request code {} is not supported", request.code);
         self.refuse(request.id(), response::REQUEST_CODE_NOT_SUPPORTED, &remark);
@@ -85,7 +88,7 @@ impl<'a> Answers<'a> {
             connection: self.connection.clone(),
             to,
             answered: false,
-            counted: self.tally.later(),
+            latency: self.recorder.deferred(),
         }
     }
 
@@ -94,21 +97,21 @@ impl<'a> Answers<'a> {
         DeferredAnswers {
             connection: self.connection.clone(),
             requests: SmallVec::new(),
-            promised: 0,
+            reserved: 0,
             codes: SmallVec::new(),
             frames: FrameBuffer::new(),
-            counted: self.tally.later(),
+            latency: self.recorder.deferred(),
         }
     }
 }
 
-/// Must send the answer to one request. If it is dropped before, the request is answered with code 1.
+/// Sends the answer to one request. If it is dropped unused, the request is answered with `SYSTEM_ERROR`.
 #[must_use = "dropping it answers code 1"]
 pub struct Responder {
     connection: Connection,
     to: RequestId,
     answered: bool,
-    counted: Later,
+    latency: DeferredLatency,
 }
 
 impl Responder {
@@ -122,10 +125,9 @@ impl Responder {
         self.to
     }
 
-    /// Marks a request that waits for an event, as a pull waits for messages. Its latency is counted apart from
-    /// others.
+    /// Marks the request as a long poll, whose latency is recorded separately.
     pub fn held(mut self) -> Self {
-        self.counted.held = true;
+        self.latency.is_long_poll = true;
         self
     }
 
@@ -169,7 +171,7 @@ impl Responder {
 
     fn send(&mut self, frames: &mut FrameBuffer, code: i32) {
         self.answered = true;
-        self.counted.answered(code, self.to.oneway, 1);
+        self.latency.answered(code, self.to.oneway, 1);
         send_or_busy(&self.connection, frames, &[self.to]);
     }
 }
@@ -179,25 +181,25 @@ impl Drop for Responder {
         if !self.answered {
             let mut frames = FrameBuffer::new();
             let code = response::SYSTEM_ERROR;
-            push_refusal(&mut frames, &self.connection, self.to, code, GIVEN_UP);
+            push_refusal(&mut frames, &self.connection, self.to, code, DROPPED_REMARK);
             self.send(&mut frames, code);
         }
         self.connection.end_in_flight(1);
     }
 }
 
-/// Answers that are prepared but must not be sent yet, and may still be replaced by refusals. If it is dropped before
-/// it is sent, each request is answered with code 1.
+/// Answers that are prepared but must not be sent yet, and may still be replaced by refusals. If the batch is dropped
+/// unsent, each request is answered with `SYSTEM_ERROR`.
 #[must_use = "dropping it answers code 1 to each request"]
 pub struct DeferredAnswers {
     connection: Connection,
     requests: SmallVec<[RequestId; 4]>,
     /// Answers that count as in flight and are not prepared yet.
-    promised: usize,
+    reserved: usize,
     /// Codes of the answers, each with the number of consecutive answers that have it.
     codes: SmallVec<[(i32, u64); 1]>,
     frames: FrameBuffer,
-    counted: Later,
+    latency: DeferredLatency,
 }
 
 impl DeferredAnswers {
@@ -221,7 +223,7 @@ impl DeferredAnswers {
     pub fn promise(&mut self, to: RequestId) {
         if !to.oneway {
             self.connection.begin_in_flight(1);
-            self.promised += 1;
+            self.reserved += 1;
         }
     }
 
@@ -234,7 +236,7 @@ impl DeferredAnswers {
         header: Option<&impl Header<'h>>,
         body: &[Bytes],
     ) {
-        self.begin(to, code);
+        self.track_answer(to, code);
         push_head(
             &mut self.frames,
             &self.connection,
@@ -248,15 +250,15 @@ impl DeferredAnswers {
 
     /// Prepares an answer, as [`Answers::answer`] does.
     pub fn answer(&mut self, to: RequestId, answer: Command) {
-        self.begin(to, answer.code);
+        self.track_answer(to, answer.code);
         push_command(&mut self.frames, &self.connection, to, answer, &[]);
     }
 
-    fn begin(&mut self, to: RequestId, code: i32) {
+    fn track_answer(&mut self, to: RequestId, code: i32) {
         // Only the total matters, so any answer may stand for a request that `promise` has counted.
-        match self.promised {
+        match self.reserved {
             0 => self.connection.begin_in_flight(1),
-            _ => self.promised -= 1,
+            _ => self.reserved -= 1,
         }
         self.requests.push(to);
         match self.codes.last_mut() {
@@ -288,7 +290,7 @@ impl DeferredAnswers {
 
     fn finish(&mut self) {
         for (code, count) in self.codes.drain(..) {
-            self.counted.answered(code, false, count);
+            self.latency.answered(code, false, count);
         }
         send_or_busy(&self.connection, &mut self.frames, &self.requests);
         self.connection.end_in_flight(self.requests.len());
@@ -299,10 +301,10 @@ impl DeferredAnswers {
 impl Drop for DeferredAnswers {
     fn drop(&mut self) {
         if !self.requests.is_empty() {
-            self.refuse_all(response::SYSTEM_ERROR, GIVEN_UP);
+            self.refuse_all(response::SYSTEM_ERROR, DROPPED_REMARK);
         }
-        if self.promised > 0 {
-            self.connection.end_in_flight(self.promised);
+        if self.reserved > 0 {
+            self.connection.end_in_flight(self.reserved);
         }
     }
 }
@@ -391,9 +393,9 @@ fn send_or_busy(connection: &Connection, frames: &mut FrameBuffer, to: &[Request
     for to in to {
         push_refusal(frames, connection, *to, response::SYSTEM_BUSY, &remark);
     }
-    let own_limit = connection.limits().outbox_bytes;
+    let outbox_limit = connection.limits().outbox_bytes;
     if connection
-        .queue(frames, own_limit + BUSY_SLACK, true)
+        .queue(frames, outbox_limit + BUSY_SLACK, true)
         .is_err()
     {
         connection.close(CloseReason::OutboxFull { queued, limit });

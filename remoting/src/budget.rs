@@ -1,4 +1,5 @@
-//! Limits on bytes that all connections of a server or client share.
+//! Memory budgets that all connections of a server or client share: one for partly received frames, and one for frames
+//! that wait to be written.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -17,23 +18,23 @@ impl Budget {
         }
     }
 
-    /// Takes bytes if that many are left.
-    pub(crate) fn take(&self, bytes: usize) -> bool {
+    /// Reserves `bytes`. Returns false, and reserves nothing, if that would exceed the limit.
+    pub(crate) fn try_reserve(&self, bytes: usize) -> bool {
         let before = self.used.fetch_add(bytes, Ordering::Relaxed);
         if before + bytes > self.limit {
-            self.give(bytes);
+            self.release(bytes);
             return false;
         }
         true
     }
 
-    /// Takes bytes even if that exceeds the limit.
+    /// Reserves `bytes` even if that exceeds the limit.
     pub(crate) fn add(&self, bytes: usize) {
         self.used.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// Returns bytes.
-    pub(crate) fn give(&self, bytes: usize) {
+    /// Releases reserved bytes.
+    pub(crate) fn release(&self, bytes: usize) {
         self.used.fetch_sub(bytes, Ordering::Relaxed);
     }
 
@@ -54,7 +55,7 @@ impl Budget {
 #[derive(Debug)]
 pub(crate) struct Budgets {
     /// For incomplete frames.
-    pub(crate) begun: Budget,
+    pub(crate) partial_frames: Budget,
     /// For frames that wait to be written.
     pub(crate) queued: Budget,
 }

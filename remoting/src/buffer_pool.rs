@@ -1,5 +1,5 @@
-//! Spare buffers in three sizes, a few for each worker thread. A connection holds a buffer only while there are bytes
-//! in it, so idle connections hold none.
+//! A thread-local pool of socket I/O buffers in three size classes. A connection holds a buffer only while there are
+//! bytes in it, so idle connections hold none.
 
 use std::cell::RefCell;
 
@@ -12,7 +12,7 @@ pub(crate) const SMALLEST: usize = 0;
 pub(crate) const LARGEST: usize = CLASSES.len() - 1;
 
 thread_local! {
-    static SPARE: RefCell<[Vec<BytesMut>; CLASSES.len()]> = const { RefCell::new([Vec::new(), Vec::new(), Vec::new()]) };
+    static POOL: RefCell<[Vec<BytesMut>; CLASSES.len()]> = const { RefCell::new([Vec::new(), Vec::new(), Vec::new()]) };
 }
 
 pub(crate) const fn size_of_class(class: usize) -> usize {
@@ -28,14 +28,13 @@ pub(crate) fn class_above(capacity: usize) -> usize {
 /// An empty buffer of at least the size of the class.
 pub(crate) fn take(class: usize) -> BytesMut {
     let class = class.min(LARGEST);
-    SPARE
-        .with_borrow_mut(|spare| spare[class].pop())
+    POOL.with_borrow_mut(|pool| pool[class].pop())
         .unwrap_or_else(|| BytesMut::with_capacity(CLASSES[class].0))
 }
 
-/// Returns a buffer to the pool and discards its content. Frees it instead if frames cut from it are still in use, if
-/// it fits no class, or if the thread has enough spare ones.
-pub(crate) fn give(mut buffer: BytesMut) {
+/// Returns a buffer to the pool and discards its content. Frees the buffer instead if frames that were split from it
+/// are still in use, if it fits no class, or if the pool is full.
+pub(crate) fn recycle(mut buffer: BytesMut) {
     buffer.clear();
     if buffer.capacity() > 2 * CLASSES[LARGEST].0 {
         return;
@@ -43,9 +42,9 @@ pub(crate) fn give(mut buffer: BytesMut) {
     for class in (0..CLASSES.len()).rev() {
         let (size, keep) = CLASSES[class];
         if buffer.try_reclaim(size) {
-            SPARE.with_borrow_mut(|spare| {
-                if spare[class].len() < keep && buffer.capacity() <= 2 * CLASSES[LARGEST].0 {
-                    spare[class].push(buffer);
+            POOL.with_borrow_mut(|pool| {
+                if pool[class].len() < keep && buffer.capacity() <= 2 * CLASSES[LARGEST].0 {
+                    pool[class].push(buffer);
                 }
             });
             return;
@@ -63,7 +62,7 @@ mod tests {
         buffer.extend_from_slice(b"frame");
         let frame = buffer.split_to(5).freeze();
         drop(frame);
-        give(buffer);
+        recycle(buffer);
         let again = take(1);
         assert!(again.is_empty());
         assert!(again.capacity() >= size_of_class(1));
@@ -74,7 +73,7 @@ mod tests {
         let mut buffer = take(SMALLEST);
         buffer.extend_from_slice(b"frame");
         let frame = buffer.split_to(5).freeze();
-        give(buffer);
+        recycle(buffer);
         let mut other = take(SMALLEST);
         other.extend_from_slice(b"XXXXX");
         assert_eq!(&frame[..], b"frame");

@@ -1,7 +1,9 @@
-//! Requests of this side that wait for their answer on one connection. The opaque tells which answer belongs to
-//! which. A call ends by its answer, by its deadline, or when the connection closes. A connection has one timer, set
-//! to the earliest deadline; when it fires, the next deadline is searched among all waiting calls. This module also
-//! finds out that a peer has stopped sending altogether.
+//! The table of in-flight calls on one connection: outgoing requests that await their answer. An answer is matched to
+//! its call by the *opaque*, RocketMQ's correlation id.
+//!
+//! A call ends with its answer, at its deadline, or when the connection closes. A connection has one timer, set to the
+//! earliest deadline; when it fires, all waiting calls are scanned for the next deadline. This module also detects a
+//! dead peer, which has stopped sending altogether.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::task::{Context, Poll, Waker};
@@ -16,11 +18,10 @@ use crate::error::{CallError, CloseReason};
 /// Value of `earliest` when no call waits.
 const NEVER: u64 = u64::MAX;
 /// Calls whose deadlines are this close may end together.
-const GRAIN: Duration = Duration::from_millis(2);
-/// Places of a table at first.
-const FEW: usize = 64;
-/// An empty table with more places than this frees its memory.
-const MANY: usize = 4096;
+const TIMER_GRANULARITY: Duration = Duration::from_millis(2);
+const INITIAL_SLOTS: usize = 64;
+/// An empty table with more slots than this frees its memory.
+const MAX_IDLE_SLOTS: usize = 4096;
 
 pub(crate) type Outcome = Result<Box<Command>, CallError>;
 
@@ -29,31 +30,31 @@ struct Call {
     opaque: i32,
     waker: Option<Waker>,
     outcome: Option<Outcome>,
-    due: Due,
+    due: CallDeadline,
 }
 
 /// Deadline of a call, and what its time-out error reports.
 #[derive(Clone, Copy)]
-pub(crate) struct Due {
+pub(crate) struct CallDeadline {
     deadline: Instant,
     pub(crate) timeout: Duration,
     pub(crate) code: i32,
 }
 
-/// A hash table whose size is a power of two; the low bits of a call's opaque are its place. Opaques are consecutive,
-/// so a place is occupied only if an old call still waits there. That opaque is skipped.
+/// A hash table whose size is a power of two; the low bits of a call's opaque select its slot. Opaques are consecutive,
+/// so a slot is occupied only if an old call still waits there. That opaque is skipped.
 #[derive(Default)]
 struct Table {
-    places: Vec<Option<Call>>,
-    taken: usize,
+    slots: Vec<Option<Call>>,
+    occupied: usize,
     /// Calls without an outcome.
     waiting: usize,
     last_opaque: i32,
     /// When the first call after the last received bytes began.
-    asked: u64,
+    unanswered_since: u64,
     /// Set when a call has timed out: nothing has been received since this time.
     silent_since: Option<u64>,
-    ended: Option<CloseReason>,
+    close_reason: Option<CloseReason>,
 }
 
 impl Table {
@@ -63,57 +64,56 @@ impl Table {
         self.last_opaque
     }
 
-    fn place(&self, opaque: i32) -> usize {
-        opaque as usize & self.places.len().wrapping_sub(1)
+    fn slot_index(&self, opaque: i32) -> usize {
+        opaque as usize & self.slots.len().wrapping_sub(1)
     }
 
-    fn place_mut(&mut self, opaque: i32) -> Option<&mut Option<Call>> {
-        let place = self.place(opaque);
-        let place = self.places.get_mut(place)?;
-        (place.as_ref()?.opaque == opaque).then_some(place)
+    fn slot_mut(&mut self, opaque: i32) -> Option<&mut Option<Call>> {
+        let index = self.slot_index(opaque);
+        let slot = self.slots.get_mut(index)?;
+        (slot.as_ref()?.opaque == opaque).then_some(slot)
     }
 
-    /// An opaque whose place is free. Doubles the table when half of it is occupied.
+    /// An opaque whose slot is free. Doubles the table when half of it is occupied.
     fn free_opaque(&mut self) -> i32 {
-        if self.taken * 2 >= self.places.len() {
-            // Opaques with different low bits still differ when one more bit counts, so no two calls get the same
-            // place.
-            let more = (self.places.len() * 2).max(FEW);
+        if self.occupied * 2 >= self.slots.len() {
+            // Opaques with different low bits still differ when one more bit counts, so rehashing causes no collisions.
+            let new_len = (self.slots.len() * 2).max(INITIAL_SLOTS);
             let old = std::mem::replace(
-                &mut self.places,
-                std::iter::repeat_with(|| None).take(more).collect(),
+                &mut self.slots,
+                std::iter::repeat_with(|| None).take(new_len).collect(),
             );
             for call in old.into_iter().flatten() {
-                let place = self.place(call.opaque);
-                if let Some(free) = self.places.get_mut(place) {
+                let index = self.slot_index(call.opaque);
+                if let Some(free) = self.slots.get_mut(index) {
                     *free = Some(call);
                 }
             }
         }
         loop {
             let opaque = self.next_opaque();
-            let place = self.place(opaque);
-            if self.places.get(place).is_none_or(Option::is_none) {
+            let index = self.slot_index(opaque);
+            if self.slots.get(index).is_none_or(Option::is_none) {
                 return opaque;
             }
         }
     }
 
     fn put(&mut self, call: Call) {
-        let place = self.place(call.opaque);
-        if let Some(free) = self.places.get_mut(place) {
+        let index = self.slot_index(call.opaque);
+        if let Some(free) = self.slots.get_mut(index) {
             *free = Some(call);
-            self.taken += 1;
+            self.occupied += 1;
             self.waiting += 1;
         }
     }
 
     fn take(&mut self, opaque: i32) -> Option<Call> {
-        let call = self.place_mut(opaque)?.take()?;
-        self.taken -= 1;
+        let call = self.slot_mut(opaque)?.take()?;
+        self.occupied -= 1;
         self.waiting -= usize::from(call.outcome.is_none());
-        if self.taken == 0 && self.places.len() > MANY {
-            self.places = Vec::new();
+        if self.occupied == 0 && self.slots.len() > MAX_IDLE_SLOTS {
+            self.slots = Vec::new();
         }
         Some(call)
     }
@@ -121,7 +121,7 @@ impl Table {
     /// Ends a waiting call and returns the waker of its caller. Returns the outcome as `Err` if no call with this
     /// opaque waits.
     fn end(&mut self, opaque: i32, outcome: Outcome) -> Result<Option<Waker>, Outcome> {
-        match self.place_mut(opaque) {
+        match self.slot_mut(opaque) {
             Some(Some(call)) if call.outcome.is_none() => {
                 call.outcome = Some(outcome);
                 let waker = call.waker.take();
@@ -134,9 +134,9 @@ impl Table {
 }
 
 /// Why a call could not begin.
-pub(crate) enum Refused {
+pub(crate) enum BeginError {
     TooMany,
-    Ended(CloseReason),
+    Closed(CloseReason),
 }
 
 pub(crate) struct Calls {
@@ -145,7 +145,7 @@ pub(crate) struct Calls {
     /// other times are microseconds after `base`.
     earliest: AtomicU64,
     /// When bytes were last received from the peer.
-    heard: AtomicU64,
+    last_received: AtomicU64,
     /// The number of waiting calls; written under the lock of `table`, read without it.
     waiting: AtomicUsize,
     base: Instant,
@@ -156,7 +156,7 @@ impl Calls {
         Self {
             table: Mutex::default(),
             earliest: AtomicU64::new(NEVER),
-            heard: AtomicU64::new(0),
+            last_received: AtomicU64::new(0),
             waiting: AtomicUsize::new(0),
             base: Instant::now(),
         }
@@ -170,25 +170,25 @@ impl Calls {
         limit: usize,
         waker: Option<Waker>,
         now: Instant,
-    ) -> Result<i32, Refused> {
+    ) -> Result<i32, BeginError> {
         let deadline = now
             .checked_add(timeout)
             .unwrap_or(now + Duration::from_secs(86_400 * 365));
-        let due = Due {
+        let due = CallDeadline {
             deadline,
             timeout,
             code,
         };
         let micros = self.micros(deadline);
         let mut table = self.table.lock();
-        if let Some(reason) = &table.ended {
-            return Err(Refused::Ended(reason.clone()));
+        if let Some(reason) = &table.close_reason {
+            return Err(BeginError::Closed(reason.clone()));
         }
-        if table.taken >= limit {
-            return Err(Refused::TooMany);
+        if table.occupied >= limit {
+            return Err(BeginError::TooMany);
         }
-        if table.asked <= self.heard.load(Ordering::Relaxed) {
-            table.asked = self.micros(now);
+        if table.unanswered_since <= self.last_received.load(Ordering::Relaxed) {
+            table.unanswered_since = self.micros(now);
         }
         let opaque = table.free_opaque();
         table.put(Call {
@@ -213,7 +213,7 @@ impl Calls {
     /// `None`: no such call.
     pub(crate) fn poll(&self, opaque: i32, cx: &Context<'_>) -> Poll<Option<Outcome>> {
         let mut table = self.table.lock();
-        match table.place_mut(opaque) {
+        match table.slot_mut(opaque) {
             Some(Some(call)) if call.outcome.is_none() => {
                 let known = call.waker.as_ref();
                 if !known.is_some_and(|waker| waker.will_wake(cx.waker())) {
@@ -243,7 +243,7 @@ impl Calls {
     /// Hands answers to their callers under one lock. `wakers` is scratch space, empty before and after. `stray` gets
     /// the answers that no call waits for.
     #[expect(clippy::vec_box, reason = "each box goes on to its caller as it is")]
-    pub(crate) fn answered(
+    pub(crate) fn deliver_answers(
         &self,
         answers: &mut Vec<Box<Command>>,
         wakers: &mut Vec<Waker>,
@@ -267,13 +267,13 @@ impl Calls {
         self.waiting.load(Ordering::Relaxed)
     }
 
-    /// Notes that bytes were received from the peer.
-    pub(crate) fn heard(&self) {
+    /// Records that bytes were received from the peer.
+    pub(crate) fn record_received(&self) {
         let now = self.micros(Instant::now());
-        self.heard.store(now, Ordering::Relaxed);
+        self.last_received.store(now, Ordering::Relaxed);
     }
 
-    /// When to call [`end_due`](Self::end_due); `None` if no call waits.
+    /// When to call `expire_calls`; `None` if no call waits.
     pub(crate) fn next_deadline(&self) -> Option<Instant> {
         match self.earliest.load(Ordering::Acquire) {
             NEVER => None,
@@ -283,17 +283,17 @@ impl Calls {
 
     /// Ends timed-out calls with the error that `error` makes. Returns true if the peer must be considered dead: a
     /// call has timed out, and nothing was received for `silence` although requests were sent.
-    pub(crate) fn end_due(
+    pub(crate) fn expire_calls(
         &self,
         silence: Option<Duration>,
-        mut error: impl FnMut(&Due) -> CallError,
+        mut error: impl FnMut(&CallDeadline) -> CallError,
     ) -> bool {
-        let now = Instant::now() + GRAIN;
+        let now = Instant::now() + TIMER_GRANULARITY;
         let mut wakers = Vec::new();
         let dead = {
             let mut table = self.table.lock();
             let (mut ended, mut next) = (0, NEVER);
-            let waiting = table.places.iter_mut().flatten();
+            let waiting = table.slots.iter_mut().flatten();
             for call in waiting.filter(|call| call.outcome.is_none()) {
                 if call.due.deadline <= now {
                     call.outcome = Some(Err(error(&call.due)));
@@ -305,15 +305,15 @@ impl Calls {
             }
             table.waiting -= ended;
             self.waiting.store(table.waiting, Ordering::Relaxed);
-            let heard = self.heard.load(Ordering::Relaxed);
-            let still = table.silent_since.filter(|since| heard <= *since);
-            let newly = (ended > 0).then(|| table.asked.max(heard));
-            table.silent_since = still.or(newly);
-            let verdict = table.silent_since.zip(silence).map(|(since, silence)| {
+            let last_received = self.last_received.load(Ordering::Relaxed);
+            let still_silent = table.silent_since.filter(|since| last_received <= *since);
+            let newly_silent = (ended > 0).then(|| table.unanswered_since.max(last_received));
+            table.silent_since = still_silent.or(newly_silent);
+            let dead_at = table.silent_since.zip(silence).map(|(since, silence)| {
                 since.saturating_add(u64::try_from(silence.as_micros()).unwrap_or(NEVER))
             });
-            let dead = verdict.is_some_and(|verdict| verdict <= self.micros(now));
-            let next = next.min(verdict.filter(|_| !dead).unwrap_or(NEVER));
+            let dead = dead_at.is_some_and(|dead_at| dead_at <= self.micros(now));
+            let next = next.min(dead_at.filter(|_| !dead).unwrap_or(NEVER));
             self.earliest.store(next, Ordering::Release);
             dead
         };
@@ -326,8 +326,8 @@ impl Calls {
         let mut wakers = Vec::new();
         {
             let mut table = self.table.lock();
-            table.ended = Some(reason.clone());
-            let waiting = table.places.iter_mut().flatten();
+            table.close_reason = Some(reason.clone());
+            let waiting = table.slots.iter_mut().flatten();
             for call in waiting.filter(|call| call.outcome.is_none()) {
                 call.outcome = Some(Err(error()));
                 wakers.extend(call.waker.take());
@@ -354,7 +354,7 @@ mod tests {
         }
     }
 
-    fn timeout(_: &Due) -> CallError {
+    fn timeout(_: &CallDeadline) -> CallError {
         CallError::Timeout {
             peer: "p".into(),
             code: 1,
@@ -366,7 +366,7 @@ mod tests {
         let mut answer = Box::new(Command::request(0));
         answer.opaque = opaque;
         let mut stray = Vec::new();
-        calls.answered(&mut vec![answer], &mut Vec::new(), |one| {
+        calls.deliver_answers(&mut vec![answer], &mut Vec::new(), |one| {
             stray.push(one.opaque)
         });
         stray
@@ -388,9 +388,9 @@ mod tests {
         assert_eq!(calls.next_deadline(), Some(late));
         begin(&calls, 0);
         assert!(calls.next_deadline().unwrap() <= Instant::now());
-        calls.end_due(None, timeout);
+        calls.expire_calls(None, timeout);
         assert_eq!((calls.next_deadline(), calls.len()), (Some(late), 2));
-        calls.end_due(None, timeout);
+        calls.expire_calls(None, timeout);
         assert_eq!((calls.next_deadline(), calls.len()), (Some(late), 2));
     }
 
@@ -400,7 +400,7 @@ mod tests {
     /// considered dead.
     async fn dead_at_next_look(calls: &Calls) -> bool {
         tokio::time::sleep_until(calls.next_deadline().unwrap()).await;
-        calls.end_due(Some(SILENCE), timeout)
+        calls.expire_calls(Some(SILENCE), timeout)
     }
 
     #[tokio::test(start_paused = true)]
@@ -424,13 +424,13 @@ mod tests {
         begin(&calls, 3000);
         assert!(!dead_at_next_look(&calls).await);
         tokio::time::advance(Duration::from_secs(12)).await;
-        calls.heard();
+        calls.record_received();
         assert!(!dead_at_next_look(&calls).await);
         assert!(calls.next_deadline().is_none(), "nothing is asked any more");
         // A request with a time-out of a minute: no call has timed out.
         begin(&calls, 60_000);
         tokio::time::advance(Duration::from_secs(59)).await;
-        assert!(!calls.end_due(Some(SILENCE), timeout));
+        assert!(!calls.expire_calls(Some(SILENCE), timeout));
         assert!(dead_at_next_look(&calls).await);
     }
 
@@ -440,7 +440,7 @@ mod tests {
         let begun = Instant::now();
         begin(&calls, 25_000);
         tokio::time::advance(Duration::from_secs(5)).await;
-        calls.heard();
+        calls.record_received();
         assert!(!dead_at_next_look(&calls).await);
         begin(&calls, 1000);
         assert!(!dead_at_next_look(&calls).await);
@@ -489,7 +489,7 @@ mod tests {
                 );
             }
         }
-        assert_eq!((calls.len(), calls.table.lock().taken), (0, 0));
+        assert_eq!((calls.len(), calls.table.lock().occupied), (0, 0));
     }
 
     #[tokio::test]
@@ -505,7 +505,7 @@ mod tests {
         assert!(matches!(outcome(&calls, opaque), Poll::Ready(Some(Err(_)))));
         assert!(matches!(
             calls.begin(1, Duration::ZERO, 10, None, Instant::now()),
-            Err(Refused::Ended(CloseReason::Peer))
+            Err(BeginError::Closed(CloseReason::Peer))
         ));
     }
 }

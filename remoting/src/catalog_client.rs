@@ -1,4 +1,6 @@
-//! Finds the leader of the name servers, and asks it about a cluster's catalog.
+//! A client for a cluster's catalog: the cluster-wide settings, such as topics and groups, which the name servers
+//! replicate with Raft. The client finds the Raft leader, sends reads and changes to it, and follows changes of
+//! leadership.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,17 +23,17 @@ use tokio::time::Instant;
 use crate::{CallError, Client};
 
 const METADATA_TIMEOUT: Duration = Duration::from_secs(2);
-/// For a read, beyond the time for which the leader may hold it.
+/// The timeout of a read, in addition to its long-poll time.
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
-/// For a change. The leader gives up earlier.
+/// The timeout of a change. The leader's own timeout is shorter.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 /// When the answer to a read is this late, the client checks whether another name server leads.
 const LATE_AFTER: Duration = Duration::from_millis(100);
 
 /// How a [`CatalogClient`] reaches name servers.
 pub trait NameServers: Send + Sync {
-    /// Their current addresses.
+    /// The current addresses of the name servers.
     fn addresses(&self) -> Vec<String>;
 
     /// Sends a request, and returns the answer whatever its code is.
@@ -80,21 +82,20 @@ pub struct CatalogClient {
 #[derive(Clone)]
 struct Leader {
     address: String,
-    /// One name server may have several addresses.
+    /// Identifies the leader, because one name server may have several addresses.
     id: Option<String>,
 }
 
-/// What a request is to the leader.
 #[derive(Clone, Copy)]
-enum Access {
-    /// The leader may hold it for this long. It can be repeated at another leader.
+enum RequestKind {
+    /// A long poll of up to `wait`. It is safe to retry at another leader.
     Read {
         wait: Duration,
     },
     Change,
 }
 
-impl Access {
+impl RequestKind {
     fn read(wait_ms: i64) -> Self {
         let wait = Duration::from_millis(wait_ms.try_into().unwrap_or_default());
         Self::Read { wait }
@@ -118,7 +119,7 @@ impl CatalogClient {
         }
     }
 
-    /// Whether brokers check access, so that the name servers of a catalog must too.
+    /// Sets whether the brokers use access control, in which case the name servers that hold the catalog must too.
     #[must_use]
     pub fn needs_access_control(mut self, needs: bool) -> Self {
         self.needs_access_control = needs;
@@ -132,28 +133,28 @@ impl CatalogClient {
         self
     }
 
-    /// Reads the catalog or its changes, or waits for some.
+    /// Reads the catalog or its changes, or long-polls for changes.
     ///
     /// # Errors
     /// [`Refusal`].
     pub async fn read(&self, read: &Read) -> Result<Update, Refusal> {
-        self.ask(
+        self.request_with_retries(
             request::READ_CATALOG,
             read.to_wire(),
-            Access::read(read.wait_ms),
+            RequestKind::read(read.wait_ms),
         )
         .await
     }
 
-    /// The catalog's size, and what the sets have applied.
+    /// The catalog's size, and how much of it each broker set has applied.
     ///
     /// # Errors
     /// [`Refusal`].
     pub async fn status(&self, query: &StatusQuery) -> Result<Status, Refusal> {
-        self.ask(
+        self.request_with_retries(
             request::GET_CATALOG_STATUS,
             query.to_wire(),
-            Access::read(query.wait_ms),
+            RequestKind::read(query.wait_ms),
         )
         .await
     }
@@ -163,8 +164,12 @@ impl CatalogClient {
     /// # Errors
     /// [`Refusal`].
     pub async fn propose(&self, proposal: &Proposal) -> Result<Version, Refusal> {
-        self.ask(request::CHANGE_CATALOG, proposal.to_wire(), Access::Change)
-            .await
+        self.request_with_retries(
+            request::CHANGE_CATALOG,
+            proposal.to_wire(),
+            RequestKind::Change,
+        )
+        .await
     }
 
     /// Stages a new catalog, in as many commands as it takes. See [`Staging`].
@@ -180,18 +185,18 @@ impl CatalogClient {
         let mut staging = Staging::default();
         staging.version = version;
         staging.replaces = replaces;
-        self.take_step(Step::Begin, &mut staging).await?;
+        self.send_step(Step::Begin, &mut staging).await?;
         let mut bytes = 0;
         for entry in entries {
             let more = entry.bytes();
             if bytes + more > MAX_COMMAND_BYTES {
-                self.take_step(Step::Add, &mut staging).await?;
+                self.send_step(Step::Add, &mut staging).await?;
                 bytes = 0;
             }
             bytes += more;
             staging.entries.push(entry);
         }
-        self.take_step(Step::Add, &mut staging).await?;
+        self.send_step(Step::Add, &mut staging).await?;
         Ok(Draft(staging))
     }
 
@@ -200,21 +205,22 @@ impl CatalogClient {
     /// # Errors
     /// [`Refusal`].
     pub async fn publish(&self, mut draft: Draft) -> Result<Version, Refusal> {
-        self.take_step(Step::Publish, &mut draft.0).await
+        self.send_step(Step::Publish, &mut draft.0).await
     }
 
-    async fn take_step(&self, step: Step, staging: &mut Staging) -> Result<Version, Refusal> {
+    async fn send_step(&self, step: Step, staging: &mut Staging) -> Result<Version, Refusal> {
         staging.step = Some(step);
         let body = staging.to_wire();
         staging.entries.clear();
-        self.ask(request::STAGE_CATALOG, body, Access::Change).await
+        self.request_with_retries(request::STAGE_CATALOG, body, RequestKind::Change)
+            .await
     }
 
-    async fn ask<T: FromValue>(
+    async fn request_with_retries<T: FromValue>(
         &self,
         code: i32,
         body: Vec<u8>,
-        access: Access,
+        kind: RequestKind,
     ) -> Result<T, Refusal> {
         let mut header = CatalogHeader::default();
         header.cluster = &self.cluster;
@@ -222,28 +228,28 @@ impl CatalogClient {
         let request = Command::request_with(code, &header).with_body(body);
         let deadline = Instant::now() + self.retry_time;
         loop {
-            match self.ask_leader(&request, access).await {
+            match self.ask_leader(&request, kind).await {
                 Err(Refusal {
                     reason: Reason::NoLeader | Reason::Busy,
                     ..
                 }) if Instant::now() < deadline => {
-                    tokio::time::sleep(RETRY_PAUSE).await;
+                    tokio::time::sleep(RETRY_BACKOFF).await;
                 }
                 Err(refusal) => return Err(refusal),
                 Ok(answer) => {
-                    // The error could quote a value.
+                    // The parse error is dropped, because it could reveal a value from the catalog.
                     let malformed =
-                        |_| unanswered(code, "the leader's answer is malformed".to_owned());
+                        |_| unanswered_error(code, "the leader's answer is malformed".to_owned());
                     return json::decode_with(&answer.body, Limits::LARGE).map_err(malformed);
                 }
             }
         }
     }
 
-    async fn ask_leader(&self, request: &Command, access: Access) -> Result<Command, Refusal> {
+    async fn ask_leader(&self, request: &Command, kind: RequestKind) -> Result<Command, Refusal> {
         let last_leader = self.leader.lock().clone();
         if let Some(leader) = last_leader {
-            match self.call_leader(&leader, request.clone(), access).await {
+            match self.call_leader(&leader, request.clone(), kind).await {
                 Err(Refusal {
                     reason: Reason::NoLeader | Reason::Unsupported,
                     ..
@@ -253,17 +259,18 @@ impl CatalogClient {
         }
         let leader = self.find_leader().await?;
         *self.leader.lock() = Some(leader.clone());
-        self.call_leader(&leader, request.clone(), access).await
+        self.call_leader(&leader, request.clone(), kind).await
     }
 
-    /// A machine that has vanished closes no connection. So a read ends when the leader has a successor, without waiting for its timeout.
+    /// Sends a request to the leader. A machine that dies does not close its connections, so a read ends as soon as a
+    /// new leader is found, without waiting for its timeout.
     async fn call_leader(
         &self,
         leader: &Leader,
         request: Command,
-        access: Access,
+        kind: RequestKind,
     ) -> Result<Command, Refusal> {
-        let Access::Read { wait } = access else {
+        let RequestKind::Read { wait } = kind else {
             return self.call(&leader.address, request, CHANGE_TIMEOUT).await;
         };
         tokio::select! {
@@ -283,30 +290,31 @@ impl CatalogClient {
         loop {
             match self.find_leader().await {
                 Ok(found) if found.id != leader.id => return found,
-                _ => tokio::time::sleep(RETRY_PAUSE).await,
+                _ => tokio::time::sleep(RETRY_BACKOFF).await,
             }
         }
     }
 
-    /// Asks all name servers at once, and also the leaders that they name. While one is silent, the followers are asked again,
-    /// because they may be electing its successor.
+    /// Queries all name servers concurrently, and also the leaders that they name. As long as one has not answered, the
+    /// followers are queried again, because they may be electing its successor.
     async fn find_leader(&self) -> Result<Leader, Refusal> {
         let ask = |address: String, is_repeat: bool| async move {
             if is_repeat {
-                tokio::time::sleep(RETRY_PAUSE).await;
+                tokio::time::sleep(RETRY_BACKOFF).await;
             }
             let request = Command::request(request::CONTROLLER_GET_METADATA_INFO);
             let answer = self.call(&address, request, METADATA_TIMEOUT).await;
             (address, answer)
         };
         let addresses = self.servers.addresses();
-        let mut silent: BTreeSet<String> = addresses.iter().cloned().collect();
+        let mut pending: BTreeSet<String> = addresses.iter().cloned().collect();
         let mut calls: FuturesUnordered<_> = addresses
             .into_iter()
             .map(|address| ask(address, false))
             .collect();
-        let (mut causes, mut has_member, mut has_outsider) = (BTreeMap::new(), false, false);
-        while !silent.is_empty()
+        let (mut causes, mut has_raft_member, mut has_unsupported) =
+            (BTreeMap::new(), false, false);
+        while !pending.is_empty()
             && let Some((address, answer)) = calls.next().await
         {
             let cause = match answer
@@ -318,10 +326,10 @@ impl CatalogClient {
                     return Ok(Leader { address, id });
                 }
                 Ok(Ok(metadata)) => {
-                    has_member = true;
+                    has_raft_member = true;
                     if let Some(named) = metadata.controller_leader_address.map(String::from)
                         && !causes.contains_key(&named)
-                        && silent.insert(named.clone())
+                        && pending.insert(named.clone())
                     {
                         calls.push(ask(named, false));
                     }
@@ -330,15 +338,15 @@ impl CatalogClient {
                 }
                 Ok(Err(error)) => format!("{address}: {error}"),
                 Err(refusal) => {
-                    has_outsider |= refusal.reason == Reason::Unsupported;
+                    has_unsupported |= refusal.reason == Reason::Unsupported;
                     refusal.remark.clone()
                 }
             };
-            silent.remove(&address);
+            pending.remove(&address);
             causes.insert(address, cause);
         }
         let causes = Vec::from_iter(causes.into_values()).join("; ");
-        if has_outsider && !has_member {
+        if has_unsupported && !has_raft_member {
             return Err(Refusal::new(Reason::Unsupported, causes));
         }
         let remark = format!(
@@ -360,7 +368,7 @@ impl CatalogClient {
                 None => return Ok(answer),
             },
             Err(error) if error.never_sent() => Refusal::new(Reason::NoLeader, error.to_string()),
-            Err(error) => unanswered(code, error.to_string()),
+            Err(error) => unanswered_error(code, error.to_string()),
         };
         if refusal.reason == Reason::Unsupported {
             refusal.remark = format!(
@@ -384,8 +392,8 @@ impl std::fmt::Debug for CatalogClient {
     }
 }
 
-/// For a request that may have arrived.
-fn unanswered(code: i32, cause: String) -> Refusal {
+/// The error for a request that got no usable answer, but may have reached the leader.
+fn unanswered_error(code: i32, cause: String) -> Refusal {
     match code {
         request::CHANGE_CATALOG | request::STAGE_CATALOG => Refusal::uncertain(cause),
         _ => Refusal::new(Reason::NoLeader, cause),

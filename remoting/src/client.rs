@@ -1,4 +1,5 @@
-//! [`Client`]: one connection for each address, made at the first request and shared by all callers.
+//! [`Client`]: a pool of outgoing connections for RocketMQ's remoting protocol. There is one connection for each
+//! address, opened at the first request and shared by all callers.
 
 use std::collections::HashMap;
 use std::net::{SocketAddr, ToSocketAddrs};
@@ -14,14 +15,14 @@ use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use crate::connection::{Connection, Origin, RequestSerialize, RequestSigner};
+use crate::connection::{Connection, ConnectionParams, RequestEncoding, RequestSigner};
 use crate::error::{CallError, CloseReason};
 use crate::in_memory::{self, Dialer};
 use crate::limits::Limits;
 use crate::local_servers::local_address;
 use crate::opener::{Attempt, NewConnection, Opener};
 use crate::registry::Registry;
-use crate::service::{ClientSide, NoServerRequests, ServerRequests};
+use crate::service::{ClientService, NoServerRequests, ServerRequests};
 use crate::stream::{SocketOrPipe, Stream, uses_tls};
 use crate::task::Task;
 use crate::tls::{ClientTls, Connector, TlsError};
@@ -33,12 +34,13 @@ pub struct ClientConfig {
     pub limits: Limits,
     /// Time to connect.
     pub connect_timeout: Duration,
-    /// Pause after a failed attempt to connect. It doubles after each further failure.
+    /// The backoff after a failed attempt to connect. It doubles after each further failure.
     pub backoff_min: Duration,
-    /// The longest such pause.
+    /// The maximum backoff.
     pub backoff_max: Duration,
-    /// A timed-out call does not end the connection at once. It ends when the peer has sent nothing for this long
-    /// after a request. Must be longer than a broker holds a pull, or than it may be busy.
+    /// The dead-peer timeout. A timed-out call does not close the connection by itself: the peer must also have sent
+    /// nothing for this long after a request. Must exceed a broker's long-poll time, and the time for which a broker
+    /// may be busy.
     pub silence: Duration,
     /// Encoding of all requests; `None`: each request states its own.
     pub serialize: Option<SerializeType>,
@@ -71,10 +73,10 @@ pub struct Client {
 
 struct Inner {
     config: ClientConfig,
-    side: Arc<ClientSide>,
+    side: Arc<ClientService>,
     registry: Arc<Registry>,
     connector: Option<Connector>,
-    /// Is asked before TCP.
+    /// Opens in-process pipes. It is tried before TCP.
     dialer: Option<Dialer>,
     opener: OnceLock<Box<dyn Opener>>,
     peers: DashMap<Arc<str>, Arc<Peer>>,
@@ -85,29 +87,30 @@ struct Peer {
     addr: Arc<str>,
     live: Mutex<Option<Connection>>,
     /// Locked by the caller that connects; the others wait for it.
-    connecting: tokio::sync::Mutex<Failures>,
-    /// Apart from that lock, so that a caller who gives up waiting can read it.
+    connecting: tokio::sync::Mutex<ConnectState>,
+    /// Kept outside of `connecting`, so that a caller who times out waiting for that lock can still read it.
     last_failure: Mutex<Option<(Instant, Arc<str>)>>,
 }
 
 #[derive(Default)]
-struct Failures {
-    in_a_row: u32,
-    lookups: Lookups,
+struct ConnectState {
+    consecutive_failures: u32,
+    lookups: DnsLookups,
 }
 
-/// By the address that was dialled.
+/// Pending DNS lookups, by the address that was dialled.
 #[derive(Default)]
-pub(crate) struct Lookups(HashMap<Arc<str>, Lookup>);
+pub(crate) struct DnsLookups(HashMap<Arc<str>, DnsLookup>);
 
-/// The look-up of a host name that an earlier attempt left behind. It cannot be cancelled and occupies a blocking
-/// thread, so the next attempt waits for it: otherwise a silent DNS server would use up the threads that write files.
+/// A DNS lookup that may outlive the attempt that started it. It cannot be cancelled and occupies a blocking thread, so
+/// the next attempt waits for it instead of starting another. Otherwise an unresponsive DNS server would exhaust the
+/// threads that also write files.
 #[derive(Default)]
-struct Lookup(Option<JoinHandle<(std::io::Result<Vec<SocketAddr>>, Instant)>>);
+struct DnsLookup(Option<JoinHandle<(std::io::Result<Vec<SocketAddr>>, Instant)>>);
 
-impl Lookup {
-    /// A result that nobody has waited for is used for this long.
-    const FRESH: Duration = Duration::from_secs(5);
+impl DnsLookup {
+    /// How long the result of an abandoned lookup stays usable.
+    const MAX_RESULT_AGE: Duration = Duration::from_secs(5);
 
     async fn resolve(&mut self, addr: &Arc<str>) -> std::io::Result<Vec<SocketAddr>> {
         if let Ok(numeric) = addr.parse() {
@@ -123,7 +126,7 @@ impl Lookup {
             let ended = running.await;
             self.0 = None;
             let (found, at) = ended.map_err(std::io::Error::other)?;
-            if at.elapsed() < Self::FRESH {
+            if at.elapsed() < Self::MAX_RESULT_AGE {
                 return found;
             }
         }
@@ -155,7 +158,7 @@ impl Client {
         let connector = Connector::new(&config.tls)?;
         tokio::spawn(Registry::watch(Arc::downgrade(&registry)));
         let inner = Inner {
-            side: Arc::new(ClientSide(requests)),
+            side: Arc::new(ClientService(requests)),
             registry,
             connector,
             dialer,
@@ -217,7 +220,7 @@ impl Client {
         if let Some(connection) = peer.live() {
             return Ok(connection);
         }
-        let mut failures = peer.connecting.lock().await;
+        let mut state = peer.connecting.lock().await;
         if let Some(connection) = peer.live() {
             return Ok(connection);
         }
@@ -225,7 +228,7 @@ impl Client {
             let config = &self.inner.config;
             let wait = config
                 .backoff_min
-                .saturating_mul(1 << failures.in_a_row.min(16))
+                .saturating_mul(1 << state.consecutive_failures.min(16))
                 .min(config.backoff_max);
             let wait = wait.saturating_sub(at.elapsed());
             if !wait.is_zero() {
@@ -236,9 +239,9 @@ impl Client {
                 });
             }
         }
-        match self.open(addr, &mut failures.lookups).await {
+        match self.open(addr, &mut state.lookups).await {
             Ok(connection) => {
-                *failures = Failures::default();
+                *state = ConnectState::default();
                 *peer.last_failure.lock() = None;
                 *peer.live.lock() = Some(connection.clone());
                 Ok(connection)
@@ -246,8 +249,8 @@ impl Client {
             Err(reason) => {
                 let failure = (Instant::now(), reason.clone());
                 let previous = peer.last_failure.lock().replace(failure);
-                failures.in_a_row = failures
-                    .in_a_row
+                state.consecutive_failures = state
+                    .consecutive_failures
                     .saturating_add(u32::from(previous.is_some()));
                 Err(CallError::Connect {
                     addr: peer.addr.clone(),
@@ -257,7 +260,7 @@ impl Client {
         }
     }
 
-    async fn open(&self, addr: &str, lookups: &mut Lookups) -> Result<Connection, Arc<str>> {
+    async fn open(&self, addr: &str, lookups: &mut DnsLookups) -> Result<Connection, Arc<str>> {
         let Some(opener) = self.inner.opener.get() else {
             return self.dial(addr, lookups).await;
         };
@@ -271,7 +274,7 @@ impl Client {
     pub(crate) async fn dial(
         &self,
         addr: &str,
-        lookups: &mut Lookups,
+        lookups: &mut DnsLookups,
     ) -> Result<Connection, Arc<str>> {
         let addr: Arc<str> = addr.into();
         let lookup = lookups.0.entry(addr.clone()).or_default();
@@ -361,7 +364,7 @@ impl Inner {
         }
     }
 
-    /// The last of several attempts to connect may be cut short, and then says less than the one before.
+    /// The last connect error, if it is recent. It is more informative than the timeout of the current attempt.
     fn recent_failure(&self, addr: &str) -> Option<CallError> {
         let peer = self.peer(addr);
         let (at, reason) = peer.last_failure.lock().clone()?;
@@ -378,18 +381,26 @@ impl Inner {
         }
     }
 
-    async fn connect(&self, addr: &Arc<str>, lookup: &mut Lookup) -> Result<Connection, Arc<str>> {
+    async fn connect(
+        &self,
+        addr: &Arc<str>,
+        lookup: &mut DnsLookup,
+    ) -> Result<Connection, Arc<str>> {
         let connecting = async {
             if let Some(pipe) = self.dialer.as_ref().and_then(|dial| dial(addr)) {
-                let peer = addr.parse().unwrap_or(in_memory::ADDRESS);
-                return Ok((SocketOrPipe::Right(pipe?), peer, in_memory::ADDRESS));
+                let peer = addr.parse().unwrap_or(in_memory::PLACEHOLDER_ADDRESS);
+                return Ok((
+                    SocketOrPipe::Right(pipe?),
+                    peer,
+                    in_memory::PLACEHOLDER_ADDRESS,
+                ));
             }
             let stream = match self.local_address(addr) {
                 Some(local) => TcpStream::connect(local).await?,
                 None => TcpStream::connect(&*lookup.resolve(addr).await?).await?,
             };
             stream.set_nodelay(true)?;
-            watch_link(&stream, self.config.silence)?;
+            enable_keepalive(&stream, self.config.silence)?;
             let (peer, local) = (stream.peer_addr()?, stream.local_addr()?);
             // When nobody listens on a local port, the kernel may choose that port for this side too. The socket is
             // then connected to itself, and the server that should listen there would find its port taken.
@@ -408,20 +419,20 @@ impl Inner {
                 }
             };
         let (stream, peer, local) = connected.map_err(|error| Arc::from(error.to_string()))?;
-        let connection = Connection::new(Origin {
+        let connection = Connection::new(ConnectionParams {
             serialize: self
                 .config
                 .serialize
-                .map_or(RequestSerialize::AsIs, RequestSerialize::Always),
-            silence: Some(self.config.silence),
+                .map_or(RequestEncoding::AsIs, RequestEncoding::Always),
+            dead_peer_timeout: Some(self.config.silence),
             signer: self.config.signer.clone(),
-            ..self.registry.origin(peer, local)
+            ..self.registry.new_params(peer, local)
         });
         connection
             .shared
             .secure
             .store(uses_tls(&stream), Ordering::Relaxed);
-        let Some(membership) = self.registry.add(&connection) else {
+        let Some(registration) = self.registry.add(&connection) else {
             return Err(format!(
                 "{} connections are open, no more are allowed",
                 self.config.limits.connections
@@ -431,7 +442,7 @@ impl Inner {
         let task = Task::new(connection.clone(), self.side.clone(), stream);
         tokio::spawn(async move {
             task.run().await;
-            drop(membership);
+            drop(registration);
         });
         Ok(connection)
     }
@@ -446,14 +457,16 @@ impl Inner {
 /// Makes the kernel end the connection when the other machine has been unreachable for `silence`. This limit also
 /// applies while the peer's receive buffer is full, so it must not be shorter than the pause that a busy peer is
 /// allowed.
-fn watch_link(stream: &TcpStream, silence: Duration) -> std::io::Result<()> {
+fn enable_keepalive(stream: &TcpStream, silence: Duration) -> std::io::Result<()> {
     let socket = socket2::SockRef::from(stream);
     // The kernel counts whole seconds.
-    let pause = (silence / 2).max(Duration::from_secs(1));
-    let probes = TcpKeepalive::new().with_time(pause).with_interval(pause);
+    let interval = (silence / 2).max(Duration::from_secs(1));
+    let probes = TcpKeepalive::new()
+        .with_time(interval)
+        .with_interval(interval);
     socket.set_tcp_keepalive(&probes)?;
     #[cfg(target_os = "linux")]
-    socket.set_tcp_user_timeout(Some(silence.max(pause)))?;
+    socket.set_tcp_user_timeout(Some(silence.max(interval)))?;
     Ok(())
 }
 

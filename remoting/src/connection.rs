@@ -1,5 +1,6 @@
-//! [`Connection`]: a handle that queues frames, sends requests to the peer, and closes the connection. Only the
-//! connection's own task uses the socket (`task.rs`).
+//! [`Connection`]: a handle that queues frames, sends requests to the peer, and closes the connection. Handles put
+//! frames in the connection's *outbox*; only the connection's task (`task.rs`) uses the socket. A *call* is an outgoing
+//! request that awaits its answer, matched by the *opaque* (correlation id).
 
 use std::future::poll_fn;
 use std::net::SocketAddr;
@@ -19,7 +20,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::budget::Budgets;
-use crate::calls::{Calls, Refused};
+use crate::calls::{BeginError, Calls};
 use crate::error::{CallError, CloseReason, SendError};
 use crate::frame_buffer::FrameBuffer;
 use crate::latencies::Latencies;
@@ -33,26 +34,26 @@ pub trait RequestSigner: Send + Sync + 'static {
 
 /// Encoding of requests to a peer.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum RequestSerialize {
-    /// Each request states its own.
+pub(crate) enum RequestEncoding {
+    /// Each request keeps the encoding that it states.
     AsIs,
     Always(SerializeType),
-    /// That of the peer's last request, for clients that understand only one.
+    /// The encoding of the peer's last request, for clients that understand only one.
     AsPeer,
 }
 
-/// What is fixed before the connection's task starts.
-pub(crate) struct Origin {
+/// The settings of a connection, which are fixed before its task starts.
+pub(crate) struct ConnectionParams {
     pub(crate) id: u64,
     pub(crate) peer: SocketAddr,
     pub(crate) local: SocketAddr,
     pub(crate) listener: usize,
     pub(crate) limits: Arc<Limits>,
     pub(crate) budgets: Arc<Budgets>,
-    pub(crate) serialize: RequestSerialize,
+    pub(crate) serialize: RequestEncoding,
     /// A peer that sends nothing for this long after a request is considered dead. `None`, on the server side: no
     /// limit.
-    pub(crate) silence: Option<Duration>,
+    pub(crate) dead_peer_timeout: Option<Duration>,
     pub(crate) signer: Option<Arc<dyn RequestSigner>>,
     /// Where the latencies of the peer's requests are counted.
     pub(crate) latencies: Option<Arc<Latencies>>,
@@ -60,11 +61,11 @@ pub(crate) struct Origin {
     pub(crate) requires_certificate: bool,
 }
 
-/// The client for which a gateway has opened a connection.
+/// The client on whose behalf a gateway (a relaying proxy) has opened a connection.
 pub(crate) struct GatewayClient {
     pub(crate) address: SocketAddr,
     /// Whether the service trusts that gateway.
-    pub(crate) is_believed: bool,
+    pub(crate) is_trusted: bool,
 }
 
 /// One connection, on the server or client side. Cloning is cheap. A handle does not keep the socket open.
@@ -75,7 +76,7 @@ pub struct Connection {
 
 /// What a connection's task and the holders of its handle share.
 pub(crate) struct Shared {
-    origin: Origin,
+    params: ConnectionParams,
     pub(crate) gateway_client: OnceLock<GatewayClient>,
     /// Frames queued by other tasks. Lock it before `close_reason`, and never together with `calls`.
     outbox: Mutex<FrameBuffer>,
@@ -93,7 +94,7 @@ pub(crate) struct Shared {
     /// Complete frames received.
     pub(crate) frames: AtomicU64,
     /// Whether a frame has arrived only in part.
-    pub(crate) begun: AtomicBool,
+    pub(crate) has_partial_frame: AtomicBool,
     pub(crate) secure: AtomicBool,
     /// Encoding of the peer's last request.
     peer_serialize: AtomicU8,
@@ -105,10 +106,10 @@ pub(crate) struct Shared {
 }
 
 impl Connection {
-    pub(crate) fn new(origin: Origin) -> Self {
+    pub(crate) fn new(params: ConnectionParams) -> Self {
         Self {
             shared: Arc::new(Shared {
-                origin,
+                params,
                 gateway_client: OnceLock::new(),
                 outbox: Mutex::default(),
                 unwritten: AtomicUsize::new(0),
@@ -119,7 +120,7 @@ impl Connection {
                 received: AtomicU64::new(0),
                 sent: AtomicU64::new(0),
                 frames: AtomicU64::new(0),
-                begun: AtomicBool::new(false),
+                has_partial_frame: AtomicBool::new(false),
                 secure: AtomicBool::new(false),
                 peer_serialize: AtomicU8::new(SerializeType::Json.byte()),
                 calls: Calls::new(),
@@ -133,25 +134,25 @@ impl Connection {
 
     /// Number of the connection, unique within one server or client.
     pub fn id(&self) -> u64 {
-        self.shared.origin.id
+        self.shared.params.id
     }
 
     pub(crate) fn latencies(&self) -> Option<&Arc<Latencies>> {
-        self.shared.origin.latencies.as_ref()
+        self.shared.params.latencies.as_ref()
     }
 
     /// Address of the other side, or of the client behind it if it is a trusted gateway. Access control needs `internal::source_of`.
     pub fn peer(&self) -> SocketAddr {
         match self.shared.gateway_client.get() {
-            Some(client) if client.is_believed => client.address,
-            _ => self.shared.origin.peer,
+            Some(client) if client.is_trusted => client.address,
+            _ => self.shared.params.peer,
         }
     }
 
-    /// Where its requests come from.
+    /// The origin of the connection's requests: the peer, and the client behind it if the peer is a gateway.
     pub(crate) fn source(&self) -> Source {
         Source {
-            peer: self.shared.origin.peer.ip(),
+            peer: self.shared.params.peer.ip(),
             gateway_client: self
                 .shared
                 .gateway_client
@@ -161,20 +162,20 @@ impl Connection {
     }
 
     pub(crate) fn requires_certificate(&self) -> bool {
-        self.shared.origin.requires_certificate
+        self.shared.params.requires_certificate
     }
 
     /// Address of this side.
     pub fn local(&self) -> SocketAddr {
-        self.shared.origin.local
+        self.shared.params.local
     }
 
     /// Which of the server's addresses the peer connected to, counted from 0; 0 on the client side.
     pub fn listener(&self) -> usize {
-        self.shared.origin.listener
+        self.shared.params.listener
     }
 
-    /// Whether it is encrypted.
+    /// Whether the connection uses TLS.
     pub fn is_secure(&self) -> bool {
         self.shared.secure.load(Ordering::Relaxed)
     }
@@ -210,7 +211,7 @@ impl Connection {
         if frames.is_empty() {
             return Ok(());
         }
-        self.queue(frames, self.shared.origin.limits.outbox_bytes, false)
+        self.queue(frames, self.shared.params.limits.outbox_bytes, false)
     }
 
     /// `urgent` frames are not refused when the budget of all connections is used up.
@@ -222,7 +223,7 @@ impl Connection {
     ) -> Result<(), SendError> {
         {
             let mut outbox = self.shared.outbox.lock();
-            self.allowed(outbox.len(), frames.len(), limit, urgent)?;
+            self.check_capacity(outbox.len(), frames.len(), limit, urgent)?;
             self.budgets().queued.add(frames.len());
             outbox.append(frames);
         }
@@ -232,7 +233,7 @@ impl Connection {
 
     /// Whether `more` bytes may be queued behind `waiting` ones. Called with the outbox locked: the task sets
     /// `closing` before it empties the outbox for the last time, so nothing is queued after that.
-    fn allowed(
+    fn check_capacity(
         &self,
         waiting: usize,
         more: usize,
@@ -250,12 +251,12 @@ impl Connection {
                 limit,
             });
         }
-        let all = &self.budgets().queued;
-        if all.is_full() && queued > 0 && !urgent {
+        let budget = &self.budgets().queued;
+        if budget.is_full() && queued > 0 && !urgent {
             return Err(SendError::AllFull {
                 peer: self.peer(),
-                queued: all.used(),
-                limit: all.limit(),
+                queued: budget.used(),
+                limit: budget.limit(),
             });
         }
         Ok(())
@@ -305,17 +306,17 @@ impl Connection {
         now: Instant,
         cx: &Context<'_>,
     ) -> Result<PendingCall, CallError> {
-        let origin = &self.shared.origin;
+        let params = &self.shared.params;
         let pending = self.begin_call(code, timeout, Some(cx.waker().clone()), now)?;
-        if origin.signer.is_some() {
+        if params.signer.is_some() {
             // The signature covers the fields as they are sent, so the request must be built first.
             let mut request = Command::request_with(code, header).with_body(body.clone());
             request.opaque = pending.opaque;
             self.push_request(&mut request)?;
             return Ok(pending);
         }
-        let serialize = self.serialize_of_request(code).unwrap_or_default();
-        let limits = &origin.limits;
+        let serialize = self.request_encoding(code).unwrap_or_default();
+        let limits = &params.limits;
         {
             let mut outbox = self.shared.outbox.lock();
             let before = outbox.len();
@@ -323,7 +324,7 @@ impl Connection {
             let allowed = if len > limits.max_frame_len {
                 Err(self.too_long(len))
             } else {
-                self.allowed(before, len, limits.outbox_bytes, false)
+                self.check_capacity(before, len, limits.outbox_bytes, false)
             };
             if let Err(error) = allowed {
                 outbox.truncate(before);
@@ -343,14 +344,14 @@ impl Connection {
         now: Instant,
     ) -> Result<PendingCall, CallError> {
         let shared = &self.shared;
-        let limit = shared.origin.limits.calls;
-        let begun = shared.calls.begin(code, timeout, limit, waker, now);
-        let opaque = begun.map_err(|refused| match refused {
-            Refused::TooMany => CallError::TooMany {
+        let limit = shared.params.limits.calls;
+        let started = shared.calls.begin(code, timeout, limit, waker, now);
+        let opaque = started.map_err(|refused| match refused {
+            BeginError::TooMany => CallError::TooMany {
                 peer: self.peer(),
                 limit,
             },
-            Refused::Ended(reason) => SendError::Closed {
+            BeginError::Closed(reason) => SendError::Closed {
                 peer: self.peer(),
                 reason,
             }
@@ -365,27 +366,27 @@ impl Connection {
     }
 
     /// The encoding of requests, or `None` if each request states its own.
-    fn serialize_of_request(&self, code: i32) -> Option<SerializeType> {
-        match self.shared.origin.serialize {
+    fn request_encoding(&self, code: i32) -> Option<SerializeType> {
+        match self.shared.params.serialize {
             // A binary header has 16 bits for the code.
             _ if i16::try_from(code).is_err() => Some(SerializeType::Json),
-            RequestSerialize::AsIs => None,
-            RequestSerialize::Always(serialize) => Some(serialize),
-            RequestSerialize::AsPeer => Some(self.peer_serialize()),
+            RequestEncoding::AsIs => None,
+            RequestEncoding::Always(serialize) => Some(serialize),
+            RequestEncoding::AsPeer => Some(self.peer_serialize()),
         }
     }
 
     fn push_request(&self, request: &mut Command) -> Result<(), SendError> {
-        let origin = &self.shared.origin;
-        if let Some(serialize) = self.serialize_of_request(request.code) {
+        let params = &self.shared.params;
+        if let Some(serialize) = self.request_encoding(request.code) {
             request.serialize = serialize;
         }
-        if let Some(signer) = &origin.signer {
+        if let Some(signer) = &params.signer {
             signer.sign(request);
         }
         let mut frames = FrameBuffer::new();
         let len = frames.push(request);
-        let sent = if len > origin.limits.max_frame_len {
+        let sent = if len > params.limits.max_frame_len {
             Err(self.too_long(len))
         } else {
             self.send(&mut frames)
@@ -407,7 +408,7 @@ impl Connection {
         }
     }
 
-    /// Ends the connection soon. What waits to be written is offered to the socket once. If it is called several
+    /// Asks the connection's task to close the connection, after one attempt to write what is queued. If called several
     /// times, the first reason is kept.
     pub fn close(&self, reason: CloseReason) {
         self.shared.close_reason.lock().get_or_insert(reason);
@@ -416,17 +417,17 @@ impl Connection {
         self.shared.waker.wake();
     }
 
-    /// Whether it has ended or is about to end.
+    /// Whether the connection is closed or closing.
     pub fn is_closed(&self) -> bool {
         self.shared.closing.load(Ordering::Acquire)
     }
 
-    /// Why it ended, if it has.
+    /// Why the connection was closed, if it was.
     pub fn close_reason(&self) -> Option<CloseReason> {
         self.shared.close_reason.lock().clone()
     }
 
-    /// Waits until its task has ended and the socket is closed.
+    /// Waits until the connection's task has ended and the socket is closed.
     pub async fn closed(&self) {
         loop {
             let end = self.shared.end.notified();
@@ -438,26 +439,25 @@ impl Connection {
     }
 
     pub(crate) fn budgets(&self) -> &Arc<Budgets> {
-        &self.shared.origin.budgets
+        &self.shared.params.budgets
     }
 
     /// Whether this side opened the connection. A client reads even while much waits to be written: those bytes are
     /// its own requests, and if both sides stopped reading until the other reads, they would wait for ever.
     pub(crate) fn is_client(&self) -> bool {
-        self.shared.origin.silence.is_some()
+        self.shared.params.dead_peer_timeout.is_some()
     }
 
-    /// See [`Origin::silence`].
-    pub(crate) fn silence(&self) -> Option<Duration> {
-        self.shared.origin.silence
+    pub(crate) fn dead_peer_timeout(&self) -> Option<Duration> {
+        self.shared.params.dead_peer_timeout
     }
 
     pub(crate) fn limits(&self) -> &Limits {
-        &self.shared.origin.limits
+        &self.shared.params.limits
     }
 
     /// Waits until the connection is to be closed. Used before its task starts.
-    pub(crate) async fn close_asked(&self) -> CloseReason {
+    pub(crate) async fn close_requested(&self) -> CloseReason {
         poll_fn(|cx| {
             self.shared.waker.register(cx.waker());
             let draining = self.shared.draining.load(Ordering::Acquire);
@@ -509,7 +509,7 @@ impl Connection {
         self.shared.closing.store(true, Ordering::Release);
         {
             let mut outbox = self.shared.outbox.lock();
-            self.budgets().queued.give(outbox.len());
+            self.budgets().queued.release(outbox.len());
             outbox.clear();
         }
         self.shared.unwritten.store(0, Ordering::Relaxed);
@@ -518,8 +518,8 @@ impl Connection {
             .end_all(reason, || self.closed_error().into());
     }
 
-    /// Wakes those that wait in [`closed`](Self::closed). Called after [`end`](Self::end) and after the service was
-    /// told.
+    /// Wakes the tasks that wait in [`closed`](Self::closed). Called after [`end`](Self::end) and after the service was
+    /// notified.
     pub(crate) fn set_ended(&self) {
         self.shared.ended.store(true, Ordering::Release);
         self.shared.end.notify_waiters();

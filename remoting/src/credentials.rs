@@ -36,13 +36,13 @@ impl Credentials {
         &self.access_key
     }
 
-    /// Shows a server that this client knows the secret. See [`SigningKey::prove`].
+    /// Proves to a server that this client knows the secret. See [`SigningKey::prove`].
     #[doc(hidden)]
     pub fn prove(&self, content: &[u8]) -> Proof {
         self.key.prove(content)
     }
 
-    /// Whether these are its access key and secret key. Takes equally long for a wrong and a right secret.
+    /// Whether the given keys match these credentials. The secret is compared in constant time.
     #[doc(hidden)]
     pub fn are(&self, access_key: &str, secret_key: &str) -> bool {
         let signature = SigningKey::new(secret_key).sign([], access_key.as_bytes());

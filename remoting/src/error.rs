@@ -1,4 +1,4 @@
-//! Errors between two peers, and the reasons for which a connection ends.
+//! Transport errors: why a connection closed, why a frame could not be queued, and why a request got no answer.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -14,13 +14,13 @@ pub enum CloseReason {
     #[error("closed by the peer")]
     Peer,
     /// Nothing was received or sent for the idle time.
-    #[error("idle: nothing received or sent for {}", seconds(*.after))]
+    #[error("idle: nothing received or sent for {}", format_duration(*.after))]
     Idle {
         /// The idle time that ran out.
         after: Duration,
     },
     /// Bytes waited to be written and the peer accepted none.
-    #[error("the peer took none of {waiting} waiting bytes for {}", seconds(*.after))]
+    #[error("the peer took none of {waiting} waiting bytes for {}", format_duration(*.after))]
     WriteStall {
         /// The time without progress.
         after: Duration,
@@ -28,7 +28,7 @@ pub enum CloseReason {
         waiting: usize,
     },
     /// A frame was not complete in time.
-    #[error("a frame was begun and not finished within {}", seconds(*.after))]
+    #[error("a frame was begun and not finished within {}", format_duration(*.after))]
     SlowFrame {
         /// The time allowed for a frame.
         after: Duration,
@@ -55,7 +55,7 @@ pub enum CloseReason {
         limit: usize,
     },
     /// A call timed out, and the peer had sent nothing at all for the time allowed.
-    #[error("requests went unanswered and nothing else came from the peer for {}", seconds(*.after))]
+    #[error("requests went unanswered and nothing else came from the peer for {}", format_duration(*.after))]
     Silent {
         /// The time a peer may be silent.
         after: Duration,
@@ -86,7 +86,7 @@ pub enum SendError {
     Closed {
         /// The other side.
         peer: SocketAddr,
-        /// Why.
+        /// Why the connection ended.
         reason: CloseReason,
     },
     /// Too much waits to be written to this peer.
@@ -135,7 +135,7 @@ pub enum CallError {
         /// What failed.
         reason: Arc<str>,
     },
-    /// The last attempts to connect failed, and the pause before the next one is not over.
+    /// The last attempts to connect failed, and the backoff has not elapsed.
     #[error("cannot connect to {addr}, next attempt in {} ms: {reason}", .wait.as_millis())]
     BackingOff {
         /// Address as given.
@@ -181,7 +181,7 @@ impl CallError {
     }
 }
 
-fn seconds(time: Duration) -> String {
+fn format_duration(time: Duration) -> String {
     if time < Duration::from_secs(10) && time.subsec_millis() != 0 {
         format!("{} ms", time.as_millis())
     } else {

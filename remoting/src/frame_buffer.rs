@@ -1,5 +1,5 @@
-//! Frames that wait to be written. Heads are encoded into one buffer, large bodies are kept as they are, and the
-//! socket gets all of them in one call.
+//! A queue of outgoing frames for vectored writes. The *head* of each frame (length prefix and header) is encoded into
+//! a shared buffer, and large bodies are referenced without copying.
 
 use std::collections::VecDeque;
 use std::io::IoSlice;
@@ -11,15 +11,15 @@ use minimq_protocol::{
 
 use crate::buffer_pool;
 
-/// Shorter bodies are copied behind their head, which costs less than one more piece to write.
+/// Shorter bodies are copied after their head, which is cheaper than one more slice to write.
 const COPY_BELOW: usize = 2048;
 /// The number of pieces in one system call.
 pub(crate) const MAX_SLICES: usize = 128;
 
-/// A buffer with less than this in it is enlarged; otherwise a second one follows it.
-const SMALL: usize = buffer_pool::size_of_class(buffer_pool::SMALLEST) / 2;
+/// A buffer with at most this many bytes grows in place; a fuller one is followed by a new buffer.
+const MAX_GROWABLE_LEN: usize = buffer_pool::size_of_class(buffer_pool::SMALLEST) / 2;
 /// Room reserved for one head.
-const USUAL_HEAD: usize = 768;
+const TYPICAL_HEAD_LEN: usize = 768;
 
 enum Piece {
     /// This many bytes from the front of `heads`.
@@ -57,7 +57,7 @@ impl FrameBuffer {
 
     /// Appends a command. Copies its body if it is short, shares it otherwise. Returns the frame's length.
     pub fn push(&mut self, command: &Command) -> usize {
-        let head = self.head(command.body.len(), |out| command.encode_head(out));
+        let head = self.push_head(command.body.len(), |out| command.encode_head(out));
         self.push_body(&command.body);
         head + command.body.len()
     }
@@ -65,7 +65,7 @@ impl FrameBuffer {
     /// Appends a command whose body continues with the slices in `body`. Returns the frame's length.
     pub fn push_with_slices(&mut self, command: &Command, body: &[Bytes]) -> usize {
         let body_len = command.body.len() + body.iter().map(Bytes::len).sum::<usize>();
-        let head = self.head(body_len, |out| command.encode_head_for(out, body_len));
+        let head = self.push_head(body_len, |out| command.encode_head_for(out, body_len));
         self.push_body(&command.body);
         for slice in body {
             self.push_body(slice);
@@ -83,7 +83,7 @@ impl FrameBuffer {
         body: &[Bytes],
     ) -> usize {
         let body_len = body.iter().map(Bytes::len).sum();
-        let head = self.head(body_len, |out| {
+        let head = self.push_head(body_len, |out| {
             encode_answer_head(out, to.serialize, to.opaque, code, remark, header, body_len);
         });
         for slice in body {
@@ -102,7 +102,7 @@ impl FrameBuffer {
         header: &impl Header<'h>,
         body: &Bytes,
     ) -> usize {
-        let head = self.head(body.len(), |out| {
+        let head = self.push_head(body.len(), |out| {
             encode_request_head(out, serialize, code, opaque, header, body.len());
         });
         self.push_body(body);
@@ -117,28 +117,28 @@ impl FrameBuffer {
     /// Removes all but the first `len` bytes.
     pub(crate) fn truncate(&mut self, len: usize) {
         while self.len > len {
-            let over = self.len - len;
-            let (cut, whole) = match self.pieces.back_mut() {
+            let excess = self.len - len;
+            let (removed, is_piece_empty) = match self.pieces.back_mut() {
                 None => return,
                 Some(Piece::Heads(n)) => {
-                    let cut = over.min(*n);
-                    self.heads.truncate(self.heads.len() - cut);
-                    *n -= cut;
-                    (cut, *n == 0)
+                    let removed = excess.min(*n);
+                    self.heads.truncate(self.heads.len() - removed);
+                    *n -= removed;
+                    (removed, *n == 0)
                 }
                 Some(Piece::Full(buffer)) => {
-                    let cut = over.min(buffer.len());
-                    buffer.truncate(buffer.len() - cut);
-                    (cut, buffer.is_empty())
+                    let removed = excess.min(buffer.len());
+                    buffer.truncate(buffer.len() - removed);
+                    (removed, buffer.is_empty())
                 }
                 Some(Piece::Body(body)) => {
-                    let cut = over.min(body.len());
-                    body.truncate(body.len() - cut);
-                    (cut, body.is_empty())
+                    let removed = excess.min(body.len());
+                    body.truncate(body.len() - removed);
+                    (removed, body.is_empty())
                 }
             };
-            self.len -= cut;
-            if whole {
+            self.len -= removed;
+            if is_piece_empty {
                 self.pieces.pop_back();
             }
         }
@@ -154,8 +154,8 @@ impl FrameBuffer {
             return;
         }
         let full = |piece: &Piece| matches!(piece, Piece::Full(_));
-        if other.pieces.iter().any(full) || other.heads.len() > SMALL {
-            self.seal();
+        if other.pieces.iter().any(full) || other.heads.len() > MAX_GROWABLE_LEN {
+            self.detach_heads();
             self.pieces.append(&mut other.pieces);
             std::mem::swap(&mut self.heads, &mut other.heads);
             self.len += other.len;
@@ -179,14 +179,14 @@ impl FrameBuffer {
         self.len = 0;
         for piece in self.pieces.drain(..) {
             if let Piece::Full(buffer) = piece {
-                buffer_pool::give(buffer);
+                buffer_pool::recycle(buffer);
             }
         }
         if self.pieces.capacity() > 2 * MAX_SLICES {
             self.pieces = VecDeque::new();
         }
         if self.heads.capacity() > 0 {
-            buffer_pool::give(std::mem::take(&mut self.heads));
+            buffer_pool::recycle(std::mem::take(&mut self.heads));
         }
     }
 
@@ -218,7 +218,7 @@ impl FrameBuffer {
             return;
         }
         while written > 0 {
-            let whole = match self.pieces.front_mut() {
+            let is_piece_empty = match self.pieces.front_mut() {
                 None => return,
                 Some(Piece::Heads(n)) => {
                     let part = written.min(*n);
@@ -232,7 +232,7 @@ impl FrameBuffer {
                     bytes::Buf::advance(buffer, part);
                     written -= part;
                     if buffer.is_empty() {
-                        buffer_pool::give(std::mem::take(buffer));
+                        buffer_pool::recycle(std::mem::take(buffer));
                         true
                     } else {
                         false
@@ -245,7 +245,7 @@ impl FrameBuffer {
                     body.is_empty()
                 }
             };
-            if whole {
+            if is_piece_empty {
                 self.pieces.pop_front();
             }
         }
@@ -257,15 +257,15 @@ impl FrameBuffer {
         let capacity = self.heads.capacity();
         if capacity == 0 {
             self.heads = buffer_pool::take(buffer_pool::SMALLEST);
-        } else if capacity - self.heads.len() < more && self.heads.len() > SMALL {
-            self.seal();
+        } else if capacity - self.heads.len() < more && self.heads.len() > MAX_GROWABLE_LEN {
+            self.detach_heads();
             self.heads = buffer_pool::take(buffer_pool::class_above(capacity));
         }
         &mut self.heads
     }
 
-    /// Turns the content of `heads` into pieces of its own.
-    fn seal(&mut self) {
+    /// Moves the content of `heads` into `Piece::Full` pieces, so that `heads` can be replaced.
+    fn detach_heads(&mut self) {
         let mut rest = std::mem::take(&mut self.heads);
         for piece in &mut self.pieces {
             if let Piece::Heads(n) = piece {
@@ -279,9 +279,9 @@ impl FrameBuffer {
         }
     }
 
-    fn head(&mut self, body_len: usize, encode: impl FnOnce(&mut BytesMut)) -> usize {
+    fn push_head(&mut self, body_len: usize, encode: impl FnOnce(&mut BytesMut)) -> usize {
         let copied = if body_len < COPY_BELOW { body_len } else { 0 };
-        let heads = self.heads_mut(USUAL_HEAD + copied);
+        let heads = self.heads_mut(TYPICAL_HEAD_LEN + copied);
         let before = heads.len();
         encode(heads);
         let added = heads.len() - before;

@@ -1,4 +1,5 @@
-//! [`FrameStream`]: a connection that reads and writes whole frames without interpreting them, for a relay.
+//! [`FrameStream`]: a connection that reads and writes whole frames without parsing them. The proxy uses it to relay
+//! frames between clients and servers.
 
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
@@ -13,18 +14,18 @@ use tokio_util::io::poll_read_buf;
 
 use crate::budget::{Budget, Budgets};
 use crate::frame_buffer::{FrameBuffer, MAX_SLICES};
-use crate::reader::{NoRoom, Reader};
+use crate::reader::{BudgetExhausted, Reader};
 use crate::stream::{SocketOrPipe, Stream, set_reset_on_close};
 
-/// The memory that many streams share.
+/// A memory budget that many streams share.
 #[derive(Debug)]
 pub struct FrameBudget(Arc<Budgets>);
 
 impl FrameBudget {
-    /// `limit` applies to unwritten bytes, and again to incomplete frames.
+    /// `limit` applies separately to unwritten bytes and to partly received frames.
     pub fn new(limit: usize) -> Self {
         Self(Arc::new(Budgets {
-            begun: Budget::new(limit.max(MAX_FRAME_LEN)),
+            partial_frames: Budget::new(limit.max(MAX_FRAME_LEN)),
             queued: Budget::new(limit),
         }))
     }
@@ -34,13 +35,13 @@ impl FrameBudget {
         self.0.queued.is_full()
     }
 
-    /// The bytes of both kinds.
+    /// The unwritten bytes plus the bytes of partly received frames.
     pub fn used(&self) -> usize {
-        self.0.begun.used() + self.0.queued.used()
+        self.0.partial_frames.used() + self.0.queued.used()
     }
 }
 
-/// Frames that wait to be written, and count to a budget.
+/// Frames that wait to be written, and count against a budget.
 pub struct FrameQueue {
     frames: FrameBuffer,
     budgets: Arc<Budgets>,
@@ -72,7 +73,7 @@ impl FrameQueue {
 
     /// Discards all frames.
     pub fn clear(&mut self) {
-        self.budgets.queued.give(self.frames.len());
+        self.budgets.queued.release(self.frames.len());
         self.frames.clear();
     }
 
@@ -103,8 +104,8 @@ pub struct FrameStream {
     written_bytes: u64,
 }
 
-impl From<NoRoom> for io::Error {
-    fn from(NoRoom { frame_len }: NoRoom) -> Self {
+impl From<BudgetExhausted> for io::Error {
+    fn from(BudgetExhausted { frame_len }: BudgetExhausted) -> Self {
         let cause =
             format!("too many incomplete frames leave no room for one of {frame_len} bytes");
         Self::new(io::ErrorKind::OutOfMemory, cause)
@@ -112,18 +113,18 @@ impl From<NoRoom> for io::Error {
 }
 
 impl FrameStream {
-    /// `prefix` is what has been read from the socket already.
+    /// Wraps a socket. `prefix` has the bytes that were already read from it.
     ///
     /// # Errors
     /// The budget has no room.
-    pub fn of_socket(socket: Stream, prefix: &[u8], budget: &FrameBudget) -> io::Result<Self> {
+    pub fn from_socket(socket: Stream, prefix: &[u8], budget: &FrameBudget) -> io::Result<Self> {
         let mut stream = Self::new(SocketOrPipe::Left(socket), budget);
-        stream.reader.room()?.extend_from_slice(prefix);
+        stream.reader.prepare_read()?.extend_from_slice(prefix);
         Ok(stream)
     }
 
-    /// For a server of the same process.
-    pub fn of_pipe(pipe: DuplexStream, budget: &FrameBudget) -> Self {
+    /// Wraps a pipe to a server in the same process.
+    pub fn from_pipe(pipe: DuplexStream, budget: &FrameBudget) -> Self {
         Self::new(SocketOrPipe::Right(pipe), budget)
     }
 
@@ -141,7 +142,7 @@ impl FrameStream {
         set_reset_on_close(&self.stream, true);
     }
 
-    /// The bytes that the peer has taken so far.
+    /// The number of bytes written so far.
     pub fn written_bytes(&self) -> u64 {
         self.written_bytes
     }
@@ -155,13 +156,13 @@ impl FrameStream {
             {
                 return Poll::Ready(Ok(frame));
             }
-            let buffer = self.reader.room()?;
+            let buffer = self.reader.prepare_read()?;
             let room = buffer.capacity() - buffer.len();
             match poll_read_buf(Pin::new(&mut self.stream), cx, buffer)? {
                 Poll::Ready(0) => return Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into())),
-                Poll::Ready(read) => self.reader.filled(read, room),
+                Poll::Ready(read) => self.reader.record_read(read, room),
                 Poll::Pending => {
-                    self.reader.rest()?;
+                    self.reader.shrink_when_idle()?;
                     return Poll::Pending;
                 }
             }
@@ -177,7 +178,7 @@ impl FrameStream {
                 Ok(0) | Err(_) => self.output.clear(),
                 Ok(written) => {
                     self.output.frames.advance(written);
-                    self.output.budgets.queued.give(written);
+                    self.output.budgets.queued.release(written);
                     self.written_bytes += written as u64;
                 }
             }

@@ -1,4 +1,5 @@
-//! Notices a gRPC client at a remoting port. Its own errors do not say that the port is wrong.
+//! Detects a gRPC client that has connected to a port of RocketMQ's remoting protocol by mistake, so that the server
+//! can log the right port. The client's own errors do not reveal the mistake.
 
 use std::io;
 use std::sync::atomic::{AtomicU16, Ordering};
@@ -10,18 +11,17 @@ const PREFACE: &[u8] = b"PRI * HTTP/2";
 /// First byte of a TLS connection.
 const HANDSHAKE: u8 = 0x16;
 /// The first message of a TLS client is shorter than this.
-const LOOK_AHEAD: usize = 4096;
+const PEEK_LEN: usize = 4096;
 
-/// 0 while this process has no proxy.
+/// The port of this process's gRPC proxy; 0 if it has none.
 static PROXY_PORT: AtomicU16 = AtomicU16::new(0);
 
-/// Makes the servers of this process name that port.
+/// Sets the gRPC port that the warning recommends.
 pub fn name_proxy_port(port: u16) {
     PROXY_PORT.store(port, Ordering::Relaxed);
 }
 
-/// The line for the log.
-pub(crate) fn advice() -> String {
+pub(crate) fn wrong_port_warning() -> String {
     let port = match PROXY_PORT.load(Ordering::Relaxed) {
         0 => "that of `mqproxy` or `mqbroker --enable-proxy`, 8081 by default".to_owned(),
         port => format!("that of the proxy, {port}"),
@@ -31,14 +31,14 @@ pub(crate) fn advice() -> String {
     )
 }
 
-/// Waits for the first bytes of a connection, and leaves them unread.
-pub(crate) async fn is_at(stream: &TcpStream) -> io::Result<bool> {
+/// Whether the peer is a gRPC client. Waits for the first bytes of the connection, and leaves them unread.
+pub(crate) async fn is_grpc_client(stream: &TcpStream) -> io::Result<bool> {
     let mut first = [0];
     stream.peek(&mut first).await?;
     if first != [HANDSHAKE] && first != [PREFACE[0]] {
         return Ok(false);
     }
-    let mut bytes = vec![0; LOOK_AHEAD];
+    let mut bytes = vec![0; PEEK_LEN];
     let len = stream.peek(&mut bytes).await?;
     Ok(bytes.starts_with(PREFACE) || offers_http2(&bytes[..len]))
 }

@@ -1,5 +1,5 @@
-//! Connections without sockets, for simulations and for roles that share a process. Frames are written, cut and handled
-//! as on any other connection.
+//! Connections over in-memory pipes, for simulations and for servers that share a process. Frames are encoded, parsed
+//! and handled as on a socket.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
@@ -7,33 +7,34 @@ use std::sync::{Arc, Weak};
 
 use tokio::io::DuplexStream;
 
-use crate::connection::{Connection, Origin};
+use crate::connection::{Connection, ConnectionParams};
 use crate::registry::Registry;
 use crate::stream::SocketOrPipe;
 use crate::task::Task;
 use crate::{Client, ClientConfig, Limits, NoServerRequests, ServerHandle, Service, TlsError};
 
-/// Stands for an address that such a connection lacks.
-pub(crate) const ADDRESS: SocketAddr = SocketAddr::V4(SocketAddrV4::new(Ipv4Addr::LOCALHOST, 9));
+/// The placeholder socket address of a pipe.
+pub(crate) const PLACEHOLDER_ADDRESS: SocketAddr =
+    SocketAddr::V4(SocketAddrV4::new(Ipv4Addr::LOCALHOST, 9));
 
-/// What a pipe holds in each direction. Beyond that its writer waits, as at a socket.
+/// The capacity of a pipe in each direction. When it is full the writer waits, as with a socket.
 const PIPE_BYTES: usize = 64 << 10;
 
 /// Opens a pipe to the server at an address. `None` leaves that address to TCP.
 pub type Dialer = Arc<dyn Fn(&str) -> Option<io::Result<DuplexStream>> + Send + Sync>;
 
-/// A server, whatever its service is.
+/// A server that accepts pipes, with its service type erased.
 pub(crate) trait AcceptPipe: Send + Sync {
     fn accept_pipe(self: Arc<Self>, pipe: DuplexStream, peer: SocketAddr) -> io::Result<()>;
 }
 
-/// The way into a running server from its own process. Such connections share the limits and the shutdown of its sockets. They
-/// have no TLS, because their bytes never leave the process.
+/// Connects to a running server from within its process. Such connections are subject to the same limits and shutdown
+/// as the server's sockets. They have no TLS, because their bytes never leave the process.
 #[derive(Debug, Clone)]
 pub struct PipeListener(pub(crate) Weak<dyn AcceptPipe>);
 
 impl PipeListener {
-    /// It does not keep the server alive.
+    /// The listener of `server`. It does not keep the server alive.
     pub fn of(server: &ServerHandle) -> Self {
         server.pipes.clone()
     }
@@ -66,11 +67,11 @@ pub fn client_in_memory(
 /// Serves one connection until it ends. `id` must be unique for the service.
 pub async fn serve_in_memory<S: Service>(service: Arc<S>, id: u64, pipe: DuplexStream) {
     let registry = Registry::new(Limits::default());
-    let connection = Connection::new(Origin {
+    let connection = Connection::new(ConnectionParams {
         id,
-        ..registry.origin(ADDRESS, ADDRESS)
+        ..registry.new_params(PLACEHOLDER_ADDRESS, PLACEHOLDER_ADDRESS)
     });
-    let _membership = registry.add(&connection);
+    let _registration = registry.add(&connection);
     Task::new(connection, service, SocketOrPipe::Right(pipe))
         .run()
         .await;

@@ -1,4 +1,4 @@
-//! Not for users: what our own crates share. It may change in any release.
+//! The parts of the transport that only mini-MQ's crates use. They may change in any release.
 
 use std::sync::Arc;
 
@@ -16,34 +16,34 @@ pub use crate::introduction::verifies_clients;
 pub use crate::listener::Listener;
 pub use crate::local_servers::{LocalServer, local_address};
 pub use crate::loopback_alias::{is_loopback_alias, is_machine_name, look_up, own_ip_towards};
-pub use crate::opener::{Attempt, NewConnection, Opened, Opener};
+pub use crate::opener::{Attempt, NewConnection, OpenResult, Opener};
 
 /// Where the requests of a connection come from, for access control.
 pub fn source_of(connection: &crate::Connection) -> Source {
     connection.source()
 }
 
-/// One limit for the bytes that many clients have not written yet, in the place of each one's `outbox_bytes_all`. They share
-/// a limit for incomplete answers too.
+/// A memory budget that several clients share for their unwritten requests, instead of each client's
+/// `outbox_bytes_all`. The clients also share a budget for partly received answers.
 #[derive(Debug)]
 pub struct SharedOutbox(Arc<Budgets>);
 
 impl SharedOutbox {
-    /// With a limit in bytes.
+    /// Creates a budget of `limit` bytes.
     pub fn new(limit: usize) -> Self {
         Self(Arc::new(Budgets {
-            // This limit ends connections, so it is never below the usual one.
-            begun: Budget::new(limit.max(Limits::default().begun_bytes_all)),
+            // Exceeding this limit closes connections, so it is never set below the default.
+            partial_frames: Budget::new(limit.max(Limits::default().begun_bytes_all)),
             queued: Budget::new(limit),
         }))
     }
 
-    /// Whether the limit is reached. A connection with an empty outbox still takes a request then.
+    /// Whether the limit is reached. Even then, a connection with nothing queued accepts a request.
     pub fn is_full(&self) -> bool {
         self.0.queued.is_full()
     }
 
-    /// As [`Client::with_requests`].
+    /// Creates a client that uses this budget, otherwise like [`Client::with_requests`].
     ///
     /// # Errors
     /// The TLS settings are wrong.
@@ -77,7 +77,12 @@ mod tests {
     async fn what_arrives_for_any_client_counts_to_one_limit() {
         let shared = SharedOutbox::new(0);
         // As if the other clients had used all but 1 MiB.
-        assert!(shared.0.begun.take(shared.0.begun.limit() - (1 << 20)));
+        assert!(
+            shared
+                .0
+                .partial_frames
+                .try_reserve(shared.0.partial_frames.limit() - (1 << 20))
+        );
         let client = shared
             .client(ClientConfig::default(), Arc::new(NoRequests), None)
             .unwrap();

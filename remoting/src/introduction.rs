@@ -1,4 +1,5 @@
-//! A gateway begins each connection to a server by naming the client whose frames follow.
+//! The server side of `INTRODUCE_CLIENT`. A gateway (a proxy that relays clients' frames) sends this request first on
+//! each connection, to pass on the client's real address, much like the PROXY protocol.
 
 use std::net::SocketAddr;
 
@@ -6,7 +7,7 @@ use minimq_protocol::Command;
 use minimq_protocol::code::response;
 use minimq_protocol::internal::gateway::{CERTIFIED_FIELD, CLIENT_FIELD};
 
-use crate::address::plain;
+use crate::address::canonical_addr;
 use crate::answers::Answers;
 use crate::connection::GatewayClient;
 use crate::service::Service;
@@ -17,7 +18,8 @@ pub fn verifies_clients(tls: &ServerTls) -> bool {
     !tls.test_mode && tls.auth_client && tls.client_auth == ClientAuth::Require
 }
 
-/// Handles `INTRODUCE_CLIENT`. It needs no account, because the sender can only lose rights by it unless the service trusts its address.
+/// Handles `INTRODUCE_CLIENT`. The request needs no authentication: unless the service trusts the sender's address, an
+/// introduction can only reduce the sender's permissions.
 pub(crate) fn accept<S: Service>(service: &S, request: &Command, answers: &mut Answers<'_>) {
     let connection = answers.connection().clone();
     let client = request.ext.get(CLIENT_FIELD).unwrap_or_default();
@@ -37,8 +39,8 @@ pub(crate) fn accept<S: Service>(service: &S, request: &Command, answers: &mut A
         .shared
         .gateway_client
         .get_or_init(|| GatewayClient {
-            address: plain(address),
-            is_believed: service.trusts_gateway(connection.peer().ip()),
+            address: canonical_addr(address),
+            is_trusted: service.trusts_gateway(connection.peer().ip()),
         });
     answers.answer(
         request.id(),

@@ -1,5 +1,5 @@
-//! How long requests take until they are answered, by request code and answer code (`RemotingMetricsManager` of
-//! RocketMQ 5.3.3). A server measures only after [`Server::measure`](crate::Server::measure).
+//! Histograms of request latency, by request code and answer code (`RemotingMetricsManager` of RocketMQ 5.3.3).
+//! A *class* is a histogram bucket. A server measures only after [`Server::measure`](crate::Server::measure).
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -7,34 +7,33 @@ use std::time::{Duration, Instant};
 
 use minimq_protocol::code::{request, response};
 
-/// Upper ends of the latency classes in ms. One more class is for all that takes longer.
+/// The upper bounds of the histogram buckets in ms. One more bucket counts all longer latencies.
 pub const CLASS_ENDS_MS: [u64; 9] = [1, 3, 5, 7, 10, 100, 1000, 2000, 3000];
-const CLASSES: usize = CLASS_ENDS_MS.len() + 1;
-/// Name of codes that have none.
+const BUCKETS: usize = CLASS_ENDS_MS.len() + 1;
+/// The label for a code without a name.
 const UNKNOWN: &str = "UNKNOWN";
 
-/// Requests with the same values are counted together.
+/// Selects the histogram in which a request is counted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Kind {
+pub(crate) struct HistogramKey {
     pub(crate) request: i32,
     pub(crate) response: i32,
     pub(crate) oneway: bool,
-    /// Whether the request waited for an event.
-    pub(crate) held: bool,
+    pub(crate) is_long_poll: bool,
 }
 
 /// Latencies of all requests of a server.
 #[derive(Debug)]
 pub struct Latencies {
-    /// Indexed by request, answer, one-way and held. Most combinations never occur, so each is allocated when it is
-    /// first needed.
-    all: Box<[OnceLock<Box<Times>>]>,
+    /// Indexed by the fields of `HistogramKey`. Most combinations never occur, so each histogram is allocated on first
+    /// use.
+    histograms: Box<[OnceLock<Box<Histogram>>]>,
 }
 
 #[derive(Debug, Default)]
-struct Times {
-    classes: [AtomicU64; CLASSES],
-    micros: AtomicU64,
+struct Histogram {
+    buckets: [AtomicU64; BUCKETS],
+    sum_micros: AtomicU64,
 }
 
 /// Latencies of one request code with one answer code.
@@ -46,10 +45,10 @@ pub struct Latency {
     pub response: &'static str,
     /// Whether the request was one-way.
     pub oneway: bool,
-    /// Whether the request waited for an event, as pulls wait for messages.
+    /// Whether the request was a long poll.
     pub held: bool,
     /// The number of requests in each class of [`CLASS_ENDS_MS`]. Not cumulative.
-    pub classes: [u64; CLASSES],
+    pub classes: [u64; BUCKETS],
     /// Sum of all latencies.
     pub sum: Duration,
 }
@@ -77,47 +76,47 @@ impl Latency {
     }
 }
 
-/// Index of a code in its table. Codes without a name share the index behind the last.
-fn place(table: &[(i32, &str)], code: i32) -> usize {
+/// Index of a code in its table. Codes without a name share the index after the last.
+fn index_of(table: &[(i32, &str)], code: i32) -> usize {
     let found = table.binary_search_by_key(&code, |(code, _)| *code);
     found.unwrap_or(table.len())
 }
 
-fn name(table: &[(i32, &'static str)], place: usize) -> &'static str {
-    table.get(place).map_or(UNKNOWN, |(_, name)| *name)
+fn name(table: &[(i32, &'static str)], index: usize) -> &'static str {
+    table.get(index).map_or(UNKNOWN, |(_, name)| *name)
 }
 
 impl Default for Latencies {
     fn default() -> Self {
         let kinds = (request::ALL.len() + 1) * (response::ALL.len() + 1) * 4;
         Self {
-            all: (0..kinds).map(|_| OnceLock::new()).collect(),
+            histograms: (0..kinds).map(|_| OnceLock::new()).collect(),
         }
     }
 }
 
 impl Latencies {
-    pub(crate) fn add(&self, kind: Kind, time: Duration, count: u64) {
-        let request = place(request::ALL, kind.request);
-        let pair = request * (response::ALL.len() + 1) + place(response::ALL, kind.response);
-        let at = pair * 4 + usize::from(kind.oneway) * 2 + usize::from(kind.held);
-        let Some(times) = self.all.get(at) else {
+    pub(crate) fn add(&self, key: HistogramKey, time: Duration, count: u64) {
+        let request = index_of(request::ALL, key.request);
+        let pair = request * (response::ALL.len() + 1) + index_of(response::ALL, key.response);
+        let at = pair * 4 + usize::from(key.oneway) * 2 + usize::from(key.is_long_poll);
+        let Some(histogram) = self.histograms.get(at) else {
             return;
         };
-        let times = times.get_or_init(Box::default);
+        let histogram = histogram.get_or_init(Box::default);
         let micros = u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
         let class = CLASS_ENDS_MS.iter().filter(|end| micros > **end * 1000);
-        if let Some(class) = times.classes.get(class.count()) {
+        if let Some(class) = histogram.buckets.get(class.count()) {
             class.fetch_add(count, Ordering::Relaxed);
         }
         let sum = micros.saturating_mul(count);
-        times.micros.fetch_add(sum, Ordering::Relaxed);
+        histogram.sum_micros.fetch_add(sum, Ordering::Relaxed);
     }
 
     /// All combinations that have occurred.
     pub fn list(&self) -> Vec<Latency> {
-        let of = |(at, times): (usize, &OnceLock<Box<Times>>)| {
-            let times = times.get()?;
+        let snapshot = |(at, histogram): (usize, &OnceLock<Box<Histogram>>)| {
+            let histogram = histogram.get()?;
             let pair = at / 4;
             Some(Latency {
                 request: name(request::ALL, pair / (response::ALL.len() + 1)),
@@ -125,40 +124,45 @@ impl Latencies {
                 oneway: at & 2 != 0,
                 held: at & 1 != 0,
                 classes: std::array::from_fn(|class| {
-                    let count = times.classes.get(class);
+                    let count = histogram.buckets.get(class);
                     count.map_or(0, |count| count.load(Ordering::Relaxed))
                 }),
-                sum: Duration::from_micros(times.micros.load(Ordering::Relaxed)),
+                sum: Duration::from_micros(histogram.sum_micros.load(Ordering::Relaxed)),
             })
         };
-        self.all.iter().enumerate().filter_map(of).collect()
+        self.histograms
+            .iter()
+            .enumerate()
+            .filter_map(snapshot)
+            .collect()
     }
 }
 
-/// Counts the answers of one read. Consecutive ones of the same kind are added in one step.
+/// Records the latencies of the requests from one socket read. Consecutive answers with the same key are added in one
+/// step.
 #[derive(Debug)]
-pub(crate) struct Tally {
+pub(crate) struct LatencyRecorder {
     latencies: Option<Arc<Latencies>>,
-    begun: Instant,
+    started_at: Instant,
     /// Code of the request that is answered next.
     pub(crate) request: i32,
-    row: Option<(Kind, u64)>,
+    pending: Option<(HistogramKey, u64)>,
 }
 
-impl Tally {
+impl LatencyRecorder {
     pub(crate) fn new(latencies: Option<Arc<Latencies>>) -> Self {
         Self {
             latencies,
-            begun: Instant::now(),
+            started_at: Instant::now(),
             request: 0,
-            row: None,
+            pending: None,
         }
     }
 
     /// Called when the requests of a read are about to be handled.
     pub(crate) fn begin(&mut self) {
         if self.latencies.is_some() {
-            self.begun = Instant::now();
+            self.started_at = Instant::now();
         }
     }
 
@@ -166,58 +170,58 @@ impl Tally {
         if self.latencies.is_none() {
             return;
         }
-        let kind = Kind {
+        let key = HistogramKey {
             request: self.request,
             response,
             oneway,
-            held: false,
+            is_long_poll: false,
         };
-        match &mut self.row {
-            Some((known, count)) if *known == kind => *count += 1,
+        match &mut self.pending {
+            Some((known, count)) if *known == key => *count += 1,
             _ => {
-                self.end();
-                self.row = Some((kind, 1));
+                self.flush();
+                self.pending = Some((key, 1));
             }
         }
     }
 
-    /// Adds what is not added yet.
-    pub(crate) fn end(&mut self) {
-        if let (Some(latencies), Some((kind, count))) = (&self.latencies, self.row.take()) {
-            latencies.add(kind, self.begun.elapsed(), count);
+    /// Adds the pending answers to their histogram.
+    pub(crate) fn flush(&mut self) {
+        if let (Some(latencies), Some((key, count))) = (&self.latencies, self.pending.take()) {
+            latencies.add(key, self.started_at.elapsed(), count);
         }
     }
 
-    /// Returns a counter for one answer that is sent later.
-    pub(crate) fn later(&self) -> Later {
-        Later {
+    /// Returns a recorder for an answer that is sent later.
+    pub(crate) fn deferred(&self) -> DeferredLatency {
+        DeferredLatency {
             latencies: self.latencies.clone(),
-            begun: self.begun,
+            started_at: self.started_at,
             request: self.request,
-            held: false,
+            is_long_poll: false,
         }
     }
 }
 
-/// Counts an answer that is sent later.
+/// Records the latency of an answer that is sent later.
 #[derive(Debug)]
-pub(crate) struct Later {
+pub(crate) struct DeferredLatency {
     latencies: Option<Arc<Latencies>>,
-    begun: Instant,
+    started_at: Instant,
     request: i32,
-    pub(crate) held: bool,
+    pub(crate) is_long_poll: bool,
 }
 
-impl Later {
+impl DeferredLatency {
     pub(crate) fn answered(&self, response: i32, oneway: bool, count: u64) {
         if let Some(latencies) = &self.latencies {
-            let kind = Kind {
+            let key = HistogramKey {
                 request: self.request,
                 response,
                 oneway,
-                held: self.held,
+                is_long_poll: self.is_long_poll,
             };
-            latencies.add(kind, self.begun.elapsed(), count);
+            latencies.add(key, self.started_at.elapsed(), count);
         }
     }
 }
@@ -226,11 +230,11 @@ impl Later {
 mod tests {
     use super::*;
 
-    const SEND: Kind = Kind {
+    const SEND: HistogramKey = HistogramKey {
         request: request::SEND_MESSAGE_V2,
         response: response::SUCCESS,
         oneway: false,
-        held: false,
+        is_long_poll: false,
     };
 
     #[test]
@@ -239,7 +243,7 @@ mod tests {
         latencies.add(SEND, Duration::from_millis(1), 2);
         latencies.add(SEND, Duration::from_micros(1001), 1);
         latencies.add(SEND, Duration::from_secs(4), 1);
-        let unknown = Kind {
+        let unknown = HistogramKey {
             request: -7,
             oneway: true,
             ..SEND
@@ -261,7 +265,7 @@ mod tests {
     #[test]
     fn a_row_of_the_same_is_counted_once_it_ends() {
         let latencies = Arc::new(Latencies::default());
-        let mut tally = Tally::new(Some(latencies.clone()));
+        let mut tally = LatencyRecorder::new(Some(latencies.clone()));
         tally.request = request::SEND_MESSAGE_V2;
         for code in [0, 0, 14] {
             tally.answered(code, false);
@@ -271,9 +275,9 @@ mod tests {
             list.iter().map(|of| of.classes.iter().sum()).collect()
         };
         assert_eq!(counts(), [2]);
-        tally.end();
+        tally.flush();
         assert_eq!(counts(), [2, 1]);
-        tally.end();
+        tally.flush();
         assert_eq!(counts(), [2, 1]);
     }
 }

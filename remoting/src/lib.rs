@@ -1,9 +1,9 @@
 //! Transport of mini-MQ: remoting servers and clients on tokio. Speaks the protocol of `RemotingCommand` in RocketMQ
 //! 4.9.8.
 //!
-//! To read the code, begin with `service`, the interface of a role. Continue with `task`, which runs one connection
-//! between `reader` and `FrameBuffer`, then `server` and `client`. `minimq_protocol` defines what frames
-//! contain.
+//! To read the code, begin with `service`, the interface that a broker or name server implements. Continue with `task`,
+//! which runs one connection, reading through `reader` and writing through `FrameBuffer`; then `server` and `client`.
+//! `minimq_protocol` defines what frames contain.
 //!
 //! ```
 //! use std::{sync::Arc, time::Duration};

@@ -1,4 +1,4 @@
-//! The limits of connections.
+//! Memory, concurrency and time limits for the connections of a remoting server or client.
 
 use std::time::Duration;
 
@@ -22,8 +22,8 @@ pub struct Limits {
     pub pause_bytes: usize,
     /// Bytes of incomplete frames, all connections together.
     pub begun_bytes_all: usize,
-    /// Bytes that wait to be written, all connections together. Beyond this, a peer for which bytes wait is not read,
-    /// and nothing more is queued for it.
+    /// Bytes that wait to be written, all connections together. Beyond this, a connection that has unwritten bytes is
+    /// not read from, and nothing more is queued on it.
     pub outbox_bytes_all: usize,
     /// A connection that neither receives nor sends anything for this long is closed.
     pub idle: Duration,

@@ -7,8 +7,10 @@ use std::task::{Context, Poll};
 use socket2::SockRef;
 use tokio::net::{TcpListener, TcpStream};
 
-/// While any thread starts a child process, that child has a copy of each descriptor. A socket that is only closed meanwhile goes on
-/// taking connections, and its server cannot start again. This one stops listening first.
+/// A TCP listener that shuts its socket down when dropped.
+///
+/// While any thread spawns a child process, the child holds a copy of every file descriptor. A socket that is merely
+/// closed during that time keeps listening, so its server could not bind the port again.
 #[derive(Debug)]
 pub struct Listener(TcpListener);
 
@@ -47,7 +49,7 @@ impl TryFrom<std::net::TcpListener> for Listener {
 
 impl Drop for Listener {
     fn drop(&mut self) {
-        // Systems other than Linux may refuse this for a listening socket. There, closing has to do.
+        // Systems other than Linux may refuse to shut down a listening socket. There, the socket is only closed.
         let _ = SockRef::from(&self.0).shutdown(Shutdown::Read);
     }
 }

@@ -1,5 +1,6 @@
-//! The servers of this process, by the addresses that they advertise. Such an address may work only from outside, or lead to another
-//! server from here, so the other parts of the process dial the listening socket.
+//! Maps the addresses that this process's servers advertise to the addresses on which they listen. An advertised
+//! address may work only from outside (as behind NAT), or lead to another server from here, so clients in the same
+//! process dial the listening socket instead.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Weak};
@@ -10,24 +11,27 @@ use crate::address::reserve;
 
 static SERVERS: Mutex<Vec<Weak<LocalServer>>> = Mutex::new(Vec::new());
 
-/// A port of this process. [`local_address`] finds it until this is dropped.
+/// A registered listening port of this process. [`local_address`] finds it until this value is dropped.
 pub struct LocalServer {
     listening: SocketAddr,
-    ip_in_rules: Option<IpAddr>,
+    acl_ip: Option<IpAddr>,
     is_advertised: Box<dyn Fn(&str) -> bool + Send + Sync>,
 }
 
 impl LocalServer {
-    /// A server with access control gives its advertised IP address as `ip_in_rules`. While this machine has that address, connections
-    /// come from there, and do not gain what address rules grant to loopback.
+    /// Registers a listening socket. `is_advertised` tests whether an address is one that the server advertises.
+    ///
+    /// A server with access control passes its advertised IP address as `acl_ip`. If this machine has that address,
+    /// local clients dial it instead of loopback, so that they do not gain the permissions that address rules grant to
+    /// loopback.
     pub fn register(
         listening: SocketAddr,
-        ip_in_rules: Option<IpAddr>,
+        acl_ip: Option<IpAddr>,
         is_advertised: impl Fn(&str) -> bool + Send + Sync + 'static,
     ) -> Arc<Self> {
         let server = Arc::new(Self {
             listening,
-            ip_in_rules,
+            acl_ip,
             is_advertised: Box::new(is_advertised),
         });
         let mut servers = SERVERS.lock();
@@ -41,14 +45,14 @@ impl LocalServer {
             return self.listening;
         }
         let ip = self
-            .ip_in_rules
+            .acl_ip
             .filter(|ip| reserve(SocketAddr::new(*ip, 0)).is_ok())
             .unwrap_or(Ipv4Addr::LOCALHOST.into());
         SocketAddr::new(ip, self.listening.port())
     }
 }
 
-/// The address to dial, if a server of this process advertises this one.
+/// The address to dial instead of `advertised`, if that belongs to a server of this process.
 pub fn local_address(advertised: &str) -> Option<SocketAddr> {
     let servers = Vec::from_iter(SERVERS.lock().iter().filter_map(Weak::upgrade));
     let server = servers

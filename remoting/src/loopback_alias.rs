@@ -1,16 +1,17 @@
-//! Debian's `/etc/hosts` gives a machine's own name the address 127.0.1.1. Other machines know that name by another address, so the local
-//! one must not be passed on.
+//! Detects host names that resolve to loopback on this machine, and finds a routable address to advertise instead.
+//! Debian's `/etc/hosts` maps a machine's own name to 127.0.1.1, which is useless to other machines.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use futures_util::future::join_all;
 
-use crate::address::{leading_to, own_ip};
+use crate::address::{own_ip, source_ip_for};
 
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Whether this host may stand for different addresses on different machines, or at different times.
+/// Whether `host` is a name other than `localhost`. Unlike an IP address, it may resolve differently on other machines
+/// or at other times.
 pub fn is_machine_name(host: &str) -> bool {
     let is_ip = host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
     !is_ip
@@ -26,7 +27,7 @@ pub async fn look_up(address: &str) -> Vec<IpAddr> {
     found.map(|address| address.ip()).collect()
 }
 
-/// Whether `host:port` has a machine's name that stands for loopback here.
+/// Whether the host in `host:port` is such a name, and resolves to loopback here.
 pub async fn is_loopback_alias(address: &str) -> bool {
     address
         .rsplit_once(':')
@@ -34,13 +35,16 @@ pub async fn is_loopback_alias(address: &str) -> bool {
         && look_up(address).await.iter().any(IpAddr::is_loopback)
 }
 
-/// This machine's address on the way to the first of these servers that is not on loopback, IPv4 first. Without one, [`own_ip`].
+/// The source address that this machine uses to reach the first of `servers` that is not on loopback, preferring IPv4.
+/// Falls back to [`own_ip`].
 pub async fn own_ip_towards(servers: &[String]) -> IpAddr {
     let found = join_all(servers.iter().map(|server| look_up(server))).await;
     let remote = found.into_iter().flatten().filter(|ip| !ip.is_loopback());
-    let own = remote.filter_map(|ip| {
+    let source_ips = remote.filter_map(|ip| {
         let any = if ip.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
-        leading_to(any, &SocketAddr::new(ip, 9).to_string())
+        source_ip_for(any, &SocketAddr::new(ip, 9).to_string())
     });
-    own.min_by_key(IpAddr::is_ipv6).unwrap_or_else(own_ip)
+    source_ips
+        .min_by_key(IpAddr::is_ipv6)
+        .unwrap_or_else(own_ip)
 }

@@ -1,20 +1,22 @@
-//! Lets the owner of a [`Client`] decide how an address is reached, and make the first requests of each connection.
+//! A hook that customises how a [`Client`] opens connections. It can dial another address, such as a gateway's, and
+//! send handshake requests before the connection joins the pool.
 
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use minimq_protocol::Command;
 
-use crate::client::Lookups;
+use crate::client::DnsLookups;
 use crate::{CallError, Client, CloseReason, Connection};
 
 /// A connection, or the reason why there is none.
-pub type Opened = Result<NewConnection, Arc<str>>;
+pub type OpenResult = Result<NewConnection, Arc<str>>;
 
 /// Makes the connections of a client.
 pub trait Opener: Send + Sync {
-    /// Requests to `addr` wait until this returns, so it must make none through the client.
-    fn open<'a>(&'a self, addr: &'a str, attempt: Attempt<'a>) -> BoxFuture<'a, Opened>;
+    /// Opens a connection for `addr`. The client's requests to `addr` wait until this returns, so sending one from here
+    /// would deadlock.
+    fn open<'a>(&'a self, addr: &'a str, attempt: Attempt<'a>) -> BoxFuture<'a, OpenResult>;
 
     /// Whether servers of this process are dialled at their [local addresses](crate::internal::local_address).
     fn uses_local_addresses(&self) -> bool;
@@ -22,14 +24,14 @@ pub trait Opener: Send + Sync {
 
 /// An attempt to reach one address.
 pub struct Attempt<'a> {
-    /// For requests to other addresses.
+    /// The client, which may be used for requests to other addresses.
     pub client: &'a Client,
-    pub(crate) lookups: &'a mut Lookups,
+    pub(crate) lookups: &'a mut DnsLookups,
 }
 
 impl Attempt<'_> {
     /// Connects to any address, with the client's settings.
-    pub async fn dial(&mut self, addr: &str) -> Opened {
+    pub async fn dial(&mut self, addr: &str) -> OpenResult {
         Ok(NewConnection {
             connection: self.client.dial(addr, self.lookups).await?,
             timeout: self.client.connect_timeout(),

@@ -1,5 +1,5 @@
-//! Reads bytes from a socket and cuts them into frames. Chooses the buffer and how much to read at a time. Frames are
-//! slices of the buffer, nothing is copied.
+//! The read buffer of a connection. Splits the received bytes into frames without copying, and adapts the buffer's size
+//! to the traffic. Memory for partly received frames is charged to a budget that all connections share.
 
 use std::sync::Arc;
 
@@ -11,30 +11,30 @@ use crate::budget::Budgets;
 use crate::buffer_pool;
 
 /// While a connection waits for the rest of a frame, up to this many bytes do not count against the budget.
-const FREE_REST: usize = 16 << 10;
+const MAX_UNBUDGETED_BYTES: usize = 16 << 10;
 /// After this many reads in a row that fill little of the buffer, a smaller buffer is used.
 const SHRINK_AFTER: u8 = 16;
 
 /// The budget for incomplete frames has no room for this frame.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct NoRoom {
+pub(crate) struct BudgetExhausted {
     pub(crate) frame_len: usize,
 }
 
 /// The receiving half of a connection, without the socket.
 pub(crate) struct Reader {
     buffer: BytesMut,
-    /// Class of the buffers to read into; follows how much the peer sends at a time.
+    /// The pool's size class for the next buffer; follows how much the peer sends at a time.
     class: usize,
     small_reads: u8,
     /// Length of the incomplete frame at the front of the buffer, as far as known.
-    need: usize,
+    next_frame_len: usize,
     max_frame_len: usize,
     budgets: Arc<Budgets>,
     /// Bytes taken from the budget for the incomplete frame.
     reserved: usize,
     /// Whether the buffer was allocated for one large frame, outside the pool.
-    large: bool,
+    is_unpooled: bool,
 }
 
 impl Reader {
@@ -43,28 +43,28 @@ impl Reader {
             buffer: BytesMut::new(),
             class: buffer_pool::SMALLEST,
             small_reads: 0,
-            need: 0,
+            next_frame_len: 0,
             max_frame_len,
             budgets,
             reserved: 0,
-            large: false,
+            is_unpooled: false,
         }
     }
 
     /// The buffer, with room at its end for the next read.
-    pub(crate) fn room(&mut self) -> Result<&mut BytesMut, NoRoom> {
+    pub(crate) fn prepare_read(&mut self) -> Result<&mut BytesMut, BudgetExhausted> {
         let size = buffer_pool::size_of_class(self.class);
-        let held = self.buffer.len();
-        let spare = self.buffer.capacity() - held;
-        let missing = self.need.saturating_sub(held).max(1);
-        if self.need > buffer_pool::size_of_class(buffer_pool::LARGEST) {
+        let buffered = self.buffer.len();
+        let spare = self.buffer.capacity() - buffered;
+        let missing = self.next_frame_len.saturating_sub(buffered).max(1);
+        if self.next_frame_len > buffer_pool::size_of_class(buffer_pool::LARGEST) {
             // For a frame larger than any pooled buffer, memory grows with the received bytes: a peer that only
             // announces a large frame gets none.
             if spare == 0 {
-                self.grow_to(self.need.min((4 * held).max(1 << 20)))?;
+                self.grow_to(self.next_frame_len.min((4 * buffered).max(1 << 20)))?;
             }
-        } else if spare < missing || held < size / 4 && spare < size / 2 {
-            let class = if self.need > size {
+        } else if spare < missing || buffered < size / 4 && spare < size / 2 {
+            let class = if self.next_frame_len > size {
                 self.class + 1
             } else {
                 self.class
@@ -82,29 +82,29 @@ impl Reader {
 
     fn replace(&mut self, fresh: BytesMut) {
         let old = std::mem::replace(&mut self.buffer, fresh);
-        if !std::mem::take(&mut self.large) {
-            buffer_pool::give(old);
+        if !std::mem::take(&mut self.is_unpooled) {
+            buffer_pool::recycle(old);
         }
     }
 
-    fn grow_to(&mut self, capacity: usize) -> Result<(), NoRoom> {
+    fn grow_to(&mut self, capacity: usize) -> Result<(), BudgetExhausted> {
         // The smaller buffer is freed when the larger one replaces it, so only the difference counts.
         let more = capacity - self.reserved.min(capacity);
-        if !self.budgets.begun.take(more) {
-            return Err(NoRoom {
-                frame_len: self.need,
+        if !self.budgets.partial_frames.try_reserve(more) {
+            return Err(BudgetExhausted {
+                frame_len: self.next_frame_len,
             });
         }
         let mut fresh = BytesMut::with_capacity(capacity);
         fresh.extend_from_slice(&self.buffer);
         self.replace(fresh);
-        self.large = true;
+        self.is_unpooled = true;
         self.reserved += more;
         Ok(())
     }
 
     /// Chooses the size of later buffers: `read` bytes arrived where there was room for `room`.
-    pub(crate) fn filled(&mut self, read: usize, room: usize) {
+    pub(crate) fn record_read(&mut self, read: usize, room: usize) {
         if read == room {
             self.class = (self.class + 1).min(buffer_pool::LARGEST);
             self.small_reads = 0;
@@ -123,13 +123,15 @@ impl Reader {
     pub(crate) fn next_frame(&mut self) -> Result<Option<Bytes>, FrameError> {
         match frame::check(&self.buffer, self.max_frame_len)? {
             Check::Incomplete { need } => {
-                self.need = need;
+                self.next_frame_len = need;
                 Ok(None)
             }
             Check::Whole { len } => {
-                self.need = 0;
+                self.next_frame_len = 0;
                 if self.reserved > 0 {
-                    self.budgets.begun.give(std::mem::take(&mut self.reserved));
+                    self.budgets
+                        .partial_frames
+                        .release(std::mem::take(&mut self.reserved));
                 }
                 Ok(Some(self.buffer.split_to(len).freeze()))
             }
@@ -137,29 +139,29 @@ impl Reader {
     }
 
     /// Whether a frame has arrived only in part.
-    pub(crate) fn has_rest(&self) -> bool {
+    pub(crate) fn has_partial_frame(&self) -> bool {
         !self.buffer.is_empty()
     }
 
     /// Called when the socket has nothing more to read for now. Keeps as little memory as possible, and counts it
     /// against the budget.
-    pub(crate) fn rest(&mut self) -> Result<(), NoRoom> {
-        let (held, capacity) = (self.buffer.len(), self.buffer.capacity());
-        if held == 0 {
-            if capacity > 0 || self.large {
+    pub(crate) fn shrink_when_idle(&mut self) -> Result<(), BudgetExhausted> {
+        let (buffered, capacity) = (self.buffer.len(), self.buffer.capacity());
+        if buffered == 0 {
+            if capacity > 0 || self.is_unpooled {
                 self.replace(BytesMut::new());
             }
             return Ok(());
         }
-        if !self.large && held <= capacity / 4 {
-            let own = BytesMut::from(&self.buffer[..]);
-            self.replace(own);
+        if !self.is_unpooled && buffered <= capacity / 4 {
+            let compact = BytesMut::from(&self.buffer[..]);
+            self.replace(compact);
         }
         let more = self.buffer.capacity().saturating_sub(self.reserved);
-        if more > FREE_REST {
-            if !self.budgets.begun.take(more) {
-                return Err(NoRoom {
-                    frame_len: self.need,
+        if more > MAX_UNBUDGETED_BYTES {
+            if !self.budgets.partial_frames.try_reserve(more) {
+                return Err(BudgetExhausted {
+                    frame_len: self.next_frame_len,
                 });
             }
             self.reserved += more;
@@ -170,7 +172,7 @@ impl Reader {
 
 impl Drop for Reader {
     fn drop(&mut self) {
-        self.budgets.begun.give(self.reserved);
+        self.budgets.partial_frames.release(self.reserved);
     }
 }
 
@@ -203,7 +205,7 @@ mod tests {
     #[test]
     fn frames_of_all_sizes_come_out_as_they_went_in_however_they_are_cut() {
         let budgets = Arc::new(Budgets {
-            begun: Budget::new(64 << 20),
+            partial_frames: Budget::new(64 << 20),
             queued: Budget::new(0),
         });
         let mut random = Random(7);
@@ -217,7 +219,7 @@ mod tests {
             let stream = frames.concat();
             let (mut at, mut found, mut kept) = (0, 0, Vec::new());
             while at < stream.len() {
-                let room = reader.room().expect("room");
+                let room = reader.prepare_read().expect("room");
                 let spare = room.capacity() - room.len();
                 assert!(spare > 0);
                 let read = (1 + random.below(2 * largest))
@@ -225,7 +227,7 @@ mod tests {
                     .min(stream.len() - at);
                 room.extend_from_slice(&stream[at..at + read]);
                 at += read;
-                reader.filled(read, spare);
+                reader.record_read(read, spare);
                 while let Some(frame) = reader.next_frame().expect("a frame") {
                     assert!(frame == frames[found], "frame {found} of round {round}");
                     found += 1;
@@ -235,21 +237,21 @@ mod tests {
                     }
                 }
                 if random.below(3) == 0 {
-                    reader.rest().expect("room to rest");
+                    reader.shrink_when_idle().expect("room to rest");
                 }
                 if random.below(5) == 0 {
                     kept.clear();
                 }
             }
-            assert_eq!((found, reader.has_rest()), (frames.len(), false));
-            assert_eq!(budgets.begun.used(), 0);
+            assert_eq!((found, reader.has_partial_frame()), (frames.len(), false));
+            assert_eq!(budgets.partial_frames.used(), 0);
         }
     }
 
     #[test]
     fn a_begun_frame_is_accounted_for_and_given_back_when_its_connection_goes() {
         let budgets = Arc::new(Budgets {
-            begun: Budget::new(3 << 20),
+            partial_frames: Budget::new(3 << 20),
             queued: Budget::new(0),
         });
         let begin = |len: usize| {
@@ -257,26 +259,29 @@ mod tests {
             let bytes = frame(1, len);
             let mut left = &bytes[..len - 1];
             while !left.is_empty() {
-                let room = reader.room()?;
+                let room = reader.prepare_read()?;
                 let part = left.len().min(room.capacity() - room.len());
                 room.extend_from_slice(&left[..part]);
                 left = &left[part..];
                 assert_eq!(reader.next_frame(), Ok(None));
-                reader.rest()?;
+                reader.shrink_when_idle()?;
             }
             Ok(reader)
         };
         let small = begin(10_000).expect("free");
-        assert_eq!(budgets.begun.used(), 0);
+        assert_eq!(budgets.partial_frames.used(), 0);
         let middle = begin(200_000).expect("room");
         assert!(
-            (200_000..600_000).contains(&budgets.begun.used()),
+            (200_000..600_000).contains(&budgets.partial_frames.used()),
             "{}",
-            budgets.begun.used()
+            budgets.partial_frames.used()
         );
         let large = begin(2 << 20).expect("room");
-        assert_eq!(begin(2 << 20).err(), Some(NoRoom { frame_len: 2 << 20 }));
+        assert_eq!(
+            begin(2 << 20).err(),
+            Some(BudgetExhausted { frame_len: 2 << 20 })
+        );
         drop((small, middle, large));
-        assert_eq!(budgets.begun.used(), 0);
+        assert_eq!(budgets.partial_frames.used(), 0);
     }
 }

@@ -1,5 +1,5 @@
-//! All connections of a server or client. Checks them regularly, and closes those that are idle, that accept no
-//! bytes, or that do not complete a frame. So connections need no timers for this.
+//! The registry of all connections of a server or client. A periodic sweep closes connections that are idle, whose
+//! writes have stalled, or whose peer does not complete a frame, so that connections need no timers for this.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::budget::{Budget, Budgets};
-use crate::connection::{Connection, Origin, RequestSerialize};
+use crate::connection::{Connection, ConnectionParams, RequestEncoding};
 use crate::error::CloseReason;
 use crate::limits::Limits;
 
@@ -21,11 +21,9 @@ struct Entry {
     received: u64,
     sent: u64,
     frames: u64,
-    /// Since when nothing has been received or sent; since when nothing has been sent; since when no frame has been
-    /// completed.
-    quiet_since: Instant,
-    sent_since: Instant,
-    frames_since: Instant,
+    idle_since: Instant,
+    write_stalled_since: Instant,
+    frame_incomplete_since: Instant,
 }
 
 pub(crate) struct Registry {
@@ -38,7 +36,7 @@ pub(crate) struct Registry {
 impl Registry {
     pub(crate) fn new(limits: Limits) -> Arc<Self> {
         let budgets = Budgets {
-            begun: Budget::new(limits.begun_bytes_all),
+            partial_frames: Budget::new(limits.begun_bytes_all),
             queued: Budget::new(limits.outbox_bytes_all),
         };
         Self::with_budgets(limits, Arc::new(budgets))
@@ -57,19 +55,19 @@ impl Registry {
         &self.limits
     }
 
-    /// The origin of a new connection, with a number of its own. The rest suits the server's side.
-    pub(crate) fn origin(&self, peer: SocketAddr, local: SocketAddr) -> Origin {
-        Origin {
+    /// The settings for a new connection: a unique id, and defaults for the server side.
+    pub(crate) fn new_params(&self, peer: SocketAddr, local: SocketAddr) -> ConnectionParams {
+        ConnectionParams {
             id: self.next_id.fetch_add(1, Ordering::Relaxed),
             peer,
             local,
             listener: 0,
             limits: self.limits.clone(),
             budgets: self.budgets.clone(),
-            serialize: RequestSerialize::AsPeer,
+            serialize: RequestEncoding::AsPeer,
             // Servers do not limit how long a client is silent after a request: a healthy client may pause, or may
             // not know the request. Heartbeats and the idle time find dead ones.
-            silence: None,
+            dead_peer_timeout: None,
             signer: None,
             latencies: None,
             requires_certificate: false,
@@ -80,8 +78,8 @@ impl Registry {
         self.entries.lock().len()
     }
 
-    /// Adds a connection, unless the limit is reached. It stays until its [`Membership`] is dropped.
-    pub(crate) fn add(self: &Arc<Self>, connection: &Connection) -> Option<Membership> {
+    /// Adds a connection, unless the limit is reached. It stays registered until the returned guard is dropped.
+    pub(crate) fn add(self: &Arc<Self>, connection: &Connection) -> Option<RegistrationGuard> {
         let now = Instant::now();
         let mut entries = self.entries.lock();
         if entries.len() >= self.limits.connections {
@@ -92,12 +90,12 @@ impl Registry {
             received: 0,
             sent: 0,
             frames: 0,
-            quiet_since: now,
-            sent_since: now,
-            frames_since: now,
+            idle_since: now,
+            write_stalled_since: now,
+            frame_incomplete_since: now,
         };
         entries.insert(connection.id(), entry);
-        Some(Membership {
+        Some(RegistrationGuard {
             registry: self.clone(),
             connection: connection.clone(),
         })
@@ -113,21 +111,21 @@ impl Registry {
 
     /// Checks all connections regularly, until the registry is dropped.
     pub(crate) async fn watch(registry: Weak<Self>) {
-        let pause = match registry.upgrade() {
-            Some(registry) => registry.pause(),
+        let interval = match registry.upgrade() {
+            Some(registry) => registry.sweep_interval(),
             None => return,
         };
         loop {
-            tokio::time::sleep(pause).await;
+            tokio::time::sleep(interval).await;
             let Some(registry) = registry.upgrade() else {
                 return;
             };
-            registry.look_over();
+            registry.sweep();
         }
     }
 
     /// A quarter of the shortest time limit, so that no limit is exceeded by more than that.
-    fn pause(&self) -> Duration {
+    fn sweep_interval(&self) -> Duration {
         let Limits {
             idle,
             write_stall,
@@ -138,10 +136,10 @@ impl Registry {
             .clamp(Duration::from_millis(5), Duration::from_secs(5))
     }
 
-    fn look_over(&self) {
+    fn sweep(&self) {
         let now = Instant::now();
         for entry in self.entries.lock().values_mut() {
-            if let Some(reason) = entry.look(now, &self.limits) {
+            if let Some(reason) = entry.check_timeouts(now, &self.limits) {
                 entry.connection.close(reason);
             }
         }
@@ -150,12 +148,12 @@ impl Registry {
 
 /// Keeps a connection in the registry. Dropped when the connection's task ends, for whatever reason; then wakes those
 /// that wait for the connection's end.
-pub(crate) struct Membership {
+pub(crate) struct RegistrationGuard {
     registry: Arc<Registry>,
     connection: Connection,
 }
 
-impl Drop for Membership {
+impl Drop for RegistrationGuard {
     fn drop(&mut self) {
         self.connection.end(&CloseReason::Shutdown);
         {
@@ -170,36 +168,37 @@ impl Drop for Membership {
 }
 
 impl Entry {
-    fn look(&mut self, now: Instant, limits: &Limits) -> Option<CloseReason> {
+    /// Updates the counters, and returns the reason to close the connection if a timeout has expired.
+    fn check_timeouts(&mut self, now: Instant, limits: &Limits) -> Option<CloseReason> {
         let shared = &self.connection.shared;
         let received = shared.received.load(Ordering::Relaxed);
         let sent = shared.sent.load(Ordering::Relaxed);
         let frames = shared.frames.load(Ordering::Relaxed);
         let waiting = self.connection.queued_bytes();
-        let begun = shared.begun.load(Ordering::Relaxed);
+        let has_partial_frame = shared.has_partial_frame.load(Ordering::Relaxed);
 
         if received != self.received || sent != self.sent {
-            self.quiet_since = now;
+            self.idle_since = now;
         }
         if sent != self.sent || waiting == 0 {
-            self.sent_since = now;
+            self.write_stalled_since = now;
         }
-        if frames != self.frames || !begun {
-            self.frames_since = now;
+        if frames != self.frames || !has_partial_frame {
+            self.frame_incomplete_since = now;
         }
         (self.received, self.sent, self.frames) = (received, sent, frames);
 
-        let after = |since: Instant, limit: Duration| now.duration_since(since) >= limit;
-        if after(self.sent_since, limits.write_stall) {
+        let has_elapsed = |since: Instant, limit: Duration| now.duration_since(since) >= limit;
+        if has_elapsed(self.write_stalled_since, limits.write_stall) {
             Some(CloseReason::WriteStall {
                 after: limits.write_stall,
                 waiting,
             })
-        } else if after(self.frames_since, limits.frame_time) {
+        } else if has_elapsed(self.frame_incomplete_since, limits.frame_time) {
             Some(CloseReason::SlowFrame {
                 after: limits.frame_time,
             })
-        } else if after(self.quiet_since, limits.idle) {
+        } else if has_elapsed(self.idle_since, limits.idle) {
             Some(CloseReason::Idle { after: limits.idle })
         } else {
             None

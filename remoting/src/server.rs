@@ -1,4 +1,5 @@
-//! [`Server`]: listens, accepts connections within limits, runs one task for each, and shuts them down.
+//! [`Server`]: a TCP server for RocketMQ's remoting protocol. It accepts connections within limits, runs a task for
+//! each that passes requests to a `Service`, and drains the connections at shutdown.
 
 use std::io;
 use std::net::SocketAddr;
@@ -14,8 +15,8 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::address::plain;
-use crate::connection::{Connection, Origin};
+use crate::address::canonical_addr;
+use crate::connection::{Connection, ConnectionParams};
 use crate::error::CloseReason;
 use crate::grpc_client;
 use crate::in_memory::{self, AcceptPipe, PipeListener};
@@ -23,7 +24,7 @@ use crate::introduction::verifies_clients;
 use crate::latencies::Latencies;
 use crate::limits::Limits;
 use crate::listener::Listener;
-use crate::registry::{Membership, Registry};
+use crate::registry::{RegistrationGuard, Registry};
 use crate::service::Service;
 use crate::stream::{SocketOrPipe, Stream};
 use crate::task::Task;
@@ -31,12 +32,12 @@ use crate::tls::{Acceptor, ServerTls, TlsMode};
 
 /// Connections that the kernel keeps until they are accepted.
 const BACKLOG: i32 = 1024;
-/// First and longest pause after accepting failed, for example because the process has no file descriptors left.
-const ACCEPT_PAUSE: (Duration, Duration) = (Duration::from_millis(5), Duration::from_secs(1));
+/// The initial and maximum backoff after `accept` fails, for example because the process has no file descriptors left.
+const ACCEPT_BACKOFF: (Duration, Duration) = (Duration::from_millis(5), Duration::from_secs(1));
 /// Refused connections are logged at most once in this time.
-const REFUSAL_LOG: Duration = Duration::from_secs(5);
-/// The same for gRPC clients, which connect again and again.
-const GRPC_LOG: Duration = Duration::from_secs(600);
+const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(5);
+/// The minimum time between warnings about gRPC clients on the wrong port, which reconnect constantly.
+const GRPC_LOG_INTERVAL: Duration = Duration::from_secs(600);
 
 /// Addresses, limits and TLS settings of a server.
 #[derive(Debug, Clone, Default)]
@@ -215,13 +216,13 @@ impl ServerHandle {
         for connection in &connections {
             connection.drain();
         }
-        let mut cut_off = 0;
+        let mut force_closed = 0;
         for connection in &connections {
             if tokio::time::timeout_at(deadline, connection.closed())
                 .await
                 .is_err()
             {
-                cut_off += 1;
+                force_closed += 1;
                 connection.close(CloseReason::Shutdown);
             }
         }
@@ -236,18 +237,18 @@ impl ServerHandle {
         for task in tasks {
             let _ = task.await;
         }
-        cut_off
+        force_closed
     }
 }
 
 impl<S: Service> Inner<S> {
     async fn accept(self: &Arc<Self>, index: usize, listener: &Listener) {
-        let mut pause = ACCEPT_PAUSE.0;
+        let mut backoff = ACCEPT_BACKOFF.0;
         loop {
             match listener.accept().await {
                 Ok((stream, peer)) => {
-                    pause = ACCEPT_PAUSE.0;
-                    let peer = plain(peer);
+                    backoff = ACCEPT_BACKOFF.0;
+                    let peer = canonical_addr(peer);
                     if let Err(error) = self.open(index, stream, peer) {
                         tracing::debug!(%peer, %error, "connection lost as it was accepted");
                     }
@@ -255,9 +256,9 @@ impl<S: Service> Inner<S> {
                 // The peer closed the connection before it was accepted.
                 Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
                 Err(error) => {
-                    tracing::warn!(%error, "cannot accept connections, next attempt in {} ms", pause.as_millis());
-                    tokio::time::sleep(pause).await;
-                    pause = (pause * 2).min(ACCEPT_PAUSE.1);
+                    tracing::warn!(%error, "cannot accept connections, next attempt in {} ms", backoff.as_millis());
+                    tokio::time::sleep(backoff).await;
+                    backoff = (backoff * 2).min(ACCEPT_BACKOFF.1);
                 }
             }
         }
@@ -270,9 +271,9 @@ impl<S: Service> Inner<S> {
         peer: SocketAddr,
     ) -> io::Result<()> {
         stream.set_nodelay(true)?;
-        let local = plain(stream.local_addr()?);
-        if let Some((connection, membership)) = self.admit(listener, peer, local) {
-            tokio::spawn(self.clone().serve(connection, membership, stream));
+        let local = canonical_addr(stream.local_addr()?);
+        if let Some((connection, registration)) = self.admit(listener, peer, local) {
+            tokio::spawn(self.clone().serve(connection, registration, stream));
         }
         Ok(())
     }
@@ -283,29 +284,29 @@ impl<S: Service> Inner<S> {
         listener: usize,
         peer: SocketAddr,
         local: SocketAddr,
-    ) -> Option<(Connection, Membership)> {
-        let connection = Connection::new(Origin {
+    ) -> Option<(Connection, RegistrationGuard)> {
+        let connection = Connection::new(ConnectionParams {
             listener,
             latencies: self.latencies.get().cloned(),
             requires_certificate: self.tls.mode == TlsMode::Enforcing
                 && verifies_clients(&self.tls),
-            ..self.registry.origin(peer, local)
+            ..self.registry.new_params(peer, local)
         });
-        let Some(membership) = self.registry.add(&connection) else {
+        let Some(registration) = self.registry.add(&connection) else {
             self.refuse(peer);
             return None;
         };
         self.counters.accepted.fetch_add(1, Ordering::Relaxed);
-        Some((connection, membership))
+        Some((connection, registration))
     }
 
     async fn serve(
         self: Arc<Self>,
         connection: Connection,
-        membership: Membership,
+        registration: RegistrationGuard,
         stream: TcpStream,
     ) {
-        match self.secure(&connection, stream).await {
+        match self.negotiate_tls(&connection, stream).await {
             Ok(stream) => {
                 let socket = SocketOrPipe::Left(stream);
                 Task::new(connection.clone(), self.service.clone(), socket)
@@ -317,18 +318,20 @@ impl<S: Service> Inner<S> {
                 connection.end(&reason);
             }
         }
-        drop(membership);
+        drop(registration);
     }
 
     /// Finds out whether the connection uses TLS, and performs the handshake.
-    async fn secure(
+    async fn negotiate_tls(
         &self,
         connection: &Connection,
         stream: TcpStream,
     ) -> Result<Stream, CloseReason> {
         let accept = async {
-            if grpc_client::is_at(&stream).await? && is_due(&self.grpc_logged, GRPC_LOG) {
-                tracing::warn!(peer = %connection.peer(), port = connection.local().port(), "{}", grpc_client::advice());
+            if grpc_client::is_grpc_client(&stream).await?
+                && is_due(&self.grpc_logged, GRPC_LOG_INTERVAL)
+            {
+                tracing::warn!(peer = %connection.peer(), port = connection.local().port(), "{}", grpc_client::wrong_port_warning());
             }
             match &self.acceptor {
                 Some(acceptor) => acceptor.accept(stream, connection.limits().handshake).await,
@@ -336,7 +339,7 @@ impl<S: Service> Inner<S> {
             }
         };
         tokio::select! {
-            reason = connection.close_asked() => Err(reason),
+            reason = connection.close_requested() => Err(reason),
             accepted = accept => {
                 let stream = accepted.map_err(|error| CloseReason::Tls(error.to_string().into()))?;
                 connection.shared.secure.store(stream.is_tls(), Ordering::Relaxed);
@@ -347,7 +350,7 @@ impl<S: Service> Inner<S> {
 
     fn refuse(&self, peer: SocketAddr) {
         self.counters.refused.fetch_add(1, Ordering::Relaxed);
-        if is_due(&self.refusal_logged, REFUSAL_LOG) {
+        if is_due(&self.refusal_logged, REFUSAL_LOG_INTERVAL) {
             let limit = self.registry.limits().connections;
             tracing::warn!(%peer, "{limit} connections are open, no more are allowed: the new one is closed");
         }
@@ -356,7 +359,8 @@ impl<S: Service> Inner<S> {
 
 impl<S: Service> AcceptPipe for Inner<S> {
     fn accept_pipe(self: Arc<Self>, pipe: DuplexStream, peer: SocketAddr) -> io::Result<()> {
-        let Some((connection, membership)) = self.admit(0, peer, in_memory::ADDRESS) else {
+        let Some((connection, registration)) = self.admit(0, peer, in_memory::PLACEHOLDER_ADDRESS)
+        else {
             let limit = self.registry.limits().connections;
             return Err(io::Error::other(format!(
                 "it has {limit} connections, no more are allowed (maxConnections)"
@@ -372,16 +376,16 @@ impl<S: Service> AcceptPipe for Inner<S> {
             Task::new(connection, service, SocketOrPipe::Right(pipe))
                 .run()
                 .await;
-            drop(membership);
+            drop(registration);
         });
         Ok(())
     }
 }
 
-/// Whether a log line may be written again. If so, notes the time.
-pub fn is_due(logged: &Mutex<Option<Instant>>, gap: Duration) -> bool {
+/// Rate-limits a log line: returns true, and records the time, if it was not logged within `interval`.
+pub fn is_due(logged: &Mutex<Option<Instant>>, interval: Duration) -> bool {
     let mut logged = logged.lock();
-    let is_due = logged.is_none_or(|last| last.elapsed() >= gap);
+    let is_due = logged.is_none_or(|last| last.elapsed() >= interval);
     if is_due {
         *logged = Some(Instant::now());
     }

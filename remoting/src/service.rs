@@ -1,5 +1,5 @@
-//! The interfaces between connections and a role: [`Service`] on the server side, [`ServerRequests`] on the client
-//! side.
+//! The traits through which the transport passes requests to the application: [`Service`] for a server such as a
+//! broker, and [`ServerRequests`] for a client. A *read* is the batch of frames that one socket read returned.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -14,13 +14,14 @@ use crate::error::CloseReason;
 /// Handles the requests of a server. All requests of a connection are handled in order on the connection's task,
 /// without a task, channel or allocation for each.
 pub trait Service: Send + Sync + 'static {
-    /// State that the role keeps for each connection. Only one request uses it at a time.
+    /// State that the service keeps for each connection. Only one request uses it at a time.
     type Session: Send;
 
     /// Called when a connection is ready.
     fn open(&self, connection: &Connection) -> Self::Session;
 
-    /// Whether [`Connection::peer`] may show the client that a gateway at this address introduces.
+    /// Whether to trust a gateway (a relaying proxy) at this address, so that [`Connection::peer`] returns the client
+    /// address that it claims.
     fn trusts_gateway(&self, _gateway: IpAddr) -> bool {
         false
     }
@@ -43,8 +44,8 @@ pub trait Service: Send + Sync + 'static {
     /// read, copy it, or the whole buffer stays in memory.
     fn request(&self, session: &mut Self::Session, request: Command, answers: &mut Answers<'_>);
 
-    /// Called after all complete frames of one read were handled, to process together what they left. May wait.
-    /// Meanwhile this connection is not read, others are.
+    /// Called after all complete frames of one read were handled, so that the service can process the collected
+    /// requests as a batch. May wait; meanwhile only this connection is not read.
     fn end_of_read(
         &self,
         _session: &mut Self::Session,
@@ -85,9 +86,9 @@ impl ServerRequests for NoServerRequests {
 }
 
 /// Makes a [`Service`] of the client's [`ServerRequests`].
-pub(crate) struct ClientSide(pub(crate) Arc<dyn ServerRequests>);
+pub(crate) struct ClientService(pub(crate) Arc<dyn ServerRequests>);
 
-impl Service for ClientSide {
+impl Service for ClientService {
     type Session = ();
 
     fn open(&self, connection: &Connection) {

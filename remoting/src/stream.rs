@@ -10,7 +10,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsStream;
 use tokio_util::either::Either;
 
-/// A connection. What is written to it has to be flushed.
+/// A TCP stream, with or without TLS. Writes must be flushed.
 #[derive(Debug)]
 pub enum Stream {
     /// Without TLS.
@@ -53,7 +53,8 @@ impl AsyncRead for Stream {
     ) -> Poll<io::Result<()>> {
         match self.get_mut() {
             Self::Plain(stream) => Pin::new(stream).poll_read(cx, buf),
-            // A peer may close without TLS's own notice. All protocols here state their lengths, so a cut is noticed anyway.
+            // A peer may close without sending close_notify. All protocols here are length-prefixed, so truncation is
+            // detected anyway.
             #[cfg(feature = "tls")]
             Self::Tls(stream) => match crate::tls::reading::poll_read(stream, cx, buf) {
                 Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => {

@@ -1,6 +1,6 @@
-//! The task of one connection, on the server or client side. Only this task uses the socket. It reads, cuts the bytes
-//! into frames, passes requests to the service and answers to the calls that wait for them, and then writes all
-//! answers in one call.
+//! The I/O task of one connection, on the server or client side. Only this task uses the socket. It splits the received
+//! bytes into frames, passes requests to the service and answers to the waiting calls (this side's requests), and then
+//! writes all output in one system call. Other tasks queue frames in the connection's *outbox*.
 
 use std::any::Any;
 use std::future::poll_fn;
@@ -25,20 +25,20 @@ use crate::connection::Connection;
 use crate::error::{CallError, CloseReason};
 use crate::frame_buffer::{FrameBuffer, MAX_SLICES};
 use crate::introduction;
-use crate::latencies::Tally;
-use crate::reader::{NoRoom, Reader};
+use crate::latencies::LatencyRecorder;
+use crate::reader::{BudgetExhausted, Reader};
 use crate::service::Service;
 use crate::stream::set_reset_on_close;
 use crate::stream::{SocketOrPipe, uses_tls};
 
 /// After reading this many bytes without a pause, the task lets others on its thread run.
-const BYTES_IN_A_ROW: usize = 512 << 10;
+const YIELD_AFTER_BYTES: usize = 512 << 10;
 /// A connection that ends reads and discards up to this many bytes.
-const MAX_UNREAD: usize = 1 << 20;
+const MAX_DISCARDED_BYTES: usize = 1 << 20;
 /// After a shutdown, the peer has this long to read its last answers and to close the connection.
 const LINGER: Duration = Duration::from_secs(2);
 /// That wait ends sooner if the peer sends nothing for this long.
-const LINGER_SILENCE: Duration = Duration::from_millis(250);
+const LINGER_IDLE_TIMEOUT: Duration = Duration::from_millis(250);
 
 pub(crate) struct Task<S: Service> {
     pub(crate) connection: Connection,
@@ -51,7 +51,7 @@ struct Io {
     stream: SocketOrPipe,
     reader: Reader,
     writing: FrameBuffer,
-    tally: Tally,
+    recorder: LatencyRecorder,
     /// Answers of one read on their way to their calls, and the wakers of these calls. Kept to reuse the memory;
     /// empty between reads.
     #[expect(clippy::vec_box, reason = "each box goes on to its caller as it is")]
@@ -64,17 +64,17 @@ struct Io {
     /// Whether the stream may hold back written bytes until it is flushed.
     unflushed: bool,
     /// Bytes read since the socket last had none.
-    bytes_in_a_row: usize,
+    bytes_since_yield: usize,
     /// Whether other callers have had a chance to run since the outbox was last taken.
-    gathered: bool,
+    has_yielded: bool,
 }
 
 /// Result of handling the frames of a read.
-enum Handed {
-    All,
+enum DispatchOutcome {
+    Done,
     /// Too much waits to be written. The remaining frames are handled when the peer has read some of it.
     Paused,
-    Bad(CloseReason),
+    Failed(CloseReason),
 }
 
 impl<S: Service> Task<S> {
@@ -86,14 +86,14 @@ impl<S: Service> Task<S> {
             ),
             stream,
             writing: FrameBuffer::new(),
-            tally: Tally::new(connection.latencies().cloned()),
+            recorder: LatencyRecorder::new(connection.latencies().cloned()),
             answers: Vec::new(),
             wakers: Vec::new(),
             timer: None,
             accounted: 0,
             unflushed: false,
-            bytes_in_a_row: 0,
-            gathered: false,
+            bytes_since_yield: 0,
+            has_yielded: false,
         };
         Self {
             connection,
@@ -119,7 +119,7 @@ impl<S: Service> Task<S> {
                 .unwrap_or_else(|panic| panicked(&self.connection, &*panic));
             let connection = self.connection;
             set_reset_on_close(&self.io.stream, false);
-            self.io.farewell(&connection).await;
+            self.io.flush_before_close(&connection).await;
             let is_drained = matches!(reason, CloseReason::Shutdown) && !connection.is_closed();
             if is_drained && !connection.is_client() {
                 let _ = timeout(LINGER, self.io.linger()).await;
@@ -139,33 +139,35 @@ impl<S: Service> Task<S> {
             }
             loop {
                 self.service.begin_of_read(session);
-                self.io.tally.begin();
-                let handed = self.hand_over(session);
+                self.io.recorder.begin();
+                let outcome = self.dispatch_frames(session);
                 let io = &mut self.io;
-                let mut answers = Answers::new(&mut io.writing, &self.connection, &mut io.tally);
+                let mut answers = Answers::new(&mut io.writing, &self.connection, &mut io.recorder);
                 self.service.end_of_read(session, &mut answers).await;
-                self.io.tally.end();
-                match handed {
-                    Handed::All => break,
-                    Handed::Paused => {
+                self.io.recorder.flush();
+                match outcome {
+                    DispatchOutcome::Done => break,
+                    DispatchOutcome::Paused => {
                         let mut written = || self.service.answers_written(session);
-                        let polled =
-                            poll_fn(|cx| self.io.poll_written(&self.connection, cx, &mut written));
+                        let polled = poll_fn(|cx| {
+                            self.io
+                                .poll_backpressure(&self.connection, cx, &mut written)
+                        });
                         if let Err(reason) = polled.await {
                             return reason;
                         }
                     }
-                    Handed::Bad(reason) => return reason,
+                    DispatchOutcome::Failed(reason) => return reason,
                 }
             }
-            if self.io.bytes_in_a_row >= BYTES_IN_A_ROW {
-                self.io.bytes_in_a_row = 0;
+            if self.io.bytes_since_yield >= YIELD_AFTER_BYTES {
+                self.io.bytes_since_yield = 0;
                 // Other tasks may run for long, so the answers are written first.
                 let offered =
                     poll_fn(|cx| Poll::Ready(self.io.poll_write(&self.connection, cx))).await;
-                self.io.account(&self.connection);
+                self.io.update_budget(&self.connection);
                 if let Poll::Ready(Err(error)) = offered {
-                    return failed(error);
+                    return io_close_reason(error);
                 }
                 self.service.answers_written(session);
                 tokio::task::yield_now().await;
@@ -174,7 +176,7 @@ impl<S: Service> Task<S> {
     }
 
     /// Handles the complete frames that have been read.
-    fn hand_over(&mut self, session: &mut S::Session) -> Handed {
+    fn dispatch_frames(&mut self, session: &mut S::Session) -> DispatchOutcome {
         let Self {
             connection,
             service,
@@ -182,13 +184,13 @@ impl<S: Service> Task<S> {
         } = self;
         let limits = connection.limits();
         let mut frames = 0;
-        let handed = loop {
+        let outcome = loop {
             if io.writing.len() >= limits.pause_bytes && !connection.is_client() {
-                break Handed::Paused;
+                break DispatchOutcome::Paused;
             }
             let is_busy = connection.in_flight() >= limits.in_flight;
             let command = match io.reader.next_frame() {
-                Ok(None) => break Handed::All,
+                Ok(None) => break DispatchOutcome::Done,
                 Ok(Some(bytes)) if !is_busy && service.take_frame(session, &bytes) => {
                     frames += 1;
                     connection.set_peer_serialize(SerializeType::Json);
@@ -199,7 +201,7 @@ impl<S: Service> Task<S> {
             };
             let command = match command {
                 Ok(command) => command,
-                Err(error) => break Handed::Bad(CloseReason::BadFrame(error)),
+                Err(error) => break DispatchOutcome::Failed(CloseReason::BadFrame(error)),
             };
             frames += 1;
             if command.is_response() {
@@ -207,10 +209,10 @@ impl<S: Service> Task<S> {
                 continue;
             }
             connection.set_peer_serialize(command.serialize);
-            io.tally.request = command.code;
-            let mut answers = Answers::new(&mut io.writing, connection, &mut io.tally);
+            io.recorder.request = command.code;
+            let mut answers = Answers::new(&mut io.writing, connection, &mut io.recorder);
             if is_busy {
-                busy(&command, limits.in_flight, &mut answers);
+                refuse_as_busy(&command, limits.in_flight, &mut answers);
             } else if command.code == request::INTRODUCE_CLIENT
                 && frames + connection.shared.frames.load(Ordering::Relaxed) == 1
             {
@@ -221,18 +223,20 @@ impl<S: Service> Task<S> {
         };
         let shared = &connection.shared;
         if !io.answers.is_empty() {
-            let stray = |answer: &Command| dropped(connection, answer);
+            let stray = |answer: &Command| log_stray_answer(connection, answer);
             shared
                 .calls
-                .answered(&mut io.answers, &mut io.wakers, stray);
+                .deliver_answers(&mut io.answers, &mut io.wakers, stray);
         }
         shared.frames.fetch_add(frames, Ordering::Relaxed);
-        shared.begun.store(io.reader.has_rest(), Ordering::Relaxed);
-        handed
+        shared
+            .has_partial_frame
+            .store(io.reader.has_partial_frame(), Ordering::Relaxed);
+        outcome
     }
 }
 
-fn dropped(connection: &Connection, answer: &Command) {
+fn log_stray_answer(connection: &Connection, answer: &Command) {
     tracing::debug!(
         peer = %connection.peer(),
         opaque = answer.opaque,
@@ -250,7 +254,7 @@ fn panicked(connection: &Connection, panic: &(dyn Any + Send)) -> CloseReason {
     CloseReason::Panic(text.into())
 }
 
-fn busy(request: &Command, limit: usize, answers: &mut Answers<'_>) {
+fn refuse_as_busy(request: &Command, limit: usize, answers: &mut Answers<'_>) {
     let remark = format!(
         "[OVERLOAD]system busy: {limit} requests of this connection wait for their answers, no more are allowed"
     );
@@ -268,23 +272,23 @@ impl Io {
         let shared = &connection.shared;
         shared.waker.register(cx.waker());
         loop {
-            if self.gather(connection) {
+            if self.should_yield_for_batching(connection) {
                 cx.waker().wake_by_ref();
                 return Poll::Pending;
             }
             let notified = shared.notified.swap(false, Ordering::AcqRel);
             if notified {
                 if connection.is_closed() {
-                    return Poll::Ready(Err(closed(connection)));
+                    return Poll::Ready(Err(close_reason_of(connection)));
                 }
                 self.take_outbox(connection);
             }
-            let silent = self.poll_due(connection, cx);
+            let silent = self.poll_deadlines(connection, cx);
             if let Poll::Ready(Err(error)) = self.poll_write(connection, cx) {
-                return Poll::Ready(Err(failed(error)));
+                return Poll::Ready(Err(io_close_reason(error)));
             }
             written();
-            self.account(connection);
+            self.update_budget(connection);
             if shared.draining.load(Ordering::Acquire) && self.is_done(connection) {
                 return Poll::Ready(Err(CloseReason::Shutdown));
             }
@@ -297,7 +301,7 @@ impl Io {
                         Some(after) => return Poll::Ready(Err(CloseReason::Silent { after })),
                         None => self
                             .reader
-                            .rest()
+                            .shrink_when_idle()
                             .map_err(|room| no_room(connection, &room))?,
                     },
                 }
@@ -305,7 +309,7 @@ impl Io {
             // The flag may have been set by this task itself, by a service that sent on its own connection. Then
             // there is more to write.
             if !shared.notified.load(Ordering::Acquire) {
-                self.bytes_in_a_row = 0;
+                self.bytes_since_yield = 0;
                 return Poll::Pending;
             }
         }
@@ -313,15 +317,15 @@ impl Io {
 
     /// Whether to let other callers run before writing. If several calls wait, their callers probably send more, and
     /// all of it leaves in one write. A single caller is never delayed.
-    fn gather(&mut self, connection: &Connection) -> bool {
+    fn should_yield_for_batching(&mut self, connection: &Connection) -> bool {
         let shared = &connection.shared;
         let several = shared.calls.len() > 1 && shared.notified.load(Ordering::Acquire);
-        self.gathered = several && !self.gathered;
-        self.gathered
+        self.has_yielded = several && !self.has_yielded;
+        self.has_yielded
     }
 
     /// Returns when less than half of the limit waits to be written. Calls `written` as [`Io::poll`] does.
-    fn poll_written(
+    fn poll_backpressure(
         &mut self,
         connection: &Connection,
         cx: &mut Context<'_>,
@@ -330,15 +334,15 @@ impl Io {
         let shared = &connection.shared;
         shared.waker.register(cx.waker());
         if connection.is_closed() {
-            return Poll::Ready(Err(closed(connection)));
+            return Poll::Ready(Err(close_reason_of(connection)));
         }
         // If the peer accepts nothing, the registry closes the connection.
-        self.poll_due(connection, cx);
+        self.poll_deadlines(connection, cx);
         let wrote = self.poll_write(connection, cx);
         written();
-        self.account(connection);
+        self.update_budget(connection);
         match wrote {
-            Poll::Ready(Err(error)) => Poll::Ready(Err(failed(error))),
+            Poll::Ready(Err(error)) => Poll::Ready(Err(io_close_reason(error))),
             Poll::Ready(Ok(())) => Poll::Ready(Ok(())),
             Poll::Pending if self.writing.len() < connection.limits().pause_bytes / 2 => {
                 Poll::Ready(Ok(()))
@@ -369,20 +373,23 @@ impl Io {
     }
 
     /// Updates the budget and the other tasks' view of how much waits to be written.
-    fn account(&mut self, connection: &Connection) {
-        let now = self.writing.len();
+    fn update_budget(&mut self, connection: &Connection) {
+        let unwritten = self.writing.len();
         // Set even if `accounted` is unchanged: `take_outbox` has stored another value.
-        connection.shared.unwritten.store(now, Ordering::Relaxed);
-        if now == self.accounted {
+        connection
+            .shared
+            .unwritten
+            .store(unwritten, Ordering::Relaxed);
+        if unwritten == self.accounted {
             return;
         }
         let queued = &connection.budgets().queued;
-        if now > self.accounted {
-            queued.add(now - self.accounted);
+        if unwritten > self.accounted {
+            queued.add(unwritten - self.accounted);
         } else {
-            queued.give(self.accounted - now);
+            queued.release(self.accounted - unwritten);
         }
-        self.accounted = now;
+        self.accounted = unwritten;
     }
 
     fn poll_read(
@@ -392,20 +399,20 @@ impl Io {
     ) -> Poll<Result<(), CloseReason>> {
         let buffer = self
             .reader
-            .room()
+            .prepare_read()
             .map_err(|room| no_room(connection, &room))?;
         let room = buffer.capacity() - buffer.len();
         match ready!(poll_read_buf(Pin::new(&mut self.stream), cx, buffer)) {
             Ok(0) => Poll::Ready(Err(CloseReason::Peer)),
             Ok(read) => {
-                self.reader.filled(read, room);
-                self.bytes_in_a_row += read;
+                self.reader.record_read(read, room);
+                self.bytes_since_yield += read;
                 let shared = &connection.shared;
                 shared.received.fetch_add(read as u64, Ordering::Relaxed);
-                shared.calls.heard();
+                shared.calls.record_received();
                 Poll::Ready(Ok(()))
             }
-            Err(error) => Poll::Ready(Err(failed(error))),
+            Err(error) => Poll::Ready(Err(io_close_reason(error))),
         }
     }
 
@@ -436,7 +443,7 @@ impl Io {
             let mut slices = [IoSlice::new(&[]); MAX_SLICES];
             let used = self.writing.slices(&mut slices);
             let written = match slices.get(..used) {
-                Some([one]) => Pin::new(&mut self.stream).poll_write(cx, one),
+                Some([slice]) => Pin::new(&mut self.stream).poll_write(cx, slice),
                 Some(many) => Pin::new(&mut self.stream).poll_write_vectored(cx, many),
                 None => return Poll::Ready(Ok(())),
             };
@@ -465,7 +472,7 @@ impl Io {
 
     /// Offers the waiting bytes to the socket once, without waiting for it. Then reads and discards what has arrived:
     /// if unread bytes are left, the kernel resets the connection and the peer may lose the last answers.
-    async fn farewell(&mut self, connection: &Connection) {
+    async fn flush_before_close(&mut self, connection: &Connection) {
         self.take_outbox(connection);
         poll_fn(|cx| {
             let written = self.poll_write_all(connection, cx);
@@ -473,19 +480,19 @@ impl Io {
                 let _ = Pin::new(&mut self.stream).poll_shutdown(cx);
             }
             let mut unread = buffer_pool::take(buffer_pool::SMALLEST);
-            for _ in 0..MAX_UNREAD / unread.capacity().max(1) {
+            for _ in 0..MAX_DISCARDED_BYTES / unread.capacity().max(1) {
                 unread.clear();
                 match poll_read_buf(Pin::new(&mut self.stream), cx, &mut unread) {
                     Poll::Ready(Ok(1..)) => {}
                     _ => break,
                 }
             }
-            buffer_pool::give(unread);
+            buffer_pool::recycle(unread);
             Poll::Ready(())
         })
         .await;
         self.writing.clear();
-        self.account(connection);
+        self.update_budget(connection);
     }
 
     /// Ends the output, and discards requests until the peer closes or falls silent. If a request arrived at the closed
@@ -493,13 +500,17 @@ impl Io {
     async fn linger(&mut self) {
         let _ = self.stream.shutdown().await;
         let mut unread = vec![0; buffer_pool::size_of_class(buffer_pool::SMALLEST)];
-        while let Ok(Ok(1..)) = timeout(LINGER_SILENCE, self.stream.read(&mut unread)).await {}
+        while let Ok(Ok(1..)) = timeout(LINGER_IDLE_TIMEOUT, self.stream.read(&mut unread)).await {}
     }
 
     /// Ends timed-out calls and sets the timer to the next deadline. If the peer must be considered dead, returns for
     /// how long it was allowed to be silent.
-    fn poll_due(&mut self, connection: &Connection, cx: &mut Context<'_>) -> Option<Duration> {
-        let silence = connection.silence();
+    fn poll_deadlines(
+        &mut self,
+        connection: &Connection,
+        cx: &mut Context<'_>,
+    ) -> Option<Duration> {
+        let silence = connection.dead_peer_timeout();
         let mut dead = false;
         while let Some(deadline) = connection.shared.calls.next_deadline() {
             let timer = match &mut self.timer {
@@ -517,7 +528,7 @@ impl Io {
             dead |= connection
                 .shared
                 .calls
-                .end_due(silence, |due| CallError::Timeout {
+                .expire_calls(silence, |due| CallError::Timeout {
                     peer: connection.peer().to_string().into(),
                     code: due.code,
                     timeout: due.timeout,
@@ -527,14 +538,14 @@ impl Io {
     }
 }
 
-fn no_room(connection: &Connection, room: &NoRoom) -> CloseReason {
+fn no_room(connection: &Connection, room: &BudgetExhausted) -> CloseReason {
     CloseReason::NoRoom {
         frame_len: room.frame_len,
-        limit: connection.budgets().begun.limit(),
+        limit: connection.budgets().partial_frames.limit(),
     }
 }
 
-fn closed(connection: &Connection) -> CloseReason {
+fn close_reason_of(connection: &Connection) -> CloseReason {
     connection.close_reason().unwrap_or(CloseReason::Shutdown)
 }
 
@@ -543,7 +554,7 @@ fn is_closed_by_peer(error: &io::Error) -> bool {
     matches!(error.kind(), BrokenPipe | ConnectionReset | UnexpectedEof)
 }
 
-fn failed(error: io::Error) -> CloseReason {
+fn io_close_reason(error: io::Error) -> CloseReason {
     match is_closed_by_peer(&error) {
         true => CloseReason::Peer,
         false => CloseReason::Io(Arc::new(error)),

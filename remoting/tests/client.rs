@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
 use minimq_protocol::{Command, SerializeType, code::response};
-use minimq_remoting::internal::{Attempt, Opened, Opener, set_opener};
+use minimq_remoting::internal::{Attempt, OpenResult, Opener, set_opener};
 use minimq_remoting::{
     Answers, CallError, Client, ClientConfig, CloseReason, Connection, Limits, RequestSigner,
     SendError, ServerRequests,
@@ -329,7 +329,7 @@ async fn after_a_failed_connection_the_pauses_become_longer() {
 async fn a_call_that_gives_up_while_another_connects_names_the_last_failure() {
     struct FailsAndThenHangs(Mutex<Option<Arc<str>>>);
     impl Opener for FailsAndThenHangs {
-        fn open<'a>(&'a self, _: &'a str, _: Attempt<'a>) -> BoxFuture<'a, Opened> {
+        fn open<'a>(&'a self, _: &'a str, _: Attempt<'a>) -> BoxFuture<'a, OpenResult> {
             match self.0.lock().take() {
                 Some(reason) => Box::pin(async { Err(reason) }),
                 None => Box::pin(std::future::pending()),

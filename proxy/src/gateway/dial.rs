@@ -82,14 +82,14 @@ impl ClientDialer {
             .as_ref()
             .and_then(|dial| dial(address))
         {
-            return Ok(FrameStream::of_pipe(pipe?, &gateway.budget));
+            return Ok(FrameStream::from_pipe(pipe?, &gateway.budget));
         }
         let socket = match local_address(address) {
             Some(local) => TcpStream::connect(local).await?,
             None => TcpStream::connect(address).await?,
         };
         socket.set_nodelay(true)?;
-        FrameStream::of_socket(
+        FrameStream::from_socket(
             gateway.client.secure(address, socket).await?,
             &[],
             &gateway.budget,

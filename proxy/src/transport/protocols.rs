@@ -84,7 +84,7 @@ async fn serve_classic(
         proxy.log_failure(peer, &refusal_reason);
         Some(refusal_reason.to_owned())
     };
-    match FrameStream::of_socket(stream, &[CLASSIC_FIRST_BYTE], &proxy.gateway.budget) {
+    match FrameStream::from_socket(stream, &[CLASSIC_FIRST_BYTE], &proxy.gateway.budget) {
         Ok(stream) => relay::serve(proxy.gateway.clone(), client, stream, refusal_reason).await,
         Err(error) => proxy.log_failure(peer, &error),
     }

@@ -57,7 +57,7 @@ fn read_records<Side>(
     if poll_read_buf(Pin::new(socket), cx, &mut (&mut encrypted).limit(room))?.is_ready() {
         decrypt(&encrypted, session, plain)?;
     }
-    buffer_pool::give(encrypted);
+    buffer_pool::recycle(encrypted);
     Ok(())
 }
 

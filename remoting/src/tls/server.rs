@@ -18,7 +18,7 @@ use tokio_rustls::server::TlsStream;
 use super::files::{Renewed, read_chain, read_key, read_roots};
 use super::verify::AnyClient;
 use super::{Chain, ClientAuth, ServerTls, TlsError, TlsMode, needed, provider, server_name};
-use crate::address::plain;
+use crate::address::canonical_addr;
 use crate::is_due;
 use crate::stream::Stream;
 
@@ -128,7 +128,10 @@ impl Acceptor {
 
     /// The client sees only a closed connection.
     fn log_plain_client(&self, stream: &TcpStream, first_byte: u8) -> io::Result<()> {
-        let (peer, port) = (plain(stream.peer_addr()?), stream.local_addr()?.port());
+        let (peer, port) = (
+            canonical_addr(stream.peer_addr()?),
+            stream.local_addr()?.port(),
+        );
         // `minimq probe` tries a plain GET before it uses TLS.
         let is_probe = first_byte == b'G' && peer.ip().is_loopback();
         if !is_probe && is_due(&self.plain_client_logged, PLAIN_CLIENT_LOG) {
