@@ -1,4 +1,5 @@
-//! Takes the place of `client` and `server` without the feature `tls`: settings that ask for TLS are refused.
+//! Stubs for the TLS connector and acceptor in builds without the Cargo feature `tls`. Settings that enable TLS are
+//! refused.
 
 use std::io;
 use std::sync::Arc;
@@ -24,7 +25,7 @@ impl Connector {
     }
 }
 
-/// There is none without the feature `tls`.
+/// An uninhabited stub: no acceptor exists without the feature `tls`.
 pub enum Acceptor {}
 
 impl Acceptor {

@@ -1,4 +1,5 @@
-//! The client side of TLS: the handshake with a server.
+//! The client side of TLS: builds the rustls configuration from the settings, reloads it when the certificate files
+//! change, and performs the handshake.
 
 use std::io;
 use std::sync::Arc;
@@ -10,14 +11,14 @@ use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
-use super::files::{Renewed, read_chain, read_key, read_roots};
+use super::files::{Reloadable, read_chain, read_key, read_roots};
 use super::verify::{AnyServer, ChainOnly};
-use super::{ClientTls, TlsError, needed, provider};
+use super::{ClientTls, TlsError, provider, required_path};
 use crate::stream::Stream;
 
 pub(crate) struct Connector {
     settings: ClientTls,
-    config: Renewed<ClientConfig>,
+    config: Reloadable<ClientConfig>,
 }
 
 impl Connector {
@@ -32,7 +33,7 @@ impl Connector {
             &settings.trust_cert_path,
         ];
         Ok(Some(Self {
-            config: Renewed::new(files, || configure(settings))?,
+            config: Reloadable::new(files, || configure(settings))?,
             settings: settings.clone(),
         }))
     }
@@ -53,7 +54,7 @@ impl Connector {
 }
 
 impl ClientTls {
-    /// For a client that has no runtime.
+    /// Builds the rustls configuration, for a client that does not use the async runtime.
     #[doc(hidden)]
     pub fn to_rustls(&self) -> Result<Arc<ClientConfig>, TlsError> {
         configure(self)
@@ -65,11 +66,11 @@ fn configure(settings: &ClientTls) -> Result<Arc<ClientConfig>, TlsError> {
         .with_safe_default_protocol_versions()
         .map_err(|error| TlsError::unusable("TLS versions", error))?
         .dangerous()
-        .with_custom_certificate_verifier(servers(settings)?);
+        .with_custom_certificate_verifier(server_verifier(settings)?);
     let config = match (&settings.cert_path, settings.test_mode) {
         (Some(cert), false) => {
             let why = "tls.client.certPath is of no use without its private key";
-            let key = needed("tls.client.keyPath", why, &settings.key_path)?;
+            let key = required_path("tls.client.keyPath", why, &settings.key_path)?;
             let key = read_key("tls.client.keyPath", key, settings.key_password.as_deref())?;
             config
                 .with_client_auth_cert(read_chain("tls.client.certPath", cert)?, key)
@@ -82,7 +83,7 @@ fn configure(settings: &ClientTls) -> Result<Arc<ClientConfig>, TlsError> {
     Ok(Arc::new(config))
 }
 
-fn servers(settings: &ClientTls) -> Result<Arc<dyn ServerCertVerifier>, TlsError> {
+fn server_verifier(settings: &ClientTls) -> Result<Arc<dyn ServerCertVerifier>, TlsError> {
     if let Some(warning) = settings.unchecked_authority() {
         tracing::warn!("{warning}");
     }
@@ -90,7 +91,7 @@ fn servers(settings: &ClientTls) -> Result<Arc<dyn ServerCertVerifier>, TlsError
         return Ok(AnyServer::new());
     }
     let why = "with tls.client.authServer=true certificates of servers are checked against it";
-    let path = needed("tls.client.trustCertPath", why, &settings.trust_cert_path)?;
+    let path = required_path("tls.client.trustCertPath", why, &settings.trust_cert_path)?;
     let roots = read_roots("tls.client.trustCertPath", path)?;
     let verifier = WebPkiServerVerifier::builder_with_provider(roots, provider())
         .build()

@@ -1,4 +1,5 @@
-//! Reads certificates and keys, and reads them again when they are renewed. An error names the command that converts the file.
+//! Loads TLS certificates and private keys from PEM files, and reloads them when the files change. If a file has an
+//! unsupported format, the error gives the `openssl` command that converts it.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -14,33 +15,33 @@ use rustls::server::ParsedCertificate;
 
 use super::{Chain, TlsError, provider};
 
-const LEGACY: &str = "-provider legacy -provider default";
+const OPENSSL_LEGACY_FLAGS: &str = "-provider legacy -provider default";
 
-/// What was made of some files.
-pub(super) struct Renewed<T> {
+/// A value that is built from files, and rebuilt when their modification times change.
+pub(super) struct Reloadable<T> {
     files: Vec<PathBuf>,
-    made: Mutex<(Vec<Option<SystemTime>>, Arc<T>)>,
+    loaded: Mutex<(Vec<Option<SystemTime>>, Arc<T>)>,
 }
 
-impl<T> Renewed<T> {
+impl<T> Reloadable<T> {
     pub(super) fn new(
         files: [&Option<PathBuf>; 3],
         make: impl FnOnce() -> Result<Arc<T>, TlsError>,
     ) -> Result<Self, TlsError> {
         let files: Vec<PathBuf> = files.into_iter().flatten().cloned().collect();
-        let made = Mutex::new((modified(&files), make()?));
-        Ok(Self { files, made })
+        let loaded = Mutex::new((modification_times(&files), make()?));
+        Ok(Self { files, loaded })
     }
 
     /// Calls `make` if a file has changed. If the new files cannot be used, the old result stays.
     pub(super) fn get(&self, make: impl FnOnce() -> Result<Arc<T>, TlsError>) -> Arc<T> {
-        let now = modified(&self.files);
-        let (seen, made) = &mut *self.made.lock();
+        let now = modification_times(&self.files);
+        let (seen, loaded) = &mut *self.loaded.lock();
         if *seen != now {
             *seen = now;
             match make() {
                 Ok(new) => {
-                    *made = new;
+                    *loaded = new;
                     tracing::info!("TLS certificates read again");
                 }
                 Err(error) => {
@@ -48,11 +49,11 @@ impl<T> Renewed<T> {
                 }
             }
         }
-        made.clone()
+        loaded.clone()
     }
 }
 
-fn modified(files: &[PathBuf]) -> Vec<Option<SystemTime>> {
+fn modification_times(files: &[PathBuf]) -> Vec<Option<SystemTime>> {
     let time = |path| {
         std::fs::metadata(path)
             .and_then(|file| file.modified())
@@ -61,40 +62,41 @@ fn modified(files: &[PathBuf]) -> Vec<Option<SystemTime>> {
     files.iter().map(time).collect()
 }
 
-/// The text of a PEM file. `convert` is the command for a binary file.
-fn read_pem(key: &'static str, path: &Path, convert: &str) -> Result<String, TlsError> {
-    let mut bytes = std::fs::read(path).map_err(|error| TlsError::file(key, path, error))?;
+/// Reads a PEM file. `setting` is the configuration key, for errors. `convert` is the advice to give if the file is not
+/// PEM.
+fn read_pem(setting: &'static str, path: &Path, convert: &str) -> Result<String, TlsError> {
+    let mut bytes = std::fs::read(path).map_err(|error| TlsError::file(setting, path, error))?;
     // PEM is ASCII. Editors add a byte order mark, and the zeros of UTF-16.
     bytes.retain(|byte| (1..0x80).contains(byte));
     let text = String::from_utf8_lossy(&bytes).replace("\r\n", "\n");
     match text.find("-----BEGIN") {
         Some(at) => Ok(text[at..].to_owned()),
         None => Err(TlsError::file(
-            key,
+            setting,
             path,
             convert.replace("FILE", &path.display().to_string()),
         )),
     }
 }
 
-fn read_certificates(key: &'static str, path: &Path) -> Result<Chain, TlsError> {
+fn read_certificates(setting: &'static str, path: &Path) -> Result<Chain, TlsError> {
     let convert = "no certificate in it, in PEM. Convert DER with `openssl x509 -inform der -in FILE -out cert.pem`, \
                    PKCS #12 with `openssl pkcs12 -nokeys -in FILE -out cert.pem`";
-    let certificates = CertificateDer::pem_slice_iter(read_pem(key, path, convert)?.as_bytes())
+    let certificates = CertificateDer::pem_slice_iter(read_pem(setting, path, convert)?.as_bytes())
         .collect::<Result<Chain, _>>()
-        .map_err(|error| TlsError::file(key, path, error))?;
+        .map_err(|error| TlsError::file(setting, path, error))?;
     if certificates.is_empty() {
-        return Err(TlsError::file(key, path, "no certificate in it"));
+        return Err(TlsError::file(setting, path, "no certificate in it"));
     }
     Ok(certificates)
 }
 
-/// A certificate of this side, and those that sign it.
-pub(super) fn read_chain(key: &'static str, path: &Path) -> Result<Chain, TlsError> {
-    let chain = read_certificates(key, path)?;
+/// Reads this side's certificate chain.
+pub(super) fn read_chain(setting: &'static str, path: &Path) -> Result<Chain, TlsError> {
+    let chain = read_certificates(setting, path)?;
     if let Some(Err(error)) = chain.first().map(ParsedCertificate::try_from) {
         return Err(TlsError::file(
-            key,
+            setting,
             path,
             format!(
                 "{error}. It has to be of X.509 version 3. Sign it again as such, with its key in key.pem: \
@@ -104,18 +106,18 @@ pub(super) fn read_chain(key: &'static str, path: &Path) -> Result<Chain, TlsErr
             ),
         ));
     }
-    if let Some(expired) = expiry(&chain, path) {
+    if let Some(expired) = expiry_warning(&chain, path) {
         tracing::warn!("{expired}");
     }
     Ok(chain)
 }
 
-/// Says so if a certificate in this file has expired.
-pub(super) fn expired(path: &Path) -> Option<String> {
-    expiry(&read_certificates("", path).ok()?, path)
+/// A warning if the first certificate in this file has expired.
+pub(super) fn file_expiry_warning(path: &Path) -> Option<String> {
+    expiry_warning(&read_certificates("", path).ok()?, path)
 }
 
-fn expiry(chain: &[CertificateDer<'_>], path: &Path) -> Option<String> {
+fn expiry_warning(chain: &[CertificateDer<'_>], path: &Path) -> Option<String> {
     let end = not_after(chain.first()?)?;
     let path = path.display();
     (end.to_system_time() < SystemTime::now()).then(|| format!("the certificate {path} has expired at {end}, and whoever checks it refuses it: renew the file"))
@@ -138,29 +140,32 @@ fn not_after(certificate: &[u8]) -> Option<DateTime> {
         .ok()
 }
 
-pub(super) fn read_roots(key: &'static str, path: &Path) -> Result<Arc<RootCertStore>, TlsError> {
+pub(super) fn read_roots(
+    setting: &'static str,
+    path: &Path,
+) -> Result<Arc<RootCertStore>, TlsError> {
     let mut roots = RootCertStore::empty();
-    for certificate in read_certificates(key, path)? {
+    for certificate in read_certificates(setting, path)? {
         roots
             .add(certificate)
-            .map_err(|error| TlsError::file(key, path, error))?;
+            .map_err(|error| TlsError::file(setting, path, error))?;
     }
     Ok(Arc::new(roots))
 }
 
 pub(super) fn read_key(
-    key: &'static str,
+    setting: &'static str,
     path: &Path,
     password: Option<&str>,
 ) -> Result<PrivateKeyDer<'static>, TlsError> {
     let convert = "no key in it, in PEM. Convert DER with `openssl pkey -inform der -in FILE -out key.pem`, \
                    PKCS #12 with `openssl pkcs12 -nocerts -in FILE -out key.pem`";
-    let pem = read_pem(key, path, convert)?;
-    let wrong = |error: &dyn std::fmt::Display| TlsError::file(key, path, error);
+    let pem = read_pem(setting, path, convert)?;
+    let file_error = |error: &dyn std::fmt::Display| TlsError::file(setting, path, error);
     let encrypt_again = |why: &dyn std::fmt::Display| {
-        wrong(&format!(
+        file_error(&format!(
             "the key cannot be decrypted ({why}). If the password is right, encrypt it with AES: \
-             `openssl pkcs8 -topk8 -v2 aes-256-cbc {LEGACY} -in {} -out new.key`",
+             `openssl pkcs8 -topk8 -v2 aes-256-cbc {OPENSSL_LEGACY_FLAGS} -in {} -out new.key`",
             path.display()
         ))
     };
@@ -169,9 +174,9 @@ pub(super) fn read_key(
             return Err(encrypt_again(&"it is not in PKCS #8"));
         }
         (None, _) => {
-            PrivateKeyDer::from_pem_slice(pem.as_bytes()).map_err(|error| wrong(&error))?
+            PrivateKeyDer::from_pem_slice(pem.as_bytes()).map_err(|error| file_error(&error))?
         }
-        (Some(_), None) => return Err(wrong(&"the key is encrypted and no password is set")),
+        (Some(_), None) => return Err(file_error(&"the key is encrypted and no password is set")),
         (Some(at), Some(password)) => {
             decrypt(&pem[at..], password).map_err(|why| encrypt_again(&why))?
         }
@@ -181,7 +186,7 @@ pub(super) fn read_key(
         .load_private_key(private.clone_key())
     {
         Ok(_) => Ok(private),
-        Err(_) => Err(wrong(
+        Err(_) => Err(file_error(
             &"the key is not RSA with 2048 to 4096 bits, ECDSA with P-256 or P-384, or Ed25519. Make a new one with \
               `openssl genpkey -algorithm RSA -pkeyopt rsa_keygen_bits:2048 -out new.key`, and a certificate for it",
         )),

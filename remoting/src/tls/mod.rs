@@ -128,7 +128,7 @@ impl Default for ClientTls {
 }
 
 impl ServerTls {
-    /// Reads the configured certificates, as a start does.
+    /// Validates the settings by loading the certificates, as a server does at startup.
     ///
     /// # Errors
     /// Names the first setting that cannot be used, and its file.
@@ -136,11 +136,11 @@ impl ServerTls {
         Acceptor::new(self).map(drop)
     }
 
-    /// Says so if the configured certificate has expired.
+    /// A warning if the configured certificate has expired.
     #[cfg(feature = "tls")]
     pub fn expired(&self) -> Option<String> {
         let is_used = !self.test_mode && self.mode != TlsMode::Disabled;
-        files::expired(self.cert_path.as_ref().filter(|_| is_used)?)
+        files::file_expiry_warning(self.cert_path.as_ref().filter(|_| is_used)?)
     }
 
     /// Reads the usual keys; `value` returns the value of a key. Unknown values mean the same as in Java: an unknown
@@ -169,7 +169,8 @@ impl ServerTls {
 }
 
 impl ClientTls {
-    /// For the connections that a server opens, from its `tls.client` keys. Those that are not set follow its `tls.server` keys.
+    /// The settings for a server's outgoing connections, from its `tls.client` keys. Unset keys fall back to the
+    /// `tls.server` keys.
     #[doc(hidden)]
     pub fn of_server(value: impl Fn(&str) -> Option<String>) -> Self {
         let (server, mut client) = (ServerTls::from_keys(&value), Self::from_keys(&value));
@@ -193,7 +194,7 @@ impl ClientTls {
         Connector::new(self).map(drop)
     }
 
-    /// Says so if these settings name an authority, and yet accept the certificate of any server.
+    /// A warning if these settings name a certificate authority, yet accept the certificate of any server.
     #[doc(hidden)]
     pub fn unchecked_authority(&self) -> Option<&'static str> {
         if !self.enable || self.trust_cert_path.is_none() {
@@ -306,7 +307,7 @@ fn provider() -> Arc<rustls::crypto::CryptoProvider> {
 }
 
 #[cfg(feature = "tls")]
-fn needed<'a>(
+fn required_path<'a>(
     key: &'static str,
     why: &'static str,
     path: &'a Option<PathBuf>,

@@ -14,48 +14,48 @@ use tokio_util::io::poll_read_buf;
 use crate::buffer_pool;
 
 /// The largest plaintext of a record (RFC 8446, section 5.1).
-const LARGEST_RECORD: usize = 16 << 10;
+const MAX_RECORD_LEN: usize = 16 << 10;
 
 /// As [`AsyncRead::poll_read`].
 pub(crate) fn poll_read(
     stream: &mut TlsStream<TcpStream>,
     cx: &mut Context<'_>,
-    plain: &mut ReadBuf<'_>,
+    plaintext: &mut ReadBuf<'_>,
 ) -> Poll<io::Result<()>> {
-    let room = plain.remaining();
+    let room = plaintext.remaining();
     match stream {
         TlsStream::Client(stream) => {
             let (socket, session) = stream.get_mut();
-            read_records(socket, session, cx, plain)?;
+            read_records(socket, session, cx, plaintext)?;
         }
         TlsStream::Server(stream) => {
             let (socket, session) = stream.get_mut();
-            read_records(socket, session, cx, plain)?;
+            read_records(socket, session, cx, plaintext)?;
         }
     }
-    if plain.remaining() < room {
+    if plaintext.remaining() < room {
         return Poll::Ready(Ok(()));
     }
     // Small buffers, waiting and the end of the stream are left to the library.
-    Pin::new(stream).poll_read(cx, plain)
+    Pin::new(stream).poll_read(cx, plaintext)
 }
 
-/// Decrypts what has arrived into `plain`, if that is large. Takes only as much from the socket as is sure to fit, so that a
-/// connection needs no buffer of its own.
+/// Decrypts the received records into `plaintext`, if that buffer is large. Reads only as much from the socket as is
+/// sure to fit, so that a connection needs no buffer of its own.
 fn read_records<Side>(
     socket: &mut TcpStream,
     session: &mut ConnectionCommon<Side>,
     cx: &mut Context<'_>,
-    plain: &mut ReadBuf<'_>,
+    plaintext: &mut ReadBuf<'_>,
 ) -> io::Result<()> {
     // The first new byte may complete a record that began in an earlier read.
-    let room = plain.remaining().saturating_sub(LARGEST_RECORD);
-    if room < LARGEST_RECORD || !session.wants_read() {
+    let room = plaintext.remaining().saturating_sub(MAX_RECORD_LEN);
+    if room < MAX_RECORD_LEN || !session.wants_read() {
         return Ok(());
     }
     let mut encrypted = buffer_pool::take(buffer_pool::class_above(room));
     if poll_read_buf(Pin::new(socket), cx, &mut (&mut encrypted).limit(room))?.is_ready() {
-        decrypt(&encrypted, session, plain)?;
+        decrypt(&encrypted, session, plaintext)?;
     }
     buffer_pool::recycle(encrypted);
     Ok(())
@@ -64,9 +64,9 @@ fn read_records<Side>(
 fn decrypt<Side>(
     mut encrypted: &[u8],
     session: &mut ConnectionCommon<Side>,
-    plain: &mut ReadBuf<'_>,
+    plaintext: &mut ReadBuf<'_>,
 ) -> io::Result<()> {
-    // rustls takes nothing after the peer's notice that it closes.
+    // rustls accepts no more input after the peer's close_notify.
     while !encrypted.is_empty() && session.read_tls(&mut encrypted)? > 0 {
         session
             .process_new_packets()
@@ -74,7 +74,7 @@ fn decrypt<Side>(
         let mut reader = session.reader();
         while let Ok(text @ [_, ..]) = reader.fill_buf() {
             let len = text.len();
-            plain.put_slice(text);
+            plaintext.put_slice(text);
             reader.consume(len);
         }
     }

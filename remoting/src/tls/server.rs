@@ -1,4 +1,5 @@
-//! The server side of TLS: tells plain from TLS connections, and performs the handshake.
+//! The server side of TLS: distinguishes TLS from plain connections by their first byte, and performs the handshake.
+//! Certificates are reloaded when their files change.
 
 use std::io;
 use std::sync::Arc;
@@ -15,9 +16,11 @@ use tokio::time::Instant;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
-use super::files::{Renewed, read_chain, read_key, read_roots};
+use super::files::{Reloadable, read_chain, read_key, read_roots};
 use super::verify::AnyClient;
-use super::{Chain, ClientAuth, ServerTls, TlsError, TlsMode, needed, provider, server_name};
+use super::{
+    Chain, ClientAuth, ServerTls, TlsError, TlsMode, provider, required_path, server_name,
+};
 use crate::address::canonical_addr;
 use crate::is_due;
 use crate::stream::Stream;
@@ -25,32 +28,35 @@ use crate::stream::Stream;
 /// First byte of a TLS connection; a plain frame begins with 0.
 const HANDSHAKE: u8 = 0x16;
 /// A port logs at most one client without TLS in this time, because such clients connect again and again.
-const PLAIN_CLIENT_LOG: Duration = Duration::from_secs(60);
+const PLAIN_CLIENT_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Makes a [`Stream`] of each new connection.
 pub struct Acceptor {
     settings: ServerTls,
     is_grpc: bool,
-    config: Renewed<Configs>,
+    config: Reloadable<Configs>,
     plain_client_logged: Mutex<Option<Instant>>,
 }
 
 struct Configs {
-    usual: Arc<ServerConfig>,
-    /// For gRPC clients with an invalid server name.
+    standard: Arc<ServerConfig>,
+    /// For gRPC clients that send an invalid server name (SNI), which rustls would refuse. The name is masked in the
+    /// ClientHello, and this configuration unmasks it for the transcript hash.
     unmasking: Option<Arc<ServerConfig>>,
 }
 
 impl Configs {
     async fn accept(&self, mut stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
         let Some(unmasking) = &self.unmasking else {
-            return TlsAcceptor::from(self.usual.clone()).accept(stream).await;
+            return TlsAcceptor::from(self.standard.clone())
+                .accept(stream)
+                .await;
         };
         let mut record = server_name::read_record(&mut stream).await?;
         let config = if server_name::mask_if_invalid(&mut record) {
             unmasking
         } else {
-            &self.usual
+            &self.standard
         };
         let mut refusal = None;
         let accept = TlsAcceptor::from(config.clone()).accept_with(stream, |connection| {
@@ -89,7 +95,7 @@ impl Acceptor {
             &settings.cert_path,
             &settings.trust_cert_path,
         ];
-        let config = Renewed::new(files, || configure(&settings, is_grpc))?;
+        let config = Reloadable::new(files, || configure(&settings, is_grpc))?;
         Ok(Some(Arc::new(Self {
             settings,
             is_grpc,
@@ -126,7 +132,7 @@ impl Acceptor {
         Ok(Stream::Plain(stream))
     }
 
-    /// The client sees only a closed connection.
+    /// Logs the refusal of a plain connection, because the client itself sees only a closed connection.
     fn log_plain_client(&self, stream: &TcpStream, first_byte: u8) -> io::Result<()> {
         let (peer, port) = (
             canonical_addr(stream.peer_addr()?),
@@ -134,7 +140,7 @@ impl Acceptor {
         );
         // `minimq probe` tries a plain GET before it uses TLS.
         let is_probe = first_byte == b'G' && peer.ip().is_loopback();
-        if !is_probe && is_due(&self.plain_client_logged, PLAIN_CLIENT_LOG) {
+        if !is_probe && is_due(&self.plain_client_logged, PLAIN_CLIENT_LOG_INTERVAL) {
             tracing::warn!(
                 %peer, port,
                 "a client without TLS was turned away: turn TLS on there (mqadmin: --tls-ca FILE; Java: -Dtls.enable=true; Spring Boot: \
@@ -154,9 +160,9 @@ fn configure(settings: &ServerTls, is_grpc: bool) -> Result<Arc<Configs>, TlsErr
     };
     let clients = match is_grpc && settings.test_mode {
         true => WebPkiClientVerifier::no_client_auth(),
-        false => clients(settings)?,
+        false => client_verifier(settings)?,
     };
-    let with = |provider: Arc<CryptoProvider>| -> Result<ServerConfig, TlsError> {
+    let build_config = |provider: Arc<CryptoProvider>| -> Result<ServerConfig, TlsError> {
         let mut config = ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .map_err(|error| TlsError::unusable("TLS versions", error))?
@@ -171,11 +177,11 @@ fn configure(settings: &ServerTls, is_grpc: bool) -> Result<Arc<Configs>, TlsErr
         Ok(config)
     };
     let mut configs = Configs {
-        usual: Arc::new(with(provider())?),
+        standard: Arc::new(build_config(provider())?),
         unmasking: None,
     };
     if is_grpc {
-        let mut config = with(server_name::unmasking_provider())?;
+        let mut config = build_config(server_name::unmasking_provider())?;
         // Resuming a session takes the hash of a part of the ClientHello, which is not unmasked.
         config.session_storage = Arc::new(NoServerSessionStorage {});
         configs.unmasking = Some(Arc::new(config));
@@ -185,8 +191,8 @@ fn configure(settings: &ServerTls, is_grpc: bool) -> Result<Arc<Configs>, TlsErr
 
 fn from_files(settings: &ServerTls) -> Result<(Chain, PrivateKeyDer<'static>), TlsError> {
     let why = "with tls.test.mode.enable=false a TLS server needs its own certificate";
-    let key = needed("tls.server.keyPath", why, &settings.key_path)?;
-    let cert = needed("tls.server.certPath", why, &settings.cert_path)?;
+    let key = required_path("tls.server.keyPath", why, &settings.key_path)?;
+    let cert = required_path("tls.server.certPath", why, &settings.cert_path)?;
     Ok((
         read_chain("tls.server.certPath", cert)?,
         read_key("tls.server.keyPath", key, settings.key_password.as_deref())?,
@@ -209,7 +215,7 @@ fn made_up() -> Result<(Chain, PrivateKeyDer<'static>), TlsError> {
     Ok((vec![made.cert.der().clone()], key))
 }
 
-fn clients(settings: &ServerTls) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
+fn client_verifier(settings: &ServerTls) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
     let auth = if settings.test_mode {
         ClientAuth::Optional
     } else {
@@ -223,7 +229,7 @@ fn clients(settings: &ServerTls) -> Result<Arc<dyn ClientCertVerifier>, TlsError
         return Ok(AnyClient::new(required));
     }
     let why = "with tls.server.authClient=true certificates of clients are checked against it";
-    let path = needed("tls.server.trustCertPath", why, &settings.trust_cert_path)?;
+    let path = required_path("tls.server.trustCertPath", why, &settings.trust_cert_path)?;
     let roots = read_roots("tls.server.trustCertPath", path)?;
     let verifier = WebPkiClientVerifier::builder_with_provider(roots, provider());
     let verifier = if required {

@@ -1,8 +1,10 @@
-//! Serves a client whose server name (SNI) is no host name. RocketMQ's SDK for Go puts its whole list of endpoints there.
+//! A workaround for TLS clients whose server name (SNI) is not a valid host name. RocketMQ's SDK for Go sends its whole
+//! list of endpoints as the name.
 //!
-//! rustls 0.23 refuses such a ClientHello, and has no setting for it (<https://github.com/rustls/rustls/issues/2403>). So the extension
-//! gets a number that rustls ignores. The hash of the transcript puts the real number back: both sides authenticate the bytes that
-//! the client has sent. Connections with a valid name, or without one, use neither the mask nor these hashes.
+//! rustls 0.23 refuses such a ClientHello, and has no setting to allow it
+//! (<https://github.com/rustls/rustls/issues/2403>). So the extension is *masked*: its type is changed to one that
+//! rustls ignores. A wrapper around the transcript hash restores the real type, so that both sides authenticate the
+//! bytes that the client sent. Connections with a valid name, or without one, are unaffected.
 
 use std::io;
 use std::sync::{Arc, LazyLock};
@@ -15,17 +17,17 @@ use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 
 const RECORD_HEADER_LEN: usize = 5;
-const LARGEST_RECORD: u16 = 1 << 14;
+const MAX_RECORD_LEN: u16 = 1 << 14;
 const CLIENT_HELLO: u8 = 1;
 const SERVER_NAME: [u8; 2] = [0, 0];
-/// From the range for private use (RFC 8446, section 11).
+/// The type of a masked extension, from the range for private use (RFC 8446, section 11).
 const MASKED: [u8; 2] = [0xFF, 0x4D];
 
-/// Reads one record with its header. rustls refuses it if it is cut short.
+/// Reads one TLS record with its header. A truncated record is returned as it is, and rustls refuses it.
 pub(super) async fn read_record(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
     let mut header = [0; RECORD_HEADER_LEN];
     stream.read_exact(&mut header).await?;
-    let len = u16::from_be_bytes([header[3], header[4]]).min(LARGEST_RECORD);
+    let len = u16::from_be_bytes([header[3], header[4]]).min(MAX_RECORD_LEN);
     let mut record = header.to_vec();
     stream.take(len.into()).read_to_end(&mut record).await?;
     Ok(record)
@@ -46,7 +48,7 @@ pub(super) fn mask_if_invalid(record: &mut [u8]) -> bool {
 }
 
 /// The position and the content of an extension, if the message is a whole ClientHello (RFC 8446, section 4.1.2).
-fn find_extension(message: &[u8], wanted: [u8; 2]) -> Option<(usize, &[u8])> {
+fn find_extension(message: &[u8], extension_type: [u8; 2]) -> Option<(usize, &[u8])> {
     let mut rest = message.strip_prefix(&[CLIENT_HELLO])?;
     // The message's length, the version and the random number.
     rest.split_off(..3 + 2 + 32)?;
@@ -58,7 +60,7 @@ fn find_extension(message: &[u8], wanted: [u8; 2]) -> Option<(usize, &[u8])> {
         let at = message.len() - rest.len() - extensions.len();
         let number = extensions.split_off(..2)?;
         let content = take_vector(&mut extensions, 2)?;
-        if number == wanted {
+        if number == extension_type {
             return Some((at, content));
         }
     }
@@ -84,7 +86,7 @@ pub(super) fn unmasking_provider() -> Arc<CryptoProvider> {
     PROVIDER.clone()
 }
 
-/// rustls takes only suites that live for ever.
+/// Wraps a suite's hash. The result is leaked, because rustls requires `'static` suites.
 fn unmasking_suite(suite: SupportedCipherSuite) -> SupportedCipherSuite {
     let unmasking = |common: &CipherSuiteCommon| CipherSuiteCommon {
         hash_provider: Box::leak(Box::new(UnmaskingHash(common.hash_provider))),
@@ -127,7 +129,7 @@ impl Hash for UnmaskingHash {
 
 struct Transcript {
     hash: Box<dyn Context>,
-    /// Only the first message was masked.
+    /// Whether nothing has been hashed yet. Only the first message, the ClientHello, is masked.
     is_empty: bool,
 }
 
