@@ -38,7 +38,7 @@ body! {
     }
 }
 
-/// File path → version: the text in the field `allAclFileVersion` of answer 52.
+/// File path → version: the text in the field `allAclFileVersion` of the answer to `GET_BROKER_CLUSTER_ACL_INFO` (52).
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct AclFileVersions(pub BTreeMap<String, DataVersion>);
 

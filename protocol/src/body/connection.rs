@@ -91,7 +91,7 @@ body! {
 }
 
 body! {
-    /// One producer in answer 328.
+    /// One producer in the answer to `GET_ALL_PRODUCER_INFO` (328).
     #[derive(Eq)]
     pub struct ProducerInfo: Fastjson {
         /// Client id.

@@ -88,8 +88,8 @@ body! {
 }
 
 body! {
-    /// Times of a queue in answer 303, ms since 1970. Java also sends them as texts (`yyyy-MM-dd#HH:mm:ss:SSS`, in
-    /// the sender's time zone), but readers do not use these.
+    /// Times of a queue in the answer to `QUERY_CONSUME_TIME_SPAN` (303), ms since 1970. Java also sends them as texts
+    /// (`yyyy-MM-dd#HH:mm:ss:SSS`, in the sender's time zone), but readers do not use these.
     #[derive(Eq)]
     pub struct QueueTimeSpan: Fastjson {
         /// Store time of the last consumed message.

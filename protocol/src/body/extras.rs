@@ -196,7 +196,7 @@ body! {
 }
 
 body! {
-    /// All topics of a broker with their attributes: answer 21 and `topics.json`.
+    /// All topics of a broker with their attributes: the answer to `GET_ALL_TOPIC_CONFIG` (21) and `topics.json`.
     #[derive(Eq)]
     pub struct FullTopicTable: Fastjson, large {
         /// Version of the table.
@@ -207,7 +207,8 @@ body! {
 }
 
 body! {
-    /// All groups of a broker with the settings of 5.x: answer 201 and `subscriptionGroup.json`.
+    /// All groups of a broker with the settings of 5.x: the answer to `GET_ALL_SUBSCRIPTIONGROUP_CONFIG` (201) and
+    /// `subscriptionGroup.json`.
     #[derive(Eq)]
     pub struct FullGroupTable: Fastjson, large {
         /// Version of the table.
@@ -246,7 +247,7 @@ impl FullRegistration {
 }
 
 body! {
-    /// Request 18.
+    /// Request `UPDATE_AND_CREATE_TOPIC_LIST` (18).
     pub struct TopicsToSet: Fastjson, large {
         /// The topics, with changes of their attributes.
         topics: Vec<FullTopic> = "topicConfigList";
@@ -254,7 +255,7 @@ body! {
 }
 
 body! {
-    /// Request 225.
+    /// Request `UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST` (225).
     pub struct GroupsToSet: Fastjson, large {
         /// The groups.
         groups: Vec<FullGroup> = "groupConfigList";

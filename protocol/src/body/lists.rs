@@ -27,15 +27,15 @@ body! {
     /// A list of topics: answers 206, 224, 304, 305, 311, 312, 313.
     #[derive(Eq)]
     pub struct TopicList: Fastjson, large {
-        /// Address of some broker; only in answer 304.
+        /// Address of some broker; only in the answer to `GET_SYSTEM_TOPIC_LIST_FROM_NS` (304).
         broker_addr: Option<String> = "brokerAddr";
-        /// The topics; in answer 304 the names of all clusters and brokers.
+        /// The topics; in the answer to `GET_SYSTEM_TOPIC_LIST_FROM_NS` (304) the names of all clusters and brokers.
         topic_list: Vec<String> = "topicList";
     }
 }
 
 body! {
-    /// A list of consumer groups: answer 300.
+    /// A list of consumer groups: the answer to `QUERY_TOPIC_CONSUME_BY_WHO` (300).
     #[derive(Eq)]
     #[doc(hidden)]
     pub struct GroupList: Fastjson, large {
@@ -45,7 +45,7 @@ body! {
 }
 
 body! {
-    /// The members of a consumer group: answer 38.
+    /// The members of a consumer group: the answer to `GET_CONSUMER_LIST_BY_GROUP` (38).
     #[derive(Eq)]
     #[doc(hidden)]
     pub struct ConsumerIdList: Fastjson {

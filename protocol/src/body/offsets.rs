@@ -5,7 +5,8 @@ use super::{MessageQueue, body};
 use std::collections::BTreeMap;
 
 body! {
-    /// Offsets of all groups: answer 43, `consumerOffset.json`, `lmqConsumerOffset.json`.
+    /// Offsets of all groups: the answer to `GET_ALL_CONSUMER_OFFSET` (43), `consumerOffset.json`,
+    /// `lmqConsumerOffset.json`.
     #[derive(Eq)]
     pub struct ConsumerOffsetWrapper: Standard, large {
         /// `topic@group` → offset, for light message queues (LMQ); `None` if that feature is off.
@@ -16,7 +17,7 @@ body! {
 }
 
 body! {
-    /// Offsets of the delay levels: answer 45, `delayOffset.json`.
+    /// Offsets of the delay levels: the answer to `GET_ALL_DELAY_OFFSET` (45), `delayOffset.json`.
     #[derive(Eq)]
     pub struct DelayOffsetWrapper: Standard {
         /// Delay level → offset.

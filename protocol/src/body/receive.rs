@@ -58,7 +58,7 @@ impl BatchAck {
 }
 
 body! {
-    /// Request 200151.
+    /// Request `BATCH_ACK_MESSAGE` (200151).
     #[doc(hidden)]
     pub struct BatchAckRequest: Fastjson {
         /// The items.
@@ -69,7 +69,7 @@ body! {
 }
 
 body! {
-    /// Request 400.
+    /// Request `QUERY_ASSIGNMENT` (400).
     #[doc(hidden)]
     pub struct QueryAssignmentRequest: Fastjson {
         /// Client id of the group member.
@@ -97,7 +97,7 @@ body! {
 }
 
 body! {
-    /// Answer 400.
+    /// Answer to `QUERY_ASSIGNMENT` (400).
     #[doc(hidden)]
     pub struct Assignments: Fastjson, large {
         /// `None` while the broker cannot determine the assignment.
@@ -106,7 +106,7 @@ body! {
 }
 
 body! {
-    /// Request 401.
+    /// Request `SET_MESSAGE_REQUEST_MODE` (401).
     #[doc(hidden)]
     pub struct SetModeRequest: Fastjson {
         /// Consumer group.
@@ -145,7 +145,7 @@ body! {
 }
 
 body! {
-    /// Answer 31008.
+    /// Answer to `GET_RECEIVED_QUEUES` (31008).
     #[doc(hidden)]
     pub struct ReceivedQueues: Standard, large {
         /// The queues, sorted by topic and queue id.

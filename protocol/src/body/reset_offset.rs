@@ -4,7 +4,7 @@ use super::{BodyError, Flavour, MessageQueue, body};
 use crate::json::{FromValue, ToJson, Value, Writer, encode};
 use std::collections::BTreeMap;
 
-/// New offsets: request 220 and answer 222.
+/// New offsets: request `RESET_CONSUMER_CLIENT_OFFSET` (220) and the answer to `INVOKE_BROKER_TO_RESET_OFFSET` (222).
 ///
 /// Written with queue objects as keys. C++ clients need [`ResetOffsetBody::to_json_for_cpp`]. Reading accepts both,
 /// and also the `[[queue, offset], …]` form of the Go client.
@@ -32,7 +32,7 @@ body! {
 }
 
 body! {
-    /// Request 220 in the form for C++ clients.
+    /// Request `RESET_CONSUMER_CLIENT_OFFSET` (220) in the form for C++ clients.
     #[derive(Eq)]
     pub struct ResetOffsetBodyForC: Fastjson {
         /// One entry a queue.
@@ -110,9 +110,9 @@ body! {
     /// Answers 221 (client to broker) and 223 (broker to tool). Java writes both tables, the unused one as `{}`.
     #[derive(Eq)]
     pub struct GetConsumerStatusBody: Fastjson, large {
-        /// Client id → queue → offset, in answer 223.
+        /// Client id → queue → offset, in the answer to `INVOKE_BROKER_TO_GET_CONSUMER_STATUS` (223).
         consumer_table: BTreeMap<String, BTreeMap<MessageQueue, i64>> = "consumerTable";
-        /// Queue → offset, in answer 221.
+        /// Queue → offset, in the answer to `GET_CONSUMER_STATUS_FROM_CLIENT` (221).
         message_queue_table: BTreeMap<MessageQueue, i64> = "messageQueueTable";
     }
 }

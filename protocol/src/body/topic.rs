@@ -69,7 +69,7 @@ impl TopicConfig {
 }
 
 body! {
-    /// All topics of a broker: answer 21, body of old registrations, and `topics.json`
+    /// All topics of a broker: the answer to `GET_ALL_TOPIC_CONFIG` (21), body of old registrations, and `topics.json`
     /// (Java's `TopicConfigSerializeWrapper`).
     #[derive(Eq)]
     pub struct TopicConfigWrapper: Fastjson, large {

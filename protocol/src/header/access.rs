@@ -19,7 +19,7 @@ pub const NAMESPACE: &str = "ns";
 pub const NAMESPACED: &str = "nsd";
 
 header! {
-    /// Code 50.
+    /// Request `UPDATE_AND_CREATE_ACL_CONFIG` (50).
     pub struct CreateAccessConfigRequest<'a> {
         /// Account.
         access_key: &'a str = b"accessKey",
@@ -39,13 +39,13 @@ header! {
         group_perms: Option<&'a str> = b"groupPerms",
     }
 
-    /// Code 51.
+    /// Request `DELETE_ACL_CONFIG` (51).
     pub struct DeleteAccessConfigRequest<'a> {
         /// Account.
         access_key: &'a str = b"accessKey",
     }
 
-    /// Answer to 52.
+    /// Answer to `GET_BROKER_CLUSTER_ACL_INFO` (52).
     pub struct GetBrokerAclConfigResponse<'a> {
         /// A DataVersion as JSON.
         version: &'a str = b"version",
@@ -59,7 +59,7 @@ header! {
         cluster_name: &'a str = b"clusterName",
     }
 
-    /// Code 53.
+    /// Request `UPDATE_GLOBAL_WHITE_ADDRS_CONFIG` (53).
     pub struct UpdateGlobalWhiteAddrsConfigRequest<'a> {
         /// Addresses joined by `,`.
         global_white_addrs: &'a str = b"globalWhiteAddrs",

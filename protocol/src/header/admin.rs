@@ -4,7 +4,7 @@
 use super::header;
 
 header! {
-    /// Code 17.
+    /// Request `UPDATE_AND_CREATE_TOPIC` (17).
     pub struct CreateTopicRequest<'a> {
         /// Topic.
         topic: &'a str = b"topic",
@@ -26,31 +26,31 @@ header! {
         attributes: Option<&'a str> = b"attributes",
     }
 
-    /// Answer to 26; the body is the settings.
+    /// Answer to `GET_BROKER_CONFIG` (26); the body is the settings.
     pub struct GetBrokerConfigResponse<'a> {
         /// A DataVersion as JSON.
         version: &'a str = b"version",
     }
 
-    /// Code 202.
+    /// Request `GET_TOPIC_STATS_INFO` (202).
     pub struct GetTopicStatsInfoRequest<'a> {
         /// Topic.
         topic: &'a str = b"topic",
     }
 
-    /// Code 203.
+    /// Request `GET_CONSUMER_CONNECTION_LIST` (203).
     pub struct GetConsumerConnectionListRequest<'a> {
         /// Consumer group.
         consumer_group: &'a str = b"consumerGroup",
     }
 
-    /// Code 204.
+    /// Request `GET_PRODUCER_CONNECTION_LIST` (204).
     pub struct GetProducerConnectionListRequest<'a> {
         /// Producer group.
         producer_group: &'a str = b"producerGroup",
     }
 
-    /// Code 207.
+    /// Request `DELETE_SUBSCRIPTIONGROUP` (207).
     pub struct DeleteSubscriptionGroupRequest<'a> {
         /// Consumer group.
         group_name: &'a str = b"groupName",
@@ -60,7 +60,7 @@ header! {
         clean_offset: Option<bool> = b"cleanOffset",
     }
 
-    /// Code 208.
+    /// Request `GET_CONSUME_STATS` (208).
     pub struct GetConsumeStatsRequest<'a> {
         /// Consumer group.
         consumer_group: &'a str = b"consumerGroup",
@@ -70,7 +70,7 @@ header! {
         topic_list: Option<&'a str> = b"topicList",
     }
 
-    /// Code 215.
+    /// Request `DELETE_TOPIC_IN_BROKER` (215).
     pub struct DeleteTopicRequest<'a> {
         /// Topic.
         topic: &'a str = b"topic",
@@ -102,13 +102,13 @@ header! {
         client_addr: Option<&'a str> = b"clientAddr",
     }
 
-    /// Code 300.
+    /// Request `QUERY_TOPIC_CONSUME_BY_WHO` (300).
     pub struct QueryTopicConsumeByWhoRequest<'a> {
         /// Topic.
         topic: &'a str = b"topic",
     }
 
-    /// Code 303.
+    /// Request `QUERY_CONSUME_TIME_SPAN` (303).
     pub struct QueryConsumeTimeSpanRequest<'a> {
         /// Topic.
         topic: &'a str = b"topic",
@@ -116,7 +116,7 @@ header! {
         group: &'a str = b"group",
     }
 
-    /// Code 307, to the broker and relayed to the client.
+    /// Request `GET_CONSUMER_RUNNING_INFO` (307), to the broker and relayed to the client.
     pub struct GetConsumerRunningInfoRequest<'a> {
         /// Consumer group.
         consumer_group: &'a str = b"consumerGroup",
@@ -126,7 +126,7 @@ header! {
         jstack_enable: bool = b"jstackEnable" or false,
     }
 
-    /// Code 308.
+    /// Request `QUERY_CORRECTION_OFFSET` (308).
     pub struct QueryCorrectionOffsetRequest<'a> {
         /// Groups to leave out, joined by `,`.
         filter_groups: Option<&'a str> = b"filterGroups",
@@ -136,7 +136,7 @@ header! {
         topic: &'a str = b"topic",
     }
 
-    /// Code 309, to the broker and, with the message as body, relayed to the client.
+    /// Request `CONSUME_MESSAGE_DIRECTLY` (309), to the broker and, with the message as body, relayed to the client.
     pub struct ConsumeMessageDirectlyResultRequest<'a> {
         /// Consumer group.
         consumer_group: &'a str = b"consumerGroup",
@@ -148,7 +148,7 @@ header! {
         broker_name: Option<&'a str> = b"brokerName",
     }
 
-    /// Code 314.
+    /// Request `CLONE_GROUP_OFFSET` (314).
     pub struct CloneGroupOffsetRequest<'a> {
         /// Group to copy from.
         src_group: &'a str = b"srcGroup",
@@ -160,7 +160,7 @@ header! {
         offline: bool = b"offline" or false,
     }
 
-    /// Code 315.
+    /// Request `VIEW_BROKER_STATS_DATA` (315).
     pub struct ViewBrokerStatsDataRequest<'a> {
         /// Statistics kind, e.g. `TOPIC_PUT_NUMS`.
         stats_name: &'a str = b"statsName",
@@ -168,13 +168,13 @@ header! {
         stats_key: &'a str = b"statsKey",
     }
 
-    /// Code 317.
+    /// Request `GET_BROKER_CONSUME_STATS` (317).
     pub struct GetConsumeStatsInBroker {
         /// Whether only ordered consumption is meant.
         is_order: bool = b"isOrder" or false,
     }
 
-    /// Code 321.
+    /// Request `QUERY_CONSUME_QUEUE` (321).
     pub struct QueryConsumeQueueRequest<'a> {
         /// Topic.
         topic: Option<&'a str> = b"topic",
@@ -188,13 +188,13 @@ header! {
         consumer_group: Option<&'a str> = b"consumerGroup",
     }
 
-    /// Code 351.
+    /// Request `GET_TOPIC_CONFIG` (351).
     pub struct GetTopicConfigRequest<'a> {
         /// Topic.
         topic: &'a str = b"topic",
     }
 
-    /// Code 352.
+    /// Request `GET_SUBSCRIPTIONGROUP_CONFIG` (352).
     pub struct GetSubscriptionGroupConfigRequest<'a> {
         /// Consumer group.
         group: &'a str = b"group",

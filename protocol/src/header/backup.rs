@@ -6,7 +6,7 @@ use super::header;
 pub const LONGEST_LOG_READ: i64 = 8 << 20;
 
 header! {
-    /// The answer to code 31041. Its body is the store's queue list, packed with zlib.
+    /// The answer to `BEGIN_BACKUP` (31041). Its body is the store's queue list, packed with zlib.
     pub struct BeginBackupResponse<'a> {
         /// The name that master and slaves share.
         broker_name: &'a str = b"brokerName",

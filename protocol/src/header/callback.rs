@@ -4,7 +4,7 @@
 use super::header;
 
 header! {
-    /// Code 39; the body is the half message.
+    /// Request `CHECK_TRANSACTION_STATE` (39); the body is the half message.
     pub struct CheckTransactionStateRequest<'a> {
         /// Queue offset of the half message.
         tran_state_table_offset: i64 = b"tranStateTableOffset",
@@ -20,13 +20,13 @@ header! {
         bname: Option<&'a str> = b"bname",
     }
 
-    /// Code 40.
+    /// Request `NOTIFY_CONSUMER_IDS_CHANGED` (40).
     pub struct NotifyConsumerIdsChangedRequest<'a> {
         /// Consumer group.
         consumer_group: &'a str = b"consumerGroup",
     }
 
-    /// Code 326; the body is the reply.
+    /// Request `PUSH_REPLY_MESSAGE_TO_CLIENT` (326); the body is the reply.
     pub struct ReplyMessageRequest<'a> {
         /// Producer group of the replying side.
         producer_group: &'a str = b"producerGroup",

@@ -4,7 +4,7 @@
 use super::header;
 
 header! {
-    /// Code 35. C++ clients send an empty text for a missing group.
+    /// Request `UNREGISTER_CLIENT` (35). C++ clients send an empty text for a missing group.
     pub struct UnregisterClientRequest<'a> {
         /// Client id.
         client_id: &'a str = b"clientID",
@@ -14,13 +14,13 @@ header! {
         consumer_group: Option<&'a str> = b"consumerGroup",
     }
 
-    /// Code 38.
+    /// Request `GET_CONSUMER_LIST_BY_GROUP` (38).
     pub struct GetConsumerListByGroupRequest<'a> {
         /// Consumer group.
         consumer_group: &'a str = b"consumerGroup",
     }
 
-    /// Code 37; the command's remark is the reason.
+    /// Request `END_TRANSACTION` (37); the command's remark is the reason.
     pub struct EndTransactionRequest<'a> {
         /// Producer group.
         producer_group: &'a str = b"producerGroup",
@@ -40,7 +40,7 @@ header! {
         bname: Option<&'a str> = b"bname",
     }
 
-    /// Code 323.
+    /// Request `RESUME_CHECK_HALF_MESSAGE` (323).
     pub struct ResumeCheckHalfMessageRequest<'a> {
         /// Offset message id of a half message that the broker has given up (topic `TRANS_CHECK_MAX_TIME_TOPIC`).
         msg_id: Option<&'a str> = b"msgId",

@@ -11,7 +11,7 @@ use super::header;
 pub const CANNOT_WRITE: &str = "cannotWrite";
 
 header! {
-    /// Answer to 1005.
+    /// Answer to `CONTROLLER_GET_METADATA_INFO` (1005).
     pub struct GetMetaDataResponse<'a> {
         /// The ids of all name servers in the Raft group, separated by `;`.
         group: Cow<'a, str> = b"group",
@@ -25,7 +25,8 @@ header! {
         peers: Cow<'a, str> = b"peers",
     }
 
-    /// Code 31020: the heartbeat that a broker with `enableControllerMode` sends to each name server.
+    /// Request `REPORT_MEMBER` (31020): the heartbeat that a broker with `enableControllerMode` sends to each name
+    /// server.
     pub struct ReportMemberRequest<'a> {
         /// Name of the broker set.
         broker_name: &'a str = b"brokerName",
@@ -57,7 +58,7 @@ header! {
         version: Option<i64> = b"version",
     }
 
-    /// Answer to 31020.
+    /// Answer to `REPORT_MEMBER` (31020).
     pub struct ReportMemberResponse<'a> {
         /// The epoch of the set; 0: it had no master yet.
         epoch: i64 = b"epoch",
@@ -77,7 +78,7 @@ header! {
         time: Option<i64> = b"time",
     }
 
-    /// Code 31022: asks the leader of the name servers to elect a new master for a set.
+    /// Request `ELECT_MASTER` (31022): asks the leader of the name servers to elect a new master for a set.
     pub struct ElectMemberRequest<'a> {
         /// Name of the broker set.
         broker_name: &'a str = b"brokerName",

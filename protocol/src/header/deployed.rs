@@ -19,7 +19,7 @@ header! {
         version: i32 = b"version",
     }
 
-    /// Code 31033.
+    /// Request `DETACH_FILTER` (31033).
     pub struct DetachFilterRequest<'a> {
         /// Consumer group.
         group: &'a str = b"group",
@@ -27,7 +27,7 @@ header! {
         topic: &'a str = b"topic",
     }
 
-    /// Code 31011. The body is the module.
+    /// Request `LOAD_FILTER` (31011). The body is the module.
     pub struct LoadFilterRequest<'a> {
         /// The attachment, in JSON. Without one the module is only checked.
         attachment: Option<&'a str> = b"attachment",
@@ -40,7 +40,7 @@ header! {
         id: i64 = b"id",
     }
 
-    /// The answer to code 31012. The body has the lines that the filter has logged.
+    /// The answer to `JUDGE_MESSAGES` (31012). The body has the lines that the filter has logged.
     pub struct JudgeMessagesResponse<'a> {
         /// One character for each evaluated record, in order: `1` to keep it, `0` to drop it. Any further records were
         /// not evaluated.

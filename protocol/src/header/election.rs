@@ -3,13 +3,13 @@
 use super::header;
 
 header! {
-    /// Code 31022, to the slave that is to become master.
+    /// Request `ELECT_MASTER` (31022), to the slave that is to become master.
     pub struct ElectMasterRequest {
         /// Promotes the slave even if its master refuses to hand over, or another slave has more messages.
         force: bool = b"force" or false,
     }
 
-    /// Answer to 31022.
+    /// Answer to `ELECT_MASTER` (31022).
     pub struct ElectMasterResponse<'a> {
         /// The new master's role: `SYNC_MASTER` or `ASYNC_MASTER`.
         broker_role: &'a str = b"brokerRole",
@@ -42,7 +42,7 @@ header! {
         elected: i64 = b"elected",
     }
 
-    /// Answer to 31024.
+    /// Answer to `HAND_OVER` (31024).
     pub struct HandOverResponse {
         /// Where the log ends.
         log_end: i64 = b"logEnd",

@@ -19,7 +19,7 @@ header! {
         attributes: Option<&'a str> = b"attributes",
     }
 
-    /// The answer to code 31080.
+    /// The answer to `PREVIEW_EXPIRY` (31080).
     #[doc(hidden)]
     #[non_exhaustive]
     pub struct PreviewExpiryResponse {

@@ -14,7 +14,7 @@ header! {
         filter_server_addr: &'a str = b"filterServerAddr",
     }
 
-    /// Answer to 301.
+    /// Answer to `REGISTER_FILTER_SERVER` (301).
     pub struct RegisterFilterServerResponse<'a> {
         /// The broker's name.
         broker_name: &'a str = b"brokerName",
@@ -22,7 +22,7 @@ header! {
         broker_id: i64 = b"brokerId",
     }
 
-    /// Code 302; the body is the filter.
+    /// Request `REGISTER_MESSAGE_FILTER_CLASS` (302); the body is the filter.
     pub struct RegisterMessageFilterClassRequest<'a> {
         /// Consumer group.
         consumer_group: &'a str = b"consumerGroup",

@@ -35,7 +35,7 @@ pub const MINIMQ_VERSION: &str = "minimqVersion";
 pub const WITH_ABSENT_SETS: &str = "withAbsentSets";
 
 header! {
-    /// Code 100.
+    /// Request `PUT_KV_CONFIG` (100).
     pub struct PutKVConfigRequest<'a> {
         /// Namespace, e.g. `ORDER_TOPIC_CONFIG`.
         namespace: &'a str = b"namespace",
@@ -45,7 +45,7 @@ header! {
         value: &'a str = b"value",
     }
 
-    /// Code 101.
+    /// Request `GET_KV_CONFIG` (101).
     pub struct GetKVConfigRequest<'a> {
         /// Namespace.
         namespace: &'a str = b"namespace",
@@ -53,13 +53,13 @@ header! {
         key: &'a str = b"key",
     }
 
-    /// Answer to 101.
+    /// Answer to `GET_KV_CONFIG` (101).
     pub struct GetKVConfigResponse<'a> {
         /// Value.
         value: Option<&'a str> = b"value",
     }
 
-    /// Code 102.
+    /// Request `DELETE_KV_CONFIG` (102).
     pub struct DeleteKVConfigRequest<'a> {
         /// Namespace.
         namespace: &'a str = b"namespace",
@@ -67,7 +67,7 @@ header! {
         key: &'a str = b"key",
     }
 
-    /// Code 103.
+    /// Request `REGISTER_BROKER` (103).
     pub struct RegisterBrokerRequest<'a> {
         /// Broker name.
         broker_name: &'a str = b"brokerName",
@@ -85,7 +85,7 @@ header! {
         body_crc32: i32 = b"bodyCrc32" or 0,
     }
 
-    /// Answer to 103. Only a slave whose master is known gets values.
+    /// Answer to `REGISTER_BROKER` (103). Only a slave whose master is known gets values.
     pub struct RegisterBrokerResponse<'a> {
         /// Where the slave fetches the log.
         ha_server_addr: Option<&'a str> = b"haServerAddr",
@@ -93,7 +93,7 @@ header! {
         master_addr: Option<&'a str> = b"masterAddr",
     }
 
-    /// Code 104.
+    /// Request `UNREGISTER_BROKER` (104).
     pub struct UnRegisterBrokerRequest<'a> {
         /// Broker name.
         broker_name: &'a str = b"brokerName",
@@ -105,7 +105,7 @@ header! {
         broker_id: i64 = b"brokerId",
     }
 
-    /// Code 105.
+    /// Request `GET_ROUTEINFO_BY_TOPIC` (105).
     pub struct GetRouteInfoRequest<'a> {
         /// Topic.
         topic: &'a str = b"topic",
@@ -113,19 +113,19 @@ header! {
         accept_standard_json_only: Option<bool> = b"acceptStandardJsonOnly",
     }
 
-    /// Code 205.
+    /// Request `WIPE_WRITE_PERM_OF_BROKER` (205).
     pub struct WipeWritePermOfBrokerRequest<'a> {
         /// Broker name.
         broker_name: &'a str = b"brokerName",
     }
 
-    /// Answer to 205.
+    /// Answer to `WIPE_WRITE_PERM_OF_BROKER` (205).
     pub struct WipeWritePermOfBrokerResponse {
         /// Topics changed.
         wipe_topic_count: i32 = b"wipeTopicCount",
     }
 
-    /// Code 216.
+    /// Request `DELETE_TOPIC_IN_NAMESRV` (216).
     pub struct DeleteTopicFromNamesrvRequest<'a> {
         /// Topic.
         topic: &'a str = b"topic",
@@ -133,19 +133,19 @@ header! {
         cluster_name: Option<&'a str> = b"clusterName",
     }
 
-    /// Code 219.
+    /// Request `GET_KVLIST_BY_NAMESPACE` (219).
     pub struct GetKVListByNamespaceRequest<'a> {
         /// Namespace.
         namespace: &'a str = b"namespace",
     }
 
-    /// Code 224.
+    /// Request `GET_TOPICS_BY_CLUSTER` (224).
     pub struct GetTopicsByClusterRequest<'a> {
         /// Cluster.
         cluster: &'a str = b"cluster",
     }
 
-    /// Code 322.
+    /// Request `QUERY_DATA_VERSION` (322).
     pub struct QueryDataVersionRequest<'a> {
         /// Broker name.
         broker_name: &'a str = b"brokerName",
@@ -157,19 +157,19 @@ header! {
         broker_id: i64 = b"brokerId",
     }
 
-    /// Answer to 322.
+    /// Answer to `QUERY_DATA_VERSION` (322).
     pub struct QueryDataVersionResponse {
         /// Whether the broker should register.
         changed: bool = b"changed",
     }
 
-    /// Code 327.
+    /// Request `ADD_WRITE_PERM_OF_BROKER` (327).
     pub struct AddWritePermOfBrokerRequest<'a> {
         /// Broker name.
         broker_name: &'a str = b"brokerName",
     }
 
-    /// Answer to 327.
+    /// Answer to `ADD_WRITE_PERM_OF_BROKER` (327).
     pub struct AddWritePermOfBrokerResponse {
         /// Topics changed.
         add_topic_count: i32 = b"addTopicCount",

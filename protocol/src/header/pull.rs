@@ -3,7 +3,7 @@
 use super::header;
 
 header! {
-    /// Code 11, for brokers and filter servers. Code 361 means the same.
+    /// Request `PULL_MESSAGE` (11), for brokers and filter servers. Request `LITE_PULL_MESSAGE` (361) means the same.
     pub struct PullMessageRequest<'a> {
         /// Consumer group.
         consumer_group: &'a str = b"consumerGroup",
@@ -45,7 +45,7 @@ header! {
         max_offset: i64 = b"maxOffset",
     }
 
-    /// Code 12.
+    /// Request `QUERY_MESSAGE` (12).
     pub struct QueryMessageRequest<'a> {
         /// Topic.
         topic: &'a str = b"topic",
@@ -69,7 +69,7 @@ header! {
         index_last_update_phyoffset: i64 = b"indexLastUpdatePhyoffset",
     }
 
-    /// Code 14.
+    /// Request `QUERY_CONSUMER_OFFSET` (14).
     pub struct QueryConsumerOffsetRequest<'a> {
         /// Consumer group.
         consumer_group: &'a str = b"consumerGroup",
@@ -83,13 +83,13 @@ header! {
         bname: Option<&'a str> = b"bname",
     }
 
-    /// Answer to 14.
+    /// Answer to `QUERY_CONSUMER_OFFSET` (14).
     pub struct QueryConsumerOffsetResponse {
         /// Queue offset to consume next.
         offset: i64 = b"offset",
     }
 
-    /// Code 15.
+    /// Request `UPDATE_CONSUMER_OFFSET` (15).
     pub struct UpdateConsumerOffsetRequest<'a> {
         /// Consumer group.
         consumer_group: &'a str = b"consumerGroup",
@@ -103,7 +103,7 @@ header! {
         bname: Option<&'a str> = b"bname",
     }
 
-    /// Code 29.
+    /// Request `SEARCH_OFFSET_BY_TIMESTAMP` (29).
     pub struct SearchOffsetRequest<'a> {
         /// Topic.
         topic: &'a str = b"topic",
@@ -117,13 +117,13 @@ header! {
         bname: Option<&'a str> = b"bname",
     }
 
-    /// Answer to 29.
+    /// Answer to `SEARCH_OFFSET_BY_TIMESTAMP` (29).
     pub struct SearchOffsetResponse {
         /// Queue offset.
         offset: i64 = b"offset",
     }
 
-    /// Code 30.
+    /// Request `GET_MAX_OFFSET` (30).
     pub struct GetMaxOffsetRequest<'a> {
         /// Topic.
         topic: &'a str = b"topic",
@@ -133,13 +133,13 @@ header! {
         bname: Option<&'a str> = b"bname",
     }
 
-    /// Answer to 30.
+    /// Answer to `GET_MAX_OFFSET` (30).
     pub struct GetMaxOffsetResponse {
         /// One past the last offset of the queue.
         offset: i64 = b"offset",
     }
 
-    /// Code 31.
+    /// Request `GET_MIN_OFFSET` (31).
     pub struct GetMinOffsetRequest<'a> {
         /// Topic.
         topic: &'a str = b"topic",
@@ -149,13 +149,13 @@ header! {
         bname: Option<&'a str> = b"bname",
     }
 
-    /// Answer to 31.
+    /// Answer to `GET_MIN_OFFSET` (31).
     pub struct GetMinOffsetResponse {
         /// First offset of the queue.
         offset: i64 = b"offset",
     }
 
-    /// Code 32.
+    /// Request `GET_EARLIEST_MSG_STORETIME` (32).
     pub struct GetEarliestMsgStoretimeRequest<'a> {
         /// Topic.
         topic: &'a str = b"topic",
@@ -165,13 +165,13 @@ header! {
         bname: Option<&'a str> = b"bname",
     }
 
-    /// Answer to 32.
+    /// Answer to `GET_EARLIEST_MSG_STORETIME` (32).
     pub struct GetEarliestMsgStoretimeResponse {
         /// Store time of the first message, ms; −1: none.
         timestamp: i64 = b"timestamp",
     }
 
-    /// Code 33.
+    /// Request `VIEW_MESSAGE_BY_ID` (33).
     pub struct ViewMessageRequest {
         /// Commit-log offset.
         offset: i64 = b"offset",

@@ -16,7 +16,7 @@ pub const FLAG_FOLLOWS: i32 = 1 << 8;
 pub const FLAG_RESUMES: i32 = 1 << 9;
 
 header! {
-    /// Code 31085.
+    /// Request `UPDATE_ACCOUNT_QUOTA` (31085).
     #[non_exhaustive]
     pub struct UpdateAccountQuotaRequest<'a> {
         /// An account of `plain_acl.yml`, or a user.

@@ -20,7 +20,7 @@ pub const STALE: &str = "stale";
 pub const BEGIN_ONLY: &str = "beginOnly";
 
 header! {
-    /// Code 200050.
+    /// Request `POP_MESSAGE` (200050).
     pub struct PopMessageRequest<'a> {
         /// Consumer group.
         consumer_group: &'a str = b"consumerGroup",
@@ -68,7 +68,7 @@ header! {
         msg_offset_info: Option<&'a str> = b"msgOffsetInfo",
     }
 
-    /// Code 200051.
+    /// Request `ACK_MESSAGE` (200051).
     pub struct AckMessageRequest<'a> {
         /// Consumer group.
         consumer_group: &'a str = b"consumerGroup",
@@ -82,7 +82,7 @@ header! {
         extra_info: &'a str = b"extraInfo",
     }
 
-    /// Code 200053, beside the fields of [`AckMessageRequest`].
+    /// Request `CHANGE_MESSAGE_INVISIBLETIME` (200053), beside the fields of [`AckMessageRequest`].
     pub struct ChangeInvisibleTimeRequest<'a> {
         /// When the message becomes visible again, ms from now.
         invisible_time: i64 = b"invisibleTime",

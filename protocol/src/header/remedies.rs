@@ -6,14 +6,14 @@ use std::ops::Range;
 use super::header;
 
 header! {
-    /// Code 31005. The body of the answer has the queue offsets of the group's dead letters that are not handled, as
-    /// [`ranges_text`] writes them.
+    /// Request `GET_DEAD_LETTERS` (31005). The body of the answer has the queue offsets of the group's dead letters
+    /// that are not handled, as [`ranges_text`] writes them.
     pub struct GetDeadLettersRequest<'a> {
         /// Consumer group.
         group: &'a str = b"group",
     }
 
-    /// Code 31006.
+    /// Request `HANDLE_DEAD_LETTERS` (31006).
     pub struct HandleDeadLettersRequest<'a> {
         /// Consumer group.
         group: &'a str = b"group",
@@ -24,13 +24,13 @@ header! {
         replay: bool = b"replay" or false,
     }
 
-    /// The answer to code 31006.
+    /// The answer to `HANDLE_DEAD_LETTERS` (31006).
     pub struct HandleDeadLettersResponse {
         /// The number of dead letters that this request has handled.
         count: i64 = b"count" or 0,
     }
 
-    /// Code 31007.
+    /// Request `MOVE_QUEUE_OFFSET` (31007).
     pub struct MoveQueueOffsetRequest<'a> {
         /// Consumer group.
         group: &'a str = b"group",

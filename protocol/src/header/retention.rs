@@ -4,7 +4,7 @@
 use super::header;
 
 header! {
-    /// Code 31070.
+    /// Request `PURGE_TOPIC` (31070).
     #[non_exhaustive]
     pub struct PurgeTopicRequest<'a> {
         /// Topic.
@@ -13,21 +13,21 @@ header! {
         before: Option<i64> = b"before",
     }
 
-    /// The answer to code 31070.
+    /// The answer to `PURGE_TOPIC` (31070).
     #[non_exhaustive]
     pub struct PurgeTopicResponse {
         /// How many messages this request has removed.
         count: i64 = b"count" or 0,
     }
 
-    /// Code 31071.
+    /// Request `GET_ARCHIVE_STATUS` (31071).
     #[non_exhaustive]
     pub struct GetArchiveStatusRequest<'a> {
         /// Only this topic. It is reported even if it has no retention time of its own.
         topic: Option<&'a str> = b"topic",
     }
 
-    /// Code 31072.
+    /// Request `VERIFY_ARCHIVE` (31072).
     #[non_exhaustive]
     pub struct VerifyArchiveRequest<'a> {
         /// Only this topic.
@@ -36,14 +36,14 @@ header! {
         after: Option<&'a str> = b"after",
     }
 
-    /// Code 31074.
+    /// Request `FIND_ARCHIVE_ORPHANS` (31074).
     #[non_exhaustive]
     pub struct ArchiveOrphansRequest {
         /// Whether to remove the orphans (objects that the broker does not use), instead of only listing them.
         remove: bool = b"remove" or false,
     }
 
-    /// Code 31075.
+    /// Request `RECOVER_EXPIRED_MESSAGES` (31075).
     #[non_exhaustive]
     pub struct RecoverExpiredRequest<'a> {
         /// Topic.

@@ -15,10 +15,11 @@ pub const WATCH_RIGHTS: &str = "watchRightsMillis";
 /// its group is missing.
 #[doc(hidden)]
 pub const EXISTING_GROUP: &str = "existingGroup";
-/// Request 31040 with this ext field creates nothing. The body of its answer has the group's settings.
+/// Request `DESCRIBE_FOR_SDK` (31040) with this ext field creates nothing. The body of its answer has the group's
+/// settings.
 #[doc(hidden)]
 pub const GROUP_SETTINGS: &str = "groupSettings";
-/// The ext field with the broker's `maxMessageSize`, in the answer to request 31040.
+/// The ext field with the broker's `maxMessageSize`, in the answer to request `DESCRIBE_FOR_SDK` (31040).
 #[doc(hidden)]
 pub const LARGEST_BODY: &str = "maxMessageSize";
 /// The ext field with the SDK client's id. The broker keeps the client's received messages invisible for as long as the
@@ -53,7 +54,7 @@ header! {
         signature: Option<&'a str> = b"sdkSignature",
     }
 
-    /// Code 31040. Without a topic and a group it only checks the account.
+    /// Request `DESCRIBE_FOR_SDK` (31040). Without a topic and a group it only checks the account.
     pub struct DescribeForSdkRequest<'a> {
         /// A topic.
         topic: Option<&'a str> = b"topic",
@@ -67,7 +68,7 @@ header! {
         exp: Option<&'a str> = b"exp",
     }
 
-    /// The answer to code 31040.
+    /// The answer to `DESCRIBE_FOR_SDK` (31040).
     pub struct DescribeForSdkResponse<'a> {
         /// The topic's attribute `message.type`.
         message_type: Option<&'a str> = b"messageType",

@@ -7,7 +7,8 @@ use crate::ext_fields::ExtFields;
 use crate::properties::{self, PropertiesBuf};
 
 header! {
-    /// Codes 10 and 324 use these field names. Codes 310, 320 and 325 use names of one letter:
+    /// Requests `SEND_MESSAGE` (10) and `SEND_REPLY_MESSAGE` (324) use these field names. Requests `SEND_MESSAGE_V2`
+    /// (310), `SEND_BATCH_MESSAGE` (320) and `SEND_REPLY_MESSAGE_V2` (325) use names of one letter:
     /// [`SendMessageRequestV2`], [`SendMessageRequest::decode_for`].
     pub struct SendMessageRequest<'a> {
         /// Producer group.
@@ -73,7 +74,7 @@ header! {
         trace_on: Option<bool> = b"TRACE_ON",
     }
 
-    /// Code 370.
+    /// Request `RECALL_MESSAGE` (370).
     pub struct RecallMessageRequest<'a> {
         /// Group of the producer.
         producer_group: Option<&'a str> = b"producerGroup",
@@ -83,13 +84,13 @@ header! {
         recall_handle: &'a str = b"recallHandle",
     }
 
-    /// Answer to 370.
+    /// Answer to `RECALL_MESSAGE` (370).
     pub struct RecallMessageResponse<'a> {
         /// Unique key of the message.
         msg_id: &'a str = b"msgId",
     }
 
-    /// Code 31004.
+    /// Request `GET_WAITING_MESSAGES` (31004).
     pub struct GetWaitingMessagesRequest<'a> {
         /// Topic to which the messages were sent.
         topic: &'a str = b"topic",
@@ -111,7 +112,7 @@ header! {
         trace_on: Option<bool> = b"TRACE_ON",
     }
 
-    /// Code 36.
+    /// Request `CONSUMER_SEND_MSG_BACK` (36).
     pub struct ConsumerSendMsgBackRequest<'a> {
         /// Commit-log offset of the message.
         offset: i64 = b"offset",
@@ -133,7 +134,8 @@ header! {
     }
 }
 
-/// An ext field of mini-MQ in request 36: why the consumer has failed. The broker keeps it as the property `LAST_ERROR`.
+/// An ext field of mini-MQ in request `CONSUMER_SEND_MSG_BACK` (36): why the consumer has failed. The broker keeps it
+/// as the property `LAST_ERROR`.
 pub const LAST_ERROR: &str = "lastError";
 
 /// The maximum length of a consumer's error text, in bytes.

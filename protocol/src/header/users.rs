@@ -7,14 +7,14 @@ use super::header;
 pub const REVEAL_PASSWORDS: &str = "passwords of all users";
 
 header! {
-    /// Codes 3001 to 3004.
+    /// Requests `AUTH_CREATE_USER` (3001) to `AUTH_GET_USER` (3004).
     #[non_exhaustive]
     pub struct UserRequest<'a> {
         /// The user. It overrides the name in the body.
         username: Option<&'a str> = b"username",
     }
 
-    /// Code 3005.
+    /// Request `AUTH_LIST_USER` (3005).
     #[non_exhaustive]
     pub struct ListUsersRequest<'a> {
         /// Lists only users whose name contains this text.
@@ -23,7 +23,7 @@ header! {
         reveal: Option<&'a str> = b"reveal",
     }
 
-    /// Codes 3006 to 3009.
+    /// Requests `AUTH_CREATE_ACL` (3006) to `AUTH_GET_ACL` (3009).
     #[non_exhaustive]
     pub struct AclRequest<'a> {
         /// `User:NAME`. A subject in the body overrides it.
@@ -34,7 +34,7 @@ header! {
         resource: Option<&'a str> = b"resource",
     }
 
-    /// Code 3010.
+    /// Request `AUTH_LIST_ACL` (3010).
     #[non_exhaustive]
     pub struct ListAclsRequest<'a> {
         /// Lists only subjects that contain this text.
@@ -43,7 +43,7 @@ header! {
         resource_filter: Option<&'a str> = b"resourceFilter",
     }
 
-    /// Code 31050.
+    /// Request `CHECK_ACCESS` (31050).
     #[non_exhaustive]
     pub struct CheckAccessRequest<'a> {
         /// A user, or an account of `plain_acl.yml`.
