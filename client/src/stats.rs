@@ -32,7 +32,7 @@ pub struct ConsumerFigures {
     /// Messages of this member's queues from the first one that is not consumed on. `None` if that is unknown: a broker did
     /// not answer, the member has not got all its queues yet, or it has stopped.
     pub lag: Option<u64>,
-    /// Messages that a handler has consumed. This and the following are 0 for a consumer without a handler.
+    /// Messages that a handler has consumed, or that a `Receiver` has acknowledged.
     pub consumed: u64,
     /// Deliveries on which a handler has failed.
     pub failed: u64,

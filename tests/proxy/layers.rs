@@ -27,7 +27,7 @@ const ORDER: Order = Order(&[
     "sessions/check_back",
     "sessions/session",
     "sessions/ack_batches",
-    "sessions/place",
+    "sessions/slot",
     "sessions/refused_starts",
     "calls",
     "calls/context",

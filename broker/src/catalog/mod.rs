@@ -91,7 +91,7 @@ pub(crate) struct Catalog {
 /// A master's progress in synchronizing with the catalog.
 #[derive(Default)]
 pub(crate) struct SyncState {
-    /// The term of [`crate::log::CatchUp`] that this belongs to.
+    /// The term of [`crate::log::CatalogCatchUp`] that this belongs to.
     term: u64,
     /// Number of updates handled, so that a long poll can detect that another read has overtaken it.
     update_count: u64,

@@ -23,7 +23,7 @@ use super::copy::{CopyError, CopySession, TIMEOUT};
 use super::exchange::{ConnectionError, send};
 use super::frame::{Frame, MasterLog};
 use super::join::JoinError;
-use super::master::Places;
+use super::master::MasterAddresses;
 use super::range::{CopyStart, LogBounds, LogMismatch};
 use super::{Replication, blocking, range};
 
@@ -145,7 +145,7 @@ impl Replication {
     }
 
     /// The addresses of the master. Waits until a name server knows them.
-    pub(super) async fn wait_for_master_addresses(&self) -> Places {
+    pub(super) async fn wait_for_master_addresses(&self) -> MasterAddresses {
         let mut address_watch = self.master.watch();
         // A master that starts together with its slave registers a moment later.
         let mut interval = RECONNECT_BACKOFF / 2;
@@ -306,7 +306,7 @@ impl Follower<'_> {
         }
     }
 
-    async fn follow(&mut self, master: &Places) -> Result<Infallible, CopyError> {
+    async fn follow(&mut self, master: &MasterAddresses) -> Result<Infallible, CopyError> {
         if master.log == self.ha.identity.ha_address {
             return Err(CopyError::OwnAddress);
         }
@@ -392,7 +392,7 @@ impl Follower<'_> {
     /// the log from now on.
     async fn record_master_capabilities(
         &self,
-        master: &Places,
+        master: &MasterAddresses,
         log: Option<&MasterLog>,
     ) -> Result<(), CopyError> {
         let checks = log.is_some_and(|log| log.features.checks_forwarded);

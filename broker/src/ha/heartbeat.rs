@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use crate::base::{PeerError, Target, boot_time, name_servers_of};
 use crate::base::{ReportAnswer, ReportExtras};
 
-use super::master::Places;
+use super::master::MasterAddresses;
 use super::role::{CommittedSetState, Event, Phase};
 use super::{Replication, blocking};
 
@@ -48,7 +48,7 @@ enum Reply {
 
 fn parse_committed_state(header: ReportMemberResponse<'_>) -> Option<CommittedSetState> {
     let addresses = header.ha_server_addr.zip(header.master_addr);
-    let addresses = addresses.map(|(log, clients)| Places {
+    let addresses = addresses.map(|(log, clients)| MasterAddresses {
         log: log.into_owned(),
         clients: clients.into_owned(),
     });

@@ -19,7 +19,7 @@ pub(super) const NO_MASTER: &str = "no name server has told this slave where its
 
 /// Addresses of a master.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Places {
+pub struct MasterAddresses {
     /// Where slaves copy the log from.
     pub log: String,
     /// Where clients reach the master.
@@ -34,7 +34,7 @@ pub struct Master {
     /// Whether the last master that this broker has copied writes its metadata changes to the log (the journal). `None`
     /// if no master was copied since the start.
     pub(super) has_journal: watch::Sender<Option<bool>>,
-    addresses: watch::Sender<Option<Places>>,
+    addresses: watch::Sender<Option<MasterAddresses>>,
     is_unreachable: watch::Sender<bool>,
     /// When `is_unreachable` last became true, on the [`boot_time`] clock.
     unreachable_since: Mutex<Duration>,
@@ -68,7 +68,7 @@ impl Master {
             let port = port.parse::<u16>().ok()?.checked_sub(1)?;
             let log = log.clone();
             let clients = format!("{host}:{port}");
-            Some(Places { log, clients })
+            Some(MasterAddresses { log, clients })
         });
         Self {
             configured_address: Mutex::new(configured_address),
@@ -90,7 +90,7 @@ impl Master {
     }
 
     /// Uses the addresses from `mqadmin electMaster`.
-    pub(super) fn with_addresses(addresses: Places) -> Self {
+    pub(super) fn with_addresses(addresses: MasterAddresses) -> Self {
         Self {
             is_unreachable: watch::Sender::new(false),
             addresses: watch::Sender::new(Some(addresses)),
@@ -113,7 +113,7 @@ impl Master {
     }
 
     /// Sets the addresses of the elected master. Returns whether they changed.
-    pub(super) fn set_addresses(&self, elected: &Places) -> bool {
+    pub(super) fn set_addresses(&self, elected: &MasterAddresses) -> bool {
         let is_new = self.addresses.send_if_modified(|addresses| {
             addresses.replace(elected.clone()).as_ref() != Some(elected)
         });
@@ -140,7 +140,7 @@ impl Master {
         else {
             return;
         };
-        self.set_addresses(&Places { log, clients });
+        self.set_addresses(&MasterAddresses { log, clients });
     }
 
     fn update_reachability(&self) {
@@ -221,12 +221,12 @@ impl Master {
     }
 
     /// Subscribes to changes of the addresses.
-    pub(super) fn watch(&self) -> watch::Receiver<Option<Places>> {
+    pub(super) fn watch(&self) -> watch::Receiver<Option<MasterAddresses>> {
         self.addresses.subscribe()
     }
 
     /// The last known addresses.
-    pub fn places(&self) -> Option<Places> {
+    pub fn places(&self) -> Option<MasterAddresses> {
         self.addresses.borrow().clone()
     }
 }
@@ -243,10 +243,10 @@ mod tests {
         }
     }
 
-    fn places(log: &str, clients: &str) -> Option<Places> {
+    fn places(log: &str, clients: &str) -> Option<MasterAddresses> {
         let log = log.to_owned();
         let clients = clients.to_owned();
-        Some(Places { log, clients })
+        Some(MasterAddresses { log, clients })
     }
 
     #[test]

@@ -78,7 +78,7 @@ use crate::waiting::Waiting;
 
 pub(crate) use forwarding::Forwarding;
 pub(crate) use machine_health::MachineFault;
-pub(crate) use master::{Master, Places};
+pub(crate) use master::{Master, MasterAddresses};
 pub(crate) use promotion::CATCH_UP;
 pub(crate) use repair_sources::{MAX_REPAIR_LEN, RepairAction, RepairSources, local_intact_copy};
 pub(crate) use role::Event;

@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use minimq_store::Beginning;
 
-use super::master::Places;
+use super::master::MasterAddresses;
 use super::role_files::AssignedRole;
 
 /// A master that has stepped down asks not to be elected for this long, unless another one is elected sooner.
@@ -35,7 +35,7 @@ pub(crate) struct CommittedSetState {
     /// Version of the in-sync set.
     pub(super) version: i64,
     /// The master's `brokerId` and addresses.
-    pub(super) master: Option<(i64, Places)>,
+    pub(super) master: Option<(i64, MasterAddresses)>,
     pub(super) in_sync: BTreeSet<i64>,
 }
 
@@ -74,7 +74,7 @@ pub(crate) enum Event {
     Replaced {
         epoch: i64,
         id: i64,
-        master: Places,
+        master: MasterAddresses,
     },
     /// A slave with a configured role wants to catch up and take over.
     Pause {
@@ -110,7 +110,7 @@ pub(super) enum Action {
     Demote,
     /// Copy this master, and register with this `brokerId`.
     Follow {
-        master: Places,
+        master: MasterAddresses,
         id: i64,
     },
     StopFollowing,
@@ -434,7 +434,7 @@ impl RoleMachine {
         actions
     }
 
-    fn follow(&self, master_id: i64, master: Places) -> Action {
+    fn follow(&self, master_id: i64, master: MasterAddresses) -> Action {
         // Routes list the master as broker 0, so a slave configured as 0 registers with the master's configured id.
         Action::Follow {
             master,
@@ -515,8 +515,8 @@ mod tests {
 
     const NOW: Duration = Duration::from_secs(100);
 
-    fn places() -> Places {
-        Places {
+    fn places() -> MasterAddresses {
+        MasterAddresses {
             log: "m:2".into(),
             clients: "m:1".into(),
         }

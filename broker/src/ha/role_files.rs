@@ -13,7 +13,7 @@ use minimq_common::properties_file::{PropertiesFile, append_pair};
 use crate::base::Mutex;
 use crate::config::{BrokerConfig, BrokerRole};
 
-use super::master::{Master, Places};
+use super::master::{Master, MasterAddresses};
 
 const ROLE_FILE: &str = "config/role.properties";
 /// The file in which a slave saves its master's `brokerRole` and address.
@@ -64,7 +64,7 @@ pub(crate) struct AssignedRole {
     /// `brokerId`.
     pub(crate) id: i64,
     /// On a slave: the master's addresses, until name servers report others.
-    pub(crate) master: Option<Places>,
+    pub(crate) master: Option<MasterAddresses>,
     /// On a master: the old master, if it has not been notified yet.
     pub(crate) replaced: Option<ReplacedMaster>,
 }
@@ -95,7 +95,7 @@ impl AssignedRole {
             elected_at_ms: number("elected")?,
             role: parse_broker_role(file).ok_or("brokerRole")?,
             id: number("brokerId")?,
-            master: master.map(|(log, clients)| Places { log, clients }),
+            master: master.map(|(log, clients)| MasterAddresses { log, clients }),
             replaced,
         })
     }
@@ -106,7 +106,7 @@ impl AssignedRole {
         pair("brokerRole", self.role.text());
         pair("brokerId", &self.id.to_string());
         pair("elected", &self.elected_at_ms.to_string());
-        if let Some(Places { log, clients }) = &self.master {
+        if let Some(MasterAddresses { log, clients }) = &self.master {
             pair("masterLogAddr", log);
             pair("masterAddr", clients);
         }

@@ -30,7 +30,7 @@ use crate::log::journal::memory::{Entry, MemoryLog};
 use crate::log::journal::{Journal, JournalLog};
 use crate::log::slaves::in_sync::{InSync, SyncInputs, usable_lease};
 
-use super::master::Places;
+use super::master::MasterAddresses;
 use super::role::{Action, CommittedSetState, Event, Phase, RoleMachine};
 use clients::{Clients, Request};
 
@@ -607,8 +607,8 @@ impl World {
     }
 }
 
-fn addresses_of(id: i64) -> Places {
-    Places {
+fn addresses_of(id: i64) -> MasterAddresses {
+    MasterAddresses {
         log: String::new(),
         clients: id.to_string(),
     }

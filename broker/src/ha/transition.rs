@@ -21,7 +21,7 @@ use crate::config::{BrokerConfig, BrokerRole, WhenAlone};
 use crate::log::exports::OFFSETS;
 use crate::state::{HANDLED_GROUP, Tables};
 
-use super::master::Places;
+use super::master::MasterAddresses;
 use super::role::{Action, Event, Phase, RoleMachine};
 use super::role_files::RoleFiles;
 use super::{Replication, blocking};
@@ -381,7 +381,7 @@ impl Replication {
         self.role.heartbeat_now.notify_one();
     }
 
-    fn follow(&self, master: &Places, id: i64) {
+    fn follow(&self, master: &MasterAddresses, id: i64) {
         let is_new = self.master.set_addresses(master) | (self.config.get().broker.broker_id != id);
         if is_new {
             apply_role(&self.config, BrokerRole::Slave, id);

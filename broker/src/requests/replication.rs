@@ -11,7 +11,7 @@ use minimq_protocol::header::{
 
 use crate::base::{Refusal, spawn};
 use crate::config::BrokerRole;
-use crate::ha::{AssignedRole, CATCH_UP, Event, Places};
+use crate::ha::{AssignedRole, CATCH_UP, Event, MasterAddresses};
 use crate::services::Broker;
 
 use super::context::{Handled, RequestContext, success};
@@ -39,7 +39,7 @@ pub(crate) async fn take_step(broker: &Arc<Broker>, command: &Command) -> Handle
             broker.identity.name, header.broker_name
         )));
     }
-    let master = Places {
+    let master = MasterAddresses {
         log: header.ha_server_addr.to_owned(),
         clients: header.master_addr.to_owned(),
     };

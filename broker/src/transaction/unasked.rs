@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 /// Clients choose the group names, so the number of groups and the length of each name are limited.
 const MAX_GROUPS: usize = 100;
-const LONGEST_NAME: usize = 255;
+const MAX_NAME_LEN: usize = 255;
 
 /// Group → (number of unchecked transactions, queue offset of the newest copy of their half messages).
 #[derive(Default)]
@@ -18,7 +18,7 @@ impl UnreachableGroups {
     }
 
     pub(super) fn add(&mut self, group: &str, copy_offset: i64) {
-        let group = format!("{group:.LONGEST_NAME$}");
+        let group = format!("{group:.MAX_NAME_LEN$}");
         if self.0.len() < MAX_GROUPS || self.0.contains_key(&group) {
             let entry = self.0.entry(group).or_default();
             *entry = (entry.0 + 1, copy_offset);

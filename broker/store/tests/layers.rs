@@ -48,7 +48,7 @@ const ORDER: &[&str] = &[
     "numbering",
     "padding",
     "backup",
-    "mend",
+    "patch",
     "repair",
     "scrub",
     "verify",

@@ -10,15 +10,15 @@ use minimq_testkit::Ledger;
 /// Topic and queue.
 pub(crate) type Queue = (String, i32);
 /// Queue and offset.
-type Place = (Queue, i64);
+type QueuePosition = (Queue, i64);
 
 #[derive(Debug, Default)]
 pub(crate) struct GroupLedgers {
     /// The bodies.
-    acknowledged: BTreeMap<Place, String>,
+    acknowledged: BTreeMap<QueuePosition, String>,
     /// The last offset that was acknowledged to each producer on each queue.
     last_of_producer: HashMap<(String, Queue), i64>,
-    groups: BTreeMap<String, Ledger<(Place, String)>>,
+    groups: BTreeMap<String, Ledger<(QueuePosition, String)>>,
     faults: Vec<String>,
 }
 
