@@ -85,6 +85,11 @@ fn measure_depth(value: &Value<'_>, budget: &mut usize) -> Option<usize> {
     let mut deepest = 0;
     match value {
         Value::Reference(_) => return None,
+        // A long string costs as many values as would fill the same memory.
+        Value::Text(text) | Value::Decimal(text) => {
+            *budget = budget.checked_sub(text.len() / size_of::<Value<'_>>())?;
+            return Some(0);
+        }
         Value::Array(items) => {
             for item in items {
                 deepest = deepest.max(measure_depth(item, budget)?);

@@ -112,6 +112,17 @@ fn references_to_earlier_places_are_resolved_and_others_read_as_absent() {
 }
 
 #[test]
+fn references_cannot_multiply_a_long_string() {
+    let (string, references) = ("x".repeat(1 << 20), r#",{"$ref":"$[0]"}"#.repeat(100));
+    let json = format!(r#"["{string}"{references}]"#);
+    let Value::Array(items) = read_with(&json, Limits::SMALL).unwrap() else {
+        panic!("not an array");
+    };
+    let copies = items.iter().skip(1).filter_map(Value::as_text).count();
+    assert!((1..10).contains(&copies), "{copies}");
+}
+
+#[test]
 fn references_cannot_multiply_a_text() {
     // Each line doubles the previous one. Without a limit this would make 2^40 values.
     let mut json = r#"{"a0":[1,1,1,1,1,1,1,1]"#.to_owned();
