@@ -109,17 +109,18 @@ fn hex_magnitude(body: &str) -> Option<f64> {
     if unsigned.is_empty() || !unsigned.bytes().all(|b| b.is_ascii_digit()) {
         return None;
     }
-    let exponent: i64 = exponent.parse().unwrap_or(if exponent.starts_with('-') {
-        -1 << 40
+    // An exponent beyond `i32` gives 0 or infinity anyway, and the narrow type keeps the sums below from overflowing.
+    let exponent: i32 = exponent.parse().unwrap_or(if exponent.starts_with('-') {
+        i32::MIN
     } else {
-        1 << 40
+        i32::MAX
     });
     let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
     if whole.len() + fraction.len() == 0 {
         return None;
     }
     let mut significand = 0u64;
-    let mut scale = exponent;
+    let mut scale = i64::from(exponent);
     let mut sticky = false;
     for (i, c) in whole.chars().chain(fraction.chars()).enumerate() {
         let nibble = u64::from(c.to_digit(16)?);
@@ -200,6 +201,8 @@ mod tests {
             ("0x1p-1074", f64::from_bits(1)),
             ("0x1.fffffffffffff7p1023", f64::MAX),
             ("0x1.fffffffffffff8p1023", f64::INFINITY),
+            ("0x1p9223372036854775807", f64::INFINITY),
+            ("0x1.8p-9223372036854775808", 0.0),
             ("1e400", f64::INFINITY),
         ] {
             assert_eq!(double(text), Some(value), "{text}");
