@@ -1,4 +1,4 @@
-//! The broker is built in floors (`docs/internals/architecture.md`). These tests read its source, and keep it so.
+//! The broker is built in layers (`docs/internals/architecture.md`). These tests read its source, and keep it so.
 
 use minimq_testkit::layers::{Order, SourceTree};
 
@@ -76,7 +76,7 @@ fn no_module_imports_one_above_it() {
 #[test]
 fn the_architecture_page_lists_the_modules_from_the_top_down() {
     let page = include_str!("../../docs/internals/architecture.md");
-    let (_, table) = page.split_once("| floor | modules |").unwrap();
+    let (_, table) = page.split_once("| layer | modules |").unwrap();
     let rows = table.lines().skip(2).take_while(|row| !row.is_empty());
     let mut above = ORDER.len();
     for row in rows {
