@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use minimq_protocol::body::{DataVersion, Flavour, TopicList};
 use minimq_protocol::code::request;
+use minimq_protocol::internal::gateway::{CLIENT_FIELD, OPEN_ACCESS_FIELD};
 use minimq_protocol::{Command, SerializeType};
 
 use super::harness::{Broker, NameServer, Peer, WAIT, with_fields};
@@ -517,4 +518,33 @@ fn too_many_large_requests_are_answered_busy() {
         assert!(attempt < 30, "never busy: {}", answer.code);
     }
     assert_eq!(other.call(with_fields(206, &[])).code, 0);
+}
+
+#[test]
+fn clients_of_a_gateway_stay_refused_while_a_protected_set_is_down() {
+    let server = Server::start(&[]);
+    let (mut brokers, mut gateway) = (server.peer(), server.peer());
+    let client = [(CLIENT_FIELD, "192.0.2.1:5000")];
+    gateway.call(with_fields(request::INTRODUCE_CLIENT, &client));
+    let entry = [("namespace", "n"), ("key", "k"), ("value", "v")];
+    let mut change = || {
+        gateway
+            .call(with_fields(request::PUT_KV_CONFIG, &entry))
+            .code
+    };
+
+    let open = Broker::new("open", "127.0.0.1:1", 0).request();
+    brokers.call(open.with_ext(OPEN_ACCESS_FIELD, "true"));
+    assert_eq!(change(), response::SUCCESS);
+    brokers.register(&Broker::new("protected", "127.0.0.1:2", 0));
+    assert_eq!(change(), response::NO_PERMISSION);
+    let protected = [
+        ("clusterName", "DefaultCluster"),
+        ("brokerName", "protected"),
+        ("brokerAddr", "127.0.0.1:2"),
+        ("brokerId", "0"),
+    ];
+    let left = brokers.call(with_fields(request::UNREGISTER_BROKER, &protected));
+    assert_eq!(left.code, response::SUCCESS);
+    assert_eq!(change(), response::NO_PERMISSION);
 }

@@ -154,9 +154,11 @@ impl State {
         if source_of(connection).gateway_client.is_none() {
             return false;
         }
-        let sets = self.view.cluster_info_with_absent_sets().broker_addr_table;
+        // Only the lists of the clusters name the sets that are down.
+        let clusters = self.view.cluster_info_with_absent_sets().cluster_addr_table;
+        let sets = Vec::from_iter(clusters.into_values().flatten());
         let open = self.open_sets.read();
-        sets.is_empty() || sets.keys().any(|set| !open.contains(set))
+        sets.is_empty() || sets.iter().any(|set| !open.contains(set))
     }
 
     pub(super) fn check_access(

@@ -190,7 +190,7 @@ impl State {
     }
 
     pub(super) fn topology(&self) -> Topology {
-        let sets = self.view.cluster_info_with_absent_sets().broker_addr_table;
+        let sets = self.view.cluster_info().broker_addr_table;
         let mut topology = Topology::default();
         topology.is_in_doubt = self.is_warming_up()
             || self
