@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use minimq_protocol::body::{DataVersion, Flavour, TopicList};
-use minimq_protocol::code::request;
+use minimq_protocol::code::{request, response};
 use minimq_protocol::internal::gateway::{CLIENT_FIELD, OPEN_ACCESS_FIELD};
 use minimq_protocol::{Command, SerializeType};
 
@@ -522,7 +522,7 @@ fn too_many_large_requests_are_answered_busy() {
 
 #[test]
 fn clients_of_a_gateway_stay_refused_while_a_protected_set_is_down() {
-    let server = Server::start(&[]);
+    let server = NameServer::start(&[]);
     let (mut brokers, mut gateway) = (server.peer(), server.peer());
     let client = [(CLIENT_FIELD, "192.0.2.1:5000")];
     gateway.call(with_fields(request::INTRODUCE_CLIENT, &client));
