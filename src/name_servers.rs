@@ -11,6 +11,7 @@ use minimq_common::config::{Config, Sources};
 use minimq_namesrv::consensus::LogError;
 use minimq_namesrv::internal::{self, Embedding, InNode};
 use minimq_namesrv::{Running, StartError};
+use minimq_protocol::internal::health::Deployment;
 use minimq_remoting::address::reserve;
 
 use crate::data::DataError;
@@ -28,6 +29,7 @@ pub(crate) struct Setup {
     pub(crate) keeps_catalog: bool,
     pub(crate) users: Option<UserSettings>,
     pub(crate) node: Option<InNode>,
+    pub(crate) deployment: Option<Deployment>,
 }
 
 /// The addresses at which name servers reach each other, and which of them is this one's.
@@ -156,6 +158,7 @@ pub(crate) fn start_member(
     let embedding = Embedding {
         users: setup.users.clone(),
         node: setup.node.clone(),
+        deployment: setup.deployment.clone(),
         ..Embedding::default()
     };
     Ok(internal::start(

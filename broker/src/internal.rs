@@ -17,10 +17,9 @@ use crate::services::Broker;
 use crate::start::Running;
 
 pub use crate::archive_restore::restore_archive;
-pub use crate::config::{
-    BrokerSources, Program, StoreAccess, USERS_REVISION_FILE, cluster_key, own_account,
-    users_folder,
-};
+pub use crate::config::by_name::cluster_key;
+pub use crate::config::sources::{BrokerSources, Program, StoreAccess};
+pub use crate::config::{USERS_REVISION_FILE, own_account, users_folder};
 pub use crate::local_brokers::LocalBrokers;
 pub use crate::log::journal::JournalCheck;
 pub use crate::opening::repair_journal;

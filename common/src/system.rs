@@ -102,7 +102,11 @@ pub fn read_without_waiting(file: &File, buffer: &mut [u8], offset: u64) -> io::
 
 /// Reads from the disk itself, whatever the page cache has. Returns fewer bytes only at the end of the file. `None`: the system or
 /// the file system cannot do that. `F_NOCACHE` of macOS would not help, because it still serves the pages that are cached.
-pub fn read_uncached(file: &File, buffer: &mut [u8], offset: u64) -> io::Result<Option<usize>> {
+pub(crate) fn read_uncached(
+    file: &File,
+    buffer: &mut [u8],
+    offset: u64,
+) -> io::Result<Option<usize>> {
     on_linux!({
         use rustix::fs::{Mode, OFlags, open};
         // The flag would apply to all users of this descriptor, so the file is opened again. That also works if it is deleted.
@@ -139,14 +143,6 @@ fn read_aligned(file: &File, buffer: &mut [u8], offset: u64) -> io::Result<usize
     let count = filled.saturating_sub(skipped).min(buffer.len());
     buffer[..count].copy_from_slice(&blocks[skipped..skipped + count]);
     Ok(count)
-}
-
-/// Whether the disk is full, or a quota is used up.
-pub fn lacks_space(error: &io::Error) -> bool {
-    matches!(
-        error.kind(),
-        ErrorKind::StorageFull | ErrorKind::QuotaExceeded
-    )
 }
 
 /// Doubles how far Linux reads ahead in this file. It is only a hint, so a failure is ignored.

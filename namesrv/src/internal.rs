@@ -5,6 +5,8 @@ use std::sync::Arc;
 use minimq_common::acl::internal::UserSettings;
 use minimq_common::config::Config;
 use minimq_protocol::header::ReportMemberRequest;
+use minimq_protocol::internal::health::Deployment;
+use minimq_protocol::internal::member_health::{HealthSample, UnhealthyMembers};
 
 pub use crate::catalog::LocalCatalogs;
 pub use crate::consensus::peers::MAX_PEERS;
@@ -22,6 +24,8 @@ pub struct Embedding {
     pub users: Option<UserSettings>,
     /// The `minimq node` in which the name server runs, if any.
     pub node: Option<InNode>,
+    /// The deployment of that node.
+    pub deployment: Option<Deployment>,
 }
 
 impl Default for Embedding {
@@ -31,6 +35,7 @@ impl Default for Embedding {
             heartbeat_timeout_ms: consensus::HEARTBEAT_TIMEOUT_MS,
             users: None,
             node: None,
+            deployment: None,
         }
     }
 }
@@ -55,4 +60,22 @@ pub fn may_act_on(
     set: &consensus::state::BrokerSet,
 ) -> bool {
     brokers.may_act_on(report, set)
+}
+
+/// For the simulation: updates a member's health from the `vitals` in its heartbeat. Returns whether it is a slow master
+/// that has to hand over.
+pub fn examine(
+    brokers: &mut consensus::Brokers,
+    report: &ReportMemberRequest<'_>,
+    vitals: HealthSample,
+    set: &consensus::state::BrokerSet,
+    now: i64,
+) -> bool {
+    brokers.examine(report, vitals, set, now)
+}
+
+/// For the simulation: the slow and the unreachable members of a set.
+#[must_use]
+pub fn unhealthy_members(brokers: &consensus::Brokers, set: &str, now: i64) -> UnhealthyMembers {
+    brokers.verdict(set, now)
 }

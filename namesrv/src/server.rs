@@ -12,7 +12,7 @@ use minimq_common::atomic_file::AtomicFileError;
 use minimq_common::clock::Clock;
 use minimq_common::config::{Config, Invalid};
 use minimq_common::monitoring::{Monitoring, Node};
-use minimq_protocol::internal::health::{Deployment, ProblemList};
+use minimq_protocol::internal::health::ProblemList;
 use minimq_remoting::{Server, ServerConfig, ServerHandle};
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
@@ -71,9 +71,8 @@ pub struct Running {
 /// What a name server knows of the `minimq node` in which it runs.
 #[derive(Debug, Clone)]
 pub struct InNode {
-    /// The node's deployment. Its number of peers is the size of a broker set, whose first master is elected as soon as
-    /// that many brokers have reported.
-    pub deployment: Deployment,
+    /// The size of a broker set, whose first master is elected as soon as that many brokers have reported.
+    pub set_size: usize,
     /// What keeps the node from being ready.
     pub problems: watch::Receiver<ProblemList>,
 }
@@ -114,8 +113,9 @@ impl NameServer {
             heartbeat_timeout_ms,
             users,
             node,
+            deployment,
         } = embedding;
-        let set_size = node.as_ref().map(|node| node.deployment.peers.len());
+        let set_size = node.as_ref().map(|node| node.set_size);
         let keys = config.to_arc();
         let max_kv_bytes = usize::try_from(keys.max_kv_config_size.0).unwrap_or(usize::MAX);
         let kv = KvConfig::load(keys.kv_config_path.clone(), max_kv_bytes)?;
@@ -153,7 +153,7 @@ impl NameServer {
             kv,
             access,
             has_broker_users,
-            deployment: node.as_ref().map(|node| node.deployment.clone()),
+            deployment,
             node_problems: node.map(|node| node.problems),
             consensus,
             proxies: Mutex::default(),

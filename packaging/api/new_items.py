@@ -16,6 +16,18 @@ from typing import Any
 HIDDEN = "@hidden"
 # Each new key is a new field of a configuration type, and the key is promised anyway.
 CONFIGURATION = "@configuration"
+# New members of released types and traits, which other crates need and which cannot move to `internal`.
+ALLOWED_HIDDEN = {
+    # Part of the wire format. The struct is `non_exhaustive`.
+    "minimq_protocol::body::AttachedFilter::mismatches",
+    # Servers in other crates override this provided method.
+    "minimq_remoting::Service::trusts_gateway",
+    "minimq_remoting::service::Service::trusts_gateway",
+    # Provided methods in which the real and the simulated disk differ. The store calls them through trait objects.
+    "minimq_store::io::Disk::create_private_folder",
+    "minimq_store::io::Disk::file_caches",
+    "minimq_store::io::DiskFile::read_at_uncached",
+}
 
 Json = dict[str, Any]
 
@@ -83,7 +95,7 @@ def main(release: Path, checkout: Path) -> int:
         visible |= {export.path for export in current if not export.is_hidden}
         hidden |= {export.path for export in current if export.item_id not in visible_ids}
     print("-- new visible items, which the next release will promise", *sorted(visible - released), sep="\n")
-    if new_hidden := sorted(hidden - released):
+    if new_hidden := sorted(hidden - released - ALLOWED_HIDDEN):
         print("-- error: new hidden items. Make each one private, or move it to `internal`", *new_hidden, sep="\n")
         return 1
     return 0

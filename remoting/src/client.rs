@@ -314,13 +314,13 @@ impl Client {
 ///
 /// # Panics
 /// If the client has one already.
-pub fn set_opener(client: &Client, opener: impl Opener + 'static) {
+pub(crate) fn set_opener(client: &Client, opener: impl Opener + 'static) {
     let is_first = client.inner.opener.set(Box::new(opener)).is_ok();
     assert!(is_first, "a client has one opener");
 }
 
 /// The address for which the client uses a connection. The socket's peer may be a gateway.
-pub fn address_of(client: &Client, connection: &Connection) -> Option<Arc<str>> {
+pub(crate) fn address_of(client: &Client, connection: &Connection) -> Option<Arc<str>> {
     let mut peers = client.inner.peers.iter();
     let peer = peers.find(|peer| peer.live().is_some_and(|live| live.id() == connection.id()))?;
     Some(peer.addr.clone())

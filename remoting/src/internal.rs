@@ -9,7 +9,6 @@ use crate::registry::Registry;
 use crate::{Client, ClientConfig, Limits, ServerRequests, TlsError};
 
 pub use crate::catalog_client::{CatalogClient, Draft, FixedNameServers, NameServers};
-pub use crate::client::{address_of, set_opener};
 pub use crate::frame_stream::{FrameBudget, FrameQueue, FrameStream};
 pub use crate::in_memory::{Dialer, PipeListener, client_in_memory, serve_in_memory};
 pub use crate::introduction::verifies_clients;
@@ -17,6 +16,19 @@ pub use crate::listener::Listener;
 pub use crate::local_servers::{LocalServer, local_address};
 pub use crate::loopback_alias::{is_loopback_alias, is_machine_name, look_up, own_ip_towards};
 pub use crate::opener::{Attempt, NewConnection, OpenResult, Opener};
+
+/// Has `opener` make the client's connections.
+///
+/// # Panics
+/// If the client has one already.
+pub fn set_opener(client: &Client, opener: impl Opener + 'static) {
+    crate::client::set_opener(client, opener);
+}
+
+/// The address for which the client uses a connection. The socket's peer may be a gateway.
+pub fn address_of(client: &Client, connection: &crate::Connection) -> Option<Arc<str>> {
+    crate::client::address_of(client, connection)
+}
 
 /// Where the requests of a connection come from, for access control.
 pub fn source_of(connection: &crate::Connection) -> Source {

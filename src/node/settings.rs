@@ -207,14 +207,16 @@ impl Settings<'_> {
         // Without this key, RocketMQ's producers would move the message keys of ordered topics to other broker sets
         // during a failover.
         settings.push(setting("orderMessageEnable", true));
+        let deployment = self.deployment(broker);
         let setup = Setup {
             settings,
             keeps_catalog: true,
             users: security::users_of(broker),
             node: Some(InNode {
-                deployment: self.deployment(broker),
+                set_size: deployment.peers.len(),
                 problems,
             }),
+            deployment: Some(deployment),
         };
         let group = Group {
             peers: topology.peers.iter().map(Peer::address).collect(),

@@ -2,11 +2,11 @@
 
 mod archive_keys;
 mod broker_keys;
-mod by_name;
+pub(crate) mod by_name;
 pub(crate) mod help;
 mod replica_keys;
 mod server_keys;
-mod sources;
+pub(crate) mod sources;
 mod store_keys;
 mod timer_keys;
 mod upgrade;
@@ -24,10 +24,10 @@ use minimq_store::config as store;
 
 pub use archive_keys::{ArchiveKeys, WhenDiskFull};
 pub use broker_keys::BrokerKeys;
-pub use by_name::cluster_key;
+pub(crate) use by_name::cluster_key;
 pub use replica_keys::ReplicaKeys;
 pub use server_keys::ServerKeys;
-pub use sources::{BrokerSources, Program, StoreAccess};
+pub(crate) use sources::{BrokerSources, Program, StoreAccess};
 pub use store_keys::StoreKeys;
 pub use timer_keys::TimerKeys;
 pub(crate) use upgrade::IgnoredKeys;

@@ -459,10 +459,18 @@ impl Peers for SimulatedPeers {
         }
         ready_call(answer.map(|mut header| {
             let set = network.elected_set();
-            header.step_down |= network
-                .heartbeats
-                .examine(report, extras.vitals, &set, now_ms());
-            let verdict = Some(network.heartbeats.verdict(report.broker_name, now_ms()));
+            header.step_down |= minimq_namesrv::internal::examine(
+                &mut network.heartbeats,
+                report,
+                extras.vitals,
+                &set,
+                now_ms(),
+            );
+            let verdict = Some(minimq_namesrv::internal::unhealthy_members(
+                &network.heartbeats,
+                report.broker_name,
+                now_ms(),
+            ));
             Some(ReportAnswer { header, verdict })
         }))
     }

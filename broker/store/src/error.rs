@@ -84,7 +84,7 @@ impl StoreError {
 
     /// Whether the disk is full, or a quota is used up.
     pub(crate) fn lacks_space(&self) -> bool {
-        matches!(self, Self::Io { source, .. } if minimq_common::system::lacks_space(source))
+        matches!(self, Self::Io { source, .. } if minimq_common::internal::lacks_space(source))
     }
 
     /// An [`StoreError::Io`].

@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use minimq_common::system::lacks_space;
+use minimq_common::internal::lacks_space;
 
 use crate::error::StoreError;
 use crate::io::{Disk, DiskFile};

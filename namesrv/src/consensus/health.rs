@@ -153,7 +153,7 @@ pub(super) fn live_members<'b>(
 impl Brokers {
     /// Updates a member's health from the `vitals` in its heartbeat. Returns whether it is a slow master that has to
     /// hand over.
-    pub fn examine(
+    pub(crate) fn examine(
         &mut self,
         report: &ReportMemberRequest<'_>,
         vitals: HealthSample,
@@ -192,7 +192,7 @@ impl Brokers {
     }
 
     /// The slow and the unreachable members of a set.
-    pub fn verdict(&self, set: &str, now: i64) -> UnhealthyMembers {
+    pub(crate) fn verdict(&self, set: &str, now: i64) -> UnhealthyMembers {
         let ids = |is_sick: fn(&MemberHealth, i64) -> bool| {
             let members = self.sets.get(set).into_iter().flatten();
             let sick = members.filter(|(_, broker)| is_sick(&broker.health, now));

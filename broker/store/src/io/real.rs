@@ -240,7 +240,7 @@ impl DiskFile for RealFile {
     }
 
     fn read_at_uncached(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
-        if let Some(len) = system::read_uncached(&self.0, buffer, offset)? {
+        if let Some(len) = minimq_common::internal::read_uncached(&self.0, buffer, offset)? {
             return Ok(len);
         }
         static LOGGED: Once = Once::new();
