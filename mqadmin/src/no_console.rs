@@ -11,7 +11,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     about: "Show the cluster in a browser (not in this build)",
     example: "console",
 
-    danger: None,
+    confirmation: None,
     run: &Run::of(async |_, (): &()| Err(Failure::Refused(MISSING.to_owned()))),
 }];
 
