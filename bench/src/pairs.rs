@@ -42,16 +42,16 @@ impl<'o> Bench<'o> {
 
     /// Runs `load`, a subcommand of `minimq-bench` with its arguments. Returns its report, and the old messages a
     /// second that were consumed concurrently (zero unless the subcommand is `cold`).
-    fn run_load(&self, run_load: &str) -> anyhow::Result<(Report, f64)> {
+    fn run_load(&self, load: &str) -> anyhow::Result<(Report, f64)> {
         let warmup = self.options.warmup.as_secs_f64();
         // A pull run ends when the queues are drained, so its duration is only a timeout.
-        let seconds = match run_load.starts_with("pull") {
+        let seconds = match load.starts_with("pull") {
             true => 600.0,
             false => self.options.seconds.as_secs_f64(),
         };
         let (addr, pid) = (self.broker.addr, self.broker.pid());
         let line = format!(
-            "minimq-bench {run_load} --addr {addr} --pid {pid} --warmup {warmup} --seconds {seconds}"
+            "minimq-bench {load} --addr {addr} --pid {pid} --warmup {warmup} --seconds {seconds}"
         );
         let (report, read) = run_command_line(&line, None)?;
         Ok((report, read as f64 / (warmup + seconds)))

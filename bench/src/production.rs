@@ -28,8 +28,8 @@ const FILL: &str = "send --connections 8 --in-flight 4 --batch 32";
 struct Bench<'o>(&'o ProductionOptions);
 
 impl Bench<'_> {
-    fn run_load(&self, server: &Server, run_load: &str) -> anyhow::Result<Report> {
-        self.run_load_with_warmup(server, run_load, 0.5)
+    fn run_load(&self, server: &Server, load: &str) -> anyhow::Result<Report> {
+        self.run_load_with_warmup(server, load, 0.5)
     }
 
     fn run_load_with_warmup(

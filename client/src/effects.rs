@@ -28,16 +28,16 @@ impl SideEffects {
     }
 
     /// Wraps a never-sent error in `Error::Interrupted` if another request may have taken effect.
-    pub(crate) fn wrap_error(self, wrap_error: Error) -> Error {
+    pub(crate) fn wrap_error(self, error: Error) -> Error {
         match self {
-            Self::Possible if wrap_error.never_sent() => Error::Interrupted {
-                source: Box::new(wrap_error),
+            Self::Possible if error.never_sent() => Error::Interrupted {
+                source: Box::new(error),
             },
-            _ => wrap_error,
+            _ => error,
         }
     }
 
-    /// Records the result of a mutating request, and returns it with `wrap_error` applied.
+    /// Records the result of a mutating request, and returns it with `error` applied.
     pub(crate) fn track<T>(&mut self, result: Result<T>) -> Result<T> {
         self.record(&result);
         result.map_err(|error| self.wrap_error(error))

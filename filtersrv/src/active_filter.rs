@@ -197,9 +197,9 @@ impl ActiveFilter {
         self.fast_streak.store(streak, Ordering::Relaxed);
     }
 
-    /// Records that a batch has kept `record_selectivity` of `decided` messages.
-    pub(crate) fn record_selectivity(&self, record_selectivity: u64, decided: u64) {
-        let ratio = u32::try_from(decided / record_selectivity.max(1)).unwrap_or(u32::MAX);
+    /// Records that a batch has kept `kept` of `decided` messages.
+    pub(crate) fn record_selectivity(&self, kept: u64, decided: u64) {
+        let ratio = u32::try_from(decided / kept.max(1)).unwrap_or(u32::MAX);
         self.read_per_kept.store(ratio.max(1), Ordering::Relaxed);
     }
 

@@ -514,8 +514,8 @@ mod tests {
         s.upload(1, 1, 1);
         s.upload(1, 2, 2);
         let filter = s.engine.compile(module(3).as_bytes()).unwrap();
-        let record_refusal = s.registry.install(&Setting::info(1, 3, 3), &filter, s.now);
-        assert_eq!(record_refusal, Err(RegistryFull(2)));
+        let refused = s.registry.install(&Setting::info(1, 3, 3), &filter, s.now);
+        assert_eq!(refused, Err(RegistryFull(2)));
         assert_eq!(s.chosen(1).unwrap(), 2);
     }
 

@@ -52,11 +52,10 @@ impl ArchiveOptions {
 
     /// Runs `load`, a subcommand of `minimq-bench` with its arguments. Returns its report, and the MB/s of old messages
     /// that were consumed concurrently (zero unless the subcommand is `cold`).
-    fn run_load(&self, addr: SocketAddr, run_load: &str) -> anyhow::Result<(Report, f64)> {
+    fn run_load(&self, addr: SocketAddr, load: &str) -> anyhow::Result<(Report, f64)> {
         let seconds = self.seconds.as_secs_f64();
-        let line = format!(
-            "minimq-bench {run_load} --addr {addr} --warmup {WARMUP_S} --seconds {seconds}"
-        );
+        let line =
+            format!("minimq-bench {load} --addr {addr} --warmup {WARMUP_S} --seconds {seconds}");
         let (report, read) = run_command_line(&line, None)?;
         Ok((
             report,

@@ -230,14 +230,10 @@ impl Replication {
         }
     }
 
-    async fn fetch_table(
-        &self,
-        master: &str,
-        fetch_table: MasterTable,
-    ) -> Result<Bytes, TableError> {
+    async fn fetch_table(&self, master: &str, table: MasterTable) -> Result<Bytes, TableError> {
         Ok(self
             .peers
-            .table(Target::new(master, TIMEOUT), fetch_table)
+            .table(Target::new(master, TIMEOUT), table)
             .await?)
     }
 

@@ -196,8 +196,8 @@ impl Scanner<'_> {
         at
     }
 
-    fn expect_bytes<const N: usize>(&self, at: usize, expect_bytes: &[u8; N]) -> ScanResult {
-        let is_match = (0..N).all(|index| self.byte(at + index) == Some(expect_bytes[index]));
+    fn expect_bytes<const N: usize>(&self, at: usize, expected: &[u8; N]) -> ScanResult {
+        let is_match = (0..N).all(|index| self.byte(at + index) == Some(expected[index]));
         is_match.then_some(at + N).ok_or(ScanError::Syntax(at))
     }
 
