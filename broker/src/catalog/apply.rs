@@ -22,11 +22,13 @@ pub(super) const BATCH_LEN: usize = 256;
 
 /// The effects of a batch of entries of one kind, not yet visible in the tables.
 pub(super) struct Batch<'a> {
+    /// The whole catalog, as read from the name servers.
     pub(super) content: &'a Content,
+    /// Collects the local topics whose entries do not list this broker set yet.
     pub(super) unplaced: &'a mut BTreeSet<String>,
     pub(super) added_topics: usize,
     pub(super) added_groups: usize,
-    pub(super) shortenings: Vec<RetentionReduction>,
+    pub(super) retention_reductions: Vec<RetentionReduction>,
     /// An operator has set `fileReservedTime`.
     pub(super) sets_log_retention: bool,
     changes: Vec<Change>,
@@ -67,6 +69,7 @@ impl Catalog {
     /// Applies the entries in `sync.unapplied`. Fails only on a journal error: an entry that cannot be applied stays
     /// pending instead.
     pub(super) fn apply(&self, sync: &mut SyncState, content: &Content) -> Result<(), Refusal> {
+        // A topic deletion also requires reapplying the entries that refer to the topic.
         self.add_dependents(sync, content);
         self.exclude_unjournalled(sync, content);
         let mut route_changes = RouteChanges::None;
@@ -87,6 +90,7 @@ impl Catalog {
         Ok(())
     }
 
+    /// Applies all users, outside the journal. They share one pending key, which has an empty name.
     pub(super) fn apply_user_entries(&self, content: &Content) {
         self.record_outcome(&Kind::User.key(""), self.apply_users(content).err());
     }
@@ -107,16 +111,17 @@ impl Catalog {
         });
     }
 
-    /// Removals come last and in reverse, so that nothing in force refers to what is gone.
+    /// Applies new and changed entries in the order of their kinds in `JOURNALLED`. Removals come last and in reverse
+    /// order, so that nothing in force refers to what is gone.
     fn apply_in_order(
         &self,
         sync: &mut SyncState,
         content: &Content,
         route_changes: &mut RouteChanges,
     ) -> Result<(), Refusal> {
-        let stores = JOURNALLED.iter().map(|kind| (*kind, true));
+        let upserts = JOURNALLED.iter().map(|kind| (*kind, true));
         let removals = JOURNALLED.iter().rev().map(|kind| (*kind, false));
-        for (kind, exists) in stores.chain(removals) {
+        for (kind, exists) in upserts.chain(removals) {
             let prefix = kind.key("");
             let keys = sync
                 .unapplied
@@ -128,12 +133,12 @@ impl Catalog {
                 .collect();
             // Tombstones and broker keys are applied singly: a topic must be deleted right after the check for new
             // messages, and a broker key is validated against the keys applied before it.
-            let len = if is_stored_when_applied(kind) {
+            let batch_len = if is_stored_when_applied(kind) {
                 1
             } else {
                 BATCH_LEN
             };
-            for keys in keys.chunks(len) {
+            for keys in keys.chunks(batch_len) {
                 self.apply_batch(sync, content, keys, route_changes)?;
             }
         }
@@ -154,17 +159,20 @@ impl Catalog {
             unplaced: &mut sync.unplaced,
             added_topics: 0,
             added_groups: 0,
-            shortenings: Vec::new(),
+            retention_reductions: Vec::new(),
             sets_log_retention: false,
             changes: Vec::new(),
             topics_version: self.metadata.topics.version(),
             groups_version: self.metadata.groups.version(),
             now_ms: self.clock.now_ms(),
         };
+        // Compute the effects of each entry.
         let outcomes: BTreeMap<_, _> = keys
             .iter()
             .map(|key| (key, self.add_to_batch(key, &mut batch)))
             .collect();
+        // Find the route changes. A single changed topic is registered alone, unless it is unassigned (taken away from
+        // this broker set). Anything else needs a full registration.
         let mut deleted = Vec::new();
         for change in &batch.changes {
             match change {
@@ -182,6 +190,8 @@ impl Catalog {
                 _ => {}
             }
         }
+        // Write the batch. Even if that fails, reload the cluster-wide configuration keys and clean up after the topics
+        // that are gone from the table.
         let written = writer.write(batch.changes);
         self.keys.refresh();
         for topic in deleted
@@ -192,11 +202,12 @@ impl Catalog {
         }
         written?;
         self.metadata
-            .finish_reductions(&mut writer, &batch.shortenings)?;
+            .finish_reductions(&mut writer, &batch.retention_reductions)?;
         drop(writer);
         if batch.sets_log_retention {
             self.log.on_retention_set_by_request();
         }
+        // Failed entries stay in `unapplied`, to be retried.
         for (key, outcome) in outcomes {
             if outcome.is_ok() {
                 sync.unapplied.remove(key);
@@ -219,25 +230,26 @@ impl Catalog {
             return Ok(());
         };
         let entry = batch.content.entries.get(key);
-        let edit = (!self.local_copy().entry_equals(key, entry)).then(|| {
+        let copy_edit = (!self.local_copy().entry_equals(key, entry)).then(|| {
             Change::Catalog(entry.map_or_else(
                 || CatalogCopyEdit::Remove(key.to_owned()),
                 |entry| CatalogCopyEdit::Store(entry.clone()),
             ))
         });
         if entry.is_some() && !is_stored_when_applied(kind) {
-            batch.changes.extend(edit);
+            batch.changes.extend(copy_edit);
             return self.apply_entry(kind, name, entry, batch);
         }
-        if let Some(edit) = edit {
+        if let Some(copy_edit) = copy_edit {
             self.apply_entry(kind, name, entry, batch)?;
-            batch.push(edit);
+            batch.push(copy_edit);
         }
         Ok(())
     }
 
     /// Called before an entry changes a table. Warns if the local copy already has the entry, which means that the
-    /// table's file was edited by hand.
+    /// table's file was edited by hand. Only the first round after a start or a change of role warns: `verdict`
+    /// (whether this broker follows the catalog) is still unset then.
     pub(super) fn warn_if_edited(&self, kind: Kind, name: &str, batch: &Batch<'_>) {
         let key = kind.key(name);
         if self

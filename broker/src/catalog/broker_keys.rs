@@ -27,6 +27,7 @@ impl Catalog {
         self.change_authorized(sender, |catalog, edits| {
             let previous: BrokerKeyEntry = catalog.get(key)?.unwrap_or_default();
             let entry = value.map(|value| BrokerKeyEntry {
+                // The timestamp identifies the change, so it must increase even if the clock does not.
                 at_ms: self.clock.now_ms().max(previous.at_ms + 1),
                 value: value.to_owned(),
                 ..previous
@@ -70,7 +71,7 @@ impl Catalog {
         batch: &mut Batch<'_>,
     ) -> Result<(), Refusal> {
         let entry: Option<BrokerKeyEntry> = entry.map(Entry::decode).transpose()?;
-        // A rebuilt catalog has the same entries with other revisions.
+        // Skip an unchanged value: a rebuilt catalog has the same entries with other revisions.
         if entry == self.local_copy().get(key) {
             return Ok(());
         }
@@ -78,8 +79,11 @@ impl Catalog {
         if let Some(entry) = entry {
             let mut requested = PropertiesFile::default();
             requested.set(key, &entry.value);
-            let shortenings = self.metadata.reductions_by_settings(&requested);
-            for change in self.metadata.archive_reductions(&after, &shortenings) {
+            let retention_reductions = self.metadata.reductions_by_settings(&requested);
+            for change in self
+                .metadata
+                .archive_reductions(&after, &retention_reductions)
+            {
                 batch.push(change);
             }
             batch.sets_log_retention |= key == "fileReservedTime";

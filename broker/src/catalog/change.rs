@@ -20,7 +20,7 @@ use super::{Catalog, SyncState};
 /// How long a change waits for the changes before it, and for how long it is repeated after conflicts.
 const CONTENTION_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Not generic, so that the code of a change is compiled once.
+/// Computes edits from the latest catalog. A trait object, so that `change_locked` is compiled only once.
 type Editor<'a> = &'a mut (dyn FnMut(&Content, &mut Edits) -> Result<(), Refusal> + Send);
 
 /// The client that requests a change.
@@ -38,6 +38,7 @@ impl Catalog {
         &self,
         mut edit: impl FnMut(&Content, &mut Edits) -> Result<T, Refusal> + Send,
     ) -> Result<T, Refusal> {
+        // Ask the name servers whether the cluster has a catalog, unless that is known.
         self.probe().await;
         if !self.is_enabled() {
             return Err(no_catalog());
@@ -53,12 +54,13 @@ impl Catalog {
         result.ok_or_else(busy)
     }
 
-    /// As [`Catalog::change`], for settings that the journal keeps.
+    /// As [`Catalog::change`], for settings that the broker's journal stores. The returned `PendingChange` lets the
+    /// caller wait until the journal's records are durable.
     pub(crate) async fn change_journalled<T: Send>(
         &self,
         edit: impl FnMut(&Content, &mut Edits) -> Result<T, Refusal> + Send,
     ) -> Result<(T, PendingChange), Refusal> {
-        // The name servers have the change, so it is not lost with a master that has no slave.
+        // Require an fsync, but no slave: the name servers have the change, so it is not lost with this master.
         let durability = self.log.begin_change().synced().allow_without_slave();
         self.log.refuse_on_slave()?;
         self.log.refuse_changes()?;
@@ -79,6 +81,7 @@ impl Catalog {
         changed.await.map(|((), change)| change)
     }
 
+    /// Runs the read, edit and propose cycle, repeating it after conflicts. The caller holds the lock on `sync`.
     pub(super) async fn change_locked(
         &self,
         sync: &mut SyncState,
@@ -87,8 +90,11 @@ impl Catalog {
         let deadline = Instant::now() + CONTENTION_TIMEOUT;
         loop {
             let update = self.read_now(sync).await?;
-            // A journal error is only reported later, so that it cannot prevent the revocation of a user.
+            // Apply what was read. A journal error is only reported later, so that it cannot prevent the revocation of
+            // a user.
             let mut applied = self.handle_read_result(sync, Ok(update));
+            // `None` means that this broker is no master or does not follow the catalog. A journal error is reported in
+            // preference to that.
             let Some(content) = self.latest() else {
                 return applied.and(Err(self
                     .why_not_following()
@@ -100,7 +106,8 @@ impl Catalog {
             let proposals = content.proposals(edits);
             drop(content);
             if !proposals.is_empty() {
-                // If the proposal fails, this undoes what `edit` has done to the tables.
+                // Schedule the edited keys for reapplying. Some `edit` functions change the broker's tables directly,
+                // and reapplying undoes that if the proposal fails.
                 sync.unapplied.extend(keys.iter().cloned());
                 match self.propose(&proposals).await {
                     Err(refusal)
@@ -110,6 +117,7 @@ impl Catalog {
                     }
                     proposed => proposed?,
                 }
+                // Read the accepted change back, and apply it.
                 let update = self
                     .read_now(sync)
                     .await
@@ -120,13 +128,14 @@ impl Catalog {
         }
     }
 
+    /// Sends the proposals in order. A large change has several, so it can fail partway.
     async fn propose(&self, proposals: &[Proposal]) -> Result<(), map::Refusal> {
         let name_servers = self.name_servers.clone().retrying_for(LEADER_TIMEOUT);
-        for (done, proposal) in proposals.iter().enumerate() {
+        for (accepted_count, proposal) in proposals.iter().enumerate() {
             name_servers
                 .propose(proposal)
                 .await
-                .map_err(|refusal| match done {
+                .map_err(|refusal| match accepted_count {
                     0 => refusal,
                     _ => map::Refusal::new(refusal.reason, format!("{PARTLY_DONE}: {refusal}")),
                 })?;
@@ -134,6 +143,8 @@ impl Catalog {
         Ok(())
     }
 
+    /// Fails unless this broker has applied the entries of all `keys`. The reason given is the entry's own failure, or
+    /// else the journal error in `apply_result`.
     fn check_applied(
         &self,
         sync: &SyncState,

@@ -46,6 +46,7 @@ impl Catalog {
         entry: Option<&Entry>,
         batch: &mut Batch<'_>,
     ) -> Result<(), Refusal> {
+        // A removed entry gets the default value, whose empty hash matches no module.
         let value: FilterEntry = entry.map(Entry::decode).transpose()?.unwrap_or_default();
         let desired = value.into_version(name).ok_or_else(malformed_name)?;
         let local = self
@@ -110,16 +111,20 @@ impl Catalog {
         module: &Bytes,
         requester: &dyn Requester,
     ) -> Result<PendingChange, Refusal> {
+        // Validate against the latest catalog, without editing it.
         self.change(|catalog, _| self.filters.plan_deployment(version, &versions_in(catalog)))
             .await?;
+        // Check that the filter servers can load a new module.
         if self.lacks_module(version) {
             let (filters, module) = (self.filters.clone(), module.clone());
             // A call to the filter servers blocks, so it must not run on what may be the runtime's only thread.
             in_thread(move || filters.runner.load_everywhere(None, &module).map(drop)).await??;
         }
+        // Store the module at this broker.
         let plan = |version: &FilterVersion| Ok(self.plan_local_deployment(version));
         let stored = may_block(|| self.filters.store_module(version.clone(), module, plan));
         stored?.wait(&self.log).await?;
+        // Add the version to the catalog, and remove the old versions that it displaces.
         self.change_authorized(requester, |catalog, edits| {
             if let Deployment::New { evicted } = self
                 .filters
@@ -155,7 +160,7 @@ impl Catalog {
                 Ok(())
             })
             .await?;
-        // A deployment whose proposal has failed leaves a module without an entry.
+        // Also delete locally, because a deployment whose proposal has failed leaves a module without an entry.
         may_block(|| self.filters.delete(name, version)).map_err(Refusal::partly_applied)
     }
 
@@ -164,6 +169,7 @@ impl Catalog {
         mut attachment: FilterAttachment,
         requester: &dyn Requester,
     ) -> Result<PendingChange, Refusal> {
+        // Read the latest catalog without editing it, and fetch the version's module if this broker lacks it.
         let (mut versions, _) = self
             .change_journalled(|catalog, _| Ok(versions_in(catalog)))
             .await?;
@@ -173,6 +179,7 @@ impl Catalog {
                 && self.lacks_module(version)
         });
         self.fetch_modules(versions).await?;
+        // Validate the attachment, and load it at the filter servers before proposing it.
         let (version, module) = self.filters.validate_attachment(&attachment)?;
         attachment.hash.clone_from(&version.hash);
         attachment.id = attachment_id(&attachment);
@@ -180,6 +187,7 @@ impl Catalog {
         in_thread(move || filters.preload(&loaded, &module)).await??;
         self.change_authorized(requester, |catalog, edits| {
             self.filters.validate_attachment(&attachment)?;
+            // An attachment has either an inline expression, or a deployed version with a module.
             if attachment.expression().is_none() {
                 // Including the version's entry makes the proposal conflict with a concurrent deletion of that version.
                 let filter = FilterEntry::name(&version.name, version.version);
@@ -191,6 +199,7 @@ impl Catalog {
                 );
             }
             let name = AttachmentEntry::name(&attachment.group, &attachment.topic);
+            // Keep the fields that this release does not know (`other`).
             let AttachmentEntry { other, .. } = catalog.get(&name)?.unwrap_or_default();
             edits.set(
                 &name,

@@ -1,6 +1,10 @@
 //! The background task that keeps a broker up to date with the catalog (the cluster-wide settings on the name servers).
 //! A master long-polls the leading name server. A slave receives its local copy of the catalog through replication, so
 //! at startup it only waits until it has caught up with its master.
+//!
+//! A *term* here is not a Raft term: it begins when the broker starts, changes its role, or learns that there is a
+//! catalog. Within a term, the `Phase` says whether clients wait (`Waiting`), are served with possibly outdated
+//! settings (`Stale`), are served normally (`Current`), or are refused unless they are administrators (`AdminsOnly`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,6 +35,8 @@ impl Catalog {
     /// Asks the name servers whether the cluster has a catalog. Answers to registrations say so too, but a starting
     /// broker must know before it serves clients.
     pub(crate) async fn probe(&self) {
+        // No need to ask if a catalog is known, unless the store was restored from a backup, which leaves a marker
+        // file.
         if self.is_enabled() && !self.restore_marker().exists() {
             return;
         }
@@ -39,6 +45,7 @@ impl Catalog {
                 .has_catalog(Target::new(server, PROBE_TIMEOUT), &self.identity.cluster)
         };
         let servers = name_servers_of(&self.config.get());
+        // Ignore failed calls. One `true` among the answers suffices.
         if let Some(has_catalog) = join_all(servers.iter().map(ask))
             .await
             .into_iter()
@@ -49,7 +56,7 @@ impl Catalog {
         }
     }
 
-    /// Follows the catalog until the broker stops.
+    /// Follows the catalog until the broker stops. Its tasks restart with each term.
     pub(crate) async fn keep_following(self: Arc<Self>) {
         loop {
             let term = self.log.catch_up.state().term;
@@ -82,7 +89,7 @@ impl Catalog {
             .await;
     }
 
-    /// How long to wait for the catalog before serving with the local copy. `None`: forever.
+    /// How long to wait for the catalog before serving with the local copy. `None` (a negative setting): forever.
     pub(super) fn wait_limit(&self) -> Option<Duration> {
         self.config
             .get()
@@ -132,6 +139,7 @@ impl Catalog {
             } else if self.log.catch_up.is_current()
                 && (!self.is_enabled() || self.config.get().is_slave())
             {
+                // Caught up, and nothing to poll: there is no catalog, or replication delivers it.
                 return;
             } else {
                 backoff = MIN_BACKOFF;
@@ -169,10 +177,13 @@ impl Catalog {
         sync
     }
 
+    /// One round at a master: reads the catalog from the leading name server, applies it, and proposes what it lacks
+    /// about this broker set.
     async fn follow_leader(self: &Arc<Self>) -> Result<(), Refusal> {
         let mut sync = self.lock_sync().await;
         // Fails while this master is still recovering its log, which contains the local copy, from a slave.
         drop(self.log.journal.writer()?);
+        // After a restore from backup, discard the local copy first.
         self.leave_if_restored().await?;
         if !self.is_enabled() {
             self.publish_verdict(&sync, MembershipVerdict::of(CatalogMembership::NoCatalog));
@@ -189,6 +200,8 @@ impl Catalog {
                 0
             },
         );
+        // Unlock during the long poll. If another task has applied an update meanwhile, discard this answer, which may
+        // be older.
         let updates_before = sync.update_count;
         drop(sync);
         let answer = self.name_servers.read(&read).await;
@@ -209,7 +222,8 @@ impl Catalog {
         }
         let local_version = self.local_copy().version();
         let mut read = Read::default();
-        // Users are replicated outside the journal, and carry the revision at which they last changed.
+        // Ask for the changes since the users' version, if this broker has users. They are replicated outside the
+        // journal, so they may lag behind the local copy.
         read.known = match self.replication.users {
             Some(_) => self.users_version(),
             None => local_version.clone(),
@@ -222,6 +236,8 @@ impl Catalog {
         let lacks_users = keys
             .chain(&changes.removed)
             .any(|key| matches!(Kind::split(key), Some((Kind::User, _))));
+        // The copy is current if it has the leader's version and no user has changed. An answer with the whole catalog
+        // does not show what has changed, so it does not count.
         if changes.version == local_version && !changes.is_whole && !lacks_users {
             self.serve_with_copy(term);
         }
@@ -244,6 +260,7 @@ impl Catalog {
     fn next_read(&self, sync: &SyncState, wait_ms: i64) -> Read {
         let known = self.content().version.clone();
         let mut read = Read::default();
+        // Revision 0 means that no catalog has been read yet.
         read.known = (sync.can_read_incrementally && known.revision > 0).then_some(known);
         read.progress = self.progress();
         read.wait_ms = wait_ms;
@@ -259,6 +276,7 @@ impl Catalog {
             Ok(update) => return may_block(|| self.handle_update(sync, update)),
             Err(refusal) => refusal,
         };
+        // These name servers keep no catalogs. Treat that as the answer "no catalog".
         if refusal.reason == Reason::Unsupported {
             may_block(|| self.handle_update(sync, Update::default()))?;
         }
@@ -277,6 +295,7 @@ impl Catalog {
         }
         let master = self.ask_master().await?;
         self.remove_restore_marker()?;
+        // If the master refuses clients because the broker set has not joined the catalog, this slave refuses them too.
         let is_outside = master.standing == CatalogMembership::Outside && !master.serves;
         if is_outside {
             self.log.catch_up.advance(term, |_| Phase::AdminsOnly);

@@ -21,6 +21,8 @@ use super::topics::refuse_unknown_fields;
 use super::{Catalog, Requester};
 
 impl Catalog {
+    /// Creates, updates or (with `None`) deletes a group to match its catalog entry. Unsupported attributes and unknown
+    /// fields cause an error, but only after the rest has been added to `batch`.
     pub(super) fn apply_group(
         &self,
         name: &str,
@@ -50,8 +52,9 @@ impl Catalog {
             } else {
                 self.warn_if_edited(Kind::Group, name, batch);
             }
-            if let Some(retries) = self.metadata.expanded_retry_topic(&group) {
-                batch.set_topic(self.metadata.topics.with_current_extras(retries));
+            // Add queues to the group's retry topic if the new settings ask for more.
+            if let Some(retry_topic) = self.metadata.expanded_retry_topic(&group) {
+                batch.set_topic(self.metadata.topics.with_current_extras(retry_topic));
             }
             tracing::info!(group = name, "consumer group set by the catalog");
             let version = batch.next_groups_version();
@@ -64,6 +67,7 @@ impl Catalog {
         )
     }
 
+    /// Makes the group's consume modes (pull or POP, per topic) match the entry.
     fn apply_modes(&self, group: &str, entry: &GroupEntry, batch: &mut Batch<'_>) {
         let mut existing = self.log.tables().in_flight.modes_of(group);
         for (topic, mode) in &entry.modes {
@@ -135,6 +139,7 @@ impl Catalog {
         self.change_authorized(requester, edit).await
     }
 
+    /// Removes a group's catalog entry, and then deletes the group at this broker set.
     pub(crate) async fn delete_group(
         &self,
         group: &str,
@@ -147,9 +152,10 @@ impl Catalog {
             requester.recheck_access()
         };
         self.change(edit).await?;
-        let mut work = self.lock_sync().await;
-        // Another request may have created the group again just now.
-        work.unapplied.insert(Kind::Group.key(group));
+        let mut sync = self.lock_sync().await;
+        // Schedule the entry for reapplying: another request may have recreated the group just now, and the local
+        // deletion below would undo that.
+        sync.unapplied.insert(Kind::Group.key(group));
         may_block(|| self.metadata.delete_group(group, removes_offsets))
             .map_err(Refusal::partly_applied)
     }

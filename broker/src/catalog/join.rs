@@ -27,10 +27,14 @@ impl Catalog {
     /// Exports this set's settings for `mqadmin cluster init` and `cluster join`.
     pub(crate) async fn settings(&self) -> Result<SetSettings, Refusal> {
         self.log.refuse_on_slave()?;
+        // Fails until the journal is writable. Before that, the tables may be incomplete.
         drop(self.log.journal.writer()?);
         self.probe().await;
         let mut sync = self.lock_sync().await;
+        // Without a catalog, `mqadmin` is about to create one that lists this set. Remember that, so that
+        // `detect_replaced_store` does not mistake the entry for that of an earlier store.
         sync.is_joining |= !self.is_enabled();
+        // Catch up with the catalog. If there is none, only check that this broker could read one.
         if self.is_enabled() {
             self.catch_up(&mut sync).await?;
         } else if let Err(refusal) = self.name_servers.read(&map::Read::default()).await {
@@ -69,6 +73,7 @@ impl Catalog {
                 format!("{why}: repeat the command"),
             )))
         };
+        // The catalog that this broker reads must include the merge.
         if content.version.id != join.version.id || content.version.revision < join.version.revision
         {
             return conflict(format!(
@@ -76,6 +81,7 @@ impl Catalog {
                 self.identity.name
             ));
         }
+        // The local settings must still equal those that were merged (`join.own`).
         if self.membership() != CatalogMembership::Member
             && let Some(key) = may_block(|| first_change(&join.own, &self.local_values()))
         {
@@ -84,6 +90,7 @@ impl Catalog {
                 self.identity.name
             ));
         }
+        // Store the catalog, and apply all its entries (`true`).
         may_block(|| {
             self.initialize_copy(&content, join.version.revision)?;
             self.apply_catalog(&mut sync, &content, true)
@@ -100,8 +107,9 @@ impl Catalog {
             .collect()
     }
 
-    /// Whether the store has no settings to merge. Users are ignored, because even a new set has the initial users from
-    /// its configuration.
+    /// Whether the store has no settings to merge, so that the set may join automatically. A set already found to need
+    /// `cluster join` (`Outside`) may not. Users are ignored, because even a new set has the initial users from its
+    /// configuration.
     pub(super) fn is_empty_store(&self) -> bool {
         let is_user = |key: &String| matches!(Kind::split(key), Some((Kind::User, _)));
         self.local_copy().version().is_none()
@@ -118,6 +126,7 @@ impl Catalog {
         };
         let is_new_store = self.local_copy().version().is_none();
         if is_new_store && !self.has_had_messages() {
+            // An empty store is no surprise if the set is just joining, or is retired (out of use).
             if !sync.is_joining && entry.state != SetState::Retired && sync.wiped.is_none() {
                 tracing::warn!(
                     "the catalog knows {set}, but this store is empty: if the set had messages, check storePathRootDir or restore a backup"
@@ -135,6 +144,7 @@ impl Catalog {
         }
     }
 
+    /// Whether any topic has had messages, apart from the system topics, which `check_name` refuses.
     fn has_had_messages(&self) -> bool {
         let topics = topics_with_offsets(&self.store);
         topics
@@ -149,15 +159,16 @@ impl Catalog {
         content: &Content,
         skip_tombstones_to: i64,
     ) -> Result<(), Refusal> {
-        let is_stored = |entry: &&Entry| match Kind::split(&entry.key) {
+        let belongs_in_copy = |entry: &&Entry| match Kind::split(&entry.key) {
             Some((Kind::Mark, _)) => entry.revision <= skip_tombstones_to,
+            // A configuration key takes effect as soon as it is in the copy, so only valid ones are stored.
             Some((Kind::BrokerKey, key)) => entry
                 .decode()
                 .is_ok_and(|entry| self.check_broker_key(key, Some(&entry)).is_ok()),
             Some((kind, _)) => is_journalled(kind),
             None => false,
         };
-        let entries = content.entries.values().filter(is_stored);
+        let entries = content.entries.values().filter(belongs_in_copy);
         let entries: Vec<&Entry> = entries
             .filter(|entry| !self.local_copy().entry_equals(&entry.key, Some(entry)))
             .collect();
@@ -178,7 +189,7 @@ impl Catalog {
             revision = content.version.revision,
             "this set has joined the catalog"
         );
-        // The set's entry may say that it drains.
+        // Register again: if the set's entry says that it is draining, its routes must become read-only.
         self.metadata.register_topics_anew()
     }
 
@@ -189,6 +200,7 @@ impl Catalog {
         sync: &mut SyncState,
     ) -> Result<(), Refusal> {
         let set = &self.identity.name;
+        // Skip if this broker is not the master of a member set, or if nothing is missing.
         if self.latest().is_none()
             || self.local_copy().contains(Kind::Set, set)
                 && sync.unplaced.is_empty()
@@ -206,12 +218,12 @@ impl Catalog {
                 .iter()
                 .try_for_each(|topic| self.add_unlisted_placement(topic, content, edits))
         };
-        let claimed = self.change_locked(sync, &mut edit).await;
-        match claimed {
+        let outcome = self.change_locked(sync, &mut edit).await;
+        match outcome {
             Ok(()) => sync.wiped = None,
             Err(_) => sync.unplaced.extend(topics),
         }
-        claimed
+        outcome
     }
 
     /// The path of the marker file that a restore from backup leaves in the store.

@@ -74,6 +74,7 @@ impl KeyOverlay {
         let update = self
             .config
             .set_overlay(&self.effective_keys(&entries, overrides));
+        // Warn if a cluster-wide value hides one from this broker's file, environment or command line.
         for key in update.changed.iter().map(|change| change.key) {
             let origin = self.config.origin(key);
             if self.config.is_overlaid(key) && !matches!(origin, Origin::Default | Origin::RunTime)
@@ -92,6 +93,7 @@ impl KeyOverlay {
         *self.applied.lock() = entries;
     }
 
+    /// The cluster-wide keys that are valid and not overridden at this broker, with their values.
     fn effective_keys<'e>(
         &self,
         entries: &'e ClusterKeys,
@@ -129,6 +131,8 @@ impl KeyOverlay {
             }
         })?;
         self.publish(&update);
+        // Make the change survive a restart: record the overrides, and take the keys off the list of values that a
+        // start ignores (`IgnoredKeys`).
         self.record_overrides(&mut overrides)
             .and_then(|()| IgnoredKeys::stop_ignoring(&self.config.to_arc(), requested))
             .map_err(|why| {
@@ -139,6 +143,8 @@ impl KeyOverlay {
         Ok(update)
     }
 
+    /// Saves which cluster-wide entries are overridden here: those that were applied, but whose value the configuration
+    /// no longer uses.
     fn record_overrides(&self, overrides: &mut Overrides) -> Result<(), String> {
         let applied = self.applied.lock().clone().into_iter();
         *overrides = applied
@@ -179,6 +185,7 @@ impl KeyOverlay {
     /// Reports where each key's value comes from, for `mqadmin broker describe`.
     pub(crate) fn origins(&self) -> KeyOrigins {
         let config = self.config.to_arc();
+        // `show` calls its closure with each key and its value.
         let mut defaults = BTreeMap::new();
         BrokerConfig::default().show(&mut |key, value| _ = defaults.insert(key.name, value));
         let mut answer = KeyOrigins::default();
@@ -192,12 +199,15 @@ impl KeyOverlay {
                         .extend(at_start.map(|origin| (key.name.to_owned(), origin.to_string())));
                     "broker alter".to_owned()
                 }
+                // Omit keys that have no effect or have their default value.
                 _ if key.ignored.is_some() || defaults.get(key.name) == Some(&value) => return,
                 _ if config.store.enable_controller_mode
                     && ["brokerRole", "brokerId"].contains(&key.name) =>
                 {
                     "election".to_owned()
                 }
+                // No source of the operator's has set this value: `minimq` has preset it, or it is derived from other
+                // keys.
                 Origin::Default if self.config.is_given(key.name) => "minimq".to_owned(),
                 Origin::Default => "other keys".to_owned(),
                 origin => origin.to_string(),

@@ -24,6 +24,7 @@ impl MembershipVerdict {
         }
     }
 
+    /// The name servers have lost all or part of the catalog.
     fn lost(what: &str) -> Self {
         let reason = format!(
             "the name servers have {what}, so settings cannot change: `mqadmin cluster init` rebuilds it from the copies of the sets"
@@ -34,6 +35,7 @@ impl MembershipVerdict {
         }
     }
 
+    /// The set's settings do not come from this catalog, so an operator has to merge them with `cluster join`.
     fn outside(set: &str, why: &str) -> Self {
         let reason = format!(
             "{set} does not follow the cluster's catalog, because it {why}: run `mqadmin cluster join {set}`"
@@ -74,6 +76,7 @@ impl Catalog {
         if !is_incremental {
             self.detect_replaced_store(sync, &content);
         }
+        // If a catalog exists (revision 0 means none), a set without settings joins it automatically.
         if content.version.revision > 0 && self.is_empty_store() {
             self.initialize_copy(&content, content.version.revision)?;
         }
@@ -81,6 +84,7 @@ impl Catalog {
         if verdict.membership == CatalogMembership::Member {
             return self.apply_catalog(sync, &content, !is_incremental);
         }
+        // A non-member applies nothing but the users, and those only if no local change of users is lost.
         if verdict.membership == CatalogMembership::Outside
             && self.may_adopt_users_before_join(&content.version)
         {
@@ -106,8 +110,9 @@ impl Catalog {
                     .cloned()
                     .chain(self.local_copy().keys()),
             );
-            // Forget pending (not yet applied) entries that no longer exist. A pending tombstone is not in the local
-            // copy, so a catalog rebuilt from the copies lacks it.
+            // Stop reporting entries as pending (failed to apply) if they are in neither the catalog nor the local
+            // copy, such as a topic tombstone that a rebuild of the catalog has dropped. Users are exempt:
+            // `apply_user_entries` tracks them.
             let is_gone = |key: &String| {
                 !sync.unapplied.contains(key) && !matches!(Kind::split(key), Some((Kind::User, _)))
             };
@@ -117,11 +122,13 @@ impl Catalog {
         let applied = self.apply(sync, content);
         match applied {
             Ok(()) => self.publish_verdict(sync, MembershipVerdict::of(CatalogMembership::Member)),
-            // The broker has not caught up, but as a member it can still revoke a user.
+            // After a journal error, record the membership without marking the broker as caught up. As a member it can
+            // still revoke a user.
             Err(_) => {
                 self.view.lock().verdict = Some(MembershipVerdict::of(CatalogMembership::Member))
             }
         }
+        // Wake the tasks that wait for a round of applying.
         self.rounds.send_replace(());
         applied
     }
@@ -139,6 +146,8 @@ impl Catalog {
         let is_ahead = |version: &Version| {
             version.id == leader_version.id && version.revision > leader_version.revision
         };
+        // The catalog keeps a limited number of topic tombstones. This entry has the revision of the newest one
+        // dropped.
         let dropped = content.get::<DroppedMarks>("").ok().flatten();
         if leader_version.revision == 0 {
             MembershipVerdict::lost("lost the cluster's catalog")
@@ -202,18 +211,26 @@ impl Catalog {
                 self.identity.name
             );
         }
+        // Without a catalog, forget that a name server has announced one. With a lost catalog, serve from the local
+        // copy now, unless the operator has chosen to wait forever.
         match verdict.membership {
             CatalogMembership::NoCatalog => catch_up.withdraw_announcement(),
             CatalogMembership::Lost if self.wait_limit().is_some() => self.stop_waiting(sync.term),
             _ => {}
         }
-        let before = catch_up.advance(sync.term, |phase| match (verdict.membership, phase) {
-            (CatalogMembership::NoCatalog | CatalogMembership::Member, _) => Phase::Current,
-            (CatalogMembership::Outside, Phase::Waiting) => Phase::AdminsOnly,
-            (CatalogMembership::Outside, Phase::Stale) if previous.is_none() => Phase::AdminsOnly,
-            _ => phase,
-        });
-        if (before == Phase::AdminsOnly) != (catch_up.state().phase == Phase::AdminsOnly)
+        // A set that has to join serves only administrators if it was still waiting, or was serving with unverified
+        // settings (`Stale`) before its first verdict. Otherwise it keeps serving.
+        let previous_phase =
+            catch_up.advance(sync.term, |phase| match (verdict.membership, phase) {
+                (CatalogMembership::NoCatalog | CatalogMembership::Member, _) => Phase::Current,
+                (CatalogMembership::Outside, Phase::Waiting) => Phase::AdminsOnly,
+                (CatalogMembership::Outside, Phase::Stale) if previous.is_none() => {
+                    Phase::AdminsOnly
+                }
+                _ => phase,
+            });
+        // `AdminsOnly` hides ordinary topics from the routes, so entering or leaving it needs a new registration.
+        if (previous_phase == Phase::AdminsOnly) != (catch_up.state().phase == Phase::AdminsOnly)
             && let Err(refusal) = self.metadata.register_topics_anew()
         {
             tracing::warn!(error = %refusal.remark, "the routes of this set may be outdated");

@@ -114,6 +114,7 @@ impl Catalog {
         mut version: FilterVersion,
         brokers: &BTreeSet<String>,
     ) -> Result<(), Refusal> {
+        // Fail before downloading if the module could not be stored.
         may_block(|| self.log.writer().map(drop))?;
         self.filters.check_disk()?;
         let module = match self.filters.deployed.module(&version.hash) {
@@ -144,6 +145,7 @@ impl Catalog {
             .collect()
     }
 
+    /// Asks one broker after another, with hedged requests, and returns the first module with the right hash.
     async fn download(
         &self,
         version: &FilterVersion,
@@ -166,6 +168,7 @@ impl Catalog {
                 );
             }
             match tokio::time::timeout(HEDGE_DELAY, calls.next()).await {
+                // All brokers were asked, and no call is in flight.
                 Ok(None) => return Err(Refusal::error(cause)),
                 Ok(Some(Ok(module)))
                     if format!("{:x}", Sha256::digest(&module)) == version.hash =>
@@ -180,6 +183,7 @@ impl Catalog {
                         "this broker must sign as a Super user or an admin account of the others, one of which says: {remark}"
                     );
                 }
+                // The hedge delay has passed, the call has failed, or the hash is wrong: ask the next broker.
                 _ => {}
             }
         }

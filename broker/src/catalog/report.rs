@@ -24,6 +24,8 @@ const LONG_PAUSE: Duration = Duration::from_secs(120);
 const MAX_NAMED_TOPICS: usize = 50;
 
 impl Catalog {
+    /// Whether this broker follows the catalog: the result of the last comparison with the name servers' catalog, or
+    /// else inferred from the local copy.
     pub(crate) fn membership(&self) -> CatalogMembership {
         let decided = self
             .view
@@ -39,12 +41,13 @@ impl Catalog {
     }
 
     pub(crate) fn report(&self) -> MembershipReport {
-        // Read this flag before the version, so that the version, for which a slave waits, covers the whole catch-up.
+        // Read this flag before the version. A slave that sees the flag waits for the reported version, which must
+        // therefore not predate the catch-up.
         let is_caught_up = self.log.catch_up.is_current();
         let pending = self.view.lock().pending.clone();
         let mut report = MembershipReport::default();
         report.applied = self.local_copy().version();
-        // Tools assume that the broker keys of the reported version are in effect.
+        // Apply the copy's configuration keys now: tools assume that those of the reported version are in effect.
         self.keys.refresh();
         report.knows_broker_keys = true;
         report.checks_access = self.access.is_some();
@@ -60,6 +63,8 @@ impl Catalog {
         report
     }
 
+    /// The applied version and the current problems, which each poll reports to the name servers. `None` without a
+    /// local copy of the catalog.
     pub(super) fn progress(&self) -> Option<Progress> {
         let applied = self.local_copy().version()?;
         let view = self.view.lock();

@@ -65,6 +65,8 @@ impl Catalog {
         let mut dependents = Vec::new();
         let mut may_delete = false;
         for (kind, name) in sync.unapplied.iter().filter_map(|key| Kind::split(key)) {
+            // A topic may be deleted in this round (a tombstone), or may have been deleted locally already (it is
+            // missing from the table).
             may_delete |=
                 kind == Kind::Mark || kind == Kind::Topic && !self.metadata.topics.contains(name);
             dependents.extend((kind == Kind::Mark).then(|| Kind::Topic.key(name)));
@@ -75,12 +77,15 @@ impl Catalog {
         sync.unapplied.extend(dependents);
     }
 
+    /// Deletes a topic. If it may have messages newer than the tombstone, removes its permissions instead and fails, so
+    /// that the tombstone is retried.
     pub(super) fn apply_tombstone(
         &self,
         topic: &str,
         entry: Option<&Entry>,
         batch: &mut Batch<'_>,
     ) -> Result<(), Refusal> {
+        // Ignore the removal of a tombstone, and tombstones of system topics or invalid names.
         let Some(entry) = entry.filter(|_| self.metadata.check_name(topic).is_ok()) else {
             return Ok(());
         };
@@ -96,6 +101,7 @@ impl Catalog {
         } else if self.store.queues().of_topic(topic).is_empty()
             && self.log.tables().offsets.groups_of(topic).is_empty()
         {
+            // Nothing is left of the topic: no settings, queues or consumer offsets.
             return Ok(());
         }
         let version = batch.next_topics_version();
@@ -112,6 +118,7 @@ impl Catalog {
     }
 
     fn check_no_messages_after(&self, topic: &str, cutoff_ms: i64) -> Result<(), Refusal> {
+        // No message can be newer than a cutoff that neither the clock nor the commit log has passed.
         if self
             .clock
             .now_ms()
@@ -122,11 +129,13 @@ impl Catalog {
         }
         let set = &self.identity.name;
         let queues = self.metadata.topics.queue_count(topic);
-        let lacks_entries = |id| {
+        // The search below sees only messages that are readable in the consume queues. Refuse while some are appended
+        // but not readable yet.
+        let has_unreadable_messages = |id| {
             self.store.log_store().next_queue_offset(topic, id)
                 > self.store.reader().max_offset(topic, id)
         };
-        if self.log.awaits_messages() || (0..queues).any(lacks_entries) {
+        if self.log.awaits_messages() || (0..queues).any(has_unreadable_messages) {
             return Err(Refusal::error(format!(
                 "topic {topic} is closed, and its deletion waits until the disk and the slaves of {set} confirm the last messages"
             )));
@@ -140,6 +149,7 @@ impl Catalog {
         Ok(())
     }
 
+    /// Whether the topic's last message in any queue, or in the archive, is newer than `cutoff_ms`.
     fn has_stored_after(&self, topic: &str, cutoff_ms: i64) -> Result<bool, Refusal> {
         for queue in self.store.queues().of_topic(topic) {
             let last = queue.max_offset() - 1;
@@ -164,6 +174,7 @@ impl Catalog {
     fn has_waiting_after(&self, topic: &str, cutoff_ms: i64) -> Result<bool, Refusal> {
         for queue in WaitQueue::all(&self.store) {
             let waiting = queue.waiting_offsets(self.log.tables());
+            // A wait queue is shared by all topics. Search it from the newest message back to the cutoff.
             for offset in waiting.clone().rev() {
                 let timers = queue
                     .range(offset..offset + 1)?
@@ -196,6 +207,7 @@ fn drop_oldest_tombstones(content: &Content, edits: &mut Edits) {
     tombstones.sort_by_key(|tombstone| tombstone.revision);
     for tombstone in &tombstones[..excess] {
         edits.remove(Kind::Mark, tombstone.name());
+        // There is one such entry, with an empty name. The last iteration sets the newest revision.
         edits.set(
             "",
             &DroppedMarks {

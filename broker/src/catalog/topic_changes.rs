@@ -35,10 +35,10 @@ impl Catalog {
     ) -> Result<(Option<String>, PendingChange), Refusal> {
         self.metadata.check_topics(&topics)?;
         let routed = self.routed_elsewhere(&topics, requester.rights()).await;
-        let local = std::slice::from_ref(&self.identity.name);
+        let this_set = std::slice::from_ref(&self.identity.name);
         let targets_this_set = sets
             .as_deref()
-            .unwrap_or(local)
+            .unwrap_or(this_set)
             .contains(&self.identity.name);
         let edit = |content: &Content, edits: &mut Edits| {
             requester.recheck_access()?;
@@ -50,11 +50,15 @@ impl Catalog {
                 let listed = content.get::<TopicEntry>(&topic.topic_name)?;
                 let is_in_catalog = listed.is_some();
                 let name = &topic.topic_name;
+                // Start from the catalog's entry, else from the local topic, else from an empty entry if another set
+                // has the topic. `None`: the topic is new.
                 let existing = listed
                     .or_else(|| Some(self.entry_of_topic(&self.metadata.topics.entry(name)?)))
                     .or_else(|| routed.contains(name).then(TopicEntry::default));
                 let mut entry = self.with_attributes(existing, topic, requester.rights())?;
-                let is_needed = if is_retry_or_dlq_topic(&topic.topic_name) {
+                // A retry or dead-letter topic has no placements in the catalog, so it needs an entry only for its
+                // attributes.
+                let needs_entry = if is_retry_or_dlq_topic(&topic.topic_name) {
                     !entry.attributes.is_empty()
                 } else {
                     remark = self
@@ -62,26 +66,31 @@ impl Catalog {
                         .or(remark);
                     !entry.sets.is_empty()
                 };
-                if is_in_catalog || is_needed {
+                if is_in_catalog || needs_entry {
                     edits.set(&topic.topic_name, &entry);
                 }
             }
             Ok(remark)
         };
         let (remark, change) = self.change_journalled(edit).await?;
-        let group_topics = topics
+        // The queue counts of retry and dead-letter topics are not in the catalog, so write them to the local table
+        // directly.
+        let retry_and_dlq_topics = topics
             .into_iter()
             .filter(|topic| targets_this_set && is_retry_or_dlq_topic(&topic.topic_name));
-        let group_topics: Vec<FullTopic> = group_topics
+        let retry_and_dlq_topics: Vec<FullTopic> = retry_and_dlq_topics
             .map(|topic| self.with_catalog_attributes(topic))
             .collect();
-        if group_topics.is_empty() {
+        if retry_and_dlq_topics.is_empty() {
             return Ok((remark, change));
         }
         Ok((
             remark,
-            may_block(|| self.metadata.set_topics(group_topics, requester.rights()))
-                .map_err(Refusal::partly_applied)?,
+            may_block(|| {
+                self.metadata
+                    .set_topics(retry_and_dlq_topics, requester.rights())
+            })
+            .map_err(Refusal::partly_applied)?,
         ))
     }
 
@@ -119,6 +128,7 @@ impl Catalog {
         routed
     }
 
+    /// Refuses to remove queues with unread messages, or to exceed this broker's limit of topics.
     pub(crate) fn check_placements(&self, topics: &[FullTopic]) -> Result<(), Refusal> {
         for topic in topics {
             self.positions
@@ -153,7 +163,8 @@ impl Catalog {
             self.metadata
                 .check_reserve_time(&config, &after)
                 .map_err(Refusal::error)?;
-            // The topic may be at other sets only.
+            // A shorter retention deletes messages, so it needs an extra right. Compute the old retention from the
+            // entry, since the topic may be at other sets only, or take the archive's if that is longer.
             let old_hours = tables
                 .configured_retention_hours(&config, &before)
                 .max(tables.recorded_retention_hours(name));
@@ -182,6 +193,7 @@ impl Catalog {
     ) -> Result<Option<String>, Refusal> {
         let (name, placement) = (&requested.topic_name, Placement::of(requested));
         copy_topic_flags(entry, requested);
+        // Reset the list of sets that have deleted the topic locally since its last change.
         entry.deleted_at.clear();
         if sets.is_none() {
             self.refuse_copied_zero_write_queues(entry, requested, content)?;
@@ -206,6 +218,7 @@ impl Catalog {
                 entry.place(set, placement);
             }
         }
+        // A request that names its sets fails if none of them has the topic in the end.
         match (sets, remark) {
             (Some(sets), Some(remark)) if !sets.iter().any(|set| entry.sets.contains_key(set)) => {
                 Err(Refusal::error(remark))
@@ -227,14 +240,16 @@ impl Catalog {
         content: &Content,
     ) -> Result<(), Refusal> {
         let is_draining = |set: &String| matches!(content.get::<SetEntry>(set), Ok(Some(set)) if set.state != SetState::Active);
-        let is_source = |(set, placement): (&String, &Placement)| {
+        // Whether the route shows this set with 0 write queues and with the requested number of read queues.
+        let may_be_copied_from = |(set, placement): (&String, &Placement)| {
             let is_leaving = is_draining(set) || entry.resize.is_some() && placement.write == 0;
             is_leaving && placement.read == requested.read_queue_nums
         };
         let local = entry.sets.get(&self.identity.name);
+        // Refuse only if the request would change this set's permissions or take its write queues away.
         if requested.write_queue_nums == 0
             && local.is_some_and(|local| local.perm != requested.perm || local.write > 0)
-            && entry.sets.iter().any(is_source)
+            && entry.sets.iter().any(may_be_copied_from)
         {
             let (name, perm) = (&requested.topic_name, requested.perm);
             return Err(Refusal::error(format!(
@@ -251,7 +266,8 @@ impl Catalog {
             .attributes
             .into_iter()
             .map(|(key, value)| (format!("+{key}"), value));
-        // A topic without an entry may have attributes that the request removes.
+        // Keep the request's own changes too (`+key` sets, `-key` removes): a topic without an entry may have local
+        // attributes that the request removes.
         let existing = self
             .metadata
             .topics
@@ -277,6 +293,8 @@ impl Catalog {
             requester.recheck_access()?;
             edits.is_urgent = true;
             if let Some(mut entry) = content.get::<TopicEntry>(name)? {
+                // `left` lists the sets that have lost their placement but keep the messages, and `deleted_at` those
+                // that have deleted the topic.
                 entry.left.remove(set);
                 if entry.sets.remove(set).is_some() {
                     end_resize(&mut entry, name)?;
@@ -302,6 +320,7 @@ impl Catalog {
             .delete_topic(name, || self.dismiss_consumers(name))
     }
 
+    /// Marks the consumers' offsets for a deleted topic as stale, and ends their long polls.
     pub(super) fn dismiss_consumers(&self, deleted_topic: &str) {
         self.positions.mark_offsets_stale(deleted_topic);
         self.pulls.release_pulls_of(deleted_topic);

@@ -30,14 +30,18 @@ impl Catalog {
         let Some(entry) = entry else {
             return Ok(());
         };
+        // An earlier deletion of this topic (its tombstone, `Mark`) must be applied first.
         if let Some(why) = self.why_pending(&Kind::Mark.key(name)) {
             return Err(Refusal::error(why));
         }
         let entry: TopicEntry = entry.decode()?;
         let existing = self.metadata.topics.entry(name);
+        // If the entry should list this set but does not, remember to propose the local placement.
         if self.unlisted_placement(name, &entry).is_some() {
             batch.unplaced.insert(name.to_owned());
         }
+        // A set in `left` has had its placement taken away, so it gets no queues and no permissions (`NONE`). Any other
+        // unlisted set keeps what it has.
         let placement = match (entry.sets.get(&self.identity.name), &existing) {
             (Some(placement), _) => *placement,
             (None, Some(_)) if entry.left.contains(&self.identity.name) => Placement::NONE,
@@ -53,13 +57,15 @@ impl Catalog {
         let mut topic = existing
             .clone()
             .unwrap_or_else(|| TopicConfig::new(name).into());
-        let queues = self.apply_placement(Arc::make_mut(&mut topic.base), placement, &entry);
-        let attributes = self.metadata.take_attributes(&mut topic, entry.attributes);
+        // Each step applies as much as it can. Their errors are returned only after the topic is written.
+        let placement_result =
+            self.apply_placement(Arc::make_mut(&mut topic.base), placement, &entry);
+        let attributes_result = self.metadata.take_attributes(&mut topic, entry.attributes);
         if existing.as_ref() != Some(&topic) {
             self.write_topic(existing.as_ref(), topic, batch)?;
         }
-        queues
-            .and(attributes)
+        placement_result
+            .and(attributes_result)
             .and(refuse_unknown_fields(&entry.other))
     }
 
@@ -81,19 +87,20 @@ impl Catalog {
         }
         topic.write_queue_nums = placement.write;
         topic.perm = placement.perm;
-        // By retiring the set, the operator has given up its unread messages.
-        let lowered = match self.is_retired() {
+        // Check for unread messages, unless the operator has given them up by retiring the set (taking it out of use).
+        let reduction_check = match self.is_retired() {
             true => Ok(()),
             false => self
                 .positions
                 .check_queue_reduction(&topic.topic_name, placement.read),
         };
-        match lowered {
+        match reduction_check {
             Ok(()) => topic.read_queue_nums = placement.read,
+            // `NONE` has cleared the read permission, which the unread messages still need.
             Err(_) if placement == Placement::NONE => topic.perm = perm::READ,
             Err(_) => {}
         }
-        lowered
+        reduction_check
     }
 
     /// The longest retention that this set supports. `None` (unlimited) if it has an archive.
@@ -134,7 +141,8 @@ impl Catalog {
         } else {
             self.warn_if_edited(Kind::Topic, name, batch);
         }
-        // Write the archive change before the topic, so that it is repeated after a crash between the two.
+        // A new retention may also change the table of archived topics. Write that change before the topic, so that it
+        // is repeated after a crash between the two.
         if existing.and_then(topic_retention_hours) != topic_retention_hours(&topic) {
             if let Some(change) = self
                 .metadata
@@ -144,7 +152,7 @@ impl Catalog {
                 batch.push(change);
             }
             batch
-                .shortenings
+                .retention_reductions
                 .extend(self.metadata.reduction_by_attribute(&topic));
         }
         let Placement { read, write, perm } = Placement::of(&topic);
@@ -167,6 +175,8 @@ impl Catalog {
     /// The topic's local placement, if its catalog entry should list this set but does not.
     fn unlisted_placement(&self, name: &str, entry: &TopicEntry) -> Option<Placement> {
         let set = &self.identity.name;
+        // Nothing to add if the entry knows this set, while a resize has paused the topic, or for topics that have no
+        // placements.
         if entry.sets.contains_key(set)
             || entry.left.contains(set)
             || entry.is_paused()
@@ -178,8 +188,9 @@ impl Catalog {
             .metadata
             .topics
             .with_entry(name, |existing| Placement::of(existing))?;
-        let is_closed = self.why_pending(&Kind::Mark.key(name)).is_some();
-        (placement != Placement::NONE && !self.is_retired() && !is_closed).then_some(placement)
+        let awaits_deletion = self.why_pending(&Kind::Mark.key(name)).is_some();
+        (placement != Placement::NONE && !self.is_retired() && !awaits_deletion)
+            .then_some(placement)
     }
 
     pub(super) fn add_unlisted_placement(

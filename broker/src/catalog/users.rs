@@ -53,8 +53,10 @@ impl Catalog {
             Some(local_version) => {
                 local_version.id == catalog.id && local_version.revision <= catalog.revision
             }
-            // A set that serves may be in the middle of `cluster init`.
+            // These users are not from a catalog. Keep them if the set serves clients, because `cluster init` may be
+            // about to merge them.
             None if self.log.catch_up.serves() => false,
+            // Otherwise replace them only if they are still the initial users from the configuration.
             None => self
                 .config
                 .get()
@@ -88,11 +90,14 @@ impl Catalog {
                 })
             })
             .await?;
-        // A repeated request makes no edit, and must not hide that its result is still pending.
+        // Fail if this broker could not apply the users, which is recorded under a user key with an empty name. This
+        // also covers a repeated request, which makes no edit.
         self.why_pending(&Kind::User.key(""))
             .map_or(Ok(outcome), |why| Err(self.not_applied(&why)))
     }
 
+    /// The signers of all sets that are not retired (out of use). For this set, the current accounts are used instead
+    /// of its entry.
     fn signers_in(&self, catalog: &Content) -> Vec<String> {
         let is_retired = |set| {
             matches!(
@@ -126,12 +131,13 @@ impl Catalog {
         };
         let mut rounds = self.watch_rounds();
         loop {
-            let is_due = self.latest().map(|catalog| {
+            // `None` unless this broker is a master that follows the catalog.
+            let has_local_changes = self.latest().map(|catalog| {
                 may_block(|| {
                     !local_users.match_catalog() || self.changed_signers(&catalog).is_some()
                 })
             });
-            let outcome = match is_due {
+            let outcome = match has_local_changes {
                 Some(true) => self.propose_local_users(local_users).await,
                 _ => Ok(()),
             };
@@ -141,7 +147,7 @@ impl Catalog {
                     refusal.remark
                 )
             });
-            match is_due {
+            match has_local_changes {
                 Some(_) => tokio::time::sleep(CHECK_INTERVAL).await,
                 // `self` owns the sender, so this cannot fail.
                 None => _ = rounds.changed().await,
@@ -157,9 +163,10 @@ impl Catalog {
         };
         let mut catalog = Content::default();
         while self.config.get().is_slave() {
-            let is_alone = !self.log.catch_up.is_current()
+            let lacks_master = !self.log.catch_up.is_current()
                 || self.replication.master.replication_problem().is_some();
-            if !is_alone || self.users_version().is_none() {
+            // Poll only without a master, and only if the users come from a catalog. Otherwise drop the cached catalog.
+            if !lacks_master || self.users_version().is_none() {
                 catalog = Content::default();
             } else if let Err(why) = self.fetch_users(local_users, &mut catalog).await {
                 // Debug level suffices: the health report already shows a missing master or an unwritable file.
@@ -181,6 +188,7 @@ impl Catalog {
         // would not reveal.
         let answer = answer.inspect_err(|_| *catalog = Content::default());
         catalog.update(answer.map_err(|refusal| refusal.remark)?);
+        // Apply only if the local users come from this same catalog, and predate its last change of users.
         let revision = local_users.active().revision_in(&catalog.version.id);
         if revision.is_some() && revision < CatalogUsers::last_change(catalog) {
             may_block(|| local_users.apply_catalog(catalog))?;
@@ -211,11 +219,13 @@ fn edit_users<T>(
 ) -> Result<T, Refusal> {
     let before = CatalogUsers::of(catalog).users;
     let in_force = local_users.active();
+    // A catalog that has never had users starts with this set's.
     let is_first = CatalogUsers::last_change(catalog).is_none();
     let mut after = Users::clone(if is_first { &in_force } else { &before });
     after.take_edited_passwords(&in_force, catalog);
     let outcome = edit(&mut after)?;
     after.add_edits(&before, catalog, edits)?;
+    // Any concurrent change then counts as a conflict, so that only one set provides the first users.
     edits.needs_same_revision = is_first;
     Ok(outcome)
 }
