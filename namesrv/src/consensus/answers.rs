@@ -74,6 +74,7 @@ impl Consensus {
         answers: &mut Answers<'_>,
     ) {
         let responder = answers.later(request.id());
+        // Raft appends have their own limit, so that they cannot crowd out votes and heartbeats.
         let permits = match request.ext.get("step") {
             Some(step::APPEND) => &self.append_permits,
             _ => &self.permits,
@@ -107,12 +108,14 @@ impl Consensus {
         }
     }
 
-    /// The address of the set's master, if it was elected after `epoch`.
+    /// The address of the set's last known master (empty if there is none), if there has been an election after
+    /// `epoch`.
     pub(crate) fn newer_master(&self, name: &str, epoch: &str) -> Option<String> {
         let brokers = self.brokers.lock();
         self.machine.read(|sets| {
             let set = sets.get(name)?;
-            // While its own disk hangs, this name server learns of elections only from the members.
+            // Include the epochs in the brokers' heartbeats: while its own disk hangs, this name server learns of
+            // elections only from those.
             let newest = brokers.newest_epoch(name, set);
             let is_newer = epoch.parse().is_ok_and(|epoch: i64| epoch < newest);
             is_newer.then(|| {
@@ -144,63 +147,78 @@ impl Consensus {
             .machine
             .read(|sets| sets.get(report.broker_name).cloned());
         let set = set.unwrap_or_default();
-        let committed = set.members.get(&report.broker_id);
-        let committed = committed.map(|member| member.store.as_str());
-        if committed != Some(report.store_id) && self.may_be_of_other_group(&report) {
+        let committed_member = set.members.get(&report.broker_id);
+        let committed_store = committed_member.map(|member| member.store.as_str());
+        // An unknown broker that has already seen elections may belong to another Raft group. Give it no role (an empty
+        // answer) until this group has formed, and refuse it if this group is a minority of the name servers.
+        if committed_store != Some(report.store_id) && self.may_be_of_other_group(&report) {
             if self.voter_count() == 0 {
                 return Ok(success.with_header(&ReportMemberResponse::default()));
             }
-            let listed = request.ext.get(NAME_SERVER_COUNT_FIELD);
-            if self.is_minority_of(listed.map_or(Ok(0), str::parse)?) {
+            let name_server_count = request.ext.get(NAME_SERVER_COUNT_FIELD);
+            if self.is_minority_of(name_server_count.map_or(Ok(0), str::parse)?) {
                 return refuse(
                     "other name servers have elected the masters of this broker, and the Raft group of this one has no majority of \
                      the name servers. Give it the whole list of peers, or correct the broker's namesrvAddr",
                 );
             }
         }
+        // Record the heartbeat. `Twice` means that another live store has this `brokerId`. If the sender looks like its
+        // replacement, it gets no role until the old store times out.
         let mut brokers = self.brokers.lock();
-        match brokers.hear(&report, committed, self.now_ms()) {
+        match brokers.hear(&report, committed_store, self.now_ms()) {
             Err(Refused::Twice { .. }) if brokers.record_duplicate(&report) => {
                 return Ok(success.with_header(&ReportMemberResponse::default()));
             }
             recorded => recorded?,
         }
+        // Only a broker with `quickFailover` sends its own heartbeat timeout.
         if let Some(ms) = request.ext.get(HEARTBEAT_TIMEOUT_FIELD) {
             brokers.watch(&report, ms.parse()?, connection);
         }
-        let vitals = request.ext.get(HEALTH_FIELD);
-        let vitals = vitals.map(|json| HealthSample::from_json(json.as_bytes()));
-        let vitals = vitals.transpose()?.unwrap_or_default();
-        let is_too_slow = brokers.examine(&report, vitals, &set, self.now_ms());
+        // Update the broker's health, and collect the reasons for a master to step down: a slow disk, an
+        // administrator's request, or failed writes.
+        let health_sample = request.ext.get(HEALTH_FIELD);
+        let health_sample = health_sample.map(|json| HealthSample::from_json(json.as_bytes()));
+        let health_sample = health_sample.transpose()?.unwrap_or_default();
+        let is_too_slow = brokers.examine(&report, health_sample, &set, self.now_ms());
         self.heartbeat_received.notify_one();
         let is_step_down_requested = brokers.should_step_down(&report, self.now_ms());
-        let is_replaceable = request.ext.get(CANNOT_WRITE) == Some("true")
+        let is_replaceable_after_write_failure = request.ext.get(CANNOT_WRITE) == Some("true")
             && brokers.record_write_failure(&report, &set, self.now_ms());
-        let may_act = brokers.may_act_on(&report, &set);
+        let may_take_role = brokers.may_act_on(&report, &set);
         drop(brokers);
         let leader = self.leader();
-        let leads = leader == Some(self.id);
-        // A master hands over only if there is a Raft leader to elect its successor.
-        let hands_over =
-            !report.leaving && (is_replaceable && leader.is_some() || is_too_slow && leads);
-        if hands_over && is_replaceable {
+        let is_raft_leader = leader == Some(self.id);
+        // A master that is not already stopping hands over only if there is a Raft leader to elect its successor. Only
+        // that leader decides on slowness.
+        let hands_over = !report.leaving
+            && (is_replaceable_after_write_failure && leader.is_some()
+                || is_too_slow && is_raft_leader);
+        if hands_over && is_replaceable_after_write_failure {
             tracing::warn!(
                 "the master of {} at {} cannot write, and is told to hand over",
                 report.broker_name,
                 report.broker_addr
             );
         }
-        let set = if may_act { set } else { BrokerSet::default() };
+        // Build the answer. A broker whose store is not the committed one, or has forgotten its own election, gets an
+        // empty set and so no role.
+        let set = if may_take_role {
+            set
+        } else {
+            BrokerSet::default()
+        };
         let in_sync: Vec<String> = set.in_sync.iter().map(i64::to_string).collect();
         let master = set.master_member();
-        let success = if leads {
-            let verdict = self
+        let success = if is_raft_leader {
+            let unhealthy_members = self
                 .brokers
                 .lock()
                 .verdict(report.broker_name, self.now_ms());
             success.with_ext(
                 UNHEALTHY_MEMBERS_FIELD,
-                &String::from_utf8_lossy(&verdict.to_wire()),
+                &String::from_utf8_lossy(&unhealthy_members.to_wire()),
             )
         } else {
             success
@@ -258,6 +276,7 @@ impl Consensus {
         if header.step == step::HELLO {
             return json(&self.hello());
         }
+        // All other messages name the random id of the Raft log (store) for which they are meant.
         if header.store != Some(self.identity.store.as_str()) {
             return refuse(format!(
                 "{id} has lost its store, or belongs to another group"
@@ -273,6 +292,8 @@ impl Consensus {
         match header.step {
             step::APPEND => {
                 let rpc = serde_json::from_slice(&request.body)?;
+                // The last index that this member has acknowledged to the leader. If its log is shorter now, as after a
+                // restore, it must rejoin as a new member.
                 let confirmed = request
                     .ext
                     .get(CONFIRMED_FIELD)
@@ -318,6 +339,7 @@ impl Consensus {
         }
     }
 
+    /// This name server's identity, capabilities and view of the group, for its peers.
     pub(super) fn hello(&self) -> Hello {
         let membership = self
             .raft

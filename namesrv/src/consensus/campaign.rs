@@ -50,6 +50,7 @@ impl Consensus {
         loop {
             // Jitter keeps two name servers from starting together.
             let jitter = Duration::from_millis(fastrand::u64(..1_000));
+            // Wait until the timer expires, or until a probe shows earlier that the leader is gone.
             let mut is_early = false;
             while !is_early && !self.has_timer_expired(raft, jitter) {
                 tokio::time::sleep(TICK).await;
@@ -67,10 +68,12 @@ impl Consensus {
             } else {
                 self.request_advance_votes(raft).await != AdvanceVoteResult::OtherHasLongerLog
             };
+            // If the timer was reset meanwhile, a leader has appeared or another candidate got this vote.
             if should_elect && *self.election_timer_start.lock() < started {
                 // Fails only if Raft has stopped, which `run_raft` reports.
                 let _ = raft.trigger().elect().await;
             }
+            // A failed early attempt must not postpone the regular timeout.
             if should_elect || !is_early {
                 self.reset_election_timer();
             }
@@ -97,8 +100,8 @@ impl Consensus {
         if silence() <= max_silence || !self.brokers.lock().any_uses_quick_failover() {
             return false;
         }
-        // A leader that shares a hung disk with a broker master answers the probe, but cannot commit the election of a
-        // new master.
+        // Skip the probe if a broker master urgently needs replacing. A leader that shares a hung disk with that master
+        // would answer the probe, but cannot commit the election.
         if silence() > max_silence + self.fsync_allowance() && self.is_master_election_due() {
             return true;
         }
@@ -107,6 +110,8 @@ impl Consensus {
             self.network.hello(ServerId::from_raft_id(leader)),
         )
         .await;
+        // The answer must have the leader's Raft id: a server that has lost its log returns with another. The silence
+        // is checked again, since a heartbeat may have arrived during the probe.
         let is_alive = matches!(answer, Ok(Ok(hello)) if hello.member(ServerId::from_raft_id(leader)) == leader);
         !is_alive && silence() > max_silence
     }
@@ -149,19 +154,20 @@ impl Consensus {
             let (peer, request) = (self.network.peer(id, &server), request.clone());
             calls.spawn(async move { peer.ask_vote(&request, MAX_FSYNC_TIME).await });
         }
-        let mut missing = members.voter_ids().count() / 2;
-        while missing > 0
+        // Together with its own vote, this many make a majority.
+        let mut missing_votes = members.voter_ids().count() / 2;
+        while missing_votes > 0
             && let Some(answer) = calls.join_next().await
         {
             match answer {
                 Ok(Ok(answer)) if answer.last_log_id > last => {
                     return AdvanceVoteResult::OtherHasLongerLog;
                 }
-                Ok(Ok(answer)) if answer.vote_granted => missing -= 1,
+                Ok(Ok(answer)) if answer.vote_granted => missing_votes -= 1,
                 _ => {}
             }
         }
-        if missing == 0 {
+        if missing_votes == 0 {
             AdvanceVoteResult::Majority
         } else {
             AdvanceVoteResult::NoMajority

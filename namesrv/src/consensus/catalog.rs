@@ -39,6 +39,8 @@ pub(super) struct LeadershipCheck {
 }
 
 impl Hello {
+    /// Fails unless the peer that sent this self-description supports catalogs, and has access control if that is
+    /// needed.
     pub(super) fn check_keeps_catalogs(
         &self,
         id: ServerId,
@@ -71,6 +73,8 @@ impl Consensus {
         let consensus = self.clone();
         tokio::spawn(async move {
             let is_read = !catalog::is_change(request.code);
+            // Reads are long polls, whose latency `held` records separately. Unlike changes, they end when the server
+            // stops or the client leaves.
             let responder = if is_read { responder.held() } else { responder };
             let answer = tokio::select! {
                 answer = consensus.catalog_server.answer(&*consensus, &request) => answer,
@@ -110,6 +114,7 @@ impl Consensus {
         change: OrderChange,
     ) -> Result<bool, Refusal> {
         let leader = self.leader().ok_or_else(|| self.no_leader())?;
+        // The leader returns the count of catalog commands that includes the change.
         let sequence = if leader == self.id {
             self.catalog_server
                 .change_order(self, topic, change)
@@ -171,7 +176,8 @@ impl Consensus {
             }
             tokio::time::sleep(CONFIRM_BACKOFF).await;
         }
-        // After a power cut a leader resumes its term, but may have forgotten how much of its log is committed.
+        // Wait until the whole log is applied: after a power cut a leader resumes its term, but may have forgotten how
+        // much of its log is committed.
         let last = self.log.read(Content::last).index();
         let applied = raft
             .wait(None)
@@ -250,6 +256,7 @@ fn needs_snapshot(content: &Content) -> bool {
         > SNAPSHOT_AFTER_BYTES
 }
 
+/// The index up to which the log can be purged, keeping `KEPT_BYTES` of the commands that the snapshot covers.
 fn last_to_purge(content: &Content) -> Option<u64> {
     let mut kept = 0;
     for (index, entry) in content

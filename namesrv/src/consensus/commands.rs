@@ -14,8 +14,11 @@ use super::state::{BrokerSet, Change, Command, Member, Sets};
 const HANDOVER_TIMEOUT_MS: i64 = 10_000;
 
 impl Brokers {
-    /// The changes that the leader must commit: new members, proposed in-sync sets, and successors of lost masters.
-    /// `listening`: when this name server began to receive reports.
+    /// The changes that the leader must commit. For each set, only the first of these that applies: new members, a
+    /// proposed in-sync set, or a new master.
+    ///
+    /// `listening_since` is when this name server began to receive heartbeats. With `unclean`, a broker outside the
+    /// in-sync set may be elected if no other can.
     pub fn news(
         &mut self,
         sets: &Sets,
@@ -34,6 +37,8 @@ impl Brokers {
                 version: set.version,
                 change,
             };
+            // Step 1: new or changed members. Once warmed up, this name server has had time to hear from every live
+            // broker.
             let is_warmed_up = now - listening_since > self.heartbeat_timeout_ms;
             let alive = brokers.iter().filter(|(_, broker)| broker.is_alive(now));
             let joining = alive
@@ -42,9 +47,10 @@ impl Brokers {
             let before = commands.len();
             commands.extend(joining.map(command));
             if commands.len() > before {
-                // The next round decides on the new members.
+                // Elections wait for the next round, when these members are committed.
                 continue;
             }
+            // Step 2: the master's proposal for the in-sync set.
             let proposed = alive
                 .clone()
                 .find_map(|(id, broker)| broker.in_sync_change(*id, set));
@@ -52,6 +58,7 @@ impl Brokers {
                 commands.push(command(change));
                 continue;
             }
+            // Step 3: the election of a master.
             let heartbeats = brokers
                 .iter()
                 .map(|(id, broker)| (*id, &broker.heartbeat))
@@ -67,6 +74,8 @@ impl Brokers {
                 .get(name)
                 .filter(|requested| now < requested.until_ms);
             let requested = requested.and_then(|requested| requested.id);
+            // Some elections need not wait for the heartbeat timeout. They are skipped if an administrator has named a
+            // master, because only `decide` honours that choice.
             let early = self
                 .replace_master_early(set, brokers, now)
                 .or_else(|| self.elect_first_of_whole_set(set, brokers, now))
@@ -95,6 +104,7 @@ impl Brokers {
                 Decision::Wait => None,
                 Decision::NoCandidate(why) => Some(why),
             };
+            // Log why the set has no master only when the reason changes.
             if self.no_master_reasons.get(name).copied() != no_master_reason {
                 match no_master_reason {
                     Some(why) => {
@@ -116,6 +126,7 @@ impl Brokers {
         brokers: &BTreeMap<i64, Broker>,
         now: i64,
     ) -> Option<Decision> {
+        // Epoch 0 means that the set has never had a master.
         let size = self.set_size.filter(|_| set.epoch == 0)?;
         let is_member = |id: &i64, broker: &Broker| {
             set.members.get(id) == Some(&broker.member) && !broker.heartbeat.leaving
@@ -190,15 +201,19 @@ impl Brokers {
             })
         };
         let is_new = set.epoch == 0;
+        // `intact`: the broker's log still has every message that it acknowledged.
         let has_all_messages = |id: i64| {
             let is_intact = brokers
                 .get(&id)
                 .is_some_and(|broker| broker.heartbeat.intact);
             is_new || is_intact && set.in_sync.contains(&id)
         };
-        let master = set.master.filter(|master| can_lead(*master));
+        let working_master = set
+            .master
+            .filter(|working_master| can_lead(*working_master));
+        // Validate the named broker. If none is named, some in-sync slave must be able to take over.
         match request.broker_id {
-            Some(id) if master == Some(id) => return Err(NotElected::IsMaster(id)),
+            Some(id) if working_master == Some(id) => return Err(NotElected::IsMaster(id)),
             Some(id) if !can_lead(id) => return Err(NotElected::Unavailable(id)),
             Some(id) if !has_all_messages(id) && !request.force => {
                 return Err(NotElected::LacksMessages(id));
@@ -216,6 +231,7 @@ impl Brokers {
                 .in_sync
                 .iter()
                 .filter(|id| can_lead(**id) && has_all_messages(**id));
+            // If the new master lacks messages, it forms the in-sync set alone.
             let others = others.filter(|_| has_all_messages(master)).copied();
             let heartbeats = brokers.iter().map(|(id, broker)| (*id, &broker.heartbeat));
             return Ok(Some(Command {
@@ -231,6 +247,7 @@ impl Brokers {
         }
         let requested = RequestedMaster {
             id: request.broker_id,
+            // -1 matches no broker: there is no master that has to step down.
             replaces: (set.master.unwrap_or(-1), set.epoch),
             until_ms: now + HANDOVER_TIMEOUT_MS,
         };
@@ -258,6 +275,7 @@ impl Brokers {
         if self.is_alive(name, id, now) {
             return Err(NotRemoved::StillAlive(id, addr));
         }
+        // `now` counts from this name server's start, so a live broker may not have reported yet.
         if now <= self.heartbeat_timeout_ms {
             return Err(NotRemoved::JustStarted);
         }
@@ -311,8 +329,9 @@ impl Broker {
         Some(Change::Member { id, member })
     }
 
-    /// Handles the master's proposal of an in-sync set. The master proposes once for each version and then waits, so
-    /// the version increases even if the proposal is rejected.
+    /// The change for this broker's proposed in-sync set, if it is the current master and the proposal is based on the
+    /// current version. Non-members are left out. The change is made even if nothing new remains then, because the
+    /// master proposes once for each version and waits for the next.
     fn in_sync_change(&self, id: i64, set: &BrokerSet) -> Option<Change> {
         let (version, proposed) = self.proposal.as_ref()?;
         let member = set.members.get(&id);

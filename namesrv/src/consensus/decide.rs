@@ -39,7 +39,8 @@ pub(super) struct Heartbeat {
 pub(super) const WRITE_FAILURE_PENALTY_MS: i64 = 30_000;
 
 impl Heartbeat {
-    /// For the master of `set`: whether it has started again or stepped down.
+    /// For the master of `set`: whether it has restarted or stepped down. It then has no role (epoch 0), although its
+    /// store has seen the current epoch.
     pub(super) fn has_lost_role(&self, set: &BrokerSet) -> bool {
         self.epoch == 0 && self.newest_epoch >= set.epoch
     }
@@ -120,7 +121,9 @@ pub(super) fn decide(
     alive.retain(|_, heartbeat| {
         times.now - heartbeat.at_ms <= times.heartbeat_timeout && !heartbeat.leaving
     });
+    // Silence means nothing until this name server has listened for a full timeout.
     let is_warmed_up = times.now - times.listening_since > times.heartbeat_timeout;
+    // The set has never had a master.
     if set.epoch == 0 {
         return if is_warmed_up {
             elect_first(&alive)
@@ -128,7 +131,8 @@ pub(super) fn decide(
             Decision::Wait
         };
     }
-    // A master that is alive but did not assume its role in time. Its disk may be failing.
+    // Keep the present master unless it gives up or has timed out. `failed` is a master that is alive but did not
+    // assume its role in time. Its disk may be failing.
     let mut failed = None;
     if let Some(master) = set.master {
         let is_current = alive
@@ -146,6 +150,7 @@ pub(super) fn decide(
     } else if !is_warmed_up {
         return Decision::Wait;
     }
+    // A new master is needed. The administrator's choice wins if it has all acknowledged messages.
     if let Some(preferred) = preferred {
         let heartbeat = alive.get(&preferred);
         if heartbeat.is_some_and(|heartbeat| heartbeat.intact && heartbeat.electable)
@@ -191,7 +196,8 @@ pub(super) fn elect_first(alive: &BTreeMap<i64, &Heartbeat>) -> Decision {
     }
 }
 
-/// Elects the successor of a master.
+/// Elects the successor of a master among the live in-sync brokers with intact logs. Prefers those without recent write
+/// failures, and other than `failed`, a master that did not assume its role.
 pub(super) fn elect_successor(
     set: &BrokerSet,
     alive: &BTreeMap<i64, &Heartbeat>,
@@ -216,8 +222,10 @@ pub(super) fn elect_successor(
             in_sync: intact.iter().map(|(id, _)| *id).collect(),
             may_lose_messages: false,
         },
+        // All in-sync brokers are back, but none is intact, as after a power cut at all of them. Waiting cannot help,
+        // so elect the most complete log.
         None if intact.is_empty() && in_sync.len() == set.in_sync.len() => {
-            let Some(last) = best_candidate(set, &in_sync, failed) else {
+            let Some(best_in_sync) = best_candidate(set, &in_sync, failed) else {
                 return Decision::NoCandidate(NoMasterReason::NoInSyncCandidate);
             };
             // A broker that has left the in-sync set, for example by handing over, may still have messages that the
@@ -225,11 +233,11 @@ pub(super) fn elect_successor(
             let has_more = |(id, heartbeat): &(i64, &Heartbeat)| {
                 !set.in_sync.contains(id)
                     && heartbeat.log_epoch <= set.epoch
-                    && log_position(heartbeat) > log_position(alive[&last])
+                    && log_position(heartbeat) > log_position(alive[&best_in_sync])
             };
             let others = alive.iter().map(|(id, heartbeat)| (*id, *heartbeat));
             let others: Vec<_> = others.filter(has_more).collect();
-            elect_unclean(best_candidate(set, &others, failed).unwrap_or(last))
+            elect_unclean(best_candidate(set, &others, failed).unwrap_or(best_in_sync))
         }
         None => Decision::NoCandidate(NoMasterReason::NoInSyncCandidate),
     }
@@ -250,7 +258,7 @@ fn best_candidate(
     candidates: &[(i64, &Heartbeat)],
     failed: Option<i64>,
 ) -> Option<i64> {
-    // On a tie, avoid the old master: it may be about to stop.
+    // On a tie, avoid the old master, which may be about to stop, and then prefer the lowest id.
     let key = |(id, heartbeat): &&(i64, &Heartbeat)| {
         let is_other = set.master != Some(*id);
         (failed != Some(*id), log_position(heartbeat), is_other, -id)

@@ -40,11 +40,12 @@ const MAX_ISOLATION_MS: i64 = 3_000;
 /// What the reports of one member have shown about its health. Times are those of this name server, ms.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct MemberHealth {
-    vitals: HealthSample,
+    sample: HealthSample,
     /// When the member last reported a stall longer than [`STALL_MS`].
     stalled_ms: Option<i64>,
     /// Since when the member has been a master that its slaves cannot reach.
     isolated_since_ms: Option<i64>,
+    /// Until when the member is reported as unreachable, after it was isolated for longer than `MAX_ISOLATION_MS`.
     unreachable_until_ms: i64,
     /// The latest period in which the member counted as slow.
     slowness: Option<Slowness>,
@@ -62,7 +63,7 @@ impl MemberHealth {
     }
 
     fn hangs(&self) -> bool {
-        self.vitals.stall_ms > HUNG_AFTER_MS
+        self.sample.stall_ms > HUNG_AFTER_MS
     }
 
     fn has_stalled(&self, now: i64) -> bool {
@@ -100,27 +101,28 @@ impl MemberHealth {
     /// member is master, and a slave could take over.
     fn updated(
         self,
-        vitals: HealthSample,
+        sample: HealthSample,
         others: &[SyncTimes],
         has_successor: bool,
         now: i64,
     ) -> Self {
-        let mut next = Self { vitals, ..self };
-        if vitals.stall_ms > STALL_MS {
+        let mut next = Self { sample, ..self };
+        if sample.stall_ms > STALL_MS {
             next.stalled_ms = Some(now);
         }
         next.isolated_since_ms =
-            (vitals.is_isolated && has_successor).then(|| self.isolated_since_ms.unwrap_or(now));
+            (sample.is_isolated && has_successor).then(|| self.isolated_since_ms.unwrap_or(now));
         if next.is_isolated(now) {
             next.unreachable_until_ms = now + WRITE_FAILURE_PENALTY_MS;
         }
-        let faster_members = vitals.sync_times.map_or(0, |times| {
+        let faster_members = sample.sync_times.map_or(0, |times| {
             let is_quicker = |other: &&SyncTimes| {
                 times.min_us > SLOW_SYNC_US.max(other.median_us.saturating_mul(SLOW_FACTOR))
             };
             others.iter().filter(is_quicker).count()
         });
-        // A slow member does not become healthy because one of the quick ones stops.
+        // It takes two much faster members to count as slow, but only one to remain so. Otherwise a slow member would
+        // become healthy when a fast one stops.
         if faster_members >= 2 || faster_members == 1 && self.is_slow(now) {
             let relapses = match self.slowness {
                 Some(last) if now < last.until_ms => last.relapses,
@@ -151,12 +153,12 @@ pub(super) fn live_members<'b>(
 }
 
 impl Brokers {
-    /// Updates a member's health from the `vitals` in its heartbeat. Returns whether it is a slow master that has to
+    /// Updates a member's health from the `sample` in its heartbeat. Returns whether it is a slow master that has to
     /// hand over.
     pub(crate) fn examine(
         &mut self,
         report: &ReportMemberRequest<'_>,
-        vitals: HealthSample,
+        sample: HealthSample,
         set: &BrokerSet,
         now: i64,
     ) -> bool {
@@ -166,7 +168,7 @@ impl Brokers {
         };
         let others: Vec<SyncTimes> = live_members(set, brokers, now)
             .filter(|(other, broker)| *other != id && broker.health.problem(now).is_none())
-            .filter_map(|(_, broker)| broker.health.vitals.sync_times)
+            .filter_map(|(_, broker)| broker.health.sample.sync_times)
             .collect();
         let is_master = (set.master, set.epoch) == (Some(id), report.epoch);
         // Require a successor without recent problems, or the master role would keep rotating while no member can reach
@@ -179,7 +181,7 @@ impl Brokers {
             return false;
         };
         let before = broker.health;
-        broker.health = before.updated(vitals, &others, has_successor, now);
+        broker.health = before.updated(sample, &others, has_successor, now);
         let Some(sickness) = broker.health.problem(now) else {
             return false;
         };
@@ -187,16 +189,19 @@ impl Brokers {
             let address = report.broker_addr;
             tracing::warn!("the member of {name} at {address} is sick: {sickness}");
         }
+        // Treat any health problem as a write failure, so that elections avoid this member for
+        // `WRITE_FAILURE_PENALTY_MS`.
         broker.heartbeat.could_not_write_ms = Some(now);
+        // `record_write_failure` returns whether the member is master and another broker can replace it.
         broker.health.is_slow(now) && self.record_write_failure(report, set, now)
     }
 
     /// The slow and the unreachable members of a set.
     pub(crate) fn verdict(&self, set: &str, now: i64) -> UnhealthyMembers {
-        let ids = |is_sick: fn(&MemberHealth, i64) -> bool| {
+        let ids = |is_affected: fn(&MemberHealth, i64) -> bool| {
             let members = self.sets.get(set).into_iter().flatten();
-            let sick = members.filter(|(_, broker)| is_sick(&broker.health, now));
-            sick.map(|(id, _)| *id).collect()
+            let affected = members.filter(|(_, broker)| is_affected(&broker.health, now));
+            affected.map(|(id, _)| *id).collect()
         };
         let mut verdict = UnhealthyMembers::default();
         verdict.slow = ids(MemberHealth::is_slow);
@@ -204,7 +209,8 @@ impl Brokers {
         verdict
     }
 
-    /// The in-sync slaves that could replace an unhealthy master now.
+    /// The in-sync slaves that could replace an unhealthy master now. They follow it in the current epoch, have lost no
+    /// acknowledged messages (`intact`), and are neither stalled nor suspected of being down.
     fn successors<'b>(
         &'b self,
         set: &'b BrokerSet,

@@ -17,6 +17,7 @@ pub struct Brokers {
     pub(super) heartbeat_timeout_ms: i64,
     /// How many members each new set has, if that is known.
     pub(super) set_size: Option<usize>,
+    /// When the last heartbeat of any broker arrived.
     pub(super) last_report_ms: i64,
     /// Since when reports have come without a long gap.
     pub(super) awake_since_ms: i64,
@@ -44,6 +45,7 @@ pub(super) struct RequestedMaster {
 #[derive(Debug)]
 pub(super) struct Broker {
     pub(super) heartbeat: Heartbeat,
+    /// The state of the fast failure detector, for a broker with `quickFailover`.
     pub(super) failover_watch: Option<FailoverWatch>,
     pub(super) health: MemberHealth,
     /// The broker counts as lost after this time, unless it reports again.
@@ -150,6 +152,7 @@ impl Brokers {
                 .ok_or_else(|| Refused::InSync(list.chars().take(64).collect()))
         });
         let in_sync = in_sync.transpose()?;
+        // Refuse a second store under this `brokerId` while the first is alive, unless Raft has committed the second.
         let before = self.sets.get(set).and_then(|brokers| brokers.get(&id));
         let same_store = before.filter(|broker| broker.member.store == report.store_id);
         if let Some(other) = before
@@ -163,6 +166,8 @@ impl Brokers {
                 addr: other.member.addr.clone(),
             });
         }
+        // Carry state over from this store's previous heartbeat. If a duplicate has appeared since, this heartbeat
+        // shows that both stores are running.
         let duplicate = same_store
             .and_then(|broker| broker.duplicate)
             .and(Some(DuplicateStore::Concurrent));
@@ -175,6 +180,8 @@ impl Brokers {
                 return Err(Refused::Full);
             }
         }
+        // A long gap in all heartbeats means that this name server was stalled or cut off. The fast failure detector
+        // must not count that time as a broker's silence.
         if now - std::mem::replace(&mut self.last_report_ms, now) > MAX_REPORT_GAP_MS {
             self.awake_since_ms = now;
         }
@@ -222,8 +229,8 @@ impl Brokers {
             .members
             .get(&id)
             .is_some_and(|member| member.store != report.store_id);
-        // A master that has forgotten its election would lead the same epoch again, with an old log. It must wait for
-        // the next election.
+        // Detect a master whose store was rolled back: it reports an older epoch than it has reported before. It would
+        // lead the same epoch again with an old log, so it must wait for the next election.
         let sender = self
             .sets
             .get(report.broker_name)
@@ -284,6 +291,7 @@ impl Brokers {
         if let Some(broker) = brokers.get_mut(&report.broker_id) {
             broker.heartbeat.could_not_write_ms = Some(now);
         }
+        // The sender itself never qualifies: `can_write` is false after the failure just recorded.
         let can_lead = |id: &i64| {
             brokers.get(id).is_some_and(|broker| {
                 let heartbeat = &broker.heartbeat;

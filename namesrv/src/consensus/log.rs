@@ -211,7 +211,9 @@ pub(super) struct Log {
 struct Writer {
     folder: Box<dyn Folder>,
     file: Box<dyn LogFile>,
+    /// The length of the file.
     end: u64,
+    /// The length of the file at its last fsync.
     synced: u64,
     /// The file is compacted when it exceeds this length.
     compaction_threshold: u64,
@@ -238,6 +240,7 @@ impl Log {
         let (mut content, end) = match read(&bytes) {
             Ok(read) => read,
             Err(at) => {
+                // Start an empty log under a fresh Raft id (an incarnation), because the votes of the old id are lost.
                 let member = ServerId(id).new_incarnation();
                 let Some(member) = member.filter(|_| if_corrupt == IfCorrupt::Rejoin) else {
                     return Err(LogError::Damaged { path, at });
@@ -264,6 +267,7 @@ impl Log {
         };
         match &content.owner {
             None => content.owner = Some((id, ServerIdentity::new())),
+            // `from_raft_id` maps any incarnation back to the server's configured id.
             Some((member, _)) if ServerId::from_raft_id(*member).0 != id => {
                 let is = ServerId::from_raft_id(*member).0;
                 return Err(LogError::Owner { path, is, id });
@@ -331,6 +335,8 @@ impl Log {
         let becomes_private = !writer.is_private && records.iter().any(Record::has_catalog);
         writer.is_private |= becomes_private;
         self.disk_space.retry_while_full(|state| {
+            // Rewrite the file first if it needs owner-only permissions from now on, or if a full disk has left its
+            // content unknown.
             if becomes_private || state == FileState::Unknown {
                 writer.replace(&self.read(Content::records))?;
             }
@@ -377,7 +383,8 @@ impl Writer {
     fn replace(&mut self, records: &[Record]) -> io::Result<()> {
         let mut bytes = Vec::new();
         for record in records {
-            // The whole file is synced before it is renamed.
+            // Each record declares all bytes before it as synced, which holds because the whole file is synced before
+            // it is renamed.
             let before = bytes.len() as u64;
             encode(&serde_json::to_vec(record)?, before, &mut bytes)?;
         }
@@ -405,10 +412,10 @@ impl Writer {
 fn encode(json: &[u8], synced: u64, bytes: &mut Vec<u8>) -> io::Result<()> {
     let len = u32::try_from(json.len()).map_err(io::Error::other)?;
     bytes.extend(MAGIC);
-    let summed = bytes.len();
+    let checksummed_from = bytes.len();
     bytes.extend(len.to_be_bytes());
     bytes.extend(synced.to_be_bytes());
-    let crc = checksum(bytes.get(summed..).unwrap_or_default(), json);
+    let crc = checksum(bytes.get(checksummed_from..).unwrap_or_default(), json);
     bytes.extend(crc.to_be_bytes());
     bytes.extend(json);
     Ok(())
@@ -429,6 +436,8 @@ fn read(bytes: &[u8]) -> Result<(Content, usize), usize> {
         content.apply(record);
         at += len;
     }
+    // Decoding stopped at `at`. That is the end or a torn write, unless a valid record further on says that the file
+    // was synced beyond `at`.
     let proves_corruption = |later: &usize| {
         let record = decode(bytes.get(*later..).unwrap_or_default());
         record.is_some_and(|(_, synced, _)| synced > at as u64)

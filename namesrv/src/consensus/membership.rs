@@ -62,9 +62,12 @@ impl Consensus {
         let ending = tokio::select! {
             biased;
             () = stop.cancelled() => return,
+            // This member must discard its log, and rejoin as a new incarnation.
             ending = self.renew_when_needed() => ending,
+            // Its log turns out to belong to another group than its peers'.
             ending = self.end_if_foreign() => ending,
             reason = self.run_raft() => Ending::storage_failure(reason),
+            // These two track whether this name server's routes may be stale, and never end.
             () = self.watch_sets() => return,
             never = self.watch_orders() => match never {},
         };
@@ -94,8 +97,8 @@ impl Consensus {
             logger.record(Some(problem));
             tokio::time::sleep(ROUND_INTERVAL).await;
         }
-        // Raft assumes that everything read from the log is durable. That holds only once the file has been rewritten,
-        // which a full disk has postponed.
+        // If a full disk has postponed the rewrite of the log file at startup, force it with an empty write. Raft
+        // assumes that everything read from the log is durable, which holds only after that rewrite.
         if self.disk_full_problem().is_some()
             && let Err(error) = super::storage::write(&self.log, Vec::new(), true).await
         {
@@ -145,6 +148,8 @@ impl Consensus {
         }
     }
 
+    /// In each round the leader commits what follows from the brokers' heartbeats, while followers only record when
+    /// they first saw each epoch. Returns the reason if Raft stops.
     async fn run_rounds(&self, raft: &Raft<Types>) -> String {
         let (mut metrics, mut leader) = (raft.metrics(), None);
         loop {
@@ -217,6 +222,8 @@ impl Consensus {
         let hellos = self.hello_all().await?;
         let mut groups = hellos.values().filter_map(|hello| hello.members.as_ref());
         let Some(members) = groups.find(|members| !members.is_empty()) else {
+            // No peer knows of a group. But a peer whose Raft id differs from its slot number is an incarnation, so
+            // there has been one.
             if let Some((id, _)) = hellos.iter().find(|(id, hello)| hello.member(**id) != id.0) {
                 return Err(format!(
                     "{id} has given up a corrupt or outdated Raft log, and no other name server has a copy. To begin without it, stop all, \
@@ -231,6 +238,7 @@ impl Consensus {
             }
             return Ok(());
         };
+        // A group exists. If its leader has another member in this slot, this name server needs a new incarnation.
         if let Some(cause) = self.check_slot(&metrics.membership_config, &hellos) {
             self.rejoin_reason.send_replace(Some(cause));
             return Ok(());
@@ -242,6 +250,7 @@ impl Consensus {
             // The leader will add this name server.
             return Ok(());
         }
+        // The slot's former member is still in the group, and only a leader can replace it.
         check_incarnations(&hellos)?;
         if hellos.values().any(|hello| hello.leads) {
             return Ok(());
@@ -278,7 +287,8 @@ impl Consensus {
         Ok(())
     }
 
-    /// Asks all name servers of the list, this one too.
+    /// Asks all name servers of the list, this one too, for their identity and view of the group (`Hello`). Fails
+    /// unless all have started and have the same list.
     async fn hello_all(&self) -> Result<BTreeMap<ServerId, Hello>, String> {
         let mut hellos = BTreeMap::new();
         for (id, addr) in self.peers.iter() {
@@ -315,6 +325,7 @@ impl Consensus {
         hellos: &BTreeMap<ServerId, Hello>,
     ) -> Result<(), String> {
         let servers = members_in(hellos);
+        // If any peer is an incarnation, all must support those.
         if hellos.iter().any(|(id, hello)| hello.member(*id) != id.0) {
             check_incarnations(hellos)?;
         }
@@ -328,17 +339,19 @@ impl Consensus {
                 checked.map_err(|refusal| refusal.remark)?;
             }
         }
+        // Add each new server as a learner. It must have an empty log.
         for (id, server) in &servers {
             if members.get_node(id) == Some(server) {
                 continue;
             }
             let slot = ServerId::from_raft_id(*id);
-            let elsewhere = hellos.get(&slot).and_then(|hello| hello.members.as_ref());
-            if elsewhere.is_some_and(|all| !all.is_empty()) {
+            let members_known_to_peer = hellos.get(&slot).and_then(|hello| hello.members.as_ref());
+            if members_known_to_peer.is_some_and(|all| !all.is_empty()) {
                 return Err(format!(
                     "{slot} took part with another store, or in another group; start it with an empty controllerStorePath"
                 ));
             }
+            // A server that has lost its log must not reuse its original Raft id, or it could vote twice in a term.
             if *id == slot.0
                 && members
                     .nodes()
@@ -361,12 +374,13 @@ impl Consensus {
         {
             self.wait_for_learner(raft, *id).await?;
         }
-        let lost_learners: BTreeSet<u64> = members
+        // Remove the learners that no longer hold a slot, and then switch to the new voters.
+        let obsolete_learners: BTreeSet<u64> = members
             .learner_ids()
             .filter(|id| !servers.contains_key(id))
             .collect();
-        let removal =
-            (!lost_learners.is_empty()).then_some(ChangeMembers::RemoveNodes(lost_learners));
+        let removal = (!obsolete_learners.is_empty())
+            .then_some(ChangeMembers::RemoveNodes(obsolete_learners));
         for change in removal.into_iter().chain([ChangeMembers::ReplaceAllVoters(
             servers.into_keys().collect(),
         )]) {
@@ -402,6 +416,7 @@ impl Consensus {
         })
     }
 
+    /// The changes of broker sets that follow from the heartbeats received since this name server's start (time 0).
     fn pending_commands(&self) -> Vec<Command> {
         let (now_ms, mut brokers) = (self.now_ms(), self.brokers.lock());
         self.machine
@@ -424,8 +439,8 @@ impl Consensus {
     /// On the leader: commits the changes that follow from the brokers' reports.
     async fn commit_pending_commands(&self, raft: &Raft<Types>) {
         let commands = self.pending_commands();
-        // If this group is a stray minority, a master that it elects would depose the one that the real group has
-        // elected.
+        // Commit nothing if this group is a minority of the configured peers (0: no other count is known) and a peer's
+        // group takes precedence. A master elected here would depose the one that the real group has elected.
         if commands.is_empty()
             || self.is_minority_of(0) && self.find_superseding_peer().await.is_some()
         {

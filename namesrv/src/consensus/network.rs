@@ -85,7 +85,8 @@ impl Hello {
         self.member.unwrap_or(slot.0)
     }
 
-    /// The members of its group, if it is one of them. A new member passes through earlier memberships while it copies the log.
+    /// The members of the sender's group, or `None` if the sender is not among them. That happens while a new member
+    /// copies the log, and so replays earlier memberships.
     pub(super) fn into_group(self, slot: ServerId) -> Option<BTreeMap<u64, ServerIdentity>> {
         let member = self.member(slot);
         self.members
@@ -221,12 +222,12 @@ impl Network {
     }
 
     fn record_outcome(&self, member: u64, failure: Option<&PeerCallError>) {
-        let (to, mut silent) = (ServerId::from_raft_id(member), self.unresponsive.lock());
+        let (to, mut unresponsive) = (ServerId::from_raft_id(member), self.unresponsive.lock());
         match failure {
-            Some(failure) if silent.insert(member) => {
+            Some(failure) if unresponsive.insert(member) => {
                 tracing::warn!("name server {to} does not agree: {failure}");
             }
-            None if silent.remove(&member) => tracing::info!("name server {to} agrees again"),
+            None if unresponsive.remove(&member) => tracing::info!("name server {to} agrees again"),
             _ => {}
         }
     }
@@ -246,7 +247,8 @@ pub(super) struct Peer {
     network: Network,
     member: u64,
     store: String,
-    /// See [`CONFIRMED_FIELD`]. openraft makes new peers for each term.
+    /// The last log index that the peer has acknowledged. It is sent back in [`CONFIRMED_FIELD`], so that the peer can
+    /// detect that it has lost entries. openraft makes a new `Peer` for each term.
     confirmed: Option<u64>,
 }
 

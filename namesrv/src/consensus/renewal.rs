@@ -50,7 +50,8 @@ impl Consensus {
             return None;
         }
         if local_membership.nodes().next().is_none() {
-            // A new incarnation waits until the leader adds it.
+            // The log is empty. Under the slot's original id, that means it was lost. A new incarnation just waits
+            // until the leader adds it.
             return (self.raft_id == self.id.0).then_some(RejoinReason::LostLog);
         }
         // Keep the log if it belongs to another group, or if the leader's membership is not newer: a deposed leader may

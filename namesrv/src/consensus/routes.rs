@@ -16,7 +16,7 @@ impl Consensus {
     /// Whether all elected masters have registered in `view`.
     pub(crate) fn has_masters_in(&self, view: &View) -> bool {
         if self.raft.get().is_none() {
-            // The log is not applied yet.
+            // The log is not applied yet, so only an empty log proves that no master is missing.
             return self.log.read(|content| content.last().is_none());
         }
         self.machine.read(|sets| {
@@ -46,6 +46,7 @@ impl Consensus {
     /// Sets `lacks_orders` while peers have order configurations (the queue lists of ordered topics) that this name
     /// server has not replicated. Routes without them would send message keys to different queues.
     pub(super) async fn watch_orders(&self) -> Infallible {
+        // Poll while the local log is empty, and after that until the peers' configurations have arrived.
         while self.log.read(|content| content.last().is_none())
             || self.lacks_orders.load(Ordering::Relaxed)
                 && self.applied_catalogs().orders().next().is_none()
@@ -76,6 +77,7 @@ impl Consensus {
         loop {
             tokio::time::sleep(TICK).await;
             let (now, mut in_doubt) = (self.now_ms(), BTreeSet::new());
+            // `now` counts from the start: give the brokers one timeout to report.
             if now > silence_ms && self.leader().is_none() {
                 let brokers = self.brokers.lock();
                 self.machine.read(|sets| {

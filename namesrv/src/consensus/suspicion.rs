@@ -110,7 +110,7 @@ impl Brokers {
         now: i64,
     ) -> Option<Decision> {
         let master = brokers.get(&set.master?)?;
-        // Replace a restarted master too: if re-elected, it would first have to wait out the long lease.
+        // Replace a restarted master too: if re-elected, it would first have to wait for a lease to expire.
         let has_restarted = master.failover_watch.is_some()
             && master.heartbeat.has_lost_role(set)
             && !master.heartbeat.leaving;
@@ -128,6 +128,7 @@ impl Brokers {
             .map(|(id, slave)| (*id, &slave.heartbeat))
             .collect();
         let decision = elect_successor(set, &others, None);
+        // Elect early only if no message is lost, and the new master has a slave to replicate to.
         matches!(&decision, Decision::Elect { in_sync, may_lose_messages: false, .. } if in_sync.len() > 1 || has_standby)
             .then_some(decision)
     }
