@@ -241,6 +241,8 @@ impl NamesrvConfig {
             idle: Duration::from_secs(self.server_channel_max_idle_time_seconds.into()),
             // Registrations may be as large as a frame. Answers are small, or share their body with answers to other clients.
             outbox_bytes: 32 << 20,
+            // Incomplete incoming frames and unsent answers, of all connections together. Each is also capped at a
+            // quarter of the available memory.
             begun_bytes_all: memory::at_most(128 << 20, 4),
             outbox_bytes_all: memory::at_most(256 << 20, 4),
             ..Limits::default()

@@ -76,6 +76,7 @@ impl Catalogs {
                 entry: catalog.setting(topic)?,
             })
         });
+        // `false` sorts first.
         all.min_by_key(|listed| listed.entry.order.is_none())
     }
 
@@ -160,8 +161,8 @@ impl Catalogs {
             catalog,
             mut entry,
         } = self.find_topic(topic)?;
-        // A set that has not reported may run a release without support for this field. Only `Adopt` can be postponed
-        // until it reports.
+        // Add the field `order` to an entry only if all broker sets in use run a release that supports it. A set that
+        // has not reported to this leader is assumed to, except for `Adopt`, which can be postponed until it reports.
         let can_wait = matches!(change, OrderChange::Adopt(_));
         let is_ready = |set| {
             catalog.state_of(set) == SetState::Retired
@@ -176,13 +177,14 @@ impl Catalogs {
             OrderChange::Adopt(order) => entry.order.clone().or(Some(order)),
         };
         let mut proposal = Proposal::new(&catalog.id);
-        // A full catalog must not keep a topic paused.
+        // An urgent change may use the catalog's reserved space, so that a full catalog cannot block a resize that has
+        // paused the topic.
         proposal.is_urgent = entry.is_paused();
         if order != entry.order {
             entry.order = order;
             let key = Kind::Topic.key(topic);
-            let seen = catalog.entries.get(key.as_str())?.revision;
-            proposal.edit(key, seen, Some(entry.encode().0));
+            let expected_revision = catalog.entries.get(key.as_str())?.revision;
+            proposal.edit(key, expected_revision, Some(entry.encode().0));
         }
         Some((cluster.to_owned(), proposal))
     }

@@ -139,6 +139,7 @@ pub(super) fn check_staging(
     })
 }
 
+/// The change for one staging step. `None` if the step is a retry of one that is already done.
 fn staged_change(
     catalogs: &Catalogs,
     cluster: &str,
@@ -151,6 +152,7 @@ fn staged_change(
         return Err(invalid("only the step add takes entries"));
     }
     let current = catalogs.get(cluster);
+    // This draft has been published already.
     if current.is_some_and(|catalog| catalog.id == staging.version.id) {
         return match step {
             Step::Publish => Ok(None),
@@ -182,6 +184,7 @@ fn staged_change(
             check_room(other_catalogs_bytes + draft.bytes, DRAFT_LIMIT)?;
             Ok(Some(Change::PublishDraft))
         }
+        // All clusters share one draft, and another has replaced this one.
         (Step::Add | Step::Publish, None) => Err(Refusal::new(
             Reason::Conflict,
             "another `cluster init` has begun at these name servers; repeat the command when that one has ended",

@@ -149,6 +149,7 @@ impl CatalogServer {
         let cluster = header.cluster;
         let exists = || log.catalogs().borrow().get(cluster).is_some();
         log.catch_up().await?;
+        // A master's poll also reports how far its broker set has applied the catalog.
         if let Some(progress) = read.progress.take().filter(|_| exists()) {
             rules::check_name("the name of a set", &progress.set)?;
             self.followers
@@ -162,12 +163,15 @@ impl CatalogServer {
         };
         long_poll(log.catalogs(), read.wait_ms, has_changes).await;
         let body = self.encoder.encode(log.catalogs(), cluster, &read).await?;
+        // Check after the long poll, during which a catalog with passwords may have appeared.
         if exists() {
             self.check_protection(log, header)?;
         }
         Ok(body)
     }
 
+    /// Reports the catalog's size and each broker set's progress. First waits up to `query.wait_ms` for `query.sets` to
+    /// apply the current version.
     async fn status(
         &self,
         log: &impl CommandLog,
@@ -198,6 +202,8 @@ impl CatalogServer {
         Ok(status)
     }
 
+    /// Validates and commits a proposal (edits of the existing catalog) or a staging step (part of the upload of a new
+    /// one).
     async fn change(
         &self,
         log: &impl CommandLog,
@@ -268,6 +274,8 @@ impl CatalogServer {
         proposal: &Proposal,
     ) -> Result<Accepted, Refusal> {
         let catalogs = log.catalogs().borrow();
+        // If a broker set has applied a later revision, the name servers have lost changes, and must not reuse their
+        // revision numbers.
         if let Some(version) = catalogs.version(cluster) {
             self.followers
                 .borrow()

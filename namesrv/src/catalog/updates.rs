@@ -51,6 +51,8 @@ impl UpdateEncoder {
         cluster: &str,
         read: &Read,
     ) -> Result<Bytes, Refusal> {
+        // Taken before waiting for the lock: a cached answer is fresh enough if it has all changes made before this
+        // call.
         let version_at_arrival = catalogs.borrow().version(cluster);
         let mut cache = self.cache.lock().await;
         let catalog = catalogs.borrow().get(cluster).map(Arc::clone);

@@ -119,7 +119,8 @@ impl State {
             return Ok(());
         }
         if self.has_broker_users {
-            // A user that the broker has just created or deleted counts at once.
+            // Reload the user file if it has changed, so that a user that the broker has just created or deleted counts
+            // at once.
             access.poll();
         }
         let source = source_of(connection);
@@ -129,6 +130,7 @@ impl State {
             body: &request.body,
             peer: source.peer,
         };
+        // No rights on topics or groups are needed: the request code alone decides.
         let needs: [Need<'_>; 0] = [];
         access
             .check_via(&checked, source.gateway_client, needs)
@@ -148,8 +150,8 @@ impl State {
             && SigningKey::new(secret).verify(request.ext.iter(), &request.body, field(SIGNATURE))
     }
 
-    /// Whether to refuse a client that connects through a proxy's gateway. A name server without access control trusts
-    /// such clients only if all brokers do.
+    /// Whether to refuse a client whose connection a proxy forwards (its gateway). A name server without access control
+    /// trusts such clients only if there are brokers, and all have registered as admitting anybody (`open_sets`).
     fn refuses_gateway_client(&self, connection: &Connection) -> bool {
         if source_of(connection).gateway_client.is_none() {
             return false;

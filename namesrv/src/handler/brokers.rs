@@ -22,6 +22,8 @@ use crate::catalog;
 use crate::registry::{Registration, Unregistration};
 
 impl State {
+    /// Validates and stores a broker's registration. Broker id 0 is the master of its broker set (the brokers with one
+    /// name).
     pub(super) fn register(
         &self,
         request: &Command,
@@ -38,6 +40,7 @@ impl State {
         if header.body_crc32 != 0 && body_crc(&request.body) != header.body_crc32 {
             return Err(Refusal::error("crc32 not match"));
         }
+        // Refuse a deposed master, whose epoch is older than the last election.
         if let (0, Some(consensus)) = (header.broker_id, &self.consensus)
             && let Some(epoch) = request.ext.get(MASTER_EPOCH)
             && let Some(master) = consensus.newer_master(header.broker_name, epoch)
@@ -63,9 +66,10 @@ impl State {
             filter_servers: body.filter_server_list.as_deref(),
             connection: connection.id(),
         };
-        let catalogs = self.clusters_with_catalog();
-        let has_catalog = catalogs.contains(header.cluster_name);
+        let clusters_with_catalog = self.clusters_with_catalog();
+        let has_catalog = clusters_with_catalog.contains(header.cluster_name);
         let mut registry = self.registry(lock_mode)?;
+        // If this master displaces another that is still registered, the answer will name that one.
         let previous_master = self
             .view
             .directory()
@@ -82,8 +86,11 @@ impl State {
                 tracing::warn!("registration of {broker} at {addr} refused: {refused}");
                 Refusal::error(refused)
             })?;
+        // The fingerprint lets clients tell apart brokers that have had the same name and address.
         self.record_fingerprint(header.broker_addr, request, &registry);
         drop(registry);
+        // A master also declares whether its set admits any client, the address of its load balancer, and the address
+        // that it advertises.
         if header.broker_id == 0 {
             if request.ext.contains(OPEN_ACCESS_FIELD) {
                 self.open_sets.write().insert(header.broker_name.to_owned());
@@ -114,6 +121,8 @@ impl State {
             ha_server_addr: registered.ha_server_addr.as_deref(),
             master_addr: registered.master_addr.as_deref(),
         });
+        // A mini-MQ broker asks with this field whether it may register single topics. Only such a broker gets the
+        // extra fields.
         if request.ext.get(TAKES_PARTS).is_some() {
             answer = answer
                 .with_ext(TAKES_PARTS, "true")
@@ -122,12 +131,13 @@ impl State {
                 answer = answer.with_ext(REPLACED_MASTER, &replaced);
             }
         }
+        // The body carries the queue lists of ordered topics.
         if self.config.get().return_order_topic_config_to_broker
             && let Some(orders) = self.orders()
         {
             answer.body = orders.to_wire().into();
         }
-        Ok(catalog::announce(answer, catalogs))
+        Ok(catalog::announce(answer, clusters_with_catalog))
     }
 
     pub(super) fn unregister(
@@ -189,6 +199,8 @@ impl State {
         self.add_fingerprints(request, success(request).with_body(info.to_json(flavour)))
     }
 
+    /// The registered broker sets with their members and filter servers. The result is marked as in doubt if this name
+    /// server has just started, or may have missed an election.
     pub(super) fn topology(&self) -> Topology {
         let sets = self.view.cluster_info().broker_addr_table;
         let mut topology = Topology::default();

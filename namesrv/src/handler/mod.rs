@@ -187,8 +187,8 @@ impl State {
             && self.is_warming_up()
     }
 
-    /// Whether the client should ask another name server for this route. A broker keeps its connection, because its
-    /// registration would end with it.
+    /// Whether to close the connection so that the client asks another name server, because this one's route may be
+    /// stale. A broker keeps its connection, because its registration would end with it.
     fn should_disconnect(&self, request: &Command, connection: &Connection) -> bool {
         self.consensus.as_ref().is_some_and(|consensus| {
             request.code == request::GET_ROUTEINFO_BY_TOPIC
@@ -236,7 +236,7 @@ impl State {
         lock_mode: LockMode,
     ) -> Option<Command> {
         let access = self.check_access(request, connection);
-        let has_passed = access.is_ok();
+        let is_authorized = access.is_ok();
         let answer = match access.and_then(|()| self.handle(request, connection, lock_mode)) {
             Ok(answer) => answer,
             Err(Refusal::WouldWait) => return None,
@@ -244,7 +244,7 @@ impl State {
                 Command::response_to(request, code).with_remark(remark)
             }
         };
-        if has_passed && let Some(change) = self.audit(request, connection) {
+        if is_authorized && let Some(change) = self.audit(request, connection) {
             change.answered(&answer);
         }
         Some(answer)
@@ -349,6 +349,7 @@ impl Service for Handler {
 
     fn request(&self, session: &mut Session, request: Command, answers: &mut Answers<'_>) {
         let state = &self.0;
+        // Requests about elections, and about catalogs (the replicated settings of clusters), run in their own tasks.
         if let Some(consensus) = &state.consensus
             && Consensus::handles(request.code)
         {
@@ -375,30 +376,39 @@ impl Service for Handler {
             let reason = CloseReason::Requested("this name server is cut off from the others");
             return answers.connection().close(reason);
         }
+        // Once a request is postponed, all later ones of this read are too, to keep their order.
         if !session.0.is_empty() || state.is_slow(&request) || state.must_wait_for_warm_up(&request)
         {
             session.0.push(request);
             return;
         }
-        let to = request.id();
+        let request_id = request.id();
         if request.code == request::GET_ROUTEINFO_BY_TOPIC
             && !request.ext.contains(FINGERPRINTS_FIELD)
         {
-            // Most requests take this path: it builds no command and shares the body.
+            // Fast path for plain route requests, which are the most common: it builds no `Command`, and shares the
+            // cached body.
             return match state.route(&request) {
                 Ok(body) => {
-                    answers.answer_head(to, response::SUCCESS, None, None::<&NoHeader>, &[body]);
+                    answers.answer_head(
+                        request_id,
+                        response::SUCCESS,
+                        None,
+                        None::<&NoHeader>,
+                        &[body],
+                    );
                 }
-                Err(Refusal::With(code, remark)) => answers.refuse(to, code, &remark),
+                Err(Refusal::With(code, remark)) => answers.refuse(request_id, code, &remark),
                 Err(Refusal::WouldWait) => session.0.push(request),
             };
         }
         match state.answer(&request, answers.connection(), LockMode::NonBlocking) {
-            Some(answer) => answers.answer(to, answer),
+            Some(answer) => answers.answer(request_id, answer),
             None => session.0.push(request),
         }
     }
 
+    /// Runs the postponed requests on a blocking thread, once all requests of a socket read are decoded.
     async fn end_of_read(&self, session: &mut Session, answers: &mut Answers<'_>) {
         if session.0.is_empty() {
             return;
@@ -414,24 +424,24 @@ impl Service for Handler {
         let connection = answers.connection().clone();
         let state = self.0.clone();
         let Some(_permits) = self.0.acquire_slow_permits().await else {
-            for to in ids {
-                answers.refuse(to, response::SYSTEM_BUSY, OVERLOAD);
+            for request_id in ids {
+                answers.refuse(request_id, response::SYSTEM_BUSY, OVERLOAD);
             }
             return;
         };
         let work = move || answer_all(&state, &requests, &connection);
         match tokio::task::spawn_blocking(work).await {
             Ok(results) => {
-                for (to, answer) in ids.into_iter().zip(results) {
-                    answers.answer(to, answer);
+                for (request_id, answer) in ids.into_iter().zip(results) {
+                    answers.answer(request_id, answer);
                 }
             }
             Err(error) => {
                 tracing::error!(%error, "a request failed");
-                for to in ids {
+                for request_id in ids {
                     let remark =
                         "the name server failed to handle the request; its log has details";
-                    answers.refuse(to, response::SYSTEM_ERROR, remark);
+                    answers.refuse(request_id, response::SYSTEM_ERROR, remark);
                 }
             }
         }

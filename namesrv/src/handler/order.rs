@@ -48,12 +48,14 @@ impl State {
         let change = order.clone().map_or(OrderChange::Remove, OrderChange::Set);
         let is_in_catalog = match self.ask_leader(topic, change) {
             Ok(is_in_catalog) => is_in_catalog,
+            // The catalog's value would hide a local one, so there is no fallback.
             Err(refusal) if self.catalogs().order_of(topic).is_some() => {
                 return Err(Refusal::error(refusal));
             }
             // The leader may run an earlier release. Store the value locally; it is migrated later.
             Err(_) => false,
         };
+        // The local file keeps the value only if no catalog has taken it.
         match order.filter(|_| !is_in_catalog) {
             Some(order) => self.kv.put(ORDER_TOPIC_CONFIG, topic, &order),
             None => self.kv.delete(ORDER_TOPIC_CONFIG, topic),

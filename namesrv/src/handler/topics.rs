@@ -36,12 +36,14 @@ impl State {
             true => self.order_of(header.topic),
             false => None,
         };
-        let mut absent = Vec::new();
+        // On request, the route of an ordered topic also has its queues at broker sets that are down, taken from the
+        // cluster's catalog of settings.
+        let mut absent_queues = Vec::new();
         if request.ext.contains(WITH_ABSENT_SETS) {
-            absent = self.catalogs().ordered_queues(header.topic);
+            absent_queues = self.catalogs().ordered_queues(header.topic);
         }
         let body = self.view.route(header.topic).and_then(|route| {
-            absent.retain(|queues| route.queue_of(&queues.broker_name).is_none());
+            absent_queues.retain(|queues| route.queue_of(&queues.broker_name).is_none());
             let sets = || route.queues().iter().map(|queue| &queue.broker);
             // Rust clients get the real master instead of a load balancer: they follow a failover at once, and tools
             // need the brokers' addresses.
@@ -49,17 +51,21 @@ impl State {
                 let addresses = self.master_addresses.read();
                 sets().any(|set| addresses.contains_key(&**set.name()))
             };
-            let needs_master = request.language == Language::Go
+            let needs_substitute_master = request.language == Language::Go
                 && sets().any(|set| !set.members().addrs.contains_key(&MASTER_ID));
-            if order.is_none() && absent.is_empty() && !has_balancers && !needs_master {
+            if order.is_none()
+                && absent_queues.is_empty()
+                && !has_balancers
+                && !needs_substitute_master
+            {
                 return route.body(flavour);
             }
             let mut data = route.data(order)?;
-            data.queue_datas.extend(absent);
+            data.queue_datas.extend(absent_queues);
             if has_balancers {
                 self.substitute_load_balancers(&mut data);
             }
-            if needs_master {
+            if needs_substitute_master {
                 self.substitute_missing_masters(&mut data);
             }
             Some(data.to_json(flavour).into())
@@ -124,10 +130,12 @@ impl State {
         Ok(success(request).with_body(list.to_wire()))
     }
 
-    pub(super) fn delete_topic(&self, request: &Command, patience: LockMode) -> HandlerResult {
+    pub(super) fn delete_topic(&self, request: &Command, lock_mode: LockMode) -> HandlerResult {
         let header: DeleteTopicFromNamesrvRequest<'_> = request.header()?;
         let cluster = header.cluster_name.filter(|cluster| !cluster.is_empty());
-        let changes = self.registry(patience)?.delete_topic(header.topic, cluster);
+        let changes = self
+            .registry(lock_mode)?
+            .delete_topic(header.topic, cluster);
         log_changes(&changes);
         Ok(success(request))
     }

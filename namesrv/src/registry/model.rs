@@ -24,6 +24,7 @@ enum Event {
         addr: &'static str,
         id: i64,
         version: i64,
+        /// Name, number of queues and permission bits (4: read, 2: write, 1: inherit).
         topics: Vec<(&'static str, i32, i32)>,
         filter_servers: Option<Vec<String>>,
         connection: u64,
@@ -99,6 +100,7 @@ fn events() -> impl Strategy<Value = Event> {
 struct Model {
     now: i64,
     clusters: BTreeMap<String, BTreeSet<String>>,
+    /// By broker name: the cluster, and the addresses by broker id (0 is the master).
     brokers: BTreeMap<String, (String, BTreeMap<i64, String>)>,
     topics: BTreeMap<String, BTreeMap<String, QueueData>>,
     /// By topic and broker.
@@ -144,6 +146,7 @@ impl Model {
                     .iter()
                     .map(|topic| (topic.0, topic_config(topic)))
                     .collect();
+                // A registration with one topic is an incremental update, which only a registered broker may send.
                 let is_partial = topics.len() == 1;
                 let has_id = self
                     .brokers
@@ -179,6 +182,8 @@ impl Model {
                         }
                     }
                 }
+                // An incremental update that skips a version keeps the old one, so that the next full registration
+                // counts as changed.
                 if let Some(known) = known.filter(|_| is_partial)
                     && version.counter != known.counter + 1
                 {
@@ -218,6 +223,7 @@ impl Model {
             Event::Close(connection) => self.remove_where(|live| live.2 == *connection),
             Event::Scan => {
                 let now = self.now;
+                // The default of `Rules::inactive_ms`.
                 self.remove_where(|live| live.0 + 120_000 < now);
             }
             Event::Wipe(broker) => self.set_perm(broker, |perm| perm & !2),

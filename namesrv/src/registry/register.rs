@@ -152,6 +152,8 @@ impl Registry {
         members
             .addrs
             .retain(|other, member_addr| *other == id || &**member_addr != addr);
+        // The stored version of the topic table counts only if this broker id is registered too. A promoted slave that
+        // fills a vacant id thus counts as changed.
         let known_version = self.live.get(addr).map(|live| live.version);
         let known_version = known_version.filter(|_| members.addrs.contains_key(&id));
         let changed = known_version != Some(registration.version);
@@ -163,6 +165,7 @@ impl Registry {
             });
         }
 
+        // The registration is valid. Nothing below can fail.
         let addr: Arc<str> = addr.into();
         let broker = known.unwrap_or_else(|| {
             Arc::new(Broker::new(
@@ -179,7 +182,7 @@ impl Registry {
                 to: addr.clone(),
             });
         }
-        let new = self.set_live(
+        let is_new_address = self.set_live(
             &addr,
             LiveAddress {
                 last_update_ms: now_ms,
@@ -188,7 +191,7 @@ impl Registry {
                 ha_server_addr: registration.ha_server_addr.into(),
             },
         );
-        if new {
+        if is_new_address {
             changes.push(Change::AddressUp {
                 cluster: registration.cluster.into(),
                 broker: broker.name().clone(),
@@ -198,7 +201,7 @@ impl Registry {
             });
         }
         self.replace_filter_servers(&addr, registration.filter_servers, &mut changes);
-        let answer = self.master_of(id, &members);
+        let master_addresses = self.master_of(id, &members);
         // The addresses are published first, then the names, then the topics, so that readers never see a topic
         // without a broker.
         self.publish(&broker, members);
@@ -207,7 +210,7 @@ impl Registry {
             let mirrors_deletions = has_catalog || self.rules.mirror_deletions;
             changes.extend(self.store_topics(&broker, registration, changed, mirrors_deletions));
         }
-        let (ha_server_addr, master_addr) = answer.unzip();
+        let (ha_server_addr, master_addr) = master_addresses.unzip();
         Ok(Registered {
             ha_server_addr,
             master_addr,
@@ -347,8 +350,9 @@ impl Registry {
         }
     }
 
-    /// Stores the topics. If the version is unchanged, stores only topics that this broker lacks: a partial
-    /// registration was lost, or they were deleted only here.
+    /// Stores the topics. If the version is unchanged, stores only those whose route lacks this broker: a partial
+    /// registration was lost, or they were deleted only at this name server. With `mirrors_deletions`, a complete
+    /// registration with a new version also removes the topics that it omits.
     fn store_topics(
         &mut self,
         broker: &Arc<Broker>,
@@ -388,6 +392,7 @@ impl Registry {
     }
 
     fn store_queue(&mut self, topic: &str, queue: TopicQueue) -> StoreOutcome {
+        // The registered permission supersedes an administrator's removal of the write permission.
         if let Some(wiped) = self.wiped.get_mut(&**queue.broker.name()) {
             wiped.remove(topic);
         }

@@ -60,6 +60,7 @@ impl Registry {
             });
             changes.extend(self.remove_address(&addr));
         }
+        // Free the shared routes that no topic uses any more.
         self.routes.sweep();
         changes
     }
@@ -102,7 +103,7 @@ impl Registry {
         self.leave_connection(live.connection, &addr);
         self.filter_servers.remove(&addr);
         let mut was = Vec::new();
-        let mut empty = Vec::new();
+        let mut brokers_without_address = Vec::new();
         for broker in self.view.directory().brokers.values() {
             let mut members = (*broker.members()).clone();
             let ids = members
@@ -115,14 +116,14 @@ impl Registry {
             }
             members.addrs.retain(|_, member_addr| *member_addr != addr);
             if members.addrs.is_empty() {
-                empty.push(broker.clone());
+                brokers_without_address.push(broker.clone());
             } else {
                 self.publish(broker, members);
             }
             was.extend(ids.into_iter().map(|id| (broker.name().clone(), id)));
         }
         let mut changes = vec![Change::AddressDown { addr, was }];
-        for broker in empty {
+        for broker in brokers_without_address {
             changes.push(self.remove_broker(&broker));
         }
         changes
@@ -140,6 +141,7 @@ impl Registry {
             directory.brokers.remove(name);
             directory.clusters.retain(|cluster, names| {
                 if names.remove(name) {
+                    // Remember the name for a while, so that admin tools can report the broker as down.
                     let set = (cluster.clone(), name.clone());
                     self.view.absent.add(set, self.rules.max_brokers);
                 }

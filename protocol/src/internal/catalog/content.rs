@@ -64,12 +64,14 @@ impl Content {
             self.entries.get(key).map(|entry| &entry.value) == value.as_ref()
         };
         let mut proposals: Vec<Proposal> = Vec::new();
+        // The bytes left in the last proposal. 0 makes the first edit start one.
         let mut room = 0;
         for (key, value) in edits.values {
-            let seen = self
+            let expected_revision = self
                 .entries
                 .get(&key)
                 .map_or(ABSENT, |entry| entry.revision);
+            // An edit that changes nothing sends no value, and only requires the entry's revision to stay the same.
             let is_condition = is_unchanged(&key, &value);
             let value = value.filter(|_| !is_condition).map(|value| value.0);
             let bytes = entry_bytes(&key, value.as_deref().unwrap_or_default());
@@ -82,12 +84,15 @@ impl Content {
             }
             room = room.saturating_sub(bytes);
             match proposals.last_mut() {
-                Some(proposal) if is_condition => _ = proposal.expect.insert(key, seen),
-                Some(proposal) => proposal.edit(key, seen, value),
+                Some(proposal) if is_condition => {
+                    _ = proposal.expect.insert(key, expected_revision)
+                }
+                Some(proposal) => proposal.edit(key, expected_revision, value),
                 None => {}
             }
         }
         proposals.retain(|proposal| !proposal.set.is_empty() || !proposal.remove.is_empty());
+        // Only the first proposal can require the catalog's revision, because it changes that revision.
         if let Some(first) = proposals.first_mut() {
             first.if_revision = edits.needs_same_revision.then_some(self.version.revision);
         }

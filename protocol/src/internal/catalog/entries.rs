@@ -186,7 +186,8 @@ setting! {
         attributes: Attributes = "attributes";
         /// The sets that have deleted the topic locally, without a tombstone, since it was last changed.
         deleted_at: BTreeSet<String> = "deletedAt";
-        /// The sets whose placement was taken away. They keep their messages. Any other set that has the topic adds a placement.
+        /// The sets whose placement was taken away. They keep their messages. A set that has the topic locally, and is
+        /// in neither `left` nor `sets`, adds itself to `sets`.
         left: BTreeSet<String> = "left";
         /// Whether `topicFilterType` is `MULTI_TAG`.
         multi_tag: bool = "multiTag";
@@ -273,8 +274,8 @@ impl ToJson for ConsumeMode {
 }
 
 setting! {
-    /// A consumer group. `other` holds the settings of its subscription group configuration that differ from the
-    /// defaults.
+    /// A consumer group. The field `other`, which `setting!` adds for undeclared JSON fields, holds the settings of its
+    /// subscription group configuration that differ from the defaults.
     pub struct GroupEntry: Group {
         /// Its consume modes, by topic.
         modes: BTreeMap<String, ConsumeMode> = "modes";
@@ -294,6 +295,7 @@ impl GroupEntry {
 
     /// The fields that this release does not know.
     pub fn unknown(&self) -> RawFields {
+        // The known fields are those that survive decoding and encoding again.
         let known = RawFields::of(&self.settings("").unwrap_or_default());
         let mut fields = self.other.clone();
         fields.0.retain(|name, _| !known.0.contains_key(name));
