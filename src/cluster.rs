@@ -158,6 +158,7 @@ impl ClusterBuilder {
         if let Some(warning) = security.warning() {
             tracing::warn!("{warning}");
         }
+        // All roles share the user's TLS and metrics keys, except the metrics port, of which each needs its own.
         self.shared_settings = security::given_keys(&first_broker, |key| {
             key.starts_with("metrics") && key != "metricsPromExporterPort"
         });
@@ -174,6 +175,8 @@ impl ClusterBuilder {
             .spawn(move || run(&self, &path, started_tx, commands_rx))
             .map_err(ClusterError::Threads)?;
         let addresses = started_rx.await.unwrap_or(Err(ClusterError::Ended));
+        // Build the `Cluster` before checking for an error, so that its `Drop` joins the thread before the folder is
+        // removed.
         let mut cluster = Cluster {
             addresses: Addresses::default(),
             folder,

@@ -157,6 +157,7 @@ pub fn run() -> ExitCode {
         Err(error) => {
             // If the message cannot be printed, there is nothing else to do.
             let _ = error.print();
+            // `--help` and `--version` also arrive as errors, but print to stdout and exit with 0.
             return ExitCode::from(u8::from(error.use_stderr()));
         }
     };
@@ -298,6 +299,8 @@ fn run_demo(what: Option<Demo>) -> Result<bool, String> {
     })
 }
 
+/// Starts the cluster, applies the file of `--apply`, starts the console, prints the addresses, and runs until a signal
+/// comes.
 fn start(options: &Options) -> Result<(), String> {
     let started = Instant::now();
     let builder = builder(options)?;
@@ -306,7 +309,7 @@ fn start(options: &Options) -> Result<(), String> {
         .map_err(|error| error.to_string())?;
     let security = Security::of(&config);
     let tls = security.tls;
-    let is_enforced = tls
+    let is_tls_enforced = tls
         .iter()
         .any(|(key, value)| key == "tls.server.mode" && value == "enforcing");
     let _logging =
@@ -345,7 +348,7 @@ fn start(options: &Options) -> Result<(), String> {
             None => 9877,
         };
         let console = if options.no_console { None } else { start_console(cluster.name_server(), SocketAddr::new(options.console_host, console_port), tls, security.has_access_control) };
-        if is_enforced {
+        if is_tls_enforced {
             ready::announce("TLS is enforced: add --tls to the commands below");
         }
         ready::announce(describe(&cluster, console.as_ref(), started));
@@ -406,6 +409,7 @@ fn admin_command() -> String {
     let found = std::env::split_paths(&path).map(|folder| folder.join("minimq"));
     let same = |other: PathBuf| other.canonicalize().is_ok_and(|other| other == executable);
     let name = executable.display().to_string();
+    // The bare name works only if the first `minimq` on the path is this executable.
     if found
         .into_iter()
         .find(|other| other.is_file())

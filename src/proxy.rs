@@ -35,6 +35,8 @@ mod role {
         },
     });
 
+    /// What the enclosing program offers the proxy: a way to release memory, and direct connections to the brokers in
+    /// this process.
     pub(crate) fn host(local: Option<&LocalBrokers>) -> Host {
         Host {
             release_free_memory: Some(minimq_store::internal::release_free_memory),
@@ -54,8 +56,8 @@ mod role {
     ) -> Result<Config<ProxyConfig>, String> {
         let mut file_values = JsonFile::read(json_file)?.values;
         let keys = broker.to_arc();
-        // The broker authenticates the proxy's clients. So a field such as authenticationEnabled is already in effect
-        // if the broker has the same value, and is dropped here.
+        // Visit each broker key, and drop the file's value if it is a broker setting and equals the broker's. The
+        // broker authenticates the proxy's clients, so a field such as authenticationEnabled is then already in effect.
         keys.show(&mut |key, broker_value| {
             if key.name == "aclEnable" || find_key::<ProxyConfig>(key.name).is_none() {
                 file_values.retain(|(name, value, _)| {
@@ -85,6 +87,7 @@ mod role {
         Ok(config)
     }
 
+    /// The proxy keys that follow from the broker's configuration, with their values.
     fn shared_keys(broker: &BrokerConfig) -> Vec<(&'static str, String)> {
         let mut shared = Vec::new();
         broker.show(&mut |key, value| {

@@ -51,6 +51,7 @@ impl Security {
         if has_users && self.account.is_some() {
             self.name_server_settings = account_settings(first_broker);
         }
+        // The brokers have access control, but no account with which the name servers could be protected.
         if self.warning().is_some() {
             return Err(
                 "with access control, the brokers need an account of their own: name a Super user in \
@@ -75,6 +76,7 @@ pub(crate) fn given_keys(
     is_selected: impl Fn(&str) -> bool,
 ) -> Settings {
     let mut given = Settings::new();
+    // `show` visits each key with its value.
     config.get().show(&mut |key, value| {
         if is_selected(key.name) && config.origin(key.name) != Origin::Default {
             given.push(setting(key.name, value.unwrap_or_default()));
@@ -125,6 +127,7 @@ pub(crate) fn account_settings(broker: &BrokerConfig) -> Settings {
     settings
 }
 
+/// Whether the broker's account is an admin in its ACL file. The secret is verified by signing an empty challenge.
 fn signs_as_admin(broker: &BrokerConfig) -> bool {
     let Some((access_key, secret)) = own_account(broker) else {
         return false;

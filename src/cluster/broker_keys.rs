@@ -60,6 +60,7 @@ impl ClusterBuilder {
             program: Program::Cluster,
             presets: self.presets(plan),
             user: self.sources.clone(),
+            // The quotient is the `brokerId`: 0 for a master, 1 for its first slave, and so on.
             fixed: match plan.index / self.brokers {
                 0 => Vec::new(),
                 id if self.elects_masters() => vec![setting("brokerId", id)],

@@ -82,6 +82,7 @@ impl ClusterBuilder {
                 folder.display()
             )));
         }
+        // The first broker name beyond those of this start. If it has a store, an earlier start had more brokers.
         let left_out = broker_name(self.brokers);
         if has_catalog && folder.join(&left_out).exists() {
             tracing::warn!(
@@ -120,8 +121,8 @@ impl ClusterBuilder {
             return Ok(());
         }
         let Security { tls, account, .. } = self.security()?;
-        // If the only broker set was restored from a backup, no other set depends on the catalog, so the backup's
-        // settings win.
+        // A sole broker set that does not follow the existing catalog (`Outside`) was restored from a backup. No other
+        // set depends on the catalog, so it joins, and the backup's settings win.
         let is_restored = self.catalog == CatalogMode::InNewFolder
             && self.brokers == 1
             && memberships == [CatalogMembership::Outside];

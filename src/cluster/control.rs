@@ -150,6 +150,7 @@ impl Roles {
         let (found, count) = match role {
             Role::Broker(index) => broker(&self.masters, index),
             Role::Slave(index) => broker(&self.slaves, index),
+            // The count is used only in the error, when there is no proxy.
             Role::Proxy => (self.proxy.as_ref().map(|_| RoleIndex::Proxy), 0),
             Role::NameServer(index) => {
                 let count = self.name_servers.len();
@@ -169,8 +170,8 @@ impl Roles {
         found.ok_or(RoleError::Unknown { role, count })
     }
 
-    async fn stop_one(&mut self, member: RoleIndex) -> Result<(), RoleError> {
-        match member {
+    async fn stop_one(&mut self, role_index: RoleIndex) -> Result<(), RoleError> {
+        match role_index {
             RoleIndex::NameServer(index) => {
                 let slot = &mut self.name_servers[index];
                 slot.stop(async |server| server.stop(DRAIN_TIMEOUT).await)
@@ -211,6 +212,7 @@ impl ClusterBuilder {
             let mut restart_requests = JoinSet::new();
             for (index, slot) in roles.brokers.iter().enumerate() {
                 if let Some(running) = slot.running() {
+                    // A broker requests its restart by cancelling this token.
                     let restart_requested = running.broker.start_again.clone();
                     restart_requests.spawn(async move {
                         restart_requested.cancelled().await;
@@ -222,7 +224,7 @@ impl ClusterBuilder {
                 command = commands.recv() => {
                     let Some(RoleCommand { action, role, done }) = command else { return };
                     let result = match roles.find(role) {
-                        Ok(member) => self.execute(action, member, folder, roles).await,
+                        Ok(role_index) => self.execute(action, role_index, folder, roles).await,
                         Err(error) => Err(error),
                     };
                     let _ = done.send(result);
@@ -239,15 +241,15 @@ impl ClusterBuilder {
     async fn execute(
         &self,
         action: Action,
-        member: RoleIndex,
+        role_index: RoleIndex,
         folder: &Path,
         roles: &mut Roles,
     ) -> Result<(), RoleError> {
         if matches!(action, Action::Stop | Action::Restart) {
-            roles.stop_one(member).await?;
+            roles.stop_one(role_index).await?;
         }
         if matches!(action, Action::Start | Action::Restart) {
-            match member {
+            match role_index {
                 RoleIndex::NameServer(index) => {
                     self.resume_name_server(index, folder, roles).await?
                 }
@@ -296,7 +298,8 @@ impl ClusterBuilder {
                 if missing.is_empty() {
                     break;
                 }
-                // By itself, a broker would try again only after a pause of up to `registerNameServerPeriod`.
+                // Trigger a registration now. By itself, a broker would try again only after up to
+                // `registerNameServerPeriod`.
                 for server in missing {
                     server.broker.registration.changed();
                 }
@@ -334,6 +337,7 @@ impl ClusterBuilder {
             let error = StartError::Listen(minimq_remoting::cannot_listen(&address, &in_use));
             return Err(self.broker_start_error(index, error));
         }
+        // Wait until the broker has the cluster-wide settings, and so serves clients.
         wait_for_catch_up([&running]).await;
         roles.brokers[index].set_running(running);
         Ok(())
@@ -357,6 +361,7 @@ impl ClusterBuilder {
         let Some(ports) = roles.filter_servers[index].ports_if_stopped() else {
             return Ok(());
         };
+        // Each broker has `filter_servers` consecutive ones, so the quotient is the broker's index.
         let running = self.start_filter_server(index / self.filter_servers, roles, ports)?;
         if tokio::time::timeout(REGISTRATION_TIMEOUT, running.registered())
             .await

@@ -68,15 +68,17 @@ impl Roles {
         all.join(";")
     }
 
+    /// Lets clients in this process reach each name server at its listen address when they are given its advertised
+    /// address.
     fn register_name_server_ports(&mut self) {
-        let has_rules = self
+        let has_access_control = self
             .running_brokers()
             .any(|running| running.broker.access.is_some());
         for slot in &self.name_servers {
             let advertised = SocketAddr::new(self.host, slot.address().port()).to_string();
             self.name_server_ports.push(LocalServer::register(
                 slot.address(),
-                has_rules.then_some(self.host),
+                has_access_control.then_some(self.host),
                 move |address| address == advertised,
             ));
         }
@@ -177,11 +179,11 @@ impl Roles {
         for filter_server in filter_servers.filter_map(Slot::into_running) {
             filter_server.stop(DRAIN_TIMEOUT).await;
         }
-        // Slaves stop last, so that they copy everything that the masters store.
+        // With fixed masters, slaves stop last, so that they copy everything that the masters store.
         let brokers = self.brokers.into_iter().filter_map(Slot::into_running);
         let (mut first, mut last): (Vec<_>, Vec<_>) = brokers.partition(is_master);
         if self.elects {
-            // Slaves stop first, because a remaining slave would be elected master.
+            // With elections, slaves stop first, because a remaining slave would be elected master.
             std::mem::swap(&mut first, &mut last);
         }
         let mut stopped = Ok(());
@@ -203,6 +205,8 @@ fn is_master(running: &Running) -> bool {
 }
 
 impl ClusterBuilder {
+    /// Starts the name servers, then the brokers with their filter servers, sets up the catalog (the cluster-wide
+    /// settings), and starts the proxy. Only a failure of the proxy is tolerated.
     pub(super) async fn start_roles(&self, folder: &Path) -> Result<Roles, ClusterError> {
         let listen = (self.host, self.ports);
         let name_servers =
@@ -273,6 +277,7 @@ impl ClusterBuilder {
             .map_err(|error| error.to_string())?;
         let mut keys = BrokerConfig::clone(&config.get());
         keys.grpc.port = port.unwrap_or(keys.grpc.port);
+        // Only at its first start may the proxy move to a free port if its own is in use.
         proxy::start(&keys, &roles.local_brokers, port.is_none())
     }
 

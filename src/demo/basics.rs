@@ -118,6 +118,7 @@ impl Tour {
         let (consumer, seen) = start_recording(consumer, sequence_id).await?;
         self.wait_for_zero_lag(FILTERED_GROUP, &consumer).await?;
         consumer.shutdown().await;
+        // The filter keeps the multiples of 3 among the new ids, 100 to 119.
         let expected = [102, 105, 108, 111, 114, 117];
         check(seen.sorted() == expected, || {
             format!(
@@ -147,7 +148,8 @@ impl Tour {
         let filter_stats = self.filter_stats(FILTERED_GROUP).await?;
         let sum = |of: fn(&FilterStats) -> i64| filter_stats.iter().map(of).sum::<i64>();
         let (received, matched) = (sum(|stats| stats.received), sum(|stats| stats.matched));
-        // These are lower bounds: long polls still open when the group left have also filtered some messages.
+        // 36 ids match: 12, 15, … 117. The counts are lower bounds, because long polls still open when the group left
+        // have also filtered some messages.
         check(
             received >= i64::from(MESSAGES + EXTRA_MESSAGES)
                 && matched >= 36

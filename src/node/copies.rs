@@ -39,6 +39,8 @@ impl<'s> CopiesAdjuster<'s> {
         member: &Membership,
     ) -> Result<(), Problem> {
         let (folder, majority) = (&self.settings.folder, self.settings.topology.majority());
+        // Continue only to raise the number (enough brokers are in sync) or to lower it (this broker is master or
+        // slave, and the unlisted brokers are removed).
         match folder.copies().cmp(&majority) {
             Ordering::Less if member.in_sync >= majority => {}
             Ordering::Greater if member.has_role => self.check_removals().await?,
@@ -52,6 +54,8 @@ impl<'s> CopiesAdjuster<'s> {
         Ok(())
     }
 
+    /// Fails unless the name servers confirm that the broker set has no members beyond `--peers`. A `brokerId` is an
+    /// index in that list.
     async fn check_removals(&mut self) -> Result<(), Problem> {
         let (set, copies) = (&self.settings.topology.set, self.settings.folder.copies());
         let members = tokio::time::timeout(QUERY_TIMEOUT, self.member_ids()).await;

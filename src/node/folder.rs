@@ -126,6 +126,8 @@ pub(super) struct NodeFolder {
 }
 
 impl NodeFolder {
+    /// Opens or creates the folder, checks that it belongs to this node, and creates the subfolders and files that a
+    /// first start needs.
     pub(super) fn open(options: &Options, topology: &NodeTopology) -> Result<Self, String> {
         if topology.set.is_empty() || topology.set.starts_with('.') || topology.set.contains('/') {
             return Err(format!(
@@ -172,8 +174,9 @@ impl NodeFolder {
         if is_new {
             record.write(&folder.path)?;
         }
-        // Create an empty user file. The first user is added only later, and a broker that has been part of its set
-        // treats a missing file as lost users.
+        // At the first start with a cluster key, create an empty user file: the first user is added only later, and a
+        // broker that has been part of its set treats a missing file as lost users. If the revision file exists, users
+        // have been replicated before, so the loss must not be hidden.
         let users = folder.users().join(USERS_FILE);
         if options.key.is_some()
             && !users.exists()

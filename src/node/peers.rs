@@ -56,6 +56,7 @@ impl FromStr for ListedPeer {
             )
         };
         let (host, port) = match text.rsplit_once(':') {
+            // The last colon starts a port, unless it is inside an IPv6 address.
             Some((host, port)) if text.parse::<Ipv6Addr>().is_err() && !text.ends_with(']') => {
                 let port = port
                     .parse()
@@ -175,6 +176,7 @@ impl NodeTopology {
                 twice.name()
             ));
         }
+        // Resolve all names until exactly one peer is this machine. Print the reason for waiting whenever it changes.
         let listed = Vec::from_iter(all.iter().map(|peer| peer.address()));
         let mut announced = String::new();
         let (slot, addresses) = loop {
@@ -192,26 +194,29 @@ impl NodeTopology {
         };
         let local_ip =
             local_address(options, &addresses[slot]).unwrap_or(Ipv4Addr::LOCALHOST.into());
-        // Debian maps a machine's own name to loopback, so that alone does not show that the cluster is on one machine.
-        let is_on_loopback = addresses
+        // Choose the listen address: loopback if the whole cluster is on it, or else all addresses of the IP version
+        // that leads to the peers. Debian maps a machine's own name to loopback, so this node must also be listed by a
+        // literal address or `localhost`.
+        let are_all_on_loopback = addresses
             .iter()
             .all(|found| found.iter().any(IpAddr::is_loopback));
-        let is_named_loopback = !is_machine_name(&peers[slot].host);
-        let outward = match local_ip.is_loopback() && !is_named_loopback {
+        let is_literal_or_localhost = !is_machine_name(&peers[slot].host);
+        let outward_ip = match local_ip.is_loopback() && !is_literal_or_localhost {
             true => own_ip_towards(&listed).await,
             false => local_ip,
         };
-        let listen = match outward {
-            _ if is_on_loopback && is_named_loopback => local_ip,
+        let listen = match outward_ip {
+            _ if are_all_on_loopback && is_literal_or_localhost => local_ip,
             IpAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
             IpAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
         };
-        if local_ip.is_loopback() && is_named_loopback && !is_on_loopback {
+        if local_ip.is_loopback() && is_literal_or_localhost && !are_all_on_loopback {
             return Err(format!(
                 "other machines cannot reach this one as {}: put its name or its address in --peers",
                 peers[slot].name()
             ));
         }
+        // By default the first set is `broker-a`, and a further set is named after its first machine.
         let set = match (options.setting("brokerName"), &joined) {
             (Some(name), _) => name.to_owned(),
             (None, None) => broker_name(0),
@@ -266,6 +271,7 @@ fn local_address(options: &Options, addresses: &[IpAddr]) -> Option<IpAddr> {
         .iter()
         .copied()
         .filter(is_allowed)
+        // An address belongs to this machine if a socket can be bound to it.
         .filter(|ip| reserve(SocketAddr::new(*ip, 0)).is_ok());
     local.min_by_key(IpAddr::is_ipv6)
 }
@@ -277,6 +283,8 @@ enum NoSlot {
     Misconfigured(String),
 }
 
+/// Finds the one peer that is this machine and matches `--host` and `--port`. `addresses` has the resolved addresses of
+/// each peer, by slot.
 fn local_slot(
     options: &Options,
     peers: &[Peer],
@@ -289,7 +297,7 @@ fn local_slot(
     let local_slots = Vec::from_iter(
         candidates().filter(|slot| local_address(options, &addresses[*slot]).is_some()),
     );
-    let has_name = |slot: usize| is_machine_name(&peers[slot].host);
+    let is_dns_name = |slot: usize| is_machine_name(&peers[slot].host);
     let is_on_loopback = |slot: usize| addresses[slot].iter().any(IpAddr::is_loopback);
     let describe = |slots: &[usize]| {
         let lines = slots
@@ -313,7 +321,7 @@ fn local_slot(
         [slot] => return Ok(slot),
         [] if let Some(host) = options.host
             && let Some(slot) =
-                candidates().find(|slot| has_name(*slot) && is_on_loopback(*slot)) =>
+                candidates().find(|slot| is_dns_name(*slot) && is_on_loopback(*slot)) =>
         {
             NoSlot::Misconfigured(format!(
                 "{} on this machine, so a node that listens only on {host} could not reach itself. Give that name the address {host} in \
@@ -321,7 +329,7 @@ fn local_slot(
                 describe(&[slot])
             ))
         }
-        [] if candidates().any(has_name) => NoSlot::AwaitsDns(format!(
+        [] if candidates().any(is_dns_name) => NoSlot::AwaitsDns(format!(
             "waiting for an address of this machine{limits} among the names in --peers: {}. DNS may be behind. If this lasts, correct the \
              list, DNS or /etc/hosts",
             describe(&all)
@@ -333,7 +341,7 @@ fn local_slot(
         // Two nodes cannot share an address and port, so DNS is stale: this machine has taken over a peer's former
         // address.
         [a, b]
-            if (has_name(a) || has_name(b))
+            if (is_dns_name(a) || is_dns_name(b))
                 && peers[a].port == peers[b].port
                 && addresses[a] == addresses[b] =>
         {

@@ -68,9 +68,12 @@ impl<'s> ReadinessMonitor<'s> {
         }
     }
 
+    /// One check: publishes the node's problems, and runs the setup steps that are due. Until the node is first ready,
+    /// also prints why it is not.
     async fn advance(&mut self, roles: &Roles<'_>, broker: &Running) {
         let member = membership(broker);
         let mut member_problems = self.membership_problems(roles, &member);
+        // Adjust `minInSyncReplicas` if machines were added or removed.
         member_problems.extend(self.copies.adjust(roles, &member).await.err());
         let mut problems = member_problems.clone();
         if problems.is_ready() {
@@ -139,6 +142,7 @@ impl<'s> ReadinessMonitor<'s> {
         let (name_server, set) = (roles.name_server.as_ref()?, &self.settings.topology.set);
         let keys = running.broker.config.get();
         // Consult the replicated topic table, because the master's `autoCreateTopicEnable` may differ from this node's.
+        // If the broker has the template topic for auto-creation, require a route for it too.
         let template =
             Some(AUTO_CREATE_TOPIC).filter(|topic| running.broker.topics.contains(topic));
         (!name_server.routes_to(&keys.broker.broker_cluster_name, set, template)).then(|| {
@@ -164,6 +168,7 @@ impl<'s> ReadinessMonitor<'s> {
         }
     }
 
+    /// Runs when the node is first ready: starts the console, and prints the addresses.
     async fn welcome(&mut self, roles: &Roles<'_>) {
         let settings = self.settings;
         roles.wait_for_filter_server().await;

@@ -24,7 +24,8 @@ const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) fn check_ports(options: &Options, topology: &NodeTopology) -> Result<(), String> {
     let ports = topology.local_peer().ports();
     let broker = ports.broker(0);
-    let has_usual_proxy = options.has_proxy() && options.setting("grpcServerPort").is_none();
+    let uses_default_proxy_port =
+        options.has_proxy() && options.setting("grpcServerPort").is_none();
     for (role, port, is_needed) in [
         (
             "name server",
@@ -39,7 +40,7 @@ pub(super) fn check_ports(options: &Options, topology: &NodeTopology) -> Result<
             ports.filter_server(),
             options.filter_servers > 0,
         ),
-        ("proxy", ports.proxy(), has_usual_proxy),
+        ("proxy", ports.proxy(), uses_default_proxy_port),
     ] {
         let address = SocketAddr::new(topology.listen, port);
         if is_needed && let Err(error) = TcpListener::bind(address) {
@@ -113,6 +114,7 @@ impl<'s> Roles<'s> {
             self.proxy = Some(proxy::start(
                 &settings.proxy(&keys),
                 &self.local_brokers,
+                // Do not move to a free port if the configured one is in use.
                 false,
             )?);
         }
@@ -179,11 +181,13 @@ impl<'s> Roles<'s> {
     pub(super) async fn next_restart_request(&self) -> Result<Restart, String> {
         let name_server = async { Some(self.name_server.as_ref()?.ended().await) };
         let broker = async {
+            // The broker requests its restart by cancelling this token.
             self.broker.as_ref()?.broker.start_again.cancelled().await;
             Some(())
         };
         tokio::select! {
             Some(ending) = name_server => match ending {
+                // The name server has replaced its Raft log, and rejoins as a new member.
                 Ending::Renewed(_) => Ok(Restart::NameServer),
                 Ending::Failed(reason) => Err(reason),
             },

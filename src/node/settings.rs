@@ -98,7 +98,8 @@ impl Settings<'_> {
             setting("brokerName", &topology.set),
             setting("brokerIP1", &topology.local_peer().host),
             setting("grpcServerPort", ports.proxy()),
-            // The broker chooses its lease by this key when it starts. A set that is still growing lowers it afterwards.
+            // Start with a majority, because the broker chooses its kind of master lease by this key at startup. While
+            // new peers still copy the log, the node lowers the value after the start.
             setting(MIN_IN_SYNC, topology.majority()),
             setting("flushDiskType", "SYNC_FLUSH"),
             setting("cleanFileForciblyEnable", false),
@@ -120,6 +121,7 @@ impl Settings<'_> {
         defaults
     }
 
+    /// The broker keys that the operator cannot override.
     fn derived_broker_keys(&self) -> Pairs {
         let topology = &self.topology;
         let mut derived = vec![
@@ -142,6 +144,8 @@ impl Settings<'_> {
         derived
     }
 
+    /// Loads the broker's configuration. In rising precedence: the node's defaults, the operator's keys, the derived
+    /// keys.
     pub(super) fn broker(&self) -> Result<Config<BrokerConfig>, String> {
         if self.key.is_some() && self.options.setting("tls.server.mode") == Some("disabled") {
             return Err("--set tls.server.mode=disabled: nodes with a key reach each other over TLS. Use permissive, or --insecure".to_owned());
@@ -168,6 +172,7 @@ impl Settings<'_> {
     fn shared_with(&self, broker: &BrokerConfig) -> Pairs {
         let mut shared = self.tls();
         shared.extend(security::account_settings(broker));
+        // `show` visits each key with its value. The metrics keys are shared, except the port.
         broker.show(&mut |key, value| {
             if key.name.starts_with("metrics") && key.name != "metricsPromExporterPort" {
                 shared.extend(
@@ -257,6 +262,7 @@ impl Settings<'_> {
     }
 }
 
+/// Why an environment variable for this broker key has no effect, if so.
 fn why_variable_is_ignored(key: &str) -> Option<&'static str> {
     match key {
         // The node chooses its folder and checks its ports by these keys, and gives them to its certificate and its other roles.

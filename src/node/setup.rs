@@ -75,6 +75,8 @@ impl<'s> Setup<'s> {
         }
     }
 
+    /// Returns `Ok(None)` if the setup is complete, `Ok(Some(reason))` if it has to wait, and an error if a step has
+    /// failed.
     async fn take_steps(
         &mut self,
         roles: &Roles<'_>,
