@@ -40,6 +40,7 @@ impl Admin {
     pub async fn cluster_info_at(&self, name_server: &str) -> Result<ClusterInfo> {
         let request = with_lookup_fields(Command::request(request::GET_BROKER_CLUSTER_INFO));
         let answer = self.call(name_server, request).await?;
+        // Cache the answer's gateway and broker identity details only if this is one of the client's own name servers.
         if self.core.name_servers.list().contains(&name_server.into()) {
             self.core.name_servers.record(&answer);
         }
@@ -81,8 +82,8 @@ impl Admin {
         let request = Command::request(request::CONTROLLER_GET_METADATA_INFO);
         let answer = self.call(name_server, request).await?;
         let metadata: GetMetaDataResponse<'_> = header_of(name_server, &answer)?;
-        // Prefer the address that we dialled: behind a mapped port, the leader's advertised address may lead to another
-        // cluster.
+        // If the leader itself has answered, and not through a gateway (proxy), return the address that we dialled:
+        // behind a mapped port, its advertised address may lead to another cluster.
         if metadata.is_leader && !answer.ext.contains(GATEWAY_FIELD) {
             return Ok(Some(name_server.to_owned()));
         }

@@ -172,6 +172,7 @@ impl Admin {
             }
             Err(error) => (TrackState::Unknown, Some(error.to_string())),
         };
+        // Offsets show only that the group has passed the message. An attached filter may still have dropped it.
         if state != TrackState::ConsumedButFiltered
             && let Some(verdict) = self.filter_verdict(message, set, group).await
         {
@@ -192,6 +193,8 @@ impl Admin {
         }
     }
 
+    /// Finds the set that stores the message: by the broker name of its queue, as the only set, or by the address in
+    /// its offset id.
     async fn broker_set_of(&self, message: &Delivery) -> BrokerSetLookup {
         let mut sets = self.cluster_info().await?.broker_addr_table;
         if let Some(named) = sets.remove(&message.queue().broker_name) {
@@ -214,9 +217,11 @@ impl Admin {
         group: &str,
     ) -> Result<(TrackState, Option<String>)> {
         let connections = self.consumer_connections(group, None).await?;
-        let received = self.received_queues(group).await?;
-        // The SDKs' simple consumers report the pull type, although they use receive mode (RocketMQ's POP).
-        if received.is_empty()
+        let receive_mode_queues = self.received_queues(group).await?;
+        // Pull consumers manage their own offsets, so their progress is unknown. The reported type alone does not
+        // identify them: the gRPC SDKs' simple consumers report it too, but use receive mode (RocketMQ's POP), in which
+        // single messages are acknowledged.
+        if receive_mode_queues.is_empty()
             && !matches!(
                 connections.consume_type,
                 Some(ConsumeType::ConsumePassively | ConsumeType::ConsumePop)
@@ -224,6 +229,7 @@ impl Admin {
         {
             return Ok((TrackState::Pull, None));
         }
+        // Find the group's progress in the message's queue.
         let record = message.record();
         let stats = self.consume_stats(group, Some(record.topic())).await?;
         let set = set.clone()?;
@@ -238,24 +244,30 @@ impl Admin {
         let Some((queue, offsets)) = entry else {
             return Ok((TrackState::Unknown, None));
         };
-        let (in_flight_range, offset) =
-            match received.iter().find(|progress| progress.queue == *queue) {
-                Some(progress) => (
-                    progress.oldest_offset..progress.cursor,
-                    record.queue_offset(),
-                ),
-                None => (
-                    offsets.consumer_offset..offsets.consumer_offset,
-                    record.queue_offset(),
-                ),
-            };
-        if in_flight_range.contains(&offset) && in_flight_range.start < offset {
+        // All messages before this range are consumed. In receive mode it spans from the oldest unacknowledged message
+        // to the next undelivered one. Otherwise it is empty, at the committed offset.
+        let (in_flight_range, message_offset) = match receive_mode_queues
+            .iter()
+            .find(|progress| progress.queue == *queue)
+        {
+            Some(progress) => (
+                progress.oldest_offset..progress.cursor,
+                record.queue_offset(),
+            ),
+            None => (
+                offsets.consumer_offset..offsets.consumer_offset,
+                record.queue_offset(),
+            ),
+        };
+        // Within the range, only the first message is known to be unacknowledged.
+        if in_flight_range.contains(&message_offset) && in_flight_range.start < message_offset {
             let why = "the group receives single messages, and has not acknowledged an earlier one";
             return Ok((TrackState::Unknown, Some(why.to_owned())));
         }
-        if in_flight_range.start <= offset {
+        if in_flight_range.start <= message_offset {
             return Ok((TrackState::NotConsumedYet, None));
         }
+        // The group has passed the message. Check whether its subscription matches it.
         let matches_filter = match connections.subscription_table.get(record.topic()) {
             None => true,
             Some(subscription) if subscription.class_filter_mode => {
@@ -263,6 +275,7 @@ impl Admin {
                 return Ok((TrackState::Unknown, Some(why.to_owned())));
             }
             Some(subscription) if subscription.expression_type == "SQL92" => {
+                // Let the broker evaluate the expression, by pulling at the message's offset.
                 let pull = PullRequest {
                     queue,
                     expression: Expression::Sql(&subscription.sub_string),

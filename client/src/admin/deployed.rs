@@ -62,15 +62,15 @@ pub struct ClusterFilters {
 impl ClusterFilters {
     /// Finds a version of a filter (0 means the newest), and a broker that has it.
     pub fn find(&self, name: &str, version: i32) -> Result<(&FilterVersion, &BrokerFilters)> {
-        let all = self.brokers.iter().flat_map(|broker| {
+        let versions = self.brokers.iter().flat_map(|broker| {
             broker
                 .filters
                 .versions
                 .iter()
                 .map(move |entry| (entry, broker))
         });
-        let found =
-            all.filter(|(entry, _)| entry.name == name && [0, entry.version].contains(&version));
+        let found = versions
+            .filter(|(entry, _)| entry.name == name && [0, entry.version].contains(&version));
         let newest = found.max_by_key(|(entry, _)| (entry.version, entry.deployed_timestamp));
         newest.ok_or_else(|| Error::FilterNotFound {
             filter: match version {
@@ -107,6 +107,7 @@ impl ClusterFilters {
 
     /// Combines the per-broker outcomes of a change. Fails if no broker has applied it.
     fn summarize_change(&self, version: i32, outcomes: Vec<Result<()>>) -> Result<FilterChange> {
+        // `SideEffects` keeps the returned error from claiming "never sent" if another broker's request was sent.
         let effects = SideEffects::of(&outcomes);
         let (mut done, mut missed) = (Vec::new(), Vec::new());
         for (broker, outcome) in self.brokers.iter().zip(outcomes) {
@@ -140,10 +141,12 @@ pub struct FilterChange {
     pub missed: Vec<(String, Error)>,
 }
 
+/// Builds a request with the given code about one version of a filter.
 fn version_request(code: i32, name: &str, version: i32) -> Command {
     Command::request_with(code, &FilterVersionRequest { name, version })
 }
 
+/// Builds the request that reads the attachment of one group and topic.
 pub(super) fn attachment_request(group: &str, topic: &str) -> Command {
     Command::request(request::GET_DEPLOYED_FILTERS)
         .with_ext("consumerGroup", group)
@@ -173,6 +176,7 @@ impl Admin {
         let sets = self.cluster_info().await?.broker_addr_table;
         let requests = sets.values().map(|set| async {
             let broker_name = set.broker_name.clone();
+            // Broker id 0 is the master.
             let Some(addr) = set.broker_addrs.get(&0).cloned() else {
                 return Err(Error::NoMaster { broker_name });
             };
@@ -210,18 +214,18 @@ impl Admin {
         topic: &str,
     ) -> Result<Option<AttachedFilter>> {
         let request = attachment_request(group, topic);
-        let all = self
+        let listing = self
             .fetch(addr, request, DeployedFilters::from_json)
             .await?;
-        let mut attached = all.attached.into_iter();
+        let mut attached = listing.attached.into_iter();
         Ok(attached
             .find(|entry| entry.attachment.group == group && entry.attachment.topic == topic))
     }
 
     /// Downloads the module of a filter version (0 means the newest).
     pub async fn filter_module(&self, name: &str, version: i32) -> Result<(FilterVersion, Bytes)> {
-        let all = self.list_filters_checking_access(name, version).await?;
-        let (found, broker) = all.find_unambiguous(name, version)?;
+        let cluster_filters = self.list_filters_checking_access(name, version).await?;
+        let (found, broker) = cluster_filters.find_unambiguous(name, version)?;
         Ok((found.clone(), self.module_at(broker, found).await?))
     }
 
@@ -232,9 +236,9 @@ impl Admin {
         name: &str,
         version: i32,
     ) -> Result<ClusterFilters> {
-        let all = self.deployed_filters().await?;
-        if all.find(name, version).is_err()
-            && let Some(broker) = all.brokers.first()
+        let cluster_filters = self.deployed_filters().await?;
+        if cluster_filters.find(name, version).is_err()
+            && let Some(broker) = cluster_filters.brokers.first()
         {
             let request = version_request(request::GET_FILTER_MODULE, name, version);
             if let Err(error) = self.call(&broker.addr, request).await
@@ -243,7 +247,7 @@ impl Admin {
                 return Err(error);
             }
         }
-        Ok(all)
+        Ok(cluster_filters)
     }
 
     async fn module_at(&self, broker: &BrokerFilters, version: &FilterVersion) -> Result<Bytes> {
@@ -258,13 +262,14 @@ impl Admin {
         name: &str,
         module: impl Into<Bytes>,
     ) -> Result<FilterChange> {
-        let all = self.deployed_filters().await?;
-        let version = all
+        let cluster_filters = self.deployed_filters().await?;
+        // Version 0 selects the newest version.
+        let version = cluster_filters
             .find(name, 0)
             .map_or(1, |(newest, _)| newest.version.saturating_add(1));
         let request =
             version_request(request::DEPLOY_FILTER, name, version).with_body(module.into());
-        self.change_all(&all, version, |_| vec![request.clone()])
+        self.change_all(&cluster_filters, version, |_| vec![request.clone()])
             .await
     }
 
@@ -274,32 +279,37 @@ impl Admin {
         if attachment.expression().is_some() {
             return self.attach_expression(attachment).await;
         }
-        let all = self
+        let cluster_filters = self
             .list_filters_checking_access(&attachment.name, attachment.version)
             .await?;
-        let (found, source) = all.find_unambiguous(&attachment.name, attachment.version)?;
+        let (found, source) =
+            cluster_filters.find_unambiguous(&attachment.name, attachment.version)?;
+        // Resolve "newest" here, so that all brokers attach the same module.
         let mut attachment = attachment.clone();
         attachment.version = found.version;
         if attachment.hash.is_empty() {
             attachment.hash.clone_from(&found.hash);
         }
         let attach = Command::request(request::ATTACH_FILTER).with_body(attachment.to_wire());
+        // Brokers that lack the version get a deploy request with the module before the attach request.
         let lacks = |broker: &BrokerFilters| broker.version(&found.name, found.version).is_none();
         let mut deploy = version_request(request::DEPLOY_FILTER, &found.name, found.version);
-        if all.brokers.iter().any(lacks) {
+        if cluster_filters.brokers.iter().any(lacks) {
             deploy = deploy.with_body(self.module_at(source, found).await?);
         }
         let requests = |broker: &BrokerFilters| match lacks(broker) {
             true => vec![deploy.clone(), attach.clone()],
             false => vec![attach.clone()],
         };
-        self.change_all(&all, found.version, requests).await
+        self.change_all(&cluster_filters, found.version, requests)
+            .await
     }
 
+    /// Attaches a filter expression, which needs no deployed module and has no version.
     async fn attach_expression(&self, attachment: &FilterAttachment) -> Result<FilterChange> {
-        let all = self.deployed_filters().await?;
+        let cluster_filters = self.deployed_filters().await?;
         let attach = Command::request(request::ATTACH_FILTER).with_body(attachment.to_wire());
-        let calls = all.brokers.iter().map(|broker| async {
+        let calls = cluster_filters.brokers.iter().map(|broker| async {
             let mut outcome = self.call_long(&broker.addr, attach.clone()).await;
             // Only a broker before 0.1.5 treats the attachment as a module, and reports it as not found.
             if let Err(Error::Refused {
@@ -312,13 +322,13 @@ impl Admin {
             }
             outcome.map(drop)
         });
-        all.summarize_change(0, join_all(calls).await)
+        cluster_filters.summarize_change(0, join_all(calls).await)
     }
 
     /// From now on the group gets all messages of the topic again.
     pub async fn detach_filter(&self, group: &str, topic: &str) -> Result<FilterChange> {
-        let all = self.deployed_filters().await?;
-        let found = all
+        let cluster_filters = self.deployed_filters().await?;
+        let found = cluster_filters
             .brokers
             .iter()
             .find_map(|broker| broker.attached(group, topic));
@@ -330,7 +340,7 @@ impl Admin {
         // answer distinguishes a missing permission from a missing attachment.
         let version = found.map_or(0, |found| found.attachment.version);
         let change = self
-            .change_all(&all, version, |_| vec![request.clone()])
+            .change_all(&cluster_filters, version, |_| vec![request.clone()])
             .await?;
         if found.is_none() {
             let filter = format!("of group {group} for topic {topic}");
@@ -341,11 +351,13 @@ impl Admin {
 
     /// Deletes a version, or for 0 all versions. Deletes nothing if one of them is attached at any broker.
     pub async fn delete_filter(&self, name: &str, version: i32) -> Result<FilterChange> {
-        let all = self.list_filters_checking_access(name, version).await?;
-        all.find(name, version)?;
-        let is_selected =
-            |other: &str, number: i32| other == name && [0, number].contains(&version);
-        for broker in &all.brokers {
+        let cluster_filters = self.list_filters_checking_access(name, version).await?;
+        // Fail if the filter does not exist.
+        cluster_filters.find(name, version)?;
+        let is_selected = |filter_name: &str, filter_version: i32| {
+            filter_name == name && [0, filter_version].contains(&version)
+        };
+        for broker in &cluster_filters.brokers {
             let mut attachments = broker
                 .filters
                 .attached
@@ -369,18 +381,18 @@ impl Admin {
                 .map(|entry| version_request(request::DELETE_FILTER, name, entry.version))
                 .collect()
         };
-        self.change_all(&all, version, requests).await
+        self.change_all(&cluster_filters, version, requests).await
     }
 
     /// Sends each broker its requests in order, and all brokers at the same time.
     async fn change_all(
         &self,
-        all: &ClusterFilters,
+        cluster_filters: &ClusterFilters,
         version: i32,
         requests: impl Fn(&BrokerFilters) -> Vec<Command>,
     ) -> Result<FilterChange> {
         let mut changes = Vec::new();
-        for broker in &all.brokers {
+        for broker in &cluster_filters.brokers {
             let requests = requests(broker);
             changes.push(async {
                 let mut effects = SideEffects::None;
@@ -391,6 +403,6 @@ impl Admin {
                 Ok(())
             });
         }
-        all.summarize_change(version, join_all(changes).await)
+        cluster_filters.summarize_change(version, join_all(changes).await)
     }
 }

@@ -27,6 +27,8 @@ impl Admin {
         let request = Command::request(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP)
             .with_body(group.to_wire());
         self.call(addr, request).await?;
+        // Pick a requested RocketMQ 5 setting to name in the error. Without one, or in a dry run, there is nothing to
+        // verify.
         let setting = match &group.extras {
             _ if self.dry_run_log.is_some() => return Ok(()),
             GroupExtras {
@@ -44,6 +46,7 @@ impl Admin {
             _ => return Ok(()),
         };
         let stored = self.full_group(addr, &group.group_name).await;
+        // The group is already written, so a failed read-back must not be reported as "never sent".
         match stored.map_err(|error| SideEffects::Possible.wrap_error(error))? {
             Some(stored) if stored.extras != GroupExtras::default() => Ok(()),
             _ => Err(unsupported_setting(addr, setting)),
@@ -75,6 +78,7 @@ impl Admin {
         group: &SubscriptionGroupConfig,
     ) -> Result<Vec<String>> {
         let mut done = Vec::new();
+        // Once a master has got the change, `track` keeps later errors from claiming "never sent".
         let mut effects = SideEffects::None;
         for (_, addr) in self.masters_to_change(cluster).await? {
             effects.track(self.create_group(&addr, group).await)?;

@@ -27,7 +27,7 @@ use crate::core::header_of;
 use crate::error::{Error, Result};
 use crate::time_limits::FOREVER;
 
-/// How many messages with the same unique key are requested from one broker.
+/// How many messages with the same unique id are requested from one broker.
 const UNIQUE_KEY_LIMIT: i32 = 32;
 /// The delay level with which a message is delivered again soonest.
 const MIN_DELAY_LEVEL: i32 = 1;
@@ -120,7 +120,7 @@ impl Admin {
             .map_err(|error| Error::bad_answer(addr, error))
     }
 
-    /// The message with this id, which may be the broker's or the producer's.
+    /// The message with this id, which is tried first as an offset id and then as a unique id.
     pub async fn message(&self, topic: &str, id: &str) -> Result<Delivery> {
         if let Ok(found) = self.message_by_offset_id(id).await {
             return Ok(found);
@@ -179,7 +179,7 @@ impl Admin {
             Err(error) if error.code() == Some(response::QUERY_NOT_FOUND) => Vec::new(),
             answer => self.decode_deliveries(answer?, None, 0, 0)?,
         };
-        // The index compares only hashes.
+        // Remove hash collisions: the broker's index compares only the hashes of keys.
         if unique {
             found.retain(|message| message.id() == lookup.key);
         } else {
@@ -191,6 +191,7 @@ impl Admin {
         Ok(found)
     }
 
+    /// Runs `query_at` at all brokers of the topic, and sorts the results by store time.
     async fn query(&self, lookup: MessageLookup<'_>, unique: bool) -> Result<Vec<Delivery>> {
         let brokers = self.brokers_of(lookup.topic).await?;
         let requests = brokers
@@ -204,7 +205,7 @@ impl Admin {
                 Err(error) => last_error = Some(error),
             }
         }
-        // If one broker cannot be reached, the results of the others are still returned.
+        // Fail only if nothing was found: one unreachable broker must not hide the results of the others.
         if let (true, Some(error)) = (all.is_empty(), last_error) {
             return Err(error);
         }
@@ -212,16 +213,24 @@ impl Admin {
         Ok(all)
     }
 
+    /// Decodes the records of an answer. Skips unreadable ones, but fails if this build lacks the Cargo feature for a
+    /// body's compression. `queue` and its offset range are known only for a pull; other callers pass `None` and zeros.
     fn decode_deliveries(
         &self,
         answer: Command,
         queue: Option<&MessageQueue>,
-        min: i64,
-        max: i64,
+        min_offset: i64,
+        max_offset: i64,
     ) -> Result<Vec<Delivery>> {
         let queue = queue.map(|queue| std::sync::Arc::new(queue.clone()));
         let read = split_records(answer.body).filter_map(|record| match record {
-            Ok(view) => match Delivery::new(&self.core.settings, view, queue.as_ref(), min, max) {
+            Ok(view) => match Delivery::new(
+                &self.core.settings,
+                view,
+                queue.as_ref(),
+                min_offset,
+                max_offset,
+            ) {
                 Err(error) if error.is_missing_feature() => {
                     Some(Err(Error::invalid("compression", error.to_string())))
                 }
@@ -262,16 +271,17 @@ impl Admin {
             Expression::Tags(tags) => ("TAG", tags),
             Expression::Sql(text) => ("SQL92", text),
         };
-        let hold = i64::try_from(pull.hold.min(FOREVER).as_millis()).unwrap_or(i64::MAX);
+        let hold_ms = i64::try_from(pull.hold.min(FOREVER).as_millis()).unwrap_or(i64::MAX);
         let request_header = PullMessageRequest {
             consumer_group: pull.group,
             topic: &queue.topic,
             queue_id: queue.queue_id,
             queue_offset: pull.offset,
             max_msg_nums: pull.max,
-            sys_flag: sys_flag::pull::build(false, hold > 0, true, false, false),
+            // Only two flags apply: long polling if there is a hold time, and "the request carries its subscription".
+            sys_flag: sys_flag::pull::build(false, hold_ms > 0, true, false, false),
             commit_offset: 0,
-            suspend_timeout_millis: hold,
+            suspend_timeout_millis: hold_ms,
             subscription: Some(text),
             sub_version: 0,
             expression_type: Some(kind),
@@ -361,7 +371,7 @@ impl Admin {
             origin_msg_id: Some(&id),
             origin_topic: Some(message.topic()),
             unit_mode: false,
-            // A dead letter has already reached any lower limit.
+            // Lift the retry limit. Otherwise the broker would turn a dead letter straight back into a dead letter.
             max_reconsume_times: Some(i32::MAX),
             bname: None,
         };

@@ -80,6 +80,7 @@ use crate::time_limits::FOREVER;
 /// Cheap to clone. Clones of a [dry run](Self::dry_run) share the recorded requests.
 #[derive(Clone)]
 pub struct Admin {
+    /// The client's shared connections, routes and settings.
     core: Arc<Core>,
     timeout: Duration,
     /// For requests that any name server can answer.
@@ -134,6 +135,7 @@ impl Admin {
         Ok(self.core.remoting.call(addr, request, self.timeout).await?)
     }
 
+    /// Sends a request, and fails unless the answer is a success. A dry run only records mutating requests.
     async fn call(&self, addr: &str, request: Command) -> Result<Command> {
         if let Some(answer) = self.record_if_dry_run(addr, &request) {
             return Ok(answer);
@@ -178,10 +180,12 @@ impl Admin {
         body_of(&addr, &answer, read)
     }
 
-    /// Sends a request to every name server. Returns the last error.
+    /// Sends a request to every name server, even after a failure. Succeeds only if all do; otherwise returns the last
+    /// error.
     async fn call_all_name_servers(&self, request: Command) -> Result<()> {
         let mut result = Err(Error::NoNameServer);
         let mut failed = false;
+        // Keeps the returned error from claiming "never sent" if another server got the request.
         let mut effects = SideEffects::None;
         for addr in self.name_servers() {
             let answer = self.call(&addr, request.clone()).await;
@@ -245,7 +249,7 @@ fn body_text(addr: &str, answer: &Command) -> Result<String> {
     String::from_utf8(answer.body.to_vec()).map_err(|error| Error::bad_answer(addr, error))
 }
 
-/// The masters among some brokers: (broker name, address).
+/// The masters (broker id 0) among some brokers: (broker name, address).
 pub(crate) fn masters<'a>(
     brokers: impl IntoIterator<Item = &'a BrokerData>,
 ) -> Vec<(String, String)> {

@@ -21,20 +21,21 @@ const QUEUES_PER_SET: i32 = 8;
 const ROUTE_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 impl Admin {
+    /// Creates the topic if it is missing, and waits until the name servers have its route.
     pub(crate) async fn create_topic_unless_exists(&self, topic: &str) -> Result<()> {
         name::check_topic(topic)?;
         if self.count_sets_in_route(topic).await? > 0 {
             return Ok(());
         }
-        let (info, catalogs) = self.cluster_info_with_catalogs().await?;
+        let (info, clusters_with_catalog) = self.cluster_info_with_catalogs().await?;
         let sets = sets_of_only_cluster(&info)?;
         let masters = masters(info.broker_addr_table.values());
-        // Without a catalog, all sets must be up: a set that is down may already have the topic, and if not, it would
-        // never get it.
+        // With a catalog, one running master is enough. Without one, all sets must be up: a set that is down may
+        // already have the topic, and if not, it would never get it.
         if let Some(unavailable) = sets
             .iter()
             .find(|set| masters.iter().all(|(name, _)| name != *set))
-            && (catalogs.is_empty() || masters.is_empty())
+            && (clusters_with_catalog.is_empty() || masters.is_empty())
         {
             return Err(Error::NoMaster {
                 broker_name: unavailable.clone(),
@@ -45,9 +46,11 @@ impl Admin {
             write_queue_nums: QUEUES_PER_SET,
             ..TopicConfig::new(topic)
         };
+        // The number of sets to await in the route. An existing topic's placement is unknown, so one set is enough.
         let expected_sets = if self.any_has_topic(&masters, topic).await? {
             1
-        } else if catalogs.is_empty() {
+        } else if clusters_with_catalog.is_empty() {
+            // Once a master has got the change, `SideEffects` keeps later errors from claiming "never sent".
             let mut effects = SideEffects::None;
             for (_, addr) in &masters {
                 effects.track(self.create_topic(addr, &config).await)?;
@@ -86,9 +89,11 @@ impl Admin {
         match self.topic_entry(addr, &topic.topic_name).await {
             // The topic exists, but only on sets that are down.
             Ok(Some(_)) => return Ok(0),
+            // Ignore an access error: the account may be allowed to create topics but not to read them.
             Err(error) if !error.is_access_failure() => return Err(error),
             _ => {}
         }
+        // List the sets in this master's copy of the catalog.
         let mut sets = self.catalog_standing(addr).await?.sets;
         sets.retain(|_, set| set.state == SetState::Active);
         let running = Vec::from_iter(masters.iter().filter(|(name, _)| sets.contains_key(name)));

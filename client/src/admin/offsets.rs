@@ -111,6 +111,7 @@ impl Admin {
         forward: bool,
     ) -> Result<BTreeMap<MessageQueue, i64>> {
         let mut all = BTreeMap::new();
+        // Once a broker has got the change, `track` keeps later errors from claiming "never sent".
         let mut effects = SideEffects::None;
         for (_, addr) in self.brokers_of(topic).await? {
             let reset = self.reset_offsets_at(&addr, topic, group, timestamp, forward);
@@ -159,7 +160,8 @@ impl Admin {
         Ok(body_of(addr, &answer, ResetOffsetBody::from_json)?.offset_table)
     }
 
-    /// Changes the offsets of a group without running members, queue by queue.
+    /// Changes the offsets of a group without running members, queue by queue. `timestamp` and `forward` are as in
+    /// `reset_offsets`.
     pub async fn reset_offsets_offline(
         &self,
         topic: &str,
@@ -203,10 +205,12 @@ impl Admin {
         let addr = self.core.master_or_slave(queue).await?;
         let broker_offset = self.max_offset(queue).await?;
         let consumer_offset = self.consumer_offset(group, queue).await?;
+        // A timestamp of -1 means the end of the queue.
         let timestamp_offset = match timestamp {
             -1 => broker_offset,
             _ => self.search_offset(queue, timestamp).await?,
         };
+        // Rewinding is always allowed. Moving ahead skips messages, so it needs `forward`.
         let should_move =
             forward || consumer_offset.is_none_or(|current| timestamp_offset <= current);
         let new_offset = if should_move {
@@ -247,7 +251,8 @@ impl Admin {
         Ok(found.consumer_table)
     }
 
-    /// Copies a group's offsets to another group (314), at every broker of the source group.
+    /// Copies a group's offsets to another group (314), at every broker of the source group. Unless `offline` is set,
+    /// skips the topics to which the source group's running members do not subscribe.
     pub async fn clone_offsets(
         &self,
         from: &str,
@@ -282,7 +287,8 @@ impl Admin {
         self.call_long(addr, request).await.map(drop)
     }
 
-    /// The lowest offsets of groups in a topic at a broker, by queue id (308).
+    /// The lowest offset of all groups except `without` in each queue of a topic at a broker, by queue id (308). The
+    /// value is `i64::MAX` where that offset is ahead of the offset of `group`.
     pub async fn correction_offsets(
         &self,
         addr: &str,

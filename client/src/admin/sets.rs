@@ -46,6 +46,7 @@ impl Admin {
 
     /// A topic's entry in a broker's copy of the catalog.
     pub async fn topic_entry(&self, addr: &str, topic: &str) -> Result<Option<TopicEntry>> {
+        // With `SETS_FIELD` present, the broker returns the catalog entry instead of its local settings.
         let request =
             Command::request_with(request::GET_TOPIC_CONFIG, &GetTopicConfigRequest { topic })
                 .with_ext(SETS_FIELD, "*");

@@ -37,6 +37,8 @@ impl Admin {
         key: Option<&str>,
         max: usize,
     ) -> Result<Vec<WaitingMessage>> {
+        // Page through the list until it ends or `max` is reached. The cursor is the timestamp and offset at which the
+        // previous page ended; (-1, -1) requests the first page.
         let (mut messages, mut cursor) = (Vec::new(), Some((-1, -1)));
         while let Some((after_timestamp, after_offset)) = cursor.filter(|_| messages.len() < max) {
             let max_num = i32::try_from(max - messages.len()).unwrap_or(i32::MAX);

@@ -60,6 +60,8 @@ impl Admin {
         if self.dry_run_log.is_some() {
             return Ok(Attributes::new());
         }
+        // Read the topic back, to verify that the added attributes were stored. `wrap_error` keeps a failure here from
+        // claiming that the change was never sent.
         let stored = self
             .full_topics(addr)
             .await
@@ -92,6 +94,7 @@ impl Admin {
             Some(&*changes).filter(|changes| !changes.is_empty()),
         )
         .await?;
+        // There is nothing to verify without attributes, or in a dry run. The first key serves for the error text.
         let Some((key, _)) = attributes
             .clone()
             .next()
@@ -142,6 +145,7 @@ impl Admin {
         topic: &TopicConfig,
     ) -> Result<Vec<String>> {
         let mut done = Vec::new();
+        // Once a master has got the change, `track` keeps later errors from claiming "never sent".
         let mut effects = SideEffects::None;
         for (_, addr) in self.masters_to_change(cluster).await? {
             effects.track(self.create_topic(&addr, topic).await)?;
@@ -196,6 +200,7 @@ impl Admin {
 
     /// Deletes a topic at all masters of a cluster and at all name servers.
     pub async fn delete_topic(&self, topic: &str, cluster: &str) -> Result<()> {
+        // Check first, so that the topic is not deleted at the brokers only to be refused at the name servers.
         self.check_name_server_access().await?;
         let mut effects = SideEffects::None;
         for (_, addr) in self.masters_to_change(cluster).await? {

@@ -119,9 +119,12 @@ pub fn read_traces(bodies: impl IntoIterator<Item = (String, String)>, id: &str)
             let fields: Vec<&str> = record.split(FIELD_SEPARATOR).collect();
             let text = |index: usize| fields.get(index).copied().unwrap_or_default();
             let number = |index: usize| text(index).parse::<i64>().unwrap_or(0);
+            // Records have positional fields. Field 0 is the kind: `Pub` is a send, and `SubBefore` and `SubAfter` are
+            // the start and end of a handler call. The guards compare the message id.
             match text(0) {
                 "Pub" if text(5) == id => {
-                    // Later versions append further fields.
+                    // Field 13 is the success flag. It is read by position, because later versions append further
+                    // fields.
                     let success = text(13) != "false";
                     trace.sends.push(SendTrace {
                         group: text(3).to_owned(),
@@ -136,6 +139,7 @@ pub fn read_traces(bodies: impl IntoIterator<Item = (String, String)>, id: &str)
                     });
                 }
                 "SubBefore" if text(5) == id => {
+                    // Field 4 is the request id.
                     started.insert(
                         text(4).to_owned(),
                         ConsumeTrace {
@@ -149,6 +153,7 @@ pub fn read_traces(bodies: impl IntoIterator<Item = (String, String)>, id: &str)
                     );
                 }
                 "SubAfter" if text(2) == id => {
+                    // Fields 1, 3 and 4 are the request id, the duration in ms and the success flag.
                     ended.insert(text(1).to_owned(), (number(3), text(4) == "true"));
                 }
                 _ => {}
