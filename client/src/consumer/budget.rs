@@ -70,6 +70,8 @@ impl MemoryCharge {
         self.bytes
     }
 
+    /// Changes the charged amount. Shrinking wakes the waiters if the budget was used up before, since only then can
+    /// there be any.
     pub(super) fn resize(&mut self, bytes: usize) {
         let before = std::mem::replace(&mut self.bytes, bytes);
         if bytes >= before {

@@ -9,8 +9,9 @@ use crate::Delivery;
 /// Converts the handler's `output`. Also returns the indexes of the messages whose decode error (from `Delivery::json`)
 /// the handler has returned.
 fn convert<O>(messages: &[Delivery], output: impl Into<O>) -> (O, Vec<usize>) {
-    // The handler may have wrapped the decode error in any other type. The error shares the `Arc` of its reason, so a
-    // second reference shows that the error is still alive: the handler has returned it rather than handled it.
+    // Collect (index, is_returned, reason) for each message that failed to decode. The handler may have wrapped the
+    // decode error in any other type, so it cannot be found by downcasting. But the error shares the `Arc` of its
+    // reason: a second reference shows that it is still alive, and so was returned rather than handled.
     let decode_error_of = |(index, message): (usize, &Delivery)| {
         let reason = message.failure().take_undecodable()?;
         Some((index, Arc::strong_count(&reason) > 1, reason))
@@ -26,7 +27,9 @@ fn convert<O>(messages: &[Delivery], output: impl Into<O>) -> (O, Vec<usize>) {
     let Some(text) = CONVERTED.take() else {
         return (outcome, Vec::new());
     };
+    // `explain` records the text for the message's retry or dead letter.
     messages.iter().for_each(|message| message.explain(&text));
+    // A decode error caused the failure if the handler's error quotes it or still owns it.
     let mut undecodable = Vec::new();
     for (index, is_returned, reason) in reasons {
         if text.contains(&*reason) {

@@ -45,6 +45,8 @@ pub(super) async fn watch_subscriptions(membership: Arc<Membership>) {
     let mut problems = BTreeMap::new();
     loop {
         sleep(CHECK_INTERVAL).await;
+        // A problem is reported for as long as its indicator lives. Indicators not moved back to `problems` are
+        // dropped, which resolves theirs.
         let mut previous_problems = std::mem::take(&mut problems);
         for topic in membership
             .topics()
@@ -53,6 +55,7 @@ pub(super) async fn watch_subscriptions(membership: Arc<Membership>) {
         {
             let topic = topic.name().to_owned();
             let existing = previous_problems.remove(&topic);
+            // If no broker answers, keep the previous result.
             if !has_mixed_subscriptions(&membership, &topic)
                 .await
                 .unwrap_or(existing.is_some())
@@ -85,6 +88,7 @@ async fn has_mixed_subscriptions(membership: &Membership, topic: &str) -> Option
     let header = GetConsumerListByGroupRequest {
         consumer_group: group,
     };
+    // With `COMPARE_FIELD`, the broker compares the members' subscriptions instead of listing the members.
     let request = Command::request_with(request::GET_CONSUMER_LIST_BY_GROUP, &header)
         .with_ext(COMPARE_FIELD, topic);
     let answer = core
@@ -94,7 +98,8 @@ async fn has_mixed_subscriptions(membership: &Membership, topic: &str) -> Option
     Some(
         match answer.ext.get(MISMATCH_FIELD).and_then(Mismatch::from_name) {
             Some(Mismatch::Filters) => true,
-            // A member without the topic does harm only if it gets a share of the queues.
+            // A member without the topic does harm only if it gets a share of the queues. There are no shares in
+            // receive mode (RocketMQ's POP) or with a fixed allocation.
             Some(Mismatch::Topics) => {
                 settings.receiving.is_none() && !matches!(settings.allocation, Allocation::Fixed(_))
             }

@@ -28,6 +28,7 @@ pub(super) type HandlerFn =
     Box<dyn Fn(Vec<Delivery>) -> BoxFuture<'static, Outcomes> + Send + Sync>;
 
 pub(super) struct Handler {
+    /// The consumer's shared state: group, settings and stats.
     pub(super) membership: Arc<Membership>,
     function: HandlerFn,
     /// Limits the number of concurrent handler calls.
@@ -59,6 +60,7 @@ impl Handler {
             .expect("the semaphore is never closed")
     }
 
+    /// Runs the handler between its hooks. A timeout or panic becomes a retry of all messages.
     pub(super) async fn call(
         &self,
         queue: &MessageQueue,
@@ -72,6 +74,8 @@ impl Handler {
         } = &*self.membership;
         let started = Instant::now();
         let hook_scope = HookScope::begin(&self.membership, queue, deliveries);
+        // Records the reason in each message, and returns the retry outcome. An ordered queue pauses for `suspend`
+        // first.
         let retry = |why: String| {
             deliveries
                 .iter()

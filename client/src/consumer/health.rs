@@ -40,7 +40,8 @@ struct HealthState {
     /// Working parts through which messages of the subscribed topics arrive.
     delivering: BTreeSet<IndicatorId>,
     failing: BTreeMap<IndicatorId, FailingPart>,
-    /// The first lost commit that no call has returned yet.
+    /// The first lost commit (an offset that could not be stored, so that messages are redelivered) that no call has
+    /// returned yet.
     lost_commit: Option<Error>,
     /// `None` before the first reader, and after the last event.
     events: Option<broadcast::Sender<ConsumerEvent>>,
@@ -75,11 +76,13 @@ impl HealthState {
         }
     }
 
+    /// Computes the consumer's state from its parts. The first matching rule wins.
     fn derive_state(&self) -> ConsumerState {
         use ConsumerState::{Degraded, Failing, Ready, Starting, Stopped, Stopping};
         match self.state {
             Stopping | Stopped => self.state,
             Starting if !self.untried.is_empty() => Starting,
+            // An untried part is no evidence of recovery, so stay `Failing` until it is tried or some part delivers.
             Failing if !self.untried.is_empty() && self.delivering.is_empty() => Failing,
             _ if self.failing.is_empty() => Ready,
             _ if self.delivering.is_empty() && self.has_member_problem() => Failing,
@@ -225,6 +228,7 @@ impl Health {
             .await;
     }
 
+    /// Waits until all parts are tried and the consumer is not failing. Fails on a stop or a non-retryable problem.
     pub(super) async fn ready(&self) -> Result<()> {
         self.wait_for(|inner| {
             if matches!(
@@ -290,6 +294,7 @@ impl HealthIndicator {
         if self.is_healthy() {
             return;
         }
+        // A topic part only finds queues, and the retry topic carries no new messages, so neither counts as delivering.
         let delivers = match &self.part {
             ConsumerPart::Topic(_) => false,
             ConsumerPart::Queue(MessageQueue { topic, .. })
@@ -320,9 +325,9 @@ impl HealthIndicator {
                     .map_or_else(SystemTime::now, |previous| previous.problem.since),
             };
             let is_logged = previous.is_some() || !error.is_retryable();
-            let same_kind =
+            let previous_of_same_kind =
                 previous.filter(|previous| previous.problem.error.kind() == error.kind());
-            if same_kind.is_none() {
+            if previous_of_same_kind.is_none() {
                 inner.emit(ConsumerEvent::Problem(problem.clone()));
             }
             inner.failing.insert(
@@ -333,7 +338,8 @@ impl HealthIndicator {
                     scope: self.scope,
                 },
             );
-            is_logged && !same_kind.is_some_and(|same_kind| same_kind.is_logged)
+            // Warn unless this kind of error has already been logged.
+            is_logged && !previous_of_same_kind.is_some_and(|previous| previous.is_logged)
         });
         if must_warn {
             tracing::warn!(group = self.health.group, %error, "{} is held up; the consumer keeps trying", self.part);

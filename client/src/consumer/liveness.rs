@@ -33,7 +33,9 @@ pub(super) const LONG_POLL_MARGIN: Duration = Duration::from_secs(10);
 pub(super) struct LongPoll<'a> {
     pub(super) addr: &'a str,
     pub(super) topic: &'a str,
+    /// How long the server may hold the request.
     pub(super) hold: Duration,
+    /// Reports the health of the polled queue or broker to the consumer's status.
     pub(super) indicator: &'a HealthIndicator,
 }
 
@@ -85,10 +87,11 @@ impl Liveness {
         Box::pin(self.watch(poll, has_alternative)).await;
     }
 
+    /// Mirrors the server's probe results in the poll's indicator, until the poll can fail over.
     async fn watch(self: &Arc<Self>, poll: LongPoll<'_>, has_alternative: impl Fn() -> bool) {
         let mut probe_error = self.subscribe(poll);
-        // A request without a hold time counts as healthy only when it is answered itself, because a probe can overtake
-        // it.
+        // Whether a successful probe may mark the poll as healthy. Not for a request without a hold time: its own
+        // answer is due at once, and a probe could overtake it.
         let mut is_probe_enough = !poll.hold.is_zero();
         loop {
             let error = probe_error.borrow_and_update().clone();
@@ -124,6 +127,7 @@ impl Liveness {
         }
     }
 
+    /// Subscribes to the server's probe results, and starts its probe task if there is none.
     fn subscribe(self: &Arc<Self>, poll: LongPoll<'_>) -> watch::Receiver<Option<Error>> {
         let mut servers = self.servers.lock();
         let probe_error = servers.entry(poll.addr.to_owned()).or_insert_with(|| {
@@ -147,16 +151,20 @@ impl Liveness {
         };
         loop {
             let before = received();
-            // The answer to a probe may wait behind large answers on a slow network.
+            // The server is quiet if no bytes have arrived during this round. Only a quiet server is probed, and a
+            // failed probe counts only if it is still quiet: on a slow network, the probe's answer may wait behind
+            // large answers.
             let is_quiet = || received().is_none_or(|bytes| bytes == 0 || Some(bytes) == before);
             sleep(PROBE_INTERVAL).await;
             let error = match is_quiet() {
                 true => self.probe(&addr, &topic).await.err().filter(|_| is_quiet()),
                 false => None,
             };
+            // Long polls avoid an unresponsive server, so only further probes can detect its recovery.
             let is_avoided = error.is_some() && self.is_in_route(&addr, &topic);
             let mut servers = self.servers.lock();
             let probe_error = &servers[&addr];
+            // The channel is closed when no long poll subscribes to it.
             if probe_error.is_closed() && !is_avoided {
                 servers.remove(&addr);
                 return;

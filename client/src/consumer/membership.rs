@@ -31,9 +31,11 @@ pub(super) struct Membership {
     topics: RwLock<BTreeMap<String, SubscribedTopic>>,
     /// Notified when subscriptions, routes or the group's members have changed.
     pub(super) changed: Notify,
+    /// Whether the application has paused fetching.
     pub(super) suspended: watch::Sender<bool>,
     pub(super) budget: Arc<MemoryBudget>,
     pub(super) health: Arc<Health>,
+    /// Detects servers that hang during long polls.
     pub(super) liveness: Arc<Liveness>,
     pub(super) stats: Stats,
     /// Cancelled when the consumer begins to stop.
@@ -46,6 +48,7 @@ pub(super) struct Membership {
 pub(super) struct SubscribedTopic {
     pub(super) subscription: Arc<Subscription>,
     pub(super) indicator: Arc<HealthIndicator>,
+    /// The broker sets (each a master and its slaves) seen in the topic's route.
     pub(super) broker_sets: Arc<TopicBrokerSets>,
 }
 
@@ -114,7 +117,7 @@ impl Membership {
 
     /// Whether the consumer runs, knows which queues or brokers it is to read, and may read them.
     pub(super) fn is_assignment_known(&self) -> bool {
-        let has_topics = self
+        let are_topics_healthy = self
             .topics()
             .iter()
             .all(|topic| topic.indicator.is_healthy());
@@ -123,7 +126,7 @@ impl Membership {
             .problems
             .iter()
             .any(|problem| problem.error.is_access_failure());
-        has_topics && !is_refused && !self.stopping.is_cancelled()
+        are_topics_healthy && !is_refused && !self.stopping.is_cancelled()
     }
 
     pub(super) fn subscription(&self, topic: &str) -> Option<Arc<Subscription>> {
@@ -144,6 +147,7 @@ impl Membership {
         let name = subscription.topic.clone();
         let (indicator, broker_sets) = match topics.get(&name) {
             Some(old) => {
+                // Raise the version above the old one, because brokers keep the subscription with the highest version.
                 subscription.supersede(&old.subscription);
                 (old.indicator.clone(), old.broker_sets.clone())
             }
@@ -170,6 +174,7 @@ impl Membership {
     /// Has a filter checked by the server that will run it: an SQL expression by a broker, a module by the filter
     /// servers. If no server answers, the filter is accepted.
     pub(super) async fn check_filter(&self, subscription: &Subscription) -> Result<()> {
+        // Only a WebAssembly filter has an upload.
         if let Some(upload) = subscription.upload(&self.group) {
             if self.settings.receiving.is_some() {
                 return Err(Error::invalid(

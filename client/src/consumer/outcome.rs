@@ -56,6 +56,7 @@ impl Outcome {
         let Self::RetryAtLevel(level) = self else {
             return None;
         };
+        // Decode as described at `SECONDS_CODE_BASE`. Codes beyond both ranges are ordinary delay levels.
         match u128::from(level.abs_diff(i32::MIN)) {
             ms if ms < SECONDS_CODE_BASE => Some(Duration::from_millis(ms as u64)),
             code if code < 2 * SECONDS_CODE_BASE => {
@@ -65,7 +66,8 @@ impl Outcome {
         }
     }
 
-    /// The delay level for sending the message back. `None` if it was consumed.
+    /// The delay level for sending the message back: 0 lets the broker choose, and -1 makes it a dead letter. `None` if
+    /// it was consumed.
     pub(crate) fn level(self) -> Option<i32> {
         match self {
             Self::Done => None,

@@ -68,6 +68,7 @@ impl PullConsumerBuilder {
 
     /// Starts the consumer.
     pub async fn start(self) -> Result<PullConsumer> {
+        // `None`: this consumer has no handler.
         let handle = self.plan.start(None).await?;
         let Mode::Pulling(assignment) = &handle.mode else {
             unreachable!("its builder has no setting for receiving")
@@ -99,6 +100,7 @@ impl std::fmt::Debug for PullConsumerBuilder {
 pub struct PullConsumer {
     /// Dropped first, so that the last clone does not offer its messages to others.
     handle: Arc<ConsumerHandle>,
+    /// Tracks the messages that this clone has polled. To *finish* them is to mark them as consumed.
     poller: Poller,
     auto_commit: bool,
     max_polled: usize,
@@ -156,6 +158,7 @@ impl PullConsumer {
     /// # Errors
     /// An offset was not stored. It is [`Error::CommitLost`] if its queue has gone to another member, which gets the messages again.
     pub async fn commit(&self) -> Result<()> {
+        // A clone that has never polled finishes the messages of any number of other clones.
         self.poller.finish_own_or_others(usize::MAX);
         self.handle.commit().await
     }
@@ -300,19 +303,19 @@ impl PullConsumer {
     /// last one.
     pub async fn offset_for_time(&self, queue: &MessageQueue, timestamp: i64) -> Result<i64> {
         let queue = with_namespace(self.core(), queue);
-        let since = self
+        let first_offset = self
             .core()
             .first_offset_since(&queue, timestamp, OFFSET_TIMEOUT)
             .await?;
-        if since
+        if first_offset
             < self
                 .core()
                 .max_offset(OffsetSource::Master, &queue, OFFSET_TIMEOUT)
                 .await?
         {
-            return Ok(since);
+            return Ok(first_offset);
         }
-        // The nearest message is the last one.
+        // All messages are older. A search without a boundary type returns the nearest message, which is the last one.
         self.core()
             .offset_at(
                 OffsetSource::Master,
@@ -345,6 +348,7 @@ impl PullConsumer {
     /// Call it only when the last poll is processed. Otherwise, as after a `select!`, call [`stop`](Self::stop).
     pub async fn shutdown(&self) {
         if self.auto_commit {
+            // A clone that has never polled finishes another clone's messages only if that is the sole poller.
             self.poller.finish_own_or_others(1);
         }
         _ = self.stop().await;

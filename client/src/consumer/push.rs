@@ -124,6 +124,8 @@ impl PushConsumerBuilder {
         O: Into<Outcomes>,
     {
         self.start(Box::new(move |mut deliveries| {
+            // The batch size is 1. A clone of the message is kept, so that `outcomes` can record the handler's error in
+            // it.
             let delivery = deliveries.swap_remove(0);
             let retained = [delivery.clone()];
             let handling = handler(delivery);
@@ -172,9 +174,11 @@ impl PushConsumerBuilder {
         O: Into<OrderedOutcome>,
     {
         self.plan.settings.is_ordered = true;
+        // The limit on the offset span of unconsumed messages does not apply to ordered consumption.
         self.plan.settings.limits.span = None;
         if let Some(receiving) = &mut self.plan.settings.receiving {
             receiving.in_order = true;
+            // Ordered handlers retry without limit by default.
             self.plan.settings.max_retries.get_or_insert(i32::MAX);
         }
         let pause = self.plan.settings.suspend;

@@ -46,6 +46,7 @@ pub(super) enum Mode {
 }
 
 pub(super) struct Consumer {
+    /// The group, settings, subscriptions and health that all tasks of the consumer share.
     pub(super) membership: Arc<Membership>,
     pub(super) mode: Mode,
     /// `None` if the application polls for messages itself.
@@ -97,11 +98,14 @@ impl ConsumerSpec {
                 .map(|topic| consumer.prepare_topic(topic)),
         ))
         .await?;
+        // Join the group. From here on, an early return drops `handle`, which stops the consumer.
         let handle = consumer.register()?;
         for topic in &subscribed {
             membership.check_filter(&topic.subscription).await?;
         }
+        // `check_filter` has already uploaded any WebAssembly filters.
         membership.core.heartbeat_without_uploads().await;
+        // Fix the start offsets, and start the tasks that fetch messages.
         match &handle.mode {
             Mode::Pulling(assignment) => {
                 join_all(
@@ -123,6 +127,7 @@ impl ConsumerSpec {
                 }
             }
         }
+        // Start the health checks for brokers that leave a route, and for members with differing subscriptions.
         membership.spawn(watch_absent_sets(membership.clone()));
         let is_manually_assigned =
             matches!(&handle.mode, Mode::Pulling(assignment) if assignment.is_manual);
@@ -133,6 +138,7 @@ impl ConsumerSpec {
         Ok(Arc::new(handle))
     }
 
+    /// Validates the settings and creates the consumer, without joining the group.
     async fn build(self, handler: Option<HandlerFn>) -> Result<Arc<Consumer>> {
         let Self {
             core, mut settings, ..
@@ -151,6 +157,7 @@ impl ConsumerSpec {
         for (topic, filter) in self.filters {
             subscriptions.push(new_subscription(&core, &topic, filter)?);
         }
+        // Consumers that can retry messages also subscribe to the group's retry topic.
         if !settings.broadcast && (handler.is_some() || settings.receiving.is_some()) {
             subscriptions.push(Subscription::new(name::retry_topic(&group), Filter::all())?);
         }
@@ -261,7 +268,7 @@ impl Consumer {
             tracing::warn!(%topic, %error, "the topic is consumed once its route is known");
         }
         if let Err(refused) = membership.check_filter(&subscription).await {
-            // Some filter servers may have accepted the new filter, so send them the old one again.
+            // Some filter servers may have accepted the new filter. A heartbeat uploads the old one again.
             membership.core.heartbeat().await;
             return Err(refused);
         }
@@ -320,6 +327,7 @@ impl Consumer {
     pub(super) async fn commit(&self) -> Result<()> {
         match &self.mode {
             Mode::Pulling(assignment) => assignment.commit().await,
+            // Receive mode has no offsets to commit, so only report failed acknowledgements.
             Mode::Receiving(_) => self.membership.health.check_commits(),
         }
     }
@@ -345,6 +353,8 @@ impl Consumer {
         });
     }
 
+    /// Waits for the messages in progress, leaves the group, and then waits until queue locks are released or unused
+    /// messages are given back.
     async fn drain_and_leave(&self) {
         let Membership {
             core,
@@ -473,6 +483,7 @@ impl ConsumerMember for RegisteredConsumer {
                 broker.unwrap_or_default(),
                 message.queue_id(),
             ));
+            // The zeros stand for the queue's minimum and maximum offset, which are unknown here.
             match Delivery::new(
                 &handler.membership.core.settings,
                 message,
