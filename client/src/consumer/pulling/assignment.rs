@@ -1,5 +1,9 @@
 //! The set of queues assigned to a consumer in pull mode. Each queue has a `QueueSlot` and its own task, which locks,
 //! consumes and finally hands over the queue, so a hung broker delays only its own queues.
+//!
+//! A queue is *assigned* when a rebalance or the application selects it, and *acquired* (owned) once it is locked and
+//! its start offset is known. When *revoked*, it *drains* (messages in progress finish) and is *handed over* (committed
+//! and unlocked).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -121,6 +125,7 @@ impl Assignment {
     pub(in crate::consumer) async fn start(self: &Arc<Self>) {
         _ = timeout(SLOW_BROKER_TIMEOUT, self.runner.stages.acquiring.wait()).await;
         self.membership().spawn(self.clone().announce_changes());
+        // `started` is a latch: cancelling it releases the queue tasks.
         self.runner.started.cancel();
     }
 
@@ -168,6 +173,7 @@ impl Assignment {
 
     /// Replaces all queues.
     pub(in crate::consumer) fn replace_all(self: &Arc<Self>, queues: Vec<MessageQueue>) {
+        // Begin with an empty set for each current topic, so that topics missing from `queues` are revoked.
         let mut by_topic = BTreeMap::from_iter(
             self.topics()
                 .into_iter()
@@ -184,9 +190,11 @@ impl Assignment {
         }
     }
 
+    /// Registers the slot and spawns its queue task.
     fn add_slot(self: &Arc<Self>, table: &mut AssignmentTable, slot: Arc<QueueSlot>) {
-        // Counted before the check, so that a stop either prevents the task or waits for it.
-        let progress = self.runner.stages.begin();
+        // Register with the trackers that a stop waits for, and only then check for revocation, so that a stop either
+        // prevents the task or waits for it.
+        let stage_tokens = self.runner.stages.begin();
         if slot.revoked.is_cancelled() {
             return;
         }
@@ -197,18 +205,20 @@ impl Assignment {
             .fetch_add(1, Ordering::Relaxed);
         let this = self.clone();
         self.membership().core.runtime.spawn(async move {
-            this.runner.run_queue(&slot, progress).await;
+            this.runner.run_queue(&slot, stage_tokens).await;
             this.runner
                 .fetch_state
                 .queue_count
                 .fetch_sub(1, Ordering::Relaxed);
             let mut table = this.table.lock();
             table.slots.remove(&*slot.queue);
+            // The task has ended, but the queue is assigned: its lock was lost, or it was reassigned while draining.
+            // Start over.
             if table.is_assigned(&slot.queue) {
                 let next = QueueSlot::new(this.membership(), (*slot.queue).clone());
                 next.paused.send_replace(*slot.paused.borrow());
                 this.add_slot(&mut table, next);
-                // If the lock was lost, the group's members have probably changed.
+                // Trigger a rebalance: if the lock was lost, the group's members have probably changed.
                 this.membership().changed.notify_one();
             }
         });
@@ -271,6 +281,7 @@ impl Assignment {
         Some(batch)
     }
 
+    /// The slot of an assigned queue. Fails for a revoked queue, even if its slot is still draining.
     fn slot(&self, queue: &MessageQueue) -> Result<Arc<QueueSlot>> {
         let table = self.table.lock();
         let slot = table
@@ -307,6 +318,7 @@ impl Assignment {
             let mut owned = self.slot(queue)?.owned.subscribe();
             let current = owned.borrow_and_update().clone();
             if current.is_some_and(|current| current.request_seek(offset)) {
+                // The queue's task completes the seek by publishing a new `AssignedQueue`.
                 _ = owned.changed().await;
                 return Ok(());
             }
@@ -328,6 +340,8 @@ impl Assignment {
             .map(|queue| commit(&self.runner.store, queue, CommitKind::Confirmed));
         let mut results = join_all(commits).await;
         self.membership().health.check_commits()?;
+        // Return the first error. `SideEffects` keeps it from claiming "never sent" if another commit was sent, so
+        // commits that wrote nothing are left out.
         results.retain(|result| !matches!(result, Ok(SideEffects::None)));
         let mut effects = SideEffects::of(&results);
         results
@@ -365,7 +379,8 @@ impl Assignment {
     pub(in crate::consumer) async fn wait_until_drained(&self) {
         self.runner.stages.draining.wait().await;
         match &self.runner.store {
-            // The locks protect the queues whose commits take longer.
+            // Wait only briefly for the final commits. A slower queue stays locked, so no other member reads its stale
+            // offset.
             OffsetStore::Broker { .. } => {
                 _ = timeout(SLOW_BROKER_TIMEOUT, self.wait_until_handed_over()).await
             }
@@ -380,11 +395,12 @@ impl Assignment {
         self.runner.stages.handing_over.wait().await;
     }
 
+    /// Calls `announce` for each topic whose active queues have changed. Never returns.
     async fn announce_changes(self: Arc<Self>) {
         let mut announced: BTreeMap<String, Vec<MessageQueue>> = BTreeMap::new();
         loop {
             self.runner.changed.notified().await;
-            // Queues that are taken together are announced together.
+            // Wait for the queues still being acquired, so that one rebalance causes one announcement.
             _ = timeout(SLOW_BROKER_TIMEOUT, self.runner.stages.acquiring.wait()).await;
             let mut present =
                 BTreeMap::from_iter(announced.keys().map(|topic| (topic.clone(), Vec::new())));
@@ -403,6 +419,8 @@ impl Assignment {
         }
     }
 
+    /// Notifies the brokers (by a new subscription version), the application's callback and the event stream of a
+    /// topic's queues.
     fn announce(&self, topic: &str, queues: &[MessageQueue]) {
         let Membership {
             core,

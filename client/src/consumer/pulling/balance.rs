@@ -25,6 +25,8 @@ const HEDGE_DELAY: Duration = Duration::from_millis(300);
 
 /// Rebalances periodically, and whenever subscriptions, routes or the group's members change. Never returns.
 pub(in crate::consumer) fn keep_balanced(assignment: Arc<Assignment>) -> impl Future<Output = ()> {
+    // The consumer's start waits for this token, which is dropped after the first round. It is taken outside the
+    // future, so that it exists before the task runs.
     let mut first_round = Some(assignment.expect_queues());
     async move {
         let Membership {
@@ -69,6 +71,7 @@ async fn rebalance(assignment: &Arc<Assignment>) -> Result<()> {
     join_all(rounds).await.into_iter().collect()
 }
 
+/// Computes this member's share of a topic's queues. A broadcast consumer gets all of them.
 async fn allocate_queues(
     membership: &Membership,
     subscribed: &SubscribedTopic,
@@ -129,6 +132,8 @@ async fn member_ids(membership: &Membership, topic: &str, route: &Route) -> Resu
     ids
 }
 
+/// Fetches the member list from one broker. A list without this client counts as a refusal, except for a fixed
+/// allocation, which ignores the list.
 async fn member_ids_at(membership: &Membership, addr: &str) -> Result<Vec<String>> {
     let Membership {
         core,

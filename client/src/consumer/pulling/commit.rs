@@ -25,6 +25,8 @@ pub(super) async fn commit(
 ) -> Result<SideEffects> {
     let mut last = queue.last_commit.lock().await;
     let offset = queue.committable();
+    // A confirmed commit waits for the broker's answer. A one-way commit does not, so it cannot stand in for a
+    // confirmed one.
     let is_up_to_date = last.offset == Some(offset)
         && match kind {
             CommitKind::Confirmed => last.is_confirmed,
@@ -37,6 +39,7 @@ pub(super) async fn commit(
         check_ownership(queue).await?;
     }
     store.write(&queue.queue, offset, kind).await?;
+    // A one-way repeat of a confirmed offset leaves it confirmed.
     last.is_confirmed =
         kind == CommitKind::Confirmed || last.is_confirmed && last.offset == Some(offset);
     last.offset = Some(offset);
@@ -44,6 +47,7 @@ pub(super) async fn commit(
     Ok(SideEffects::Possible)
 }
 
+/// Fails if this consumer may have lost the queue's lock, or its offset is no longer valid at the master.
 async fn check_ownership(queue: &AssignedQueue) -> Result<()> {
     let master = match queue
         .membership
@@ -51,13 +55,16 @@ async fn check_ownership(queue: &AssignedQueue) -> Result<()> {
         .master(&queue.queue.topic, &queue.queue.broker_name)
         .await
     {
-        // The commit goes to a slave, which grants no locks, and never moves the master's offset back.
+        // There is no master, so skip the checks. The commit goes to a slave, which grants no locks, and never moves
+        // the master's offset back.
         Err(Error::BrokerNotFound { .. }) => return Ok(()),
         master => master?,
     };
+    // False if the master has lost messages and reused their offsets. The queue then rewinds.
     if !queue.verify_continuity(&master).await? {
         return Err(queue.not_owner_error());
     }
+    // Broadcast and manually assigned queues have no lock.
     let Some(lease) = &queue.lease else {
         return Ok(());
     };
@@ -85,6 +92,7 @@ async fn periodic_commit(store: &OffsetStore, queue: &AssignedQueue) -> Result<(
 /// Commits regularly, and never returns.
 pub(super) async fn keep_committed(store: &OffsetStore, queue: &AssignedQueue) {
     let membership = &queue.membership;
+    // Reports an unwritable offset file in the consumer's health, until it is dropped.
     let mut problem = None;
     loop {
         sleep(membership.settings.commit_every).await;

@@ -31,14 +31,15 @@ const SPAWN_PERIOD: Duration = Duration::from_millis(100);
 /// Passes the queue's messages to the handler. Each call is first polled inline, and moves to its own task only if it
 /// has to wait.
 ///
-/// Calls start in offset order, and a drain lets the started calls finish. The final commit therefore covers every
-/// consumed message, and the queue's next owner gets no duplicates.
+/// Calls start in offset order. When the queue drains (for a rebalance, seek or stop), no new call starts and the
+/// started ones finish. The final commit therefore covers every consumed message, and the queue's next owner gets no
+/// duplicates.
 pub(super) async fn dispatch(queue: Arc<AssignedQueue>, handler: Arc<Handler>) {
-    let size = queue.membership.settings.handler_batch;
+    let batch_size = queue.membership.settings.handler_batch;
     let mut spawn_until: Option<Instant> = None;
     let mut finished = FinishedMessages::default();
     loop {
-        let taken = queue.take(size.saturating_mul(CALLS_PER_TAKE));
+        let taken = queue.take(batch_size.saturating_mul(CALLS_PER_TAKE));
         if taken.is_empty() {
             queue.arrived.notified().await;
             continue;
@@ -48,6 +49,7 @@ pub(super) async fn dispatch(queue: Arc<AssignedQueue>, handler: Arc<Handler>) {
             let permit = match handler.permits.clone().try_acquire_owned() {
                 Ok(permit) => permit,
                 Err(_) => {
+                    // Publish the progress so far before waiting for a free handler.
                     finished.flush(&queue);
                     handler.permit().await
                 }
@@ -55,9 +57,10 @@ pub(super) async fn dispatch(queue: Arc<AssignedQueue>, handler: Arc<Handler>) {
             if queue.draining.is_cancelled() {
                 break;
             }
-            let batch = taken.by_ref().take(size).collect();
+            let batch = taken.by_ref().take(batch_size).collect();
             let mut consuming = Box::pin(consume(queue.clone(), handler.clone(), batch, permit));
             let started = Instant::now();
+            // Poll the call once inline, unless a recent call has blocked the thread for too long.
             if spawn_until.is_none_or(|until| until <= started) {
                 let polled = poll_fn(|cx| Poll::Ready(consuming.as_mut().poll(cx))).await;
                 spawn_until = (started.elapsed() > MAX_INLINE_TIME).then(|| started + SPAWN_PERIOD);
@@ -113,6 +116,7 @@ struct ConsumedBatch {
     elapsed: Duration,
 }
 
+/// Calls the handler. Returns the batch if all messages succeeded; otherwise settles each message here.
 async fn consume(
     queue: Arc<AssignedQueue>,
     handler: Arc<Handler>,
@@ -150,6 +154,7 @@ async fn settle(
 ) {
     let membership = &queue.membership;
     let offset = delivery.queue_offset();
+    // Only a consumed message has no retry delay level.
     let Some(level) = outcome.level() else {
         membership
             .stats

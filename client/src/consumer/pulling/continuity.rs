@@ -97,13 +97,14 @@ impl Continuity {
         }
         match Box::pin(self.find_divergence(core, group, queue, master)).await {
             Ok(None) => {}
+            // Leave the connection unverified, so that the next call repeats the check.
             Err(error)
                 if error.is_access_failure() || error.code() == Some(response::SYSTEM_BUSY) =>
             {
                 return Err(error);
             }
-            // The search may need the broker's archive (long-term storage). An unavailable archive must not block
-            // reading new messages.
+            // After any other refusal, treat the connection as verified. The search may need the broker's archive
+            // (long-term storage), and an unavailable archive must not block reading new messages.
             Err(error @ (Error::Refused { .. } | Error::BadAnswer { .. })) => {
                 tracing::warn!(%queue, group, %error, "cannot check whether the broker has lost messages; the queue keeps its offset");
             }
@@ -113,6 +114,8 @@ impl Continuity {
         Ok(None)
     }
 
+    /// For each checkpoint, searches for the first message stored after its time. If that message lies before the
+    /// checkpoint's offset, offsets were reused. The result is never below a checkpoint that has passed.
     async fn find_divergence(
         &self,
         core: &Core,
@@ -126,16 +129,16 @@ impl Continuity {
             if checkpoint.offset <= verified_until {
                 continue;
             }
-            let newer = core
+            let first_newer_offset = core
                 .first_offset_since(queue, checkpoint.time_ms + 1, OFFSET_TIMEOUT)
                 .await?;
-            if newer < checkpoint.offset {
+            if first_newer_offset < checkpoint.offset {
                 // Confirm with the actual store time: RocketMQ 4.x returns the nearest message, which may be older, and
                 // a broker's clock may have been set back.
                 let stored_ms =
                     stored_ms_at(core, group, queue, master, checkpoint.offset - 1).await?;
                 if stored_ms.is_none_or(|stored_ms| stored_ms > checkpoint.time_ms) {
-                    return Ok(Some(newer.max(verified_until)));
+                    return Ok(Some(first_newer_offset.max(verified_until)));
                 }
             }
             verified_until = checkpoint.offset;

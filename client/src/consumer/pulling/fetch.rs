@@ -40,6 +40,7 @@ const NO_FILTER_SERVER_BACKOFF: Duration = Duration::from_secs(3);
 /// happen before it is treated like other errors.
 const EARLY_PULL_BACKOFF: Duration = Duration::from_millis(50);
 const MAX_EARLY_PULLS: u32 = 10;
+/// Pause after a pull that ends with `PullOutcome::TryAgain`.
 const RETRY_BACKOFF: Duration = Duration::from_millis(20);
 /// Pause before an unreadable message is pulled again. A changed filter may exclude it by then.
 const UNREADABLE_BACKOFF: Duration = Duration::from_secs(30);
@@ -60,13 +61,15 @@ pub(super) struct SharedFetchState {
 
 pub(super) struct Fetcher {
     shared: Arc<SharedFetchState>,
+    /// The queue's pause flag and health indicator.
     slot: Arc<QueueSlot>,
     queue: Arc<AssignedQueue>,
     /// Whether the application polls for messages, instead of having a handler.
     is_polled: bool,
+    /// The id of the broker that the last answer suggested pulling from. 0 is the master.
     suggested_broker: i64,
-    /// Budget reserved for the first message of the last answer that did not fit. Without it, all queues would pull for
-    /// the same free bytes.
+    /// Budget reserved for the next pull, after a message of the last answer did not fit and was discarded. Without it,
+    /// all queues would pull for the same free bytes.
     reservation: Option<MemoryCharge>,
 }
 
@@ -94,7 +97,7 @@ impl Fetcher {
         }
     }
 
-    /// Never returns.
+    /// Pulls in a loop, backing off after errors. Never returns.
     pub(super) async fn run(mut self) {
         let mut early_pulls = 0;
         loop {
@@ -119,6 +122,7 @@ impl Fetcher {
     async fn wait_while_paused(&mut self) {
         let pause_flags = [&self.queue.membership.suspended, &self.slot.paused];
         while let Some(flag) = pause_flags.iter().find(|flag| *flag.borrow()) {
+            // A paused queue must neither hold on to budget nor count as failing.
             self.reservation = None;
             self.slot.indicator.report_healthy();
             _ = flag.subscribe().wait_for(|is_on| !is_on).await;
@@ -132,7 +136,8 @@ impl Fetcher {
         self.queue.membership.budget.available() > if is_alone { 0 } else { bytes }
     }
 
-    /// Waits until the queue is below its buffer limits. An empty queue always is.
+    /// Waits until the queue is below its buffer limits and its share of the budget. An empty queue, or one with a
+    /// reservation, need not wait.
     async fn wait_for_room(&self) {
         let settings = &self.queue.membership.settings;
         let has_room = || {
@@ -147,6 +152,7 @@ impl Fetcher {
         }
     }
 
+    /// Pulls once, buffers the messages, handles a record that could not be buffered, and pauses if needed.
     async fn fetch(&mut self) -> Result<()> {
         let queue = self.queue.clone();
         let Membership {
@@ -182,6 +188,8 @@ impl Fetcher {
                 Box::pin(self.dead_letter(record, error)).await?
             }
             Some(UnpackError::OverBudget { record_bytes }) => {
+                // The rest of the answer was discarded. Reserve room for its first record, which the next pull fetches
+                // again.
                 self.slot.indicator.report_healthy();
                 sleep(settings.pull_pause).await;
                 self.wait_for_room().await;
@@ -200,6 +208,7 @@ impl Fetcher {
         Ok(())
     }
 
+    /// Sends one pull. Releases the reservation if the answer takes longer than `RESERVATION_TIMEOUT`.
     async fn pull(&mut self, subscription: Option<&Arc<Subscription>>) -> Result<PullOutcome> {
         let pull = Pull {
             queue: &self.queue,
@@ -235,22 +244,23 @@ impl Fetcher {
         } = &*self.queue.membership;
         let recipient = Recipient::new(&core.settings, group);
         let held_bytes = self.queue.read(ProcessQueue::bytes);
-        let mut next = self.queue.read(ProcessQueue::next_offset);
+        let mut resume_offset = self.queue.read(ProcessQueue::next_offset);
         let mut messages = Vec::new();
-        let mut unpacked = budget.charge(0);
+        // Counts decompressed bodies against the budget until the queue's buffer takes them over.
+        let mut decompressed_charge = budget.charge(0);
         let result = split_records(records).try_for_each(|record| {
             let record = record.map_err(UnpackError::MalformedRecord)?;
-            next = record.queue_offset();
+            resume_offset = record.queue_offset();
             if subscription.is_none_or(|subscription| subscription.matches_tag(record.tags())) {
                 let is_compressed = sys_flag::message::is_compressed(record.sys_flag());
-                // Uncompressed bodies share the answer's buffer, so of those only the first is checked against the
-                // budget.
+                // The first message needs free budget, unless room was reserved for it. Later ones need it only if
+                // compressed: uncompressed bodies share the answer's buffer, which is already in memory.
                 let needs_room = if messages.is_empty() {
                     reservation.is_none()
                 } else {
                     is_compressed
                 };
-                if needs_room && !self.may_grow_from(held_bytes + unpacked.bytes()) {
+                if needs_room && !self.may_grow_from(held_bytes + decompressed_charge.bytes()) {
                     return Err(UnpackError::OverBudget {
                         record_bytes: record.size(),
                     });
@@ -260,7 +270,7 @@ impl Fetcher {
                     Err(error) => return Err(UnpackError::UnreadableBody(record, error)),
                 };
                 if is_compressed {
-                    unpacked.resize(unpacked.bytes() + body.len());
+                    decompressed_charge.resize(decompressed_charge.bytes() + body.len());
                 }
                 let message = Delivery::with_body(
                     &core.settings,
@@ -272,7 +282,7 @@ impl Fetcher {
                 );
                 messages.push(message.for_recipient(&recipient));
             }
-            next += 1;
+            resume_offset += 1;
             Ok(())
         });
         let count = messages.len();
@@ -281,7 +291,7 @@ impl Fetcher {
             if result.is_ok() {
                 header.next_begin_offset
             } else {
-                next
+                resume_offset
             },
         );
         if count > 0 && self.is_polled {
@@ -305,6 +315,7 @@ impl Fetcher {
             return Err(self.unreadable_error(error));
         }
         let offset = record.queue_offset();
+        // Wrap the record with an empty body and no queue offset range: sending it back needs only the stored record.
         let message = Delivery::with_body(
             &core.settings,
             record,
@@ -318,6 +329,7 @@ impl Fetcher {
             .dead_letter(&message)
             .await?;
         tracing::error!(queue = %self.queue.queue, group, offset, %error, "a message cannot be read, and is now a dead letter");
+        // Advance the queue past the message.
         self.queue.put(Vec::new(), offset + 1);
         Ok(())
     }

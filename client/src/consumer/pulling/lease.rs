@@ -26,6 +26,7 @@ pub(super) enum LockState {
     Held {
         /// When the last successful request was sent.
         since: Instant,
+        /// The connection on which the lock was granted. Once it closes, another member may take the lock.
         connection: Connection,
     },
     /// The lock was held, and then another client got it.
@@ -51,7 +52,8 @@ impl LockState {
             Self::Held { since, connection } => {
                 since.elapsed() < VALID_FOR && !connection.is_closed()
             }
-            // A concurrent consumer may have taken the queue without its lock.
+            // A concurrent consumer may proceed without the lock, for example if the broker grants none. It counts as
+            // the owner until another member is known to hold the lock.
             other => !other.is_lost(),
         }
     }
@@ -109,14 +111,15 @@ impl Lease {
             state = timeout_at(since + EXPIRES_AFTER, lease.next_state())
                 .await
                 .unwrap_or(LockState::Lost);
-            // If the process was suspended, a late renewal may come before the timer.
+            // Check the previous renewal's age again: if the process was suspended, a late renewal may arrive before
+            // the timer fires, although the lock may have lapsed in between.
             if since.elapsed() >= EXPIRES_AFTER {
                 return;
             }
         }
     }
 
-    /// Returns when this consumer has released the lock.
+    /// Returns when this consumer has released the lock, which closes the channel.
     pub(super) async fn wait_until_released(mut self) {
         while self.0.changed().await.is_ok() {}
     }

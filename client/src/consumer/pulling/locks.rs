@@ -183,6 +183,7 @@ struct LockAnswer {
 }
 
 impl BrokerLocks {
+    /// Wakes this broker's task, and spawns it if it is not running.
     fn wake(self: &Arc<Self>, table: &mut LockTable) {
         if !std::mem::replace(&mut table.has_task, true) {
             tokio::spawn(self.clone().run());
@@ -190,6 +191,8 @@ impl BrokerLocks {
         self.changed.notify_one();
     }
 
+    /// The task of one broker. Sends the requests that are due, and sleeps until the next one is, the table changes, or
+    /// the connection closes. Ends when nothing is claimed or left to unlock.
     async fn run(self: Arc<Self>) {
         loop {
             self.unlock().await;
@@ -223,6 +226,8 @@ impl BrokerLocks {
         }
     }
 
+    /// A concurrent consumer takes over from former members once it has waited for `HANDOVER_TIME`, the usual duration
+    /// of an orderly handover. Renewals never do.
     fn lock_mode_of(&self, entry: &ClaimEntry) -> LockMode {
         let is_held = matches!(*entry.state.borrow(), LockState::Held { .. });
         if is_held
@@ -252,6 +257,7 @@ impl BrokerLocks {
         let answer = self.request_locks(&queues, mode).await;
         let mut table = self.table.lock();
         if let Ok(answer) = &answer {
+            // After a reconnect, the locks granted on the old connection are uncertain, so renew them all.
             let before = table.connection.replace(answer.connection.clone());
             if before.is_some_and(|before| before.id() != answer.connection.id()) {
                 table.renew_all();
@@ -266,6 +272,7 @@ impl BrokerLocks {
             let is_lost = matches!(*entry.state.borrow(), LockState::Lost);
             entry.due = now + RETRY_INTERVAL;
             let state = match &answer {
+                // A lost lock stays lost until the queue is claimed anew.
                 _ if is_lost => continue,
                 Ok(answer) if answer.granted.contains(queue) => {
                     entry.due = requested_at + RENEW_INTERVAL;
@@ -281,6 +288,7 @@ impl BrokerLocks {
                     }
                     LockState::Refused(answer.holder_of_refused)
                 }
+                // A failed renewal changes nothing: the lease ages, and the request is retried.
                 Err(_) if was_held => continue,
                 Err(error) => LockState::Unavailable(error.clone()),
             };
@@ -302,6 +310,8 @@ impl BrokerLocks {
         let body = body_of(&addr, &answer, LockBatchResponseBody::from_json)?;
         Ok(LockAnswer {
             granted: body.lock_ok_mq_set.into_iter().collect(),
+            // The broker echoes the field if it supports takeovers. A lock that it still refuses belongs to a live
+            // member.
             holder_of_refused: if answer.ext.contains(FROM_FORMER_MEMBERS) {
                 LockHolder::Member
             } else {
@@ -315,6 +325,7 @@ impl BrokerLocks {
     /// broker keeps its locks across a restart, and the next owner waits for them.
     async fn unlock(&self) {
         let Membership { core, stopping, .. } = &*self.membership;
+        // `_released` lives until this function ends, so that `LockClaim::release` returns only after the attempt.
         let (queues, _released) = {
             let mut table = self.table.lock();
             if table
@@ -351,6 +362,7 @@ impl BrokerLocks {
                     .unlock_due
                     .get_or_insert(Instant::now() + RETRY_INTERVAL);
             }
+            // Done or given up. Keep only the queues that were added during the request.
             _ => table
                 .to_unlock
                 .retain(|queue| queues.binary_search(queue).is_err()),

@@ -73,11 +73,16 @@ impl OffsetFile {
         // Members that start together choose their files one after another.
         let folder_lock = File::create(folder.join("folder.lock"))?;
         folder_lock.lock()?;
-        let (shared, inherited) = (folder.join("offsets.json"), folder.join("inherited.json"));
-        if exists(&shared) && !shared.with_extension("lock").exists() {
-            write_file(&inherited, read_file(&shared)?)?;
+        let (legacy_shared, inherited) =
+            (folder.join("offsets.json"), folder.join("inherited.json"));
+        // An `offsets.json` without a lock file was written by a release up to 0.1.2. Copy it for all members before
+        // one claims it.
+        if exists(&legacy_shared) && !legacy_shared.with_extension("lock").exists() {
+            write_file(&inherited, read_file(&legacy_shared)?)?;
         }
         let (path, lock) = claim(folder, instance)?;
+        // Choose the file to load: this member's own, or else one to copy from. A missing `inherited.json` reads as
+        // empty.
         let source = if exists(&path) {
             path.clone()
         } else if inherited.exists() || !starts_at_end {
@@ -86,6 +91,7 @@ impl OffsetFile {
             // This may be a restart of a member whose instance name changes with each start.
             last_stopped(folder)?.unwrap_or(inherited)
         };
+        // The file has no timestamps, so its modification time bounds when the offsets were reached.
         let since_1970 = modified(&source).and_then(|time| time.duration_since(UNIX_EPOCH).ok());
         let written_ms =
             since_1970.map_or_else(now_ms, |time| time.as_millis() as i64 + FILE_TIME_LAG_MS);
@@ -145,6 +151,7 @@ impl OffsetFile {
         let writing = self.write_lock.clone().lock_owned().await;
         let offsets = {
             let mut state = self.state.lock();
+            // If nothing is dirty, an earlier write has already stored this offset.
             if !std::mem::take(&mut state.is_dirty) {
                 return Ok(());
             }
@@ -192,6 +199,7 @@ fn claim(folder: &Path, instance: Option<&str>) -> io::Result<(PathBuf, File)> {
             return Ok((path, lock));
         }
         number += 1;
+        // Warn only once.
         if number == 2 {
             tracing::warn!(
                 "several broadcast members without a name share {}, and may swap their offsets when they restart; name each with ClientBuilder::instance",

@@ -29,7 +29,9 @@ pub(super) async fn consume_in_order(queue: Arc<AssignedQueue>, handler: Arc<Han
         health,
         ..
     } = &*queue.membership;
+    // Reports a repeatedly failing message in the consumer's health, until it is dropped.
     let mut stall_indicator = None;
+    // The outer `None` means that the queue is draining, the inner one that its lock is lost.
     while let Some(Some(permit)) = queue
         .draining
         .run_until_cancelled(wait_until_ready(&queue, &handler))
@@ -54,6 +56,7 @@ pub(super) async fn consume_in_order(queue: Arc<AssignedQueue>, handler: Arc<Han
             queue.finish([offset]);
             continue;
         }
+        // Retry the same message locally after a pause.
         delivery.record_local_failure();
         if delivery.local_retries >= STALLED_AFTER_FAILURES {
             let reason = format!(
@@ -89,9 +92,11 @@ async fn wait_until_ready(
     }
     loop {
         let permit = handler.permit().await;
+        // A queue without a lease is not shared with the group, and needs no lock.
         if queue.lease.as_ref().is_none_or(Lease::is_owner) {
             return Some(permit);
         }
+        // Ownership is uncertain. Free the permit for other queues while waiting for the lock's renewal.
         drop(permit);
         if !queue.lease.as_ref()?.confirm_owner().await {
             return None;

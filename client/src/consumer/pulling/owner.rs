@@ -125,17 +125,20 @@ impl QueueRunner {
                 Ok(start) => break start,
                 Err(error) => slot.indicator.report_failure(&error),
             }
+            // The first attempt has failed, so stop delaying the consumer's start.
             tokens.acquiring = None;
             tokio::join!(
                 core.refresh_route_after_error(&slot.queue.topic),
                 sleep(RETRY_BACKOFF)
             );
         };
-        let in_file = match &self.store {
+        let file_entry = match &self.store {
             OffsetStore::File(file) => file.read(&slot.queue),
             OffsetStore::Broker { .. } => None,
         };
-        let continuity = match in_file {
+        // `Continuity` detects a broker that has lost messages and reused their offsets. It needs a time at which the
+        // start offset was valid.
+        let continuity = match file_entry {
             Some(entry) => Continuity::since(entry.offset, entry.written_ms),
             None => Continuity::from_now(core, &slot.queue, start.offset()),
         };
@@ -151,7 +154,9 @@ impl QueueRunner {
             let locked = || Error::QueueLocked {
                 queue: (*slot.queue).clone(),
             };
+            // `max_wait` is how long a concurrent consumer waits before it proceeds without the lock.
             let (error, max_wait) = match lease.next_state().await {
+                // A lock that is already lost again is handled by `consume`.
                 LockState::Held { .. } | LockState::Lost => return,
                 LockState::Requested => continue,
                 LockState::Refused(LockHolder::Member) => (locked(), Duration::MAX),
@@ -166,15 +171,16 @@ impl QueueRunner {
                 LockState::Unavailable(error @ Error::Call(_)) => (error, Duration::MAX),
                 LockState::Unavailable(error) => (error, HANDOVER_TIME),
             };
-            let is_locked = matches!(error, Error::QueueLocked { .. });
-            if !is_locked || started.elapsed() >= HANDOVER_TIME {
+            let is_held_by_other = matches!(error, Error::QueueLocked { .. });
+            // Another member's lock is normal during a handover, and is reported only if it lasts longer.
+            if !is_held_by_other || started.elapsed() >= HANDOVER_TIME {
                 slot.indicator.report_failure(&error);
             }
             tokens.acquiring = None;
             if !settings.is_ordered && started.elapsed() >= max_wait {
                 return;
             }
-            if !is_locked {
+            if !is_held_by_other {
                 core.refresh_route_after_error(&slot.queue.topic).await;
             }
         }
@@ -197,6 +203,8 @@ impl QueueRunner {
         )
     }
 
+    /// Consumes the queue until it is revoked or its lock is lost, and then makes the final commit. Each seek starts
+    /// another round of the loop, with a new `AssignedQueue`.
     async fn consume_and_commit(
         &self,
         slot: &Arc<QueueSlot>,
@@ -206,7 +214,7 @@ impl QueueRunner {
         let mut first_commit = CommitKind::Oneway;
         let mut start_before_any_seek = Some(queue.committable());
         let end = loop {
-            // If this fails, the regular commits try again.
+            // Store the start offset. If this fails, the periodic commits try again.
             _ = commit(&self.store, &queue, first_commit).await;
             slot.owned.send_replace(Some(queue.clone()));
             tokens.acquiring = None;
@@ -215,18 +223,22 @@ impl QueueRunner {
             let (EndReason::Drained, Phase::SeekingTo(offset)) = (&end, queue.close()) else {
                 break end;
             };
+            // A seek: forbid commits of the old offset, and reopen the queue at the new one.
             finalize_commits(&queue, Ok(())).await;
             // Handlers that block their threads must not overlap with those of the new offset.
             slot.revoked.run_until_cancelled(queue.tasks.wait()).await;
             let continuity = Continuity::from_now(&self.membership.core, &slot.queue, offset);
-            let moved = self.open(
+            let reopened = self.open(
                 slot,
                 StartOffset::Chosen(offset),
                 continuity,
                 queue.lease.clone(),
             );
-            moved.tasks.spawn(async move { queue.tasks.wait().await });
-            queue = moved;
+            // If a revocation cut the wait above short, the reopened queue's tracker must still cover the old tasks.
+            reopened
+                .tasks
+                .spawn(async move { queue.tasks.wait().await });
+            queue = reopened;
             first_commit = CommitKind::Confirmed;
             start_before_any_seek = None;
         };
@@ -244,6 +256,7 @@ impl QueueRunner {
         self.changed.notify_one();
         if !queue.tasks.is_empty() {
             tracing::warn!(queue = %slot.queue, "a handler blocks its thread and cannot be cancelled; the queue stays locked until it ends");
+            // Let a stop finish without waiting for that handler.
             tokens.handing_over = None;
             queue.tasks.wait().await;
         }
@@ -254,6 +267,7 @@ impl QueueRunner {
         let Membership {
             group, settings, ..
         } = &*self.membership;
+        // Ordered handlers must end before the lock can expire. Concurrent ones run until it is known to be lost.
         let lock_lost = async {
             match &queue.lease {
                 Some(lease) if settings.is_ordered => lease.wait_until_expired().await,
@@ -262,6 +276,7 @@ impl QueueRunner {
             }
         };
         let drained = async {
+            // Spawn the tasks when the consumer has started, unless the queue begins to drain first.
             if queue
                 .draining
                 .run_until_cancelled(self.started.cancelled())
@@ -280,6 +295,7 @@ impl QueueRunner {
                 }
             }
         };
+        // Closing lets `tasks.wait()` return; tasks can still be added.
         queue.tasks.close();
         let end = tokio::select! {
             biased;
@@ -321,6 +337,8 @@ impl QueueRunner {
         let Membership {
             settings, stopping, ..
         } = &*self.membership;
+        // Without an explicit drain time, a rebalance lets handlers run up to their own timeout. A stop cuts that
+        // short.
         let lets_handlers_finish =
             settings.drain.is_none() && self.handler.is_some() && slot.revoked.is_cancelled();
         if lets_handlers_finish {

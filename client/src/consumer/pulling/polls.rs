@@ -159,6 +159,8 @@ impl Drop for Poller {
         if polls.assignment.membership().stopping.is_cancelled() {
             return;
         }
+        // Keep the batches for adoption if this was the only poller, and the application still holds clones of the last
+        // messages.
         if unfinished.is_empty()
             && !std::thread::panicking()
             && last.messages.iter().all(Delivery::has_clone)

@@ -27,7 +27,8 @@ pub(super) enum Phase {
     Open,
     /// A seek to this offset is pending. The messages pulled so far are discarded.
     SeekingTo(i64),
-    /// The final offset is fixed. A message that is finished later is reported as a lost commit, once.
+    /// The final offset is fixed. A message that is finished later will be redelivered, which is reported once as a
+    /// lost commit.
     Closed {
         has_reported_loss: bool,
     },
@@ -35,6 +36,7 @@ pub(super) enum Phase {
 
 struct State {
     phase: Phase,
+    /// All unfinished messages. `waiting()` counts those that are not handed out yet.
     messages: ProcessQueue<Delivery>,
     /// The buffered bytes, counted against the consumer's memory budget.
     charge: MemoryCharge,
@@ -52,7 +54,7 @@ pub(super) struct LastCommit {
 pub(in crate::consumer) struct AssignedQueue {
     pub(super) membership: Arc<Membership>,
     pub(in crate::consumer) queue: Arc<MessageQueue>,
-    /// `None` if the consumer does not share queues with its group.
+    /// The state of the queue's lock at the broker. `None` if the consumer does not share queues with its group.
     pub(super) lease: Option<Lease>,
     /// Detects that the broker has lost messages and reused their offsets.
     pub(super) continuity: Continuity,
@@ -63,7 +65,7 @@ pub(in crate::consumer) struct AssignedQueue {
     pub(super) arrived: Notify,
     /// Notified when there may be room for a pull, or a drain may be complete.
     pub(super) freed: Notify,
-    /// Once this is cancelled, nothing is pulled or handed out.
+    /// Cancelled to start a *drain*: nothing more is pulled or handed out, and the messages in progress may finish.
     pub(super) draining: CancellationToken,
     /// Cancels all tasks of the queue, also running handlers.
     pub(super) cancelled: CancellationToken,
@@ -195,9 +197,10 @@ impl AssignedQueue {
                     .into_iter()
                     .for_each(|offset| state.messages.finish(offset));
                 state.charge.resize(state.messages.bytes());
-                let is_all_finished = state.messages.len() == state.messages.waiting();
+                let has_none_in_flight = state.messages.len() == state.messages.waiting();
+                // Wake the fetch loop if there is room, or the drain if it has nothing left to wait for.
                 if !state.messages.is_full(&self.membership.settings.limits)
-                    || is_all_finished && self.draining.is_cancelled()
+                    || has_none_in_flight && self.draining.is_cancelled()
                 {
                     self.freed.notify_one();
                 }
@@ -235,6 +238,9 @@ impl AssignedQueue {
 
     /// Moves to offset `to` because the broker's queue has changed. `min_offset` is that of the broker's oldest
     /// message.
+    ///
+    /// A gap of deleted messages is simply skipped. Any other move is a seek, which discards the buffer, so a backward
+    /// seek also goes back to the first unfinished message. No seek is made if the queue is closed or already seeking.
     pub(super) fn correct_offset(&self, to: i64, min_offset: i64) {
         let Membership { group, health, .. } = &*self.membership;
         let from = self.read(ProcessQueue::next_offset);
@@ -260,11 +266,12 @@ impl AssignedQueue {
     /// false.
     pub(super) async fn verify_continuity(&self, master: &str) -> Result<bool> {
         let Membership { core, group, .. } = &*self.membership;
-        let differs_from = self
+        let divergence_offset = self
             .continuity
             .check(core, group, &self.queue, master)
             .await?;
-        Ok(differs_from
+        // A minimum offset of 0 rules out the "deleted messages" case, and so forces a seek.
+        Ok(divergence_offset
             .inspect(|offset| self.correct_offset(*offset, 0))
             .is_none())
     }
@@ -282,6 +289,7 @@ impl AssignedQueue {
         state.phase
     }
 
+    /// The queue's state for admin tools. RocketMQ's `transaction_*` fields describe the messages being consumed.
     pub(in crate::consumer) fn info(&self) -> ProcessQueueInfo {
         let messages = &self.state.lock().messages;
         let (first, last) = messages.bounds().unwrap_or((0, 0));

@@ -73,6 +73,7 @@ impl Pull<'_> {
         let broker = self
             .choose_broker(&route)
             .ok_or_else(|| Error::broker_not_found(&self.queue.queue.broker_name))?;
+        // If the master has lost messages and reused their offsets, the check rewinds the queue and returns false.
         if !broker.is_slave && !self.queue.verify_continuity(broker.addr).await? {
             return Ok(PullOutcome::TryAgain);
         }
@@ -112,7 +113,8 @@ impl Pull<'_> {
         }
     }
 
-    /// The suggested member of the queue's broker set, or another one if it hangs.
+    /// The suggested member of the queue's broker set (a master, with id 0, and its slaves), or another one if it
+    /// hangs.
     fn choose_broker<'r>(&self, route: &'r Route) -> Option<PullTarget<'r>> {
         let liveness = &self.membership().liveness;
         let addrs = route.broker(&self.queue.queue.broker_name)?;
@@ -135,23 +137,25 @@ impl Pull<'_> {
             group, settings, ..
         } = self.membership();
         let subscription = self.subscription.map(Arc::as_ref);
-        let class_filter = self.has_uploaded_filter();
+        let has_uploaded_filter = self.has_uploaded_filter();
         let committable = self.queue.committable();
-        // Never piggyback a commit through a filter server: it might arrive after a newer commit that was sent
-        // directly.
+        // A consumer with a handler piggybacks its commit on pulls from the master, while it owns the queue. It never
+        // does so through a filter server: that commit might arrive after a newer one that was sent directly.
         let commit = !self.is_polled
             && !broker.is_slave
-            && !class_filter
+            && !has_uploaded_filter
             && committable > 0
             && self.queue.lease.as_ref().is_some_and(Lease::is_owner);
-        let send_expression = self.is_polled && !class_filter;
+        // A polling consumer sends its filter with each pull. Otherwise the server uses the filter registered earlier.
+        let send_expression = self.is_polled && !has_uploaded_filter;
         let header = PullMessageRequest {
             consumer_group: group,
             topic: self.topic(),
             queue_id: self.queue.queue.queue_id,
             queue_offset: self.queue.read(ProcessQueue::next_offset),
             max_msg_nums: settings.pull_batch(),
-            sys_flag: pull::build(commit, true, send_expression, class_filter, false),
+            // `true` enables long polling.
+            sys_flag: pull::build(commit, true, send_expression, has_uploaded_filter, false),
             commit_offset: if commit { committable } else { 0 },
             suspend_timeout_millis: settings.pull_hold.as_millis() as i64,
             subscription: send_expression
@@ -163,7 +167,7 @@ impl Pull<'_> {
         };
         let request = Command::request_with(request::PULL_MESSAGE, &header);
         // Broadcast members may have different filters, so the server must apply this member's own.
-        match class_filter && settings.broadcast {
+        match has_uploaded_filter && settings.broadcast {
             true => request.with_ext(OWN_FILTER, "true"),
             false => request,
         }
@@ -233,6 +237,7 @@ impl Pull<'_> {
     ) -> Result<PullOutcome> {
         let Membership { core, group, .. } = self.membership();
         let live = self.live_filter_servers(route, broker);
+        // If all servers hang, try one of them anyway.
         let servers = if live.is_empty() {
             route.filter_servers(broker)
         } else {
@@ -262,6 +267,7 @@ impl Pull<'_> {
                 Err(error) => Err(error),
             };
         }
+        // Later pulls avoid a server that has failed.
         match &pulled {
             Err(
                 Error::Call(_)
@@ -272,6 +278,7 @@ impl Pull<'_> {
             ) => self.filter_servers.record_failure(addr, Instant::now()),
             _ => self.filter_servers.record_success(addr),
         }
+        // An unreachable server is no error while another can take over.
         match pulled {
             Err(Error::Call(_)) if self.filter_servers.has_healthy(servers, Instant::now()) => {
                 Ok(PullOutcome::TryAgain)

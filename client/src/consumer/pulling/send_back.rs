@@ -46,14 +46,16 @@ impl<'a> SendBack<'a> {
             Ok(()) => Ok(()),
             Err(error) => {
                 tracing::debug!(id = delivery.id(), %error, "the broker did not take the message back; it is sent as a new message");
+                // A negative level becomes `None`, which means a dead letter. Otherwise the delay grows with the
+                // attempts.
                 let level = (level >= 0).then_some(FIRST_RETRY_LEVEL + delivery.attempts());
                 self.send_to_retry_topic(delivery, level).await
             }
         }
     }
 
-    /// Makes a message a dead letter. After local retries a copy is preferred, because a send-back request would omit
-    /// them from the attempt count.
+    /// Makes a message a dead letter. If it was retried in this process, a copy is sent first, because a send-back
+    /// request would omit those retries from the attempt count.
     pub(super) async fn dead_letter(&self, delivery: &Delivery) -> Result<()> {
         if delivery.local_retries > 0 && self.send_to_retry_topic(delivery, None).await.is_ok() {
             return Ok(());
@@ -74,6 +76,7 @@ impl<'a> SendBack<'a> {
             .await
     }
 
+    /// Asks the broker to requeue its stored record, which is identified by its commit-log offset.
     async fn request_send_back(&self, delivery: &Delivery, level: i32) -> Result<()> {
         let queue = delivery.queue();
         let addr = if queue.broker_name.is_empty() {
@@ -104,6 +107,7 @@ impl<'a> SendBack<'a> {
     async fn send_to_retry_topic(&self, delivery: &Delivery, level: Option<i32>) -> Result<()> {
         let limit = match level {
             Some(_) => self.max_retries,
+            // A limit that is already reached forces a dead letter.
             None => delivery.attempts(),
         };
         let delay_property = level.map(|level| (property::DELAY, level.to_string()));
@@ -118,6 +122,7 @@ impl<'a> SendBack<'a> {
         delay_property: Option<(&str, String)>,
     ) -> Result<()> {
         let record = delivery.record();
+        // Copy the properties, replacing those that controlled the previous delivery.
         let excluded = [
             property::TRAN_MSG,
             property::DELAY,
@@ -172,9 +177,11 @@ impl<'a> SendBack<'a> {
                 continue;
             }
             let queue = MessageQueue::new(&*outgoing.topic, broker, 0);
+            // The 1 is the queue count if the broker has to create the topic.
             let request = outgoing.request(CLIENT_INNER_PRODUCER_GROUP, 1, &queue);
             match self.core.remoting.call(addr, request, TIMEOUT).await {
                 Ok(answer) => match answer.code {
+                    // All of these codes mean that the copy is stored.
                     response::SUCCESS
                     | response::FLUSH_DISK_TIMEOUT
                     | response::FLUSH_SLAVE_TIMEOUT

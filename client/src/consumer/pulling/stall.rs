@@ -17,13 +17,14 @@ const STALLED_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Monitors one queue, and never returns. `is_polled` says that the application polls instead of having a handler.
 pub(super) async fn report_stalls(queue: &AssignedQueue, is_polled: bool) {
-    let oldest = || queue.has_in_flight().then(|| queue.committable());
+    let oldest_unfinished_offset = || queue.has_in_flight().then(|| queue.committable());
     loop {
-        let Some(offset) = oldest() else {
+        let Some(offset) = oldest_unfinished_offset() else {
             sleep(CHECK_INTERVAL).await;
             continue;
         };
         let since = Instant::now();
+        // Watch this message until it is finished. Dropping the indicator in `problem` then resolves the report.
         let mut problem = None;
         loop {
             sleep(if problem.is_some() {
@@ -32,7 +33,7 @@ pub(super) async fn report_stalls(queue: &AssignedQueue, is_polled: bool) {
                 CHECK_INTERVAL
             })
             .await;
-            if oldest() != Some(offset) {
+            if oldest_unfinished_offset() != Some(offset) {
                 break;
             }
             if since.elapsed() >= STALLED_AFTER || is_blocked(queue) {

@@ -47,8 +47,8 @@ impl StartOffset {
 enum Fallback {
     Offset(i64),
     Time(i64),
-    /// As `Time`, for a group without any offset in the topic. This also overrides an offset 0 that a broker merely
-    /// proposes.
+    /// As `Time`, for a group without any offset in the topic. This also overrides the offset 0 that a broker may
+    /// answer although the group has committed nothing.
     TimeOfNewGroup(i64),
 }
 
@@ -85,9 +85,11 @@ impl StartOffsets {
 
     async fn record_fallbacks(&self, topic: &str) {
         let Membership { core, settings, .. } = &*self.membership;
-        let was_read = matches!(&self.store, OffsetStore::File(file) if file.has_topic(topic));
-        // Retries must all be consumed, even if the group starts at the end of its topics.
-        if was_read || topic.starts_with(name::RETRY_PREFIX) {
+        let has_local_offsets =
+            matches!(&self.store, OffsetStore::File(file) if file.has_topic(topic));
+        // Without fallbacks, queues that lack an offset are read from the beginning. That suits a topic that this
+        // broadcast member has read before, and the retry topic, whose messages must all be consumed.
+        if has_local_offsets || topic.starts_with(name::RETRY_PREFIX) {
             return;
         }
         let Some(route) = core.routes.get(topic) else {
@@ -132,8 +134,10 @@ impl StartOffsets {
         }
     }
 
+    /// Determines a queue's start offset, and discards its fallback, which applies only once.
     pub(super) async fn find(&self, queue: &MessageQueue) -> Result<StartOffset> {
-        // The application may have assigned a queue of a new topic.
+        // Fetch the route and record the fallbacks, in case the application has assigned a queue of a new topic. Record
+        // even if the lookup fails, so that a topic that appears later is read from its beginning.
         let route = self.membership.core.route(&queue.topic).await;
         self.snapshot(&queue.topic).await;
         route?;
@@ -183,15 +187,18 @@ impl StartOffsets {
         Ok(())
     }
 
+    /// Chooses between the offset that the store returned and the queue's fallback. The first matching rule wins.
     async fn choose(&self, queue: &MessageQueue, stored: Option<i64>) -> Result<StartOffset> {
         let fallback = self.fallbacks.lock().get(queue).copied();
         Ok(match (stored, fallback) {
             (Some(offset @ 1..), _) => StartOffset::Stored(offset),
+            // `has_offset` distinguishes a committed 0 from a broker's default answer.
             (_, Some(Fallback::TimeOfNewGroup(time))) if !self.has_offset(queue).await? => {
                 self.at_time(queue, time).await?
             }
             // A broker also answers 0 for a recently created queue without a stored offset, so 0 must be committed.
             (Some(0), _) | (_, None | Some(Fallback::Offset(0))) => StartOffset::Chosen(0),
+            // The group is not new, only this broker is, so none of its messages may be skipped.
             _ if self.is_added_later(queue).await => StartOffset::Chosen(0),
             (_, Some(Fallback::Offset(offset))) => StartOffset::Chosen(offset),
             (_, Some(Fallback::Time(time) | Fallback::TimeOfNewGroup(time))) => {
@@ -233,19 +240,22 @@ async fn is_at_added_broker(core: &Arc<Core>, group: &str, queue: &MessageQueue)
         .filter(|(broker, _)| *broker != queue.broker_name)
     {
         let consumed_earlier = async {
+            // Find the queue at the other broker whose last consumed message is the newest.
             let stats = admin
                 .consume_stats_at(addr, group, Some(&queue.topic))
                 .await
                 .ok()?;
-            let (other, offsets) = stats
+            let (other_queue, offsets) = stats
                 .offset_table
                 .iter()
                 .max_by_key(|(_, offsets)| offsets.last_timestamp)?;
-            core.stored_offset(addr, group, other, OFFSET_TIMEOUT)
+            // Require that the group has really consumed something there.
+            core.stored_offset(addr, group, other_queue, OFFSET_TIMEOUT)
                 .await
                 .ok()?
                 .filter(|offset| *offset > 0)?;
-            let after = core
+            // If the message nearest to that time is our queue's first, the queue is taken to have begun later.
+            let nearest_offset = core
                 .offset_at(
                     OffsetSource::Master,
                     queue,
@@ -256,7 +266,7 @@ async fn is_at_added_broker(core: &Arc<Core>, group: &str, queue: &MessageQueue)
                 .await
                 .ok()?;
             Some(
-                after
+                nearest_offset
                     <= core
                         .min_offset(OffsetSource::Master, queue, OFFSET_TIMEOUT)
                         .await
