@@ -29,10 +29,11 @@ pub(in crate::consumer) async fn handle_each(inbox: Arc<Inbox>, handler: Arc<Han
         suspended,
         ..
     } = inbox.membership();
-    // The drain must not end while this task can still start a call.
+    // Count this loop as a running handler, so that a stop keeps waiting while the loop can still start a call.
     let _running = inbox.handlers.token();
     let mut suspended = suspended.subscribe();
     loop {
+        // Request messages only when a handler is free, the memory budget has room, and the consumer is not suspended.
         drop(handler.permit().await);
         budget.wait_for_room().await;
         _ = suspended.wait_for(|is_suspended| !is_suspended).await;
@@ -61,6 +62,7 @@ pub(in crate::consumer) async fn handle_each(inbox: Arc<Inbox>, handler: Arc<Han
     }
 }
 
+/// Calls the handler with one batch, and settles its messages.
 async fn handle(
     settler: Arc<Settler>,
     handler: Arc<Handler>,
@@ -73,7 +75,7 @@ async fn handle(
         .collect();
     let handled = tokio::select! {
         biased;
-        // The broker takes the messages back when this member leaves.
+        // A stop has given up waiting for handlers. The broker takes the messages back when this member leaves.
         () = settler.drained.cancelled() => return,
         handled = handler.call(messages[0].queue(), &deliveries) => handled,
     };
@@ -91,12 +93,14 @@ async fn handle(
     }
 }
 
+/// Sends a message's outcome to its broker. A final failure means a redelivery, and is reported as a lost commit.
 async fn settle(membership: &Membership, message: &Taken, outcome: Outcome) {
     loop {
         let settled = match outcome {
             Outcome::Done => message.ack().await,
             Outcome::Retry => message.retry().await,
             Outcome::RetryAtLevel(level) => {
+                // `delay` is `Some` if the level encodes a custom delay from `Outcome::retry_after`.
                 let delay = outcome.delay().unwrap_or_else(|| delay_of(level));
                 message.retry_after(delay.min(MAX_INVISIBLE)).await
             }

@@ -40,6 +40,7 @@ const MAX_BUFFER_TIME: Duration = Duration::from_millis(100);
 const HEAD_START: Duration = Duration::from_millis(100);
 
 pub(in crate::consumer) struct Inbox {
+    /// Acknowledges, retries and gives back the received messages.
     pub(super) settler: Arc<Settler>,
     receiving: ReceiveSettings,
     state: Mutex<State>,
@@ -50,7 +51,7 @@ pub(in crate::consumer) struct Inbox {
 
 #[derive(Default)]
 struct State {
-    /// The topics whose first sources are known. Sources that come later are read from their beginning.
+    /// The topics whose initial sources have been created. Sources that come later are read from their beginning.
     topics: BTreeSet<String>,
     sources: BTreeMap<SourceKey, SourceEntry>,
     messages: VecDeque<BufferedMessage>,
@@ -114,6 +115,7 @@ impl Inbox {
         if timeout(ANSWER_TIMEOUT, all_tried).await.is_ok() {
             return;
         }
+        // Timed out: make both future and existing sources start at the beginning.
         let topics = self.membership().topics();
         let state = &mut *self.state.lock();
         state
@@ -124,7 +126,7 @@ impl Inbox {
         }
     }
 
-    /// Keeps the sources in line with subscriptions and routes, and their indicators up to date. Never returns.
+    /// Keeps the sources in line with subscriptions and routes, and their health reports up to date. Never returns.
     pub(in crate::consumer) async fn follow_routes(self: Arc<Self>) {
         let Membership { core, changed, .. } = self.membership();
         loop {
@@ -138,7 +140,7 @@ impl Inbox {
                         core.refresh_route_after_error(topic.name()).await;
                     }
                     Some(_) => {}
-                    // A new route starts the next round at once.
+                    // Fetch the missing route. Its arrival notifies `changed`, which starts the next round at once.
                     None => {
                         if let Err(error) = core.route(topic.name()).await {
                             topic.report_health(&Err(error));
@@ -151,6 +153,7 @@ impl Inbox {
         }
     }
 
+    /// Rebuilds the sources from the cached routes: keeps those that still exist, adds new ones and drops the rest.
     fn update_sources(self: &Arc<Self>, topics: &[SubscribedTopic]) {
         let Membership { core, settings, .. } = self.membership();
         let state = &mut *self.state.lock();
@@ -190,6 +193,8 @@ impl Inbox {
                     last_fetch: None,
                     error: None,
                 });
+                // Test a new or failing source with a request for no messages, which also fixes a new group's start
+                // offsets.
                 if !entry.source.indicator.is_healthy() {
                     self.fetch_if_idle(&mut entry, FetchKind::BeginOnly);
                 }
@@ -218,6 +223,8 @@ impl Inbox {
                 return Err(Error::Closed);
             }
             let now = Instant::now();
+            // Return buffered messages or a pending error if there are any. Otherwise start long polls at the idle
+            // sources.
             let wake_at = {
                 let state = &mut *self.state.lock();
                 let messages = self.take_buffered(state, max, now);
@@ -240,6 +247,7 @@ impl Inbox {
                 {
                     self.fetch_if_idle(entry, FetchKind::Messages { max, until });
                 }
+                // Past the deadline, wait only for answers that are due now. `None` ends the call.
                 if now < deadline {
                     Some(deadline)
                 } else {
@@ -281,6 +289,8 @@ impl Inbox {
         }
     }
 
+    /// If nothing is buffered, polls the next source whose messages were given back, and waits up to `HEAD_START` for
+    /// an answer.
     async fn give_head_start(self: &Arc<Self>, max: usize) {
         let changed = self.changed.notified();
         {
@@ -324,6 +334,7 @@ impl Inbox {
         );
     }
 
+    /// The task of one request: buffers the answer's messages, and later gives back those that no call has taken.
     async fn fetch(self: Arc<Self>, source: Arc<MessageSource>, kind: FetchKind) {
         let answer = match Box::pin(source.fetch(kind)).await {
             Ok(answer) => answer,
@@ -345,6 +356,8 @@ impl Inbox {
             entry.activity = Activity::Idle;
             entry.error = None;
         });
+        // Skipped messages (wrong tag, unreadable, or over the memory budget) never reach the application, and are
+        // acknowledged or returned here.
         tokio::join!(source.settle_skipped(answer.skipped), async {
             if has_messages {
                 self.give_back_later(arrived_at).await;
@@ -434,6 +447,7 @@ impl Inbox {
             .received_queues(group)
             .await
             .ok()?;
+        // With these two problems the broker still answers. Any other may mean that its share is missing.
         let hides_lag =
             |error: &Error| !matches!(error, Error::ReceiveLimit { .. } | Error::Stalled { .. });
         let status = self.membership().status();
@@ -469,6 +483,7 @@ impl Inbox {
                 "messages are still being processed after the drain time of {time:?}; they are delivered again"
             );
         }
+        // Cancel the remaining handlers, and allow time for acknowledgements that are in flight.
         self.settler.drained.cancel();
         _ = timeout(
             CANCEL_TIMEOUT + self.membership().core.settings.request_timeout,

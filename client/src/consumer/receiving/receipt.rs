@@ -31,6 +31,7 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(200);
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Receipt {
     pub(super) queue: Arc<MessageQueue>,
+    /// When the broker handed out the message, in ms.
     pub(super) pop_time: i64,
     /// Echoed to the broker in `revive_qid`, the field that RocketMQ uses for the id of its revive queue.
     pub(super) checksum: i32,
@@ -38,6 +39,7 @@ pub(super) struct Receipt {
 }
 
 impl Receipt {
+    /// A `BatchAck` covers messages of one queue and one answer, whose offsets lie within `BatchAck::SPAN`.
     fn fits_same_batch_ack(&self, other: &Self) -> bool {
         self.queue == other.queue
             && self.pop_time == other.pop_time
@@ -62,6 +64,7 @@ pub(super) struct Settler {
     pub(super) membership: Arc<Membership>,
     /// How many received messages exist in this process.
     pub(super) held: AtomicUsize,
+    /// The messages that are neither acknowledged nor rejected, tracked to detect stalled queues.
     pub(super) unsettled: Mutex<UnsettledMessages>,
     /// Cancelled when a stopping consumer has finished waiting for its handlers. From then on no request is retried,
     /// and no handler runs.
@@ -111,12 +114,16 @@ impl Settler {
             }));
         }
         let results = join_all(requests).await;
+        // Return the first error. `SideEffects` keeps it from claiming "never sent" if another broker's request was
+        // sent.
         let mut effects = SideEffects::of(&results);
         results
             .into_iter()
             .try_for_each(|result| effects.track(result))
     }
 
+    /// Changes when, or whether, the broker redelivers a message. `error` is the handler's failure text, for a dead
+    /// letter.
     pub(super) async fn change(
         &self,
         receipt: &Receipt,
@@ -140,6 +147,7 @@ impl Settler {
                 ));
             }
             VisibilityChange::Extend(time) | VisibilityChange::RetryAfter(time) => ms_text(time),
+            // -1 leaves the time to the broker, and 0 makes the message visible at once.
             VisibilityChange::Retry | VisibilityChange::Reject => "-1".to_owned(),
             VisibilityChange::GiveBack => "0".to_owned(),
         };
@@ -167,6 +175,7 @@ impl Settler {
                 request.with_ext("outcome", "retry")
             }
             VisibilityChange::Reject => request.with_ext("outcome", "reject"),
+            // `suspend` keeps the broker from counting the delivery as an attempt.
             VisibilityChange::GiveBack => request.with_ext("suspend", "true"),
         };
         if let Some(retries) = settings.max_retries {
@@ -197,6 +206,8 @@ impl Settler {
         }
     }
 
+    /// Sends a request to the broker's master, retrying transient errors for up to `FAILOVER_TIMEOUT`. Fails with
+    /// `StaleReceipt` if a receipt does not belong to its message's current delivery.
     async fn send(&self, topic: &str, broker_name: &str, request: Command) -> Result<()> {
         let core = &self.membership.core;
         let started = Instant::now();
@@ -240,6 +251,7 @@ pub(super) fn is_transient(error: &Error) -> bool {
     if let Error::Interrupted { source } = error {
         return is_transient(source);
     }
+    // A refusal has a kind if the broker's current state caused it, for example a change of master.
     error.refusal_kind().is_some()
         || matches!(
             error,

@@ -51,6 +51,7 @@ pub(super) enum FetchKind {
 pub(super) struct MessageSource {
     pub(super) name: SourceKey,
     pub(super) indicator: HealthIndicator,
+    /// Acknowledges, retries and gives back messages. Also holds the consumer's shared state.
     settler: Arc<Settler>,
     receiving: ReceiveSettings,
     /// Whether a new group starts at the queues' ends. True only until the first request: a later end would skip
@@ -126,6 +127,8 @@ impl MessageSource {
                 )
             });
         let ends = try_join_all(Vec::from_iter(ends)).await;
+        // Clear the flag even if the lookup has failed. If `cancel_start_at_end` cleared it meanwhile, the ends may lie
+        // past messages sent since the start, and are discarded.
         let is_in_time = self.begins_at_end.swap(false, Ordering::Relaxed);
         let ends = Vec::from_iter(ends?.iter().map(i64::to_string));
         Ok((is_in_time && !ends.is_empty()).then(|| ends.join(",")))
@@ -139,6 +142,7 @@ impl MessageSource {
         let SourceKey { topic, broker_name } = &self.name;
         let ends = self.ends_at_start().await?;
         let addr = core.master(topic, broker_name).await?;
+        // Send nothing if the topic was unsubscribed, or the consumer began to stop, during the lookups.
         let Some(subscription) = membership
             .subscription(topic)
             .filter(|_| !stopping.is_cancelled())
@@ -151,7 +155,7 @@ impl MessageSource {
             FetchKind::Messages { max, until } => (max, until),
         };
         let hold = until.saturating_duration_since(started);
-        let id = self
+        let attempt_id = self
             .unanswered_attempt_id
             .lock()
             .get_or_insert_with(|| core.unique_keys.next(now_ms()))
@@ -159,16 +163,18 @@ impl MessageSource {
         let header = PopMessageRequest {
             consumer_group: &membership.group,
             topic,
+            // -1 means all queues.
             queue_id: -1,
             max_msg_nums: max.clamp(1, MOST_RECEIVED as usize) as i32,
             invisible_time: self.receiving.invisible_time.as_millis() as i64,
             poll_time: hold.as_micros().div_ceil(1000) as i64,
             born_time: now_ms(),
+            // Where a new group starts: 1 at the end, 0 at the beginning.
             init_mode: ends.is_some().into(),
             exp_type: Some(subscription.expression_type()),
             exp: Some(subscription.expression()),
             order: self.receiving.in_order,
-            attempt_id: Some(&id),
+            attempt_id: Some(&attempt_id),
             auto_renew: self.receiving.auto_renew,
             max_reconsume_times: membership.settings.max_retries,
         };
@@ -185,6 +191,8 @@ impl MessageSource {
             hold,
             indicator: &self.indicator,
         };
+        // If the broker hangs, abandon the poll once the consumer stops or there is a new master. `call` then returns
+        // `None`.
         let may_give_up = || {
             stopping.is_cancelled()
                 || core
@@ -216,6 +224,7 @@ impl MessageSource {
         Ok(unpacked)
     }
 
+    /// Decodes an answer into the messages for the application and those to skip.
     fn unpack(
         &self,
         addr: &str,
@@ -234,6 +243,7 @@ impl MessageSource {
         let mut queue = None::<Arc<MessageQueue>>;
         for record in split_records(answer.body.clone()) {
             let record = record.map_err(|error| Error::bad_answer(addr, error))?;
+            // Consecutive records of one queue share its `Arc`.
             queue.take_if(|queue| queue.queue_id != record.queue_id());
             let queue = queue.get_or_insert_with(|| {
                 Arc::new(MessageQueue::new(

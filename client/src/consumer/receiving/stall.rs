@@ -51,6 +51,8 @@ pub(in crate::consumer) async fn report_stalls(inbox: Arc<Inbox>) {
             (broker, group)
         });
         let groups = BTreeMap::from_iter(join_all(answers).await);
+        // A stall is reported for as long as its indicator lives. Those left in `previous` are dropped, which resolves
+        // them.
         let mut previous = std::mem::take(&mut indicators);
         for queue in suspects {
             let group = &groups[&queue.broker_name];

@@ -54,8 +54,11 @@ impl Entry {
     fn may_block_queue(&self, offset: i64, progress: &QueueProgress) -> bool {
         match (self.state, progress.oldest_offset) {
             (DeliveryState::Held { .. }, _) => true,
+            // Without ordering, no later message waits for a retry.
             (DeliveryState::Returned, _) if !progress.is_ordered => false,
+            // The message blocks if it is the oldest unacknowledged one, and is done if the group is past it.
             (_, Some(oldest)) if oldest >= offset => oldest == offset,
+            // The broker's report does not decide it, so track the message for a limited time.
             _ => self.received_at.elapsed() < STALLED_AFTER,
         }
     }
@@ -114,6 +117,8 @@ impl UnsettledMessages {
         self.record_returned(queue, offset);
     }
 
+    /// Records that a message went back to the broker. It stays tracked only if it keeps failing, as it may then block
+    /// an ordered queue.
     pub(super) fn record_returned(&mut self, queue: &MessageQueue, offset: i64) {
         match self.entry(queue, offset) {
             Some(entry) if entry.keeps_failing() => entry.state = DeliveryState::Returned,
