@@ -89,6 +89,8 @@ impl<'p> BatchedSend<'p> {
         }
     }
 
+    /// Adds the message to a batch, waiting for capacity if needed. Sends it alone if batching is off, its kind cannot
+    /// be batched, or its deduplication id may dictate its broker.
     fn begin(&self, mut message: Message) -> Result<State<'p>> {
         let shared = self.shared;
         shared.add_producer_properties(&mut message);
@@ -101,8 +103,9 @@ impl<'p> BatchedSend<'p> {
             _ => return Ok(State::Slow(Box::pin(FastSend::new(shared, message)))),
         };
         match batcher.capacity.try_acquire() {
-            Ok(room) => {
-                room.forget();
+            Ok(permit) => {
+                // `send_full` gives the permits of a whole batch back.
+                permit.forget();
                 Ok(State::Waiting(batcher.put(shared, message)?))
             }
             Err(TryAcquireError::Closed) => Err(Error::Closed),
@@ -141,11 +144,11 @@ impl Future for BatchedSend<'_> {
 impl Batcher {
     /// Creates a batcher that buffers up to `max_in_flight` messages, or two full batches if that is more.
     pub(super) fn new(batching: Batching, max_in_flight: usize) -> Self {
-        let room = batching.max_messages.saturating_mul(2).max(max_in_flight);
+        let capacity = batching.max_messages.saturating_mul(2).max(max_in_flight);
         Self {
             batching,
             open: Mutex::default(),
-            capacity: Semaphore::new(room.min(Semaphore::MAX_PERMITS)),
+            capacity: Semaphore::new(capacity.min(Semaphore::MAX_PERMITS)),
             opened: Notify::new(),
             buffer_pool: Mutex::default(),
         }
@@ -155,9 +158,9 @@ impl Batcher {
     fn recycle_buffer(&self, records: Bytes) {
         if let Ok(mut records) = records.try_into_mut() {
             records.clear();
-            let mut spare = self.buffer_pool.lock();
-            if spare.len() < MAX_POOLED_BUFFERS {
-                spare.push(records);
+            let mut pool = self.buffer_pool.lock();
+            if pool.len() < MAX_POOLED_BUFFERS {
+                pool.push(records);
             }
         }
     }
@@ -167,8 +170,8 @@ impl Batcher {
         let full = self.open.lock().take(|_| true);
         full.into_iter().for_each(|full| dispatch(shared, full));
         let what = || "no batch was sent to make room for another message".to_owned();
-        let room = acquire_within(self.capacity.acquire(), shared.settings.timeout, what).await?;
-        room.forget();
+        let permit = acquire_within(self.capacity.acquire(), shared.settings.timeout, what).await?;
+        permit.forget();
         Ok(())
     }
 
@@ -179,6 +182,7 @@ impl Batcher {
         slot.inspect_err(|_| self.capacity.add_permits(1))
     }
 
+    /// Validates and appends a message, and sends any completed batches after the lock is released.
     fn encode(&self, shared: &Arc<ProducerState>, message: Message) -> Result<BatchSlot> {
         // Validate here, so that an invalid message does not fail its whole batch.
         message.check_content(shared.settings.max_message_size)?;
@@ -194,7 +198,8 @@ impl Batcher {
         })
     }
 
-    /// Adds a message and its properties text to the open batch. Batches that become complete are added to `full`.
+    /// Adds a message and its properties text to the open batch. `full` receives up to two completed batches: the
+    /// previous one if the message did not fit into it, and the message's own if that is now full.
     fn append(
         &self,
         shared: &ProducerState,
@@ -214,13 +219,13 @@ impl Batcher {
         if open.closed {
             return Err(Error::Closed);
         }
-        let [before, after] = full;
+        let [previous_batch, filled_batch] = full;
         let topic = open.topic(shared, &message.topic)?;
         if topic
             .batch(waits_for_store)
             .is_some_and(|batch| batch.bytes + len > max_bytes)
         {
-            *before = topic.take(waits_for_store);
+            *previous_batch = topic.take(waits_for_store);
         }
         let batch = &mut topic.batches[usize::from(waits_for_store)];
         let batch = batch.get_or_insert_with(|| {
@@ -233,8 +238,9 @@ impl Batcher {
         });
         let slot = batch.put(message, key, properties, len, max_bytes)?;
         if batch.count >= max_messages || batch.bytes >= max_bytes {
-            *after = topic.take(waits_for_store);
+            *filled_batch = topic.take(waits_for_store);
         } else if !open.is_timer_armed {
+            // Wake `send_due_batches`, which has no deadline while no batch is open.
             open.is_timer_armed = true;
             self.opened.notify_one();
         }
@@ -352,6 +358,7 @@ impl Batch {
             }
             self.keys.push_str(key.as_str());
         }
+        // Keep the first message until a second joins it: a lone message is sent as an ordinary request.
         self.only_message = (self.count == 0).then_some((message, key));
         self.count += 1;
         self.bytes += len;
@@ -389,8 +396,9 @@ async fn send_due_batches(shared: Arc<ProducerState>) {
 
 /// Sends a batch in the background, so that its messages are sent even if nobody waits for their receipts any more.
 fn dispatch(shared: &Arc<ProducerState>, full: FullBatch) {
-    // Requested here and not in the task: tasks start in any order, but batches that wait for a permit must leave in the
-    // order in which they were completed.
+    // Poll for the in-flight permit once here, to take a position in the semaphore's queue. Tasks start in any order,
+    // but batches must leave in the order in which they were completed. `unconstrained` keeps tokio's cooperative
+    // scheduling from skipping that poll.
     let mut permit = Box::pin(unconstrained(shared.in_flight.clone().acquire_owned()));
     let immediate = permit.as_mut().now_or_never();
     let permit = async move {
@@ -403,6 +411,8 @@ fn dispatch(shared: &Arc<ProducerState>, full: FullBatch) {
     shared.batch_tasks.spawn_on(sending, &shared.core.runtime);
 }
 
+/// Waits for the in-flight permit, frees the batch's share of the capacity, sends it, and reports the result to its
+/// senders.
 async fn send_full(
     shared: Arc<ProducerState>,
     full: FullBatch,
@@ -455,15 +465,15 @@ impl BatchSlot {
         if let Some(receipt) = self.receipt() {
             return Poll::Ready(receipt);
         }
-        let mut waiting = self.outcome.wakers.lock();
+        let mut wakers = self.outcome.wakers.lock();
         // The receipt may have arrived before the lock was taken.
         if let Some(receipt) = self.receipt() {
             return Poll::Ready(receipt);
         }
-        if waiting.len() <= self.index {
-            waiting.resize(self.index + 1, None);
+        if wakers.len() <= self.index {
+            wakers.resize(self.index + 1, None);
         }
-        if let Some(waker) = waiting.get_mut(self.index) {
+        if let Some(waker) = wakers.get_mut(self.index) {
             *waker = Some(cx.waker().clone());
         }
         Poll::Pending
@@ -478,8 +488,8 @@ impl ResultReporter {
         if self.0.result.set(result).is_err() {
             return;
         }
-        let waiting = std::mem::take(&mut *self.0.wakers.lock());
-        waiting.into_iter().flatten().for_each(Waker::wake);
+        let wakers = std::mem::take(&mut *self.0.wakers.lock());
+        wakers.into_iter().flatten().for_each(Waker::wake);
     }
 }
 

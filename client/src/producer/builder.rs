@@ -266,9 +266,12 @@ impl ProducerBuilder {
             ));
         }
         self.settings.check()?;
+        // `send_keyed_batched` always batches, with the default limits if none were set.
         let mut keyed_batching = self.settings.batching.unwrap_or_default();
         keyed_batching.max_bytes = keyed_batching.max_bytes.min(self.settings.max_message_size);
         let (features, kind) = (self.core.settings.features, self.settings.compression);
+        // If the build lacks the codec, default compression is turned off (`usize::MAX`), and requested compression is
+        // an error.
         match features.require(kind.feature(), "compression") {
             Err(_) if !self.wants_compression => self.settings.compress_from = usize::MAX,
             Err(missing) if self.settings.compress_from != usize::MAX => return Err(missing),

@@ -30,6 +30,7 @@ const HOME_GRACE_PERIOD: Duration = Duration::from_secs(600);
 /// Whether the broker may have the message after an attempt with this error.
 pub(super) fn may_have_stored(error: &Error) -> bool {
     match (error.refusal_kind(), error.code()) {
+        // Of the refusals that name a broker state, only a store failure may come after the write.
         (Some(kind), _) => kind == RefusalKind::StoreFailed,
         // `SYSTEM_ERROR` may come from a broker that has forwarded the send. `SYSTEM_BUSY` also stands for a message
         // that was stored without confirmed flush or replication.
@@ -50,12 +51,14 @@ impl ProducerState {
             .clone();
         let mut cached = cached.lock().await;
         if cached.valid_until.is_none_or(|until| until < started) {
+            // Leave at least half of the remaining time for the send itself.
             let wait = MAX_LOOKUP_TIME.min(deadline.saturating_duration_since(Instant::now()) / 2);
             if let Ok(Some(has_window)) = timeout(wait, self.query_dedup_window(topic)).await {
                 cached.has_window = Some(has_window);
                 cached.valid_until = Some(Instant::now() + CACHE_TTL);
             } else {
-                // Let the sends that queued behind this failed lookup skip their own.
+                // Mark the cache as valid until now, so that the sends that queued behind this failed lookup skip their
+                // own.
                 cached.valid_until = Some(Instant::now());
             }
         }
@@ -77,6 +80,7 @@ impl ProducerState {
             }
         }
         while let Some(answer) = calls.next().await {
+            // A broker that lacks this request does not deduplicate either.
             if let Ok(answer) = answer
                 && [response::SUCCESS, response::REQUEST_CODE_NOT_SUPPORTED].contains(&answer.code)
             {
@@ -86,7 +90,8 @@ impl ProducerState {
         None
     }
 
-    /// False if the topic is known to be on one broker set only.
+    /// False if the topic is known to be on one broker set only. Sets whose masters have recently left the route count
+    /// too.
     pub(super) fn may_reach_several_sets(&self, topic: &str) -> bool {
         let routes = &self.core.routes;
         routes
@@ -117,7 +122,8 @@ impl ProducerState {
         {
             return Ok(None);
         }
-        // A set remains the home of its ids while it is temporarily down.
+        // The candidates are the writable sets and those that are temporarily down, which remain the home of their ids.
+        // `home_set` picks one by hashing the id.
         let absent = self
             .core
             .routes

@@ -41,6 +41,7 @@ impl ProducerState {
         }
         let request = Command::request(request::GET_BROKER_CONFIG);
         let timeout = self.core.settings.request_timeout;
+        // If the levels are not disclosed, `i32::MAX` accepts every level.
         let highest = match self.core.call(addr, request, timeout).await {
             Ok(answer) => parse_max_level(&answer.body).unwrap_or(i32::MAX),
             Err(Error::Refused { .. }) => i32::MAX,

@@ -37,7 +37,8 @@ thread_local! {
 }
 
 impl Destinations {
-    /// Returns `None` if the master of a queue is unknown or not connected, or if all are hung.
+    /// Builds a topic's cache of queues, connections and header templates, leaving out hung brokers (those at which a
+    /// send has timed out). Returns `None` if a master (broker id 0) is unknown or not connected, or if all are hung.
     fn new(shared: &ProducerState, topic: &str) -> Option<Self> {
         name::check_topic(topic).ok()?;
         name::check_send_allowed(topic).ok()?;
@@ -93,7 +94,8 @@ impl ProducerState {
         {
             return Some(cached.clone());
         }
-        // Only for topics whose routes are refreshed regularly.
+        // Cache only topics whose routes are refreshed regularly. The slow path registers a topic for that at its first
+        // send.
         if !self.topics.contains_key(topic) {
             return None;
         }
@@ -102,6 +104,9 @@ impl ProducerState {
         Some(new)
     }
 
+    /// Whether the send needs nothing that only the slow path has: hooks, latency-based queue choice, queuing behind
+    /// rate-limited sends, system properties (as for timers), a delay level check, compression, a namespace, or routing
+    /// by deduplication id.
     fn may_take_fast_path(&self, message: &Message) -> bool {
         self.hooks.is_empty()
             && self.queue_selector.is_round_robin()
@@ -162,6 +167,7 @@ impl<'p> FastSend<'p> {
             return Ok(start_slow_path(shared, message));
         }
         let now = Instant::now();
+        // Take an in-flight permit. If none is free, wait for one and then come here again.
         let (started, permit) = match waited {
             Some(waited) => waited,
             None => match shared.in_flight.try_acquire() {
@@ -176,6 +182,7 @@ impl<'p> FastSend<'p> {
                 }
             },
         };
+        // Choose the next queue, round-robin.
         let Some(destinations) = shared.destinations(&message.topic) else {
             drop(permit);
             return Ok(start_slow_path(shared, message));
@@ -193,6 +200,7 @@ impl<'p> FastSend<'p> {
             drop(permit);
             return Ok(start_slow_path(shared, message));
         }
+        // Encode the request into the connection's buffer.
         let born_ms = now_ms();
         let key = UniqueKey::new(&shared.core, born_ms);
         let remaining = (started + shared.settings.timeout).saturating_duration_since(now);
@@ -252,6 +260,8 @@ fn retry_on_slow_path<'p>(
     let key = key.as_str().to_owned();
     State::Slow(Box::pin(async move {
         let _permit = permit;
+        // Count the first attempt towards the retry limit. `addr` serves only for an error text, and `true` allows
+        // resending an unconfirmed message.
         let addr = match &result {
             Err(Error::Refused { addr, .. }) => addr.clone(),
             _ => String::new(),
@@ -312,6 +322,7 @@ impl<'p> Attempt<'p> {
                     .await
             })));
         }
+        // Mark the broker as hung if the attempt has timed out.
         shared.observe_attempt(&destination.queue, &result, self.started.elapsed());
         let attempts =
             SendAttempts::after_first(self.started, shared.settings.timeout, &destination.queue);
@@ -332,6 +343,7 @@ impl Future for FastSend<'_> {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         loop {
+            // First poll the current state in place. Then take it by value to make the transition.
             let answer = match &mut self.state {
                 State::New(..) => None,
                 State::Sent(attempt) => Some(ready!(Pin::new(&mut attempt.call).poll(cx))),

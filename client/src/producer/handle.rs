@@ -109,7 +109,7 @@ impl Producer {
         recalled.await.map(drop)
     }
 
-    /// Sends an exported message again, keeping its original id and creation time.
+    /// Sends a message with an optional fixed queue, id and creation time, as is needed to import an exported message.
     #[doc(hidden)]
     pub async fn send_copy(
         &self,
@@ -119,6 +119,7 @@ impl Producer {
         born_ms: Option<i64>,
     ) -> Result<SendReceipt> {
         let mut outgoing = match id {
+            // Commas are excluded because they separate the ids of a batch.
             Some(id)
                 if id.is_empty()
                     || !id
@@ -180,6 +181,7 @@ impl Producer {
                 .send_selected(message, |queues| keyed::index_of(key, queues.len()))
                 .await;
         }
+        // Strict order: choose among all queues, including those of brokers that are down, and send only to that queue.
         let sending = async {
             let outgoing = Outgoing::single(shared, message)?;
             let deadline = Instant::now() + shared.settings.timeout;
@@ -238,10 +240,11 @@ impl Producer {
         self.shared().send_counters.track(count, sending).await
     }
 
-    /// Sends a message together with others that are sent at about the same time, see [`batch_tasks`](crate::ProducerBuilder::batch_tasks).
-    /// The receipt has the message's own id and offset. If the future is dropped after it was polled, the message is
-    /// sent nevertheless. Messages have no order: each batch may go to another queue, and a message that waits for room
-    /// in a batch may be overtaken. For order, see [`send_keyed_batched`](Self::send_keyed_batched).
+    /// Sends a message together with others that are sent at about the same time, see
+    /// [`batching`](crate::ProducerBuilder::batching). The receipt has the message's own id and offset. If the future
+    /// is dropped after it was polled, the message is sent nevertheless. Messages have no order: each batch may go to
+    /// another queue, and a message that waits for room in a batch may be overtaken. For order, see
+    /// [`send_keyed_batched`](Self::send_keyed_batched).
     ///
     /// ```no_run
     /// # use minimq_client::*;
@@ -262,8 +265,9 @@ impl Producer {
     }
 
     /// As [`send_keyed`](Self::send_keyed), but in a batch with other messages for the same queue, see
-    /// [`batch_tasks`](crate::ProducerBuilder::batch_tasks). Start many sends at a time: those with one key are stored in the order in which their
-    /// futures are first polled. If one fails, those with its key that wait behind it fail with [`Error::EarlierFailed`].
+    /// [`batching`](crate::ProducerBuilder::batching). Start many sends at a time: those with one key are stored in the
+    /// order in which their futures are first polled. If one fails, those with its key that wait behind it fail with
+    /// [`Error::EarlierFailed`].
     pub async fn send_keyed_batched(&self, key: &str, message: Message) -> Result<SendReceipt> {
         let shared = self.shared();
         shared
@@ -326,7 +330,8 @@ impl Producer {
             SendStatus::Stored => local(receipt.clone()).await,
             _ => TransactionState::Rollback,
         };
-        // An error would make the caller repeat work that is done.
+        // Only log a failure to send the decision: the broker will ask the checker, and an error would make the caller
+        // repeat work that is done.
         if let Err(error) = transaction.end(state).await {
             tracing::warn!(group = self.group(), id = receipt.id, ?state, "{error}");
         }
@@ -439,7 +444,8 @@ impl ProducerState {
             let all = self.settings.max_in_flight;
             self.in_flight.acquire_many(all).await
         };
-        // When all permits are taken and the semaphore is closed, no send can start.
+        // Holding all permits means that no send is in flight. Close the semaphore before releasing them, so that none
+        // can start.
         let drained = tokio::time::timeout(self.settings.timeout, drained).await;
         self.in_flight.close();
         drop(drained);

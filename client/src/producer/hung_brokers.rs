@@ -54,6 +54,8 @@ impl ProducerState {
         failover.min(self.settings.attempt_timeout.unwrap_or(failover)) / 2
     }
 
+    /// Marks the queue's broker as hung and starts probing it, if the wait was long enough. A broker is hung while it
+    /// has an entry in `probes`.
     fn observe_timeout(&self, queue: &MessageQueue, waited: Duration) {
         let mut probes = self.hung_brokers.probes.write();
         if waited < self.hung_threshold() {
@@ -69,6 +71,7 @@ impl ProducerState {
         }
         let probing = self.stopping.child_token();
         probes.insert(queue.broker_name.clone(), probing.clone().drop_guard());
+        // Invalidates the producer's cached send destinations.
         self.hung_brokers.changes.fetch_add(1, Ordering::Release);
         drop(probes);
         tracing::warn!(
@@ -111,6 +114,7 @@ async fn probe(core: Weak<Core>, hung: Arc<HungBrokers>, queue: MessageQueue) {
         tokio::time::sleep(PROBE_INTERVAL).await;
         let Some(core) = core.upgrade() else { return };
         let addrs = core.routes.broker(&queue.broker_name).unwrap_or_default();
+        // Broker id 0 is the master.
         let Some(master) = addrs.get(&0) else { break };
         // A refusal is an answer too, so the broker need not know this request.
         let request = Command::request(request::DESCRIBE_FOR_SDK).with_ext("topic", &queue.topic);

@@ -40,10 +40,12 @@ impl ProducerState {
             .get(topic)
             .is_some_and(|cached| cached.route.as_ref() == Some(&route));
         if !is_cached {
-            // Routes have the order configuration only with `orderMessageEnable`.
+            // Fetch the order configuration separately: routes include it only if the name server has
+            // `orderMessageEnable`.
             let order = crate::Admin::new(self.core.clone())
                 .order_config(topic)
                 .await?;
+            // Merge the route's queue counts into the earlier ones, so that brokers that are down keep their queues.
             let counts = self
                 .strict_order_queues
                 .get(topic)

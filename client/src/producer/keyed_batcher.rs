@@ -76,9 +76,11 @@ pub(super) async fn send(
     // Validate here, so that an invalid message does not fail its whole batch.
     shared.add_producer_properties(&mut message);
     message.check(shared.settings.max_message_size)?;
+    // Check the length of the properties, with a placeholder for the longest possible id.
     message.properties(&"0".repeat(MAX_ID_LEN))?;
     name::check_topic(&topic)?;
     name::check_send_allowed(&topic)?;
+    // This fair lock keeps a topic's sends in arrival order while they wait for a route or for capacity.
     let admission_lock = pending_queues
         .admission_locks
         .entry(topic.clone())
@@ -118,9 +120,15 @@ pub(super) async fn send(
         }
         Ok(())
     };
-    let what =
+    let timeout_text =
         || "there was no route, or no batch was sent to make room for another message".to_owned();
-    acquire_within(async { Ok(enqueue.await) }, shared.settings.timeout, what).await??;
+    // `acquire_within` serves only as a timeout here. The outer error is that timeout, the inner one is from `enqueue`.
+    acquire_within(
+        async { Ok(enqueue.await) },
+        shared.settings.timeout,
+        timeout_text,
+    )
+    .await??;
     receipt.await.unwrap_or(Err(Error::Closed))
 }
 
@@ -128,14 +136,16 @@ pub(super) async fn send(
 async fn run(shared: Arc<ProducerState>, queue: MessageQueue) {
     let PendingQueues {
         batching,
-        by_queue: lanes,
+        by_queue: pending_by_queue,
         ..
     } = &shared.pending_queues;
     // If the runtime ends, the senders get an error.
     let mut guard = RemoveOnDrop(&shared, Some(&queue));
     loop {
+        // `Ok` is a batch to send now. `Err` is no failure: it has the linger time left, and the signal of a full
+        // batch.
         let next = {
-            let mut by_queue = lanes.lock();
+            let mut by_queue = pending_by_queue.lock();
             let pending = by_queue
                 .get_mut(&queue)
                 .expect("only this task removes its lane");

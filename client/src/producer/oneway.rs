@@ -20,6 +20,7 @@ impl ProducerState {
         // writer task.
         tokio::task::coop::consume_budget().await;
         let route = self.route_until(&outgoing.topic, deadline).await?;
+        // A message with a deduplication id may be bound to one broker, and then cannot fail over.
         let dedup_queue = self.dedup_queue(&route, outgoing, deadline).await?;
         let target = dedup_queue
             .as_ref()
@@ -41,6 +42,7 @@ impl ProducerState {
                 .attempt_timeout(can_fail_over, timeout)
                 .min(remaining());
             let attempt = self.attempt_oneway(outgoing, queue, &addr);
+            // `prepare_within` applies the timeout, and reports it as an `Error::Call`.
             match self.prepare_within(limit, queue, &addr, attempt).await {
                 Err(Error::Call(_)) if retries > 0 && remaining() > INITIAL_BACKOFF => retries -= 1,
                 result => return result,

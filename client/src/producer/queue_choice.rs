@@ -30,6 +30,7 @@ const FAILURE_LATENCY: Duration = Duration::from_secs(30);
 #[derive(Debug)]
 pub(super) struct QueueSelector {
     counters: DashMap<String, Arc<AtomicUsize>>,
+    /// `None` unless slow brokers are to be avoided.
     faults: Option<Mutex<LatencyFaults>>,
 }
 
@@ -41,7 +42,8 @@ impl QueueSelector {
         }
     }
 
-    /// The next queue. `None` only if there are no queues.
+    /// The next queue, if possible not at `last_broker`, where the previous attempt failed. `None` only if there are no
+    /// queues.
     pub(super) fn choose<'q>(
         &self,
         topic: &str,
@@ -87,6 +89,7 @@ impl QueueSelector {
         if available.is_some() {
             return available;
         }
+        // Every other broker is being avoided, so fall back to one of the better ones.
         let least_bad = faults.least_bad(now);
         next_suitable(queues, start, |queue| {
             Some(&queue.broker_name) == least_bad.as_ref()

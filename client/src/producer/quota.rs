@@ -61,11 +61,13 @@ impl ProducerState {
         };
         let wait_queues = &self.quota_wait_queues;
         let give_up_at = deadline - DEADLINE_MARGIN.min(remaining() / 4);
+        // An unordered send bypasses the wait queues until it, or another send, is refused.
         let mut waiter = (is_ordered || wait_queues.has_waiting_sends())
             .then(|| wait_queues.new_waiter(queue, is_ordered));
         loop {
             let answer = match &mut waiter {
                 Some(waiter) => match waiter.wait_until_allowed(give_up_at).await {
+                    // `flag` is the request's ordering flag, such as `FLAG_FOLLOWS`, or 0 for none.
                     Ok(flag) => waiter.call(call(flag)).await?,
                     Err(refusal) => return Ok(*refusal),
                 },

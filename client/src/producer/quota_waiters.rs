@@ -121,7 +121,8 @@ impl QuotaWaiter<'_> {
         }
     }
 
-    /// When to check again if the send is not woken earlier. `None` if it may start now.
+    /// When to check again if the send is not woken earlier. `None` if it may start now. Fails with the latest refusal
+    /// if the queue is throttled at `give_up_at`.
     fn blocked_until(
         &self,
         wait_queue: &WaitQueue,
@@ -135,9 +136,12 @@ impl QuotaWaiter<'_> {
             return Err(Box::new(throttle.refusal.clone()));
         }
         let is_behind = wait_queue.waiting.range(..self.ticket).next().is_some();
+        // Wait to be woken if an older send is waiting or the window is full. A window of 0 admits one send once none
+        // is in flight.
         if is_behind || wait_queue.in_flight >= throttle.window.max(1) {
             return Ok(Some(give_up_at));
         }
+        // This send is next, and waits only for the retry-after time.
         Ok((now < throttle.until).then(|| throttle.until.min(give_up_at)))
     }
 
@@ -153,6 +157,7 @@ impl QuotaWaiter<'_> {
     /// Runs `call`. After its first poll, which writes the request, lets the next waiting send proceed.
     pub(super) async fn call<T>(&self, call: impl Future<Output = T>) -> T {
         let mut call = pin!(call);
+        // Only a send that has had to wait is listed in `waiting`.
         let mut blocks_others = self.wake.is_some();
         poll_fn(|cx| {
             let polled = call.as_mut().poll(cx);
@@ -167,6 +172,7 @@ impl QuotaWaiter<'_> {
         .await
     }
 
+    /// Throttles the wait queue for `wait`, and requeues this send at its original position.
     pub(super) fn record_refusal(&mut self, refusal: Command, wait: Duration) {
         let mut by_key = self.wait_queues.by_key.lock();
         let wait_queue = by_key.entry(self.key).or_default();
@@ -193,6 +199,8 @@ impl Drop for QuotaWaiter<'_> {
         wait_queue.waiting.remove(&self.ticket);
         if self.is_in_flight {
             wait_queue.in_flight -= 1;
+            // The send has ended without a refusal, so widen the window. A window of 0 means that the send predates the
+            // latest refusal, and proves nothing.
             if let Some(throttle) = wait_queue
                 .throttle
                 .as_mut()

@@ -61,14 +61,14 @@ impl SendReceipt {
     /// Only a topic with the attribute `dedup.window` recognises duplicates. The first copy may be from an earlier attempt of this send.
     pub fn is_duplicate(&self) -> bool {
         self.placements()
-            .is_some_and(|all| duplicate_flags(all).all(|is_repeat| is_repeat))
+            .is_some_and(|all| duplicate_flags(all).all(|is_duplicate| is_duplicate))
     }
 
     /// The indexes of the messages of a batch that are [duplicates](Self::is_duplicate).
     pub fn duplicates(&self) -> Vec<usize> {
-        let repeats = duplicate_flags(self.placements().unwrap_or_default()).enumerate();
-        repeats
-            .filter_map(|(index, is_repeat)| is_repeat.then_some(index))
+        let flags = duplicate_flags(self.placements().unwrap_or_default()).enumerate();
+        flags
+            .filter_map(|(index, is_duplicate)| is_duplicate.then_some(index))
             .collect()
     }
 
@@ -100,6 +100,7 @@ impl SendReceipt {
             self.queue.queue_id = first.queue_id;
             self.queue_offset = first.queue_offset;
         }
+        // Only a duplicate has a `first_key`: the id of its first copy, which replaces the id that was sent.
         if parsed.iter().any(|placement| placement.first_key.is_some()) {
             let ids = parsed.iter().zip(self.id.split(','));
             self.id =

@@ -96,8 +96,8 @@ async fn register_for_replies(
             tracing::debug!(%cluster, %error, "the reply topic has no route");
         }
     }
-    // Wait only briefly: a hung broker may also cost the request and the reply a third of the timeout each. The
-    // heartbeats continue in the background.
+    // Wait for only a sixth of the timeout, because failing over from a hung broker may cost the request and the reply
+    // a third each. The heartbeats continue in the background.
     let _ = tokio::time::timeout(timeout / 6, core.heartbeat_without_uploads()).await;
     Ok(())
 }

@@ -1,5 +1,8 @@
 //! The producer's general send path: encodes a message, chooses a queue, and retries or fails over until the message is
 //! stored or the deadline passes.
+//!
+//! A broker is *hung* from a send's timeout until it answers again. An *unconfirmed* message was stored, but its flush
+//! or replication was not confirmed. A *permit* is one of the producer's `max_in_flight` slots.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -129,6 +132,7 @@ pub(super) struct SendAttempts {
     /// The attempts that count towards the retry limit, because they may have reached a broker.
     counted: u32,
     total: u32,
+    /// The names of the brokers tried, in order.
     brokers: Vec<String>,
     /// The queue of the last attempt.
     queue_id: i32,
@@ -180,6 +184,7 @@ impl ProducerState {
 
     /// Adds the properties of the hooks to a message, and the client's namespace if there is one.
     pub(super) fn add_producer_properties(&self, message: &mut Message) {
+        // A message may pass here twice, for example when it is batched, but the hooks must run once.
         if std::mem::replace(&mut message.is_complete, true) {
             return;
         }
@@ -221,6 +226,7 @@ impl ProducerState {
         mut attempts: SendAttempts,
         mut result: Result<SendReceipt>,
     ) -> Result<SendReceipt> {
+        // The latest error of an earlier attempt that may have reached a broker.
         let mut ambiguous_error = None;
         loop {
             let error = match result {
@@ -235,12 +241,14 @@ impl ProducerState {
                 .await;
             let may_retry = self.may_retry(&error, &target, &attempts);
             let backoff = match error {
-                // Another broker can be tried without a pause.
+                // Skip the backoff while exactly one attempt is uncounted, typically a first attempt that could not
+                // connect: another broker can be tried at once.
                 Error::Call(_) if attempts.counted + 1 == attempts.total => Duration::ZERO,
                 _ => attempts.backoff,
             };
             if !may_retry || Instant::now() + backoff >= attempts.deadline {
-                // The error has to say whether any attempt may have stored the message.
+                // If the last error implies that nothing was stored, return the ambiguous error instead, so that the
+                // caller does not assume that resending is free of duplicates.
                 let error = ambiguous_error
                     .filter(|_| error.never_sent() || is_over_quota(&error))
                     .unwrap_or(error);
@@ -249,6 +257,7 @@ impl ProducerState {
             if !error.never_sent() {
                 ambiguous_error = Some(error);
             }
+            // Only the first retry may go without any pause.
             if attempts.total > 1 || !backoff.is_zero() {
                 attempts.backoff = (attempts.backoff * 2).min(MAX_BACKOFF);
                 tokio::time::sleep(backoff.max(INITIAL_BACKOFF)).await;
@@ -294,9 +303,12 @@ impl ProducerState {
             attempts.maybe_stored_in =
                 broker.map(|broker| MessageQueue::new(topic, &**broker, attempts.queue_id));
         }
+        // Check retryability as for `Any`: pinning is what makes the retry of a fixed-queue send safe.
         let may_pin = attempts.maybe_stored_in.is_some()
             && !attempts.pinned_to_queue
             && self.may_retry(error, &SendTarget::Any, attempts);
+        // Pinning matters only to allow that retry, or to keep a retry from reaching another broker set (a master and
+        // its slaves).
         if may_pin && (matches!(target, SendTarget::Queue(_)) || self.may_reach_several_sets(topic))
         {
             // If it is unknown whether the topic deduplicates, failing over from a slow broker would risk a duplicate
@@ -307,10 +319,14 @@ impl ProducerState {
         }
     }
 
+    /// Whether another attempt is allowed. Master changes and retryable unsent requests are retried until the deadline,
+    /// other errors up to the retry limit.
     fn may_retry(&self, error: &Error, target: &SendTarget<'_>, attempts: &SendAttempts) -> bool {
         if Instant::now() >= attempts.deadline {
             return false;
         }
+        // A send to a fixed queue is not repeated after it may have reached the broker, unless that broker
+        // deduplicates.
         let retry_may_duplicate =
             matches!(target, SendTarget::Queue(_)) && !attempts.pinned_to_queue;
         match error {
@@ -329,6 +345,7 @@ impl ProducerState {
         }
     }
 
+    /// Makes one attempt: chooses the queue, finds its master, sends the request, and records the result.
     async fn attempt(
         &self,
         outgoing: &Outgoing,
@@ -338,6 +355,8 @@ impl ProducerState {
         attempts.total += 1;
         let route = self.route_until(&outgoing.topic, attempts.deadline).await?;
         let last_broker = attempts.brokers.last().map(String::as_str);
+        // Deduplication may dictate the queue: that of an earlier attempt, or one at the broker responsible for the
+        // deduplication id.
         let required_queue = match target {
             _ if attempts.pinned_to_queue => attempts.maybe_stored_in.clone(),
             SendTarget::Any => {
@@ -350,7 +369,7 @@ impl ProducerState {
             Some(queue) => queue,
             None => self.choose_queue(&route, &outgoing.topic, target, last_broker)?,
         };
-        // The master may have been replaced while the previous send waited for it.
+        // Find the master (broker id 0). If it is hung, refresh the route first, since it may have been replaced.
         let is_hung = self.hung_brokers.contains(&queue.broker_name);
         if is_hung {
             self.refresh_route(&outgoing.topic, attempts.remaining() / 3)
@@ -369,6 +388,7 @@ impl ProducerState {
             }
         };
         attempts.record_queue(queue);
+        // Use a shorter timeout if another broker could still take the message.
         let can_fail_over = matches!(target, SendTarget::Any)
             && required_queue.is_none()
             && !attempts.has_timed_out
@@ -376,24 +396,38 @@ impl ProducerState {
             && self
                 .hung_brokers
                 .has_alternative(&route.writable, &queue.broker_name);
-        let limit = self.attempt_timeout(can_fail_over, attempts.deadline - attempts.started);
+        let attempt_timeout =
+            self.attempt_timeout(can_fail_over, attempts.deadline - attempts.started);
         if outgoing.needs_delay_check() {
             let check = Box::pin(self.check_delay_level(&addr, outgoing));
-            self.prepare_within(limit.min(attempts.remaining()), queue, &addr, check)
-                .await?;
+            self.prepare_within(
+                attempt_timeout.min(attempts.remaining()),
+                queue,
+                &addr,
+                check,
+            )
+            .await?;
         }
         self.run_before_hooks(outgoing, queue, &addr)?;
         let request = || outgoing.request(&self.group, self.settings.new_topic_queues, queue);
         let started = Instant::now();
         let is_ordered = !matches!(target, SendTarget::Any);
+        // Send, waiting and repeating while the broker's rate limit refuses the request.
         let answer = self
-            .call_within_quota(&addr, request, queue, is_ordered, attempts.deadline, limit)
+            .call_within_quota(
+                &addr,
+                request,
+                queue,
+                is_ordered,
+                attempts.deadline,
+                attempt_timeout,
+            )
             .await;
         if let Ok(answer) = &answer {
             self.core
                 .refresh_route_if_forwarded(answer, &outgoing.topic);
         }
-        let (result, answer) = match answer {
+        let (result, answer_fields) = match answer {
             Ok(answer) => (
                 SendReceipt::from_answer(
                     &self.core.settings,
@@ -407,14 +441,15 @@ impl ProducerState {
             Err(error) => (Err(Error::Call(error)), None),
         };
         let elapsed = started.elapsed();
-        self.run_after_hooks(outgoing, queue, &addr, &result, answer, elapsed);
+        self.run_after_hooks(outgoing, queue, &addr, &result, answer_fields, elapsed);
+        // Update the hung brokers and the latencies, which guide later queue choices.
         self.observe_attempt(queue, &result, elapsed);
         if !result.as_ref().is_err_and(is_client_side) {
             self.queue_selector
                 .record(&queue.broker_name, result.is_ok().then_some(elapsed));
         }
-        let may_retry = !matches!(target, SendTarget::Queue(_));
-        self.evaluate_attempt(&addr, result, attempts, may_retry)
+        let may_resend_unconfirmed = !matches!(target, SendTarget::Queue(_));
+        self.evaluate_attempt(&addr, result, attempts, may_resend_unconfirmed)
     }
 
     /// Counts an attempt towards the retry limit. With `retry_if_unconfirmed`, turns an unconfirmed receipt into a
@@ -424,14 +459,14 @@ impl ProducerState {
         addr: &str,
         result: Result<SendReceipt>,
         attempts: &mut SendAttempts,
-        may_retry: bool,
+        may_resend_unconfirmed: bool,
     ) -> Result<SendReceipt> {
         match result {
             Ok(receipt)
                 if receipt.status != SendStatus::Stored
                     && self.settings.retry_if_unconfirmed
                     && attempts.counted < self.settings.retries
-                    && may_retry =>
+                    && may_resend_unconfirmed =>
             {
                 attempts.counted += 1;
                 Err(Error::Refused {
@@ -527,6 +562,7 @@ impl ProducerState {
             return self.queue_selector.choose(topic, queues, last_broker);
         }
         let is_responsive = |broker: &str| !self.hung_brokers.contains(broker);
+        // Prefer the latency-based choice, then any other responsive broker, and finally any broker.
         if !self.queue_selector.is_round_robin()
             && let Some(fast_queue) = self.queue_selector.choose(topic, queues, last_broker)
             && is_responsive(&fast_queue.broker_name)
@@ -584,7 +620,7 @@ pub(super) async fn acquire_within<P>(
     let permit = tokio::time::timeout(timeout, permit).await;
     let permit = permit.map_err(|_| timeout_error())?;
     let permit = permit.map_err(|_| Error::Closed)?;
-    // The message would be sent, but there would be no time to wait for the answer.
+    // Fail if the permit came so late that there would be no time to wait for the answer.
     if started.elapsed() + MIN_REMAINING_TIME >= timeout {
         return Err(timeout_error());
     }
@@ -648,6 +684,8 @@ impl SendAttempts {
         }
     }
 
+    /// Wraps the error with the history of the attempts. The error of a single attempt stays unwrapped, unless it is a
+    /// transport error.
     fn into_error(self, topic: &str, error: Error) -> Error {
         if self.total <= 1 && !matches!(error, Error::Call(_)) {
             return error;

@@ -107,6 +107,7 @@ impl std::fmt::Debug for Transaction {
     }
 }
 
+/// Sends the half message. Any delay level is dropped.
 pub(super) async fn begin(shared: &Arc<ProducerState>, message: Message) -> Result<Transaction> {
     if shared.transaction_checker.is_none() {
         return Err(Error::invalid(
@@ -116,6 +117,7 @@ pub(super) async fn begin(shared: &Arc<ProducerState>, message: Message) -> Resu
     }
     let mut message = message.without_delay();
     message.set_reserved(property::TRAN_MSG, "true");
+    // The broker sends its checks to this producer group.
     message.set_reserved(property::PGROUP, shared.group.clone());
     let outgoing = Outgoing::single(shared, message)?;
     let receipt = shared.send(&outgoing, SendTarget::Any).await?;
@@ -155,6 +157,7 @@ pub(super) fn check(shared: &ProducerState, addr: String, check: Command) {
                 check.header().map_err(|e| Error::bad_answer(&addr, e))?;
             let view =
                 MessageView::parse(check.body.clone()).map_err(|e| Error::bad_answer(&addr, e))?;
+            // The message was not pulled, so there is no queue, and no minimum or maximum queue offset.
             let delivery = Delivery::new(&core.settings, view, None, 0, 0)
                 .map_err(|e| Error::bad_answer(&addr, e))?;
             let (id, checked_message) = (delivery.id(), delivery.clone());
