@@ -225,7 +225,7 @@ impl ClientBuilder {
             .instance
             .clone()
             .unwrap_or_else(|| format!("{}#{:016x}", std::process::id(), random::bits()));
-        let shown = if ip.is_ipv6() {
+        let host = if ip.is_ipv6() {
             format!("[{ip}]")
         } else {
             ip.to_string()
@@ -238,8 +238,10 @@ impl ClientBuilder {
             signer: self.credentials.map(CredentialsSource::into_signer),
             ..ClientConfig::default()
         };
+        // `BrokerRequests` handles the requests that brokers send to this client. It is attached to the core below.
         let requests = Arc::new(BrokerRequests::default());
         let remoting = Remoting::with_requests(remoting, requests.clone())?;
+        // `Dialler` opens each connection, directly or through a gateway.
         let dialler = Dialler {
             name_servers: name_servers.clone(),
             uses_local_addresses: self.uses_local_addresses,
@@ -248,7 +250,7 @@ impl ClientBuilder {
         let core = Core::new(
             self.settings,
             name_servers,
-            format!("{shown}@{instance}"),
+            format!("{host}@{instance}"),
             ip,
             remoting,
         );

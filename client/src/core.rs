@@ -101,7 +101,9 @@ pub(crate) struct Core {
     cleanup_tasks: TaskTracker,
     /// By broker address: the id of the connection on which the broker confirmed that it supports timed messages.
     pub(crate) timer_support: DashMap<String, u64>,
+    /// Serialises the heartbeats to each broker.
     pub(crate) heartbeats: StateUpdates,
+    /// Serialises the WebAssembly filter uploads to each filter server.
     pub(crate) uploads: StateUpdates,
     pub(crate) heartbeat_requested: Arc<Notify>,
     /// For tasks that must not keep the client alive.
@@ -187,7 +189,8 @@ impl Core {
         timeout: Duration,
     ) -> Result<Command> {
         let answer = self.remoting.call(addr, request, timeout).await?;
-        // The change was applied, though not replicated, so treat it as a success, like `SendStatus::NoSlave`.
+        // A `NoSlave` refusal means that the change was applied but not replicated. Treat it as a success, and warn
+        // once for each master.
         if RefusalKind::of(&answer) == Some(RefusalKind::NoSlave) {
             if self
                 .masters_without_slave
@@ -242,6 +245,7 @@ impl Core {
         self.shutdown.wait_until_ended().await;
     }
 
+    /// Stops the consumers, then the producers, and then closes the connections.
     async fn stop_all(self: Arc<Self>) {
         let consumers: Vec<_> = self
             .consumers
@@ -260,7 +264,7 @@ impl Core {
                 .map(|member| member.value().clone())
                 .collect();
             join_all(producers.into_iter().map(|member| member.stop())).await;
-            // A producer that was dropped meanwhile is no longer in the table.
+            // Also wait for producers that were dropped meanwhile: they have left the table, but may still be flushing.
             self.cleanup_tasks.wait().await;
         }
         self.replies.clear();

@@ -28,6 +28,7 @@ const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(crate) struct Dialler {
     pub(crate) name_servers: Arc<NameServers>,
+    /// Whether servers in this process are reached by their local instead of their advertised addresses.
     pub(crate) uses_local_addresses: bool,
 }
 
@@ -50,6 +51,7 @@ impl Opener for Dialler {
 }
 
 impl Dialler {
+    /// Tries each gateway, beginning with the preferred one.
     async fn dial_through_gateway(&self, addr: &str, mut attempt: Attempt<'_>) -> OpenResult {
         let mut failures = Vec::new();
         for gateway in self.name_servers.chosen_first() {
@@ -61,6 +63,7 @@ impl Dialler {
         Err(failures.join("; ").into())
     }
 
+    /// Dials a server. Verifies its fingerprint if one is known, or that of its broker if it is a filter server.
     async fn dial_directly(&self, addr: &str, mut attempt: Attempt<'_>) -> OpenResult {
         let (connection, remoting) = (attempt.dial(addr).await?, attempt.client);
         let fingerprints = &self.name_servers.fingerprints;
@@ -70,7 +73,8 @@ impl Dialler {
                 return Err(self.wrong_broker_error(addr));
             }
         } else if let Some(broker) = fingerprints.broker_of(addr)
-            // A filter server runs beside its broker, so both addresses lead to the same cluster.
+            // A filter server has no fingerprint, but runs beside its broker, so verify that broker instead. An
+            // existing connection to it is already verified, and only a definite mismatch fails.
             && remoting.connection(&broker).is_none()
             && let Ok(probe) = attempt.dial(&broker).await
             && let Ok(false) = self.is_expected_broker(&broker, &probe, remoting).await
@@ -131,6 +135,7 @@ impl Dialler {
     }
 }
 
+/// Dials a gateway, and asks it to relay the connection to the server at `addr`.
 async fn select_server(gateway: &str, addr: &str, attempt: &mut Attempt<'_>) -> OpenResult {
     let connection = attempt.dial(gateway).await?;
     let selection = Command::request(request::SELECT_SERVER).with_ext(SERVER_FIELD, addr);

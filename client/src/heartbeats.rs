@@ -43,7 +43,7 @@ impl Core {
         fan_out::wait(self.start_heartbeats(), self.settings.request_timeout).await;
     }
 
-    /// Slaves get a heartbeat only if there are consumers.
+    /// Starts a heartbeat to each known broker. Slaves get one only if there are consumers.
     fn start_heartbeats(&self) -> Vec<PendingRequest> {
         self.heartbeats.forget_idle_servers();
         let has_consumers = !self.consumers.is_empty();
@@ -55,6 +55,8 @@ impl Core {
             .collect()
     }
 
+    /// Queues a heartbeat behind any that is in flight to this broker. It ends with `Error::Closed` if no group is left
+    /// to register.
     pub(crate) fn start_heartbeat(&self, broker: &str) -> PendingRequest {
         let (core, remoting) = (self.weak.clone(), self.remoting.clone());
         let (addr, timeout) = (broker.to_owned(), self.settings.request_timeout);
@@ -116,6 +118,8 @@ impl Core {
         fan_out::wait(requests, self.settings.request_timeout).await;
     }
 
+    /// Unregisters the group at one broker in the background. Ends with `Error::Closed`, sending nothing, if the client
+    /// has rejoined the group.
     fn start_unregistering(
         &self,
         addr: String,

@@ -34,7 +34,7 @@ impl Core {
             accept_standard_json_only: Some(true),
         };
         let mut request = Command::request_with(request::GET_ROUTEINFO_BY_TOPIC, &header);
-        // For this language, the route lists the master's own address rather than a load balancer's.
+        // Identify as a Rust client, for which the route lists the master's own address rather than a load balancer's.
         request.language = minimq_protocol::Language::Rust;
         let (addr, answer) = self
             .name_servers
@@ -43,6 +43,8 @@ impl Core {
         match answer.code {
             response::SUCCESS if !answer.body.is_empty() => {
                 let data = body_of(&addr, &answer, TopicRouteData::from_json)?;
+                // Remember each filter server's broker, whose identity is verified when connecting to that filter
+                // server.
                 self.name_servers
                     .fingerprints
                     .record_filter_servers(&data.filter_server_table);
@@ -111,6 +113,7 @@ impl Core {
             .entry(topic.into())
             .or_default()
             .clone();
+        // Only one task at a time fetches a topic's route. Those that waited here reuse its route or its failure.
         let _fetching = lock.lock().await;
         if let Some(cached) = self.routes.topics.get(topic)
             && cached.fetched_at + max_age >= started
@@ -133,6 +136,7 @@ impl Core {
             self.routes.failed_fetches.remove(topic);
         }
         let route = Arc::new(fetched?);
+        // `false`: the route is not provisional. `put` returns whether it has changed.
         if self.routes.put(topic, route.clone(), false) {
             self.route_changed();
         }
@@ -143,6 +147,7 @@ impl Core {
     pub(crate) async fn refresh_routes(&self, topics: &[String], max_age: Duration) {
         for chunk in topics.chunks(8) {
             join_all(chunk.iter().map(|topic| async move {
+                // Failures are expected for topics that brokers create on demand, and are not logged.
                 if let Err(error) = self.refresh_route(topic, max_age).await
                     && !(self.is_provisional(topic) || topic.starts_with(name::RETRY_PREFIX))
                 {
@@ -180,6 +185,7 @@ impl Core {
                     Err(error) => return Err(error),
                 };
                 let route = Arc::new(template.for_new_topic(topic, queues));
+                // `true`: the route is provisional until the brokers have created the topic.
                 if self.routes.put(topic, route.clone(), true) {
                     self.route_changed();
                 }

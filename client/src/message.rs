@@ -33,8 +33,8 @@ pub struct Message {
     pub(crate) delay_level: i32,
     no_wait: bool,
     /// Whether the producer has added the properties of its hooks and its namespace.
-    pub(crate) is_complete: bool,
-    user: Vec<(String, String)>,
+    pub(crate) has_producer_properties: bool,
+    user_properties: Vec<(String, String)>,
     /// Properties with reserved names. Only this library sets them.
     pub(crate) reserved: Vec<(&'static str, String)>,
 }
@@ -93,8 +93,9 @@ impl Message {
     /// ```
     pub fn property(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
         let name = name.into();
-        self.user.retain(|(existing, _)| *existing != name);
-        self.user.push((name, value.into()));
+        self.user_properties
+            .retain(|(existing, _)| *existing != name);
+        self.user_properties.push((name, value.into()));
         self
     }
 
@@ -126,6 +127,7 @@ impl Message {
         )
     }
 
+    /// Sets a timer property, replacing any earlier one. `WISHES` lists the properties that request a delivery time.
     fn with_timer(mut self, property: &'static str, time: Duration) -> Self {
         self.reserved
             .retain(|(existing, _)| !WISHES.contains(existing));
@@ -139,7 +141,7 @@ impl Message {
 
     /// Whether the application has set a timer property directly, with `property`.
     fn has_user_timer_property(&self) -> bool {
-        self.user
+        self.user_properties
             .iter()
             .any(|(name, _)| WISHES.contains(&name.as_str()))
     }
@@ -153,15 +155,19 @@ impl Message {
     }
 
     pub(crate) fn has_priority(&self) -> bool {
-        self.user
+        self.user_properties
             .iter()
             .any(|(name, value)| name == name::PRIORITY && priority_of(value).is_some())
     }
 
+    /// Whether the message is delayed, transactional or in a message group, none of which can have a priority.
     fn excludes_priority(&self) -> bool {
         self.is_delayed()
             || self.reserved(name::TRAN_MSG).is_some()
-            || self.user.iter().any(|(name, _)| name == name::SHARDING_KEY)
+            || self
+                .user_properties
+                .iter()
+                .any(|(name, _)| name == name::SHARDING_KEY)
     }
 
     /// Gives the message an identity of the application's own, such as an order number. A topic with the attribute `dedup.window`
@@ -179,7 +185,10 @@ impl Message {
     }
 
     pub(crate) fn get_dedup_id(&self) -> Option<&str> {
-        let found = self.user.iter().find(|(name, _)| name == DEDUP_ID);
+        let found = self
+            .user_properties
+            .iter()
+            .find(|(name, _)| name == DEDUP_ID);
         found.map(|(_, id)| id.as_str())
     }
 
@@ -208,8 +217,12 @@ impl Message {
     }
 
     pub(crate) fn add_unless_set(&mut self, (name, value): (String, String)) {
-        if self.user.iter().all(|(existing, _)| *existing != name) {
-            self.user.push((name, value));
+        if self
+            .user_properties
+            .iter()
+            .all(|(existing, _)| *existing != name)
+        {
+            self.user_properties.push((name, value));
         }
     }
 
@@ -283,7 +296,7 @@ impl Message {
                 .into(),
             );
         }
-        for (name, value) in &self.user {
+        for (name, value) in &self.user_properties {
             if let Err(error) = check_user_property(name, value) {
                 return refuse(error.to_string().into());
             }
@@ -294,6 +307,7 @@ impl Message {
                     .into(),
             );
         }
+        // The characters 1 and 2 are the separators of the encoded properties.
         let tag = self.tag.as_deref().unwrap_or_default();
         if [tag, &self.keys]
             .iter()
@@ -306,7 +320,7 @@ impl Message {
 
     /// Calls `visit` for each property except the unique key, in order.
     fn each_property(&self, mut visit: impl FnMut(&str, &str)) {
-        for (name, value) in &self.user {
+        for (name, value) in &self.user_properties {
             visit(name, value);
         }
         if let Some(tag) = self.tag.as_deref().filter(|tag| !tag.is_empty()) {
@@ -326,6 +340,7 @@ impl Message {
 
     /// Length of the properties text with an empty unique key, without creating the text.
     pub(crate) fn properties_len(&self) -> usize {
+        // Each property has two separator bytes.
         let mut len = name::UNIQ_KEY.len() + 2;
         self.each_property(|name, value| len += name.len() + value.len() + 2);
         len

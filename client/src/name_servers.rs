@@ -31,6 +31,7 @@ pub(crate) struct NameServers {
 #[derive(Debug, Default)]
 struct State {
     list: Vec<Arc<str>>,
+    /// The index in `list` of the preferred server, which is asked first.
     chosen: usize,
     behind_gateway: Option<Vec<Arc<str>>>,
 }
@@ -94,6 +95,7 @@ impl NameServers {
         let mut gateway_failure = None;
         let mut calls = FuturesUnordered::new();
         let mut last_error = None;
+        // Each round asks one more server, and waits up to `HEDGE_DELAY` for any outstanding call.
         loop {
             if let Some(index) = unasked.next() {
                 let call =
@@ -103,7 +105,7 @@ impl NameServers {
             match tokio::time::timeout(HEDGE_DELAY, calls.next()).await {
                 Ok(Some((index, Ok(answer)))) => {
                     self.record(&answer);
-                    // Another gateway may still reach the name servers.
+                    // This gateway cannot reach the name servers, but another may. Keep its answer as a last resort.
                     if answer.code == response::SERVICE_NOT_AVAILABLE
                         && answer.ext.contains(GATEWAY_FIELD)
                     {
@@ -119,6 +121,7 @@ impl NameServers {
                     tracing::debug!(%error, "name server does not answer");
                     last_error = Some(error);
                 }
+                // All servers were asked, and all have failed.
                 Ok(None) => break,
                 Err(_still_waiting) => {}
             }

@@ -111,6 +111,7 @@ impl Allocation {
         }
     }
 
+    /// The queues of the member `own`, which is at `index` in `ids`. Both lists are sorted.
     fn share(
         &self,
         own: &str,
@@ -128,6 +129,8 @@ impl Allocation {
         };
         Ok(match self {
             Allocation::Average => {
+                // The first `remainder` members get one extra queue. With more members than queues, the surplus members
+                // start past the end and get none.
                 let (per_member, remainder) = (queues.len() / ids.len(), queues.len() % ids.len());
                 let size = match queues.len() <= ids.len() {
                     true => 1,
@@ -168,6 +171,7 @@ impl Allocation {
                     .take(per_member)
                     .cloned()
                     .collect();
+                // The leftover queues at the end go to the first members, one each.
                 if index < remainder {
                     assigned.extend(queues.get(index + ids.len() * per_member).cloned());
                 }
@@ -199,6 +203,7 @@ impl std::fmt::Debug for Allocation {
     }
 }
 
+/// Implements `Allocation::Nearby`: groups queues and members by room, and applies `inner` to each room.
 fn nearby(
     inner: &Allocation,
     rooms: &dyn Rooms,
@@ -206,29 +211,32 @@ fn nearby(
     queues: &[MessageQueue],
     ids: &[String],
 ) -> Result<Vec<MessageQueue>, AllocationError> {
-    let room = |found: Option<String>, of: &str| {
+    let require_room = |found: Option<String>, of: &str| {
         found
             .filter(|room| !room.is_empty())
             .ok_or_else(|| AllocationError::NoRoom(of.to_owned()))
     };
     let mut queues_of: BTreeMap<String, Vec<MessageQueue>> = BTreeMap::new();
     for queue in queues {
-        let room = room(rooms.of_broker(&queue.broker_name), &queue.broker_name)?;
+        let room = require_room(rooms.of_broker(&queue.broker_name), &queue.broker_name)?;
         queues_of.entry(room).or_default().push(queue.clone());
     }
     let mut ids_of: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for id in ids {
         ids_of
-            .entry(room(rooms.of_client(id), id)?)
+            .entry(require_room(rooms.of_client(id), id)?)
             .or_default()
             .push(id.clone());
     }
-    let own_room = room(rooms.of_client(own), own)?;
+    let own_room = require_room(rooms.of_client(own), own)?;
     let mut assigned = Vec::new();
     for (room, queues) in &queues_of {
         match ids_of.get(room) {
-            Some(ids) if *room == own_room => assigned.extend(inner.allocate(own, queues, ids)?),
+            Some(room_members) if *room == own_room => {
+                assigned.extend(inner.allocate(own, queues, room_members)?)
+            }
             Some(_) => {}
+            // No member is in this room, so all members share its queues.
             None => assigned.extend(inner.allocate(own, queues, ids)?),
         }
     }
@@ -243,6 +251,7 @@ fn ring(ids: &[String], virtual_nodes: usize) -> BTreeMap<u32, &str> {
     nodes.collect()
 }
 
+/// The first member at or after the key's hash, wrapping around the ring.
 fn owner<'a>(ring: &BTreeMap<u32, &'a str>, key: &str) -> Option<&'a str> {
     let at = ring_hash(key);
     ring.range(at..)

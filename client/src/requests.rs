@@ -74,6 +74,7 @@ impl ServerRequests for BrokerRequests {
     }
 }
 
+/// Dispatches a request by its code. An error is the remark with which the caller refuses it.
 fn handle(core: &Arc<Core>, command: &Command, answers: &mut Answers<'_>) -> Result<(), String> {
     match command.code {
         request::NOTIFY_CONSUMER_IDS_CHANGED => {
@@ -226,6 +227,8 @@ fn handle_reply(core: &Arc<Core>, command: &Command) -> Result<(), String> {
         tracing::debug!(%correlation, "nobody waits for this reply any more");
         return Ok(());
     };
+    // A `Delivery` wraps a stored record, so encode one from the header, with zeros for the offsets. Java prints
+    // addresses with a leading `/`.
     let unspecified = SocketAddr::from(([0, 0, 0, 0], 0));
     let host = |text: &str| text.trim_start_matches('/').parse().unwrap_or(unspecified);
     let record = RecordFields {
@@ -249,6 +252,7 @@ fn handle_reply(core: &Arc<Core>, command: &Command) -> Result<(), String> {
     let record: Bytes = record.encode().map_err(|error| error.to_string())?;
     let view = MessageView::parse(record).map_err(|error| error.to_string())?;
     let reply = Delivery::new(&core.settings, view, None, 0, 0).map_err(|error| error.to_string());
+    // A decoding error goes both to the waiting caller and to the broker.
     let decode_result = reply.as_ref().map(drop).map_err(String::clone);
     // The caller may have stopped waiting.
     let _ = waiting.send(reply.map_err(|error| Error::bad_answer(header.store_host, error)));

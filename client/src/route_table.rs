@@ -12,7 +12,8 @@ use tokio::time::Instant;
 use crate::error::Error;
 use crate::route::Route;
 
-/// After this time, a master that has left a route counts as retired: only the periodic refresh finds it again.
+/// A master that has left a route is *lost*, and the client polls for its return. After this time it is no longer
+/// expected back, and only the periodic refresh finds it again.
 const RETIRED_AFTER: Duration = Duration::from_secs(24 * 3600);
 
 /// All routes in use.
@@ -28,7 +29,7 @@ pub(crate) struct RouteTable {
     lost: DashMap<Arc<str>, BTreeMap<String, Instant>>,
     /// By topic: when an error last caused a refresh.
     last_error_refresh: DashMap<Arc<str>, Option<Instant>>,
-    /// The addresses of all brokers in the routes, by name and id.
+    /// The addresses of all brokers in the routes, by name and id. Id 0 is the master.
     brokers: RwLock<HashMap<String, BTreeMap<i64, String>>>,
     /// The number of route changes. Results that depend on routes are valid until it changes.
     changes: AtomicU64,
@@ -106,6 +107,8 @@ impl RouteTable {
         changed
     }
 
+    /// Adds all masters of the previous route to the lost ones, and then removes those that are in the current route or
+    /// have been gone too long.
     fn record_lost_masters(&self, topic: &str, before: &Route, current: &Route) {
         let mut lost = self.lost.entry(topic.into()).or_default();
         let brokers = before.data.broker_datas.iter();

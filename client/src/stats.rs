@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use crate::error::Result;
 
-/// A producer's stats since its start, from [`Producer::snapshot`](crate::Producer::snapshot). Each message of a batch
+/// A producer's stats since its start, from [`Producer::figures`](crate::Producer::figures). Each message of a batch
 /// counts separately.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -21,7 +21,7 @@ pub struct ProducerFigures {
     pub in_flight: u64,
 }
 
-/// A consumer's stats since its start, from [`PushConsumer::snapshot`](crate::PushConsumer::snapshot).
+/// A consumer's stats since its start, from [`PushConsumer::figures`](crate::PushConsumer::figures).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ConsumerFigures {

@@ -85,7 +85,7 @@ pub fn span_of(message: &Delivery) -> Span {
 
 /// Creates a `process` span whose fields follow OpenTelemetry's conventions for messaging.
 fn new_span(message: &Delivery, batch: &[Delivery]) -> Span {
-    // A batch of retries may have several topics.
+    // Name the topic only if all messages share it. A batch of retries may have several topics.
     let topic =
         Some(message.topic()).filter(|topic| batch.iter().all(|other| other.topic() == *topic));
     let recipient = message.recipient();
@@ -133,13 +133,14 @@ fn parse(parent: &str, state: &str) -> Option<SpanContext> {
         })
     };
     let (version, trace, span, flags) = (hex(2)?, hex(32)?, hex(16)?, hex(2)?);
-    // Later versions may have more parts.
+    // Version `ff` is invalid. Version `00` has exactly four parts, and later versions may have more.
     let is_known = version != "ff" && (version != "00" || parts.next().is_none());
     let flags = TraceFlags::new(u8::from_str_radix(flags, 16).ok()?);
     let context = SpanContext::new(
         TraceId::from_hex(trace).ok()?,
         SpanId::from_hex(span).ok()?,
         flags,
+        // The span is remote.
         true,
         state.parse().unwrap_or_default(),
     );

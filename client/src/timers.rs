@@ -75,6 +75,7 @@ impl Core {
             },
         ) = recall_request(group, handle)?;
         let deadline = Instant::now() + timeout;
+        // Keeps the final error from claiming "never sent" if an earlier attempt was sent.
         let mut effects = SideEffects::None;
         loop {
             let attempt = async {

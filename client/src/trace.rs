@@ -80,10 +80,10 @@ impl Tracer {
             },
             COUNT.fetch_add(1, Ordering::Relaxed),
         );
-        let plain = core.strip_namespace(group).replace('%', "-");
+        let plain_group = core.strip_namespace(group).replace('%', "-");
         let producer = ProducerBuilder::new(
             core.clone(),
-            format!("{TRACE_GROUP_PREFIX}{plain}-{kind}-{count}"),
+            format!("{TRACE_GROUP_PREFIX}{plain_group}-{kind}-{count}"),
         )
         .timeout(TIMEOUT)
         .max_message_size(MAX_MESSAGE_BYTES)
@@ -140,6 +140,7 @@ fn or_null(text: Option<&str>) -> &str {
     text.unwrap_or("null")
 }
 
+/// The index keys under which a trace can be found: the traced messages' ids and keys.
 fn keys_of(ids: &str, properties: Properties<'_>) -> Vec<String> {
     let keys = properties.get(property::KEYS).unwrap_or_default();
     let all = ids.split(',').chain(keys.split(' '));
@@ -148,6 +149,7 @@ fn keys_of(ids: &str, properties: Properties<'_>) -> Vec<String> {
         .collect()
 }
 
+/// The ordinal of RocketMQ's `MessageType`.
 fn kind_number(kind: MessageKind) -> u8 {
     match kind {
         MessageKind::Normal => 0,
@@ -183,6 +185,7 @@ impl SendHook for Tracer {
                 &cost,
                 &kind_number(sending.kind),
                 &receipt.offset_id,
+                // Success.
                 &true,
             ],
         );
@@ -209,6 +212,7 @@ impl SendHook for Tracer {
                 &or_null(end.properties.get(property::TAGS)),
                 &or_null(end.properties.get(property::KEYS)),
                 &end.broker_addr,
+                // The message type: RocketMQ's `Trans_msg_Commit`.
                 &2,
                 &or_null(end.transaction_id),
                 &state,
@@ -220,7 +224,8 @@ impl SendHook for Tracer {
 }
 
 impl Tracer {
-    /// Creates a record for each message that may be traced.
+    /// Creates a record for each message that may be traced. `write` gets the output text, the message, its id and its
+    /// keys.
     fn trace_each(
         &self,
         consuming: &Consuming<'_>,
@@ -270,6 +275,7 @@ impl ConsumeHook for Tracer {
         let (now, group) = (now_ms(), self.strip_namespace(consuming.group));
         let count = u128::try_from(consuming.deliveries.len()).unwrap_or(1);
         let cost = elapsed.as_millis() / count.max(1);
+        // `kind` is the ordinal of RocketMQ's `ConsumeReturnType`.
         let (success, kind) = match end {
             HandlerEnd::Done => (true, 0),
             HandlerEnd::TimedOut => (false, 1),
@@ -302,6 +308,7 @@ async fn send_records(producer: Producer, topic: String, mut items: mpsc::Receiv
         let mut keys_length = 0;
         let deadline = Instant::now() + LINGER;
         let mut next = Some(first);
+        // Collect records until a flush request, a size limit or the deadline.
         while let Some(item) = next {
             match item {
                 Item::Records {

@@ -33,7 +33,8 @@ impl Core {
                 .or_insert_with(|| self.start_upload(upload, addr));
         }
         fan_out::wait(requests.values().cloned().collect(), UPLOAD_TIMEOUT).await;
-        let refusal = |addr| {
+        // A server's permanent refusal, if it has answered with one by now.
+        let refusal_of = |addr| {
             requests
                 .get(addr)?
                 .peek()?
@@ -41,10 +42,11 @@ impl Core {
                 .err()
                 .filter(is_permanent_refusal)
         };
+        // `table` lists the filter servers by broker. Find a broker whose servers have all refused.
         let refusal = table
             .values()
-            .filter(|servers| servers.iter().all(|addr| refusal(addr).is_some()))
-            .find_map(|servers| refusal(servers.first()?));
+            .filter(|servers| servers.iter().all(|addr| refusal_of(addr).is_some()))
+            .find_map(|servers| refusal_of(servers.first()?));
         refusal.map_or(Ok(()), Err)
     }
 

@@ -22,6 +22,7 @@ pub(crate) async fn fetch_endpoint(url: &str, timeout: Duration) -> Result<Strin
     let exchange = tokio::task::spawn_blocking(move || http_get(&target, timeout));
     // This timeout includes the wait for a blocking thread. The timeout in `http_get` ensures that the thread is
     // released.
+    // The nested results are, from the outside: the timeout, the blocking task, and the HTTP request.
     match tokio::time::timeout(timeout, exchange).await {
         Ok(Ok(Ok((status, body)))) => endpoint_list(status, &body).ok_or_else(|| {
             Error::bad_answer(url, format!("no name servers (HTTP status {status})"))

@@ -185,7 +185,7 @@ impl ProducerState {
     /// Adds the properties of the hooks to a message, and the client's namespace if there is one.
     pub(super) fn add_producer_properties(&self, message: &mut Message) {
         // A message may pass here twice, for example when it is batched, but the hooks must run once.
-        if std::mem::replace(&mut message.is_complete, true) {
+        if std::mem::replace(&mut message.has_producer_properties, true) {
             return;
         }
         for hook in &self.hooks {
