@@ -20,6 +20,7 @@ use crate::failure::Failure;
 use crate::output::report::{Report, warn};
 use crate::output::text;
 
+/// The names that identify a broker set (a master and its slaves). Each set has its own folder in the archive.
 pub(super) struct BrokerSet {
     pub(super) cluster: String,
     pub(super) broker: String,
@@ -99,6 +100,7 @@ impl<'a> Archive<'a> {
         )))
     }
 
+    /// Scans all segments, and returns a summary for each topic of each set. Writes the messages to `export`, if given.
     pub(super) async fn read(&self, export: Option<&mut Export>) -> Result<Vec<Summary>, Failure> {
         let mut visitor = ScanVisitor {
             archive: self,
@@ -108,6 +110,8 @@ impl<'a> Archive<'a> {
         visitor.bar.set_length(self.bytes);
         let scanned = scan::scan(&self.storage, self.topic, &mut visitor).await;
         visitor.bar.finish_and_clear();
+        // Recover the `Failure` that `ScanVisitor::message` has wrapped in an `io::Error`. Other errors are the
+        // storage's.
         scanned.map_err(|error| error.downcast().unwrap_or_else(Failure::from_storage_error))
     }
 

@@ -70,6 +70,7 @@ impl BackupStorage {
     }
 
     async fn has_manifest(&self) -> Result<bool, Failure> {
+        // Only existence matters: accepting only the length 0 avoids reading the content.
         match self.storage.find(manifest::FILE_NAME, 0..=0).await {
             Ok(found) => Ok(!matches!(found, ObjectLookup::Missing)),
             // An account may be limited to one of the two paths.

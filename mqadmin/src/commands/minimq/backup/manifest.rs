@@ -156,6 +156,7 @@ impl Manifest {
 
     fn from_stored(storage: &BackupStorage, stored: &StoredObject) -> Result<Self, Failure> {
         let text = minimq_common::user_text::read(&stored.bytes).unwrap_or_default();
+        // A first line that differs from `FORMAT` only in its version comes from a later release.
         if text
             .lines()
             .next()
@@ -177,6 +178,7 @@ impl Manifest {
     /// Whether the offsets and sizes are ones that `backup` can have written. All other methods rely on that.
     pub(super) fn is_valid(&self) -> bool {
         let size = self.file_size;
+        // A part is not empty, fits into one read request, and does not cross the end of a commit log file.
         let fits = |part: &Part| {
             (1..=LONGEST_LOG_READ.min(size - part.from % size)).contains(&(part.to - part.from))
         };

@@ -69,29 +69,37 @@ impl RecordChecker {
     /// consumed, or 0 if it needs more input.
     fn check_prefix(&mut self, bytes: &[u8]) -> usize {
         let offset = self.unchecked.start;
+        // The usual case: the bytes start with intact records.
         if let len @ 1.. = intact_len(bytes, offset, self.file_size) {
             self.position = Position::AtRecordStart;
             return len;
         }
+        // Otherwise they start with a record that has not fully arrived, with corruption, or with the tail of a record
+        // that an earlier run has checked. No record can extend past the end of the file or of the range.
         let max_len =
             (self.file_size - offset % self.file_size).min(self.unchecked.end - offset) as usize;
-        let is_complete = bytes.len() >= max_len;
+        let has_all_bytes = bytes.len() >= max_len;
         let may_be_record =
             self.position == Position::AtRecordStart || has_offset_field(bytes, offset);
         let stated_len = bytes
             .first_chunk()
             .map_or(0, |len| u32::from_be_bytes(*len) as usize);
         let is_partial_record = may_be_record && (bytes.len() + 1..=max_len).contains(&stated_len);
+        // Wait if more bytes will come and could complete the record or its header.
         if bytes.is_empty()
-            || !is_complete && (is_partial_record || bytes.len() <= OFFSET_FIELD_END)
+            || !has_all_bytes && (is_partial_record || bytes.len() <= OFFSET_FIELD_END)
         {
             return 0;
         }
-        let searched = bytes.len() - if is_complete { 0 } else { OFFSET_FIELD_END };
+        // Resynchronize: skip to the next header whose offset field matches its position. While more bytes will come,
+        // keep the last few, which may be the start of such a header.
+        let searched = bytes.len() - if has_all_bytes { 0 } else { OFFSET_FIELD_END };
         let next =
             (1..searched).find(|&start| has_offset_field(&bytes[start..], offset + start as i64));
         let len = next.unwrap_or(searched);
         let end = offset + len as i64;
+        // The skipped bytes extend the current corrupt range, or open a new one if a record should have started here.
+        // Otherwise they are the tail of an already checked record.
         match (self.position, self.corrupt_ranges.last_mut()) {
             (Position::InCorruptRange, Some(last)) => last.end = end,
             _ if may_be_record => {

@@ -52,7 +52,7 @@ fn runs_for(runs: &[Run], until: Option<i64>) -> (Run, Run) {
         return (runs[runs.len() - 1], runs[runs.len() - 1]);
     };
     // The first run after `until` may lack old messages that the broker still had at `until`, so start from the run
-    // before it.
+    // before it, unless the log has a gap between the two runs.
     let before = runs[..first_later]
         .last()
         .filter(|before| before.end >= runs[first_later].first);
@@ -66,6 +66,7 @@ pub(super) async fn restore(cx: &Context, args: &RestoreArgs) -> Outcome {
         Path::new(&args.dir),
         args.until.as_ref().map(|time| time.ms),
     );
+    // The folder must be empty, except for the leftovers of an interrupted restore.
     let was_interrupted = root.join(UNFINISHED_LOG).is_dir();
     if let Some(name) = find_unexpected_entry(
         root,
@@ -80,6 +81,7 @@ pub(super) async fn restore(cx: &Context, args: &RestoreArgs) -> Outcome {
             root.display()
         )));
     }
+    // Choose the range of the log, and check that the backup has all of it.
     let manifest = Manifest::read(&storage).await?;
     let manifest = manifest.ok_or_else(|| {
         Failure::NotFound(format!(
@@ -100,6 +102,7 @@ pub(super) async fn restore(cx: &Context, args: &RestoreArgs) -> Outcome {
         Some(passphrase) => Some(Users::load(&storage, &manifest, until, passphrase).await?),
         None => None,
     };
+    // Write the store. A dry run only reads and verifies the backup's files.
     let mut end = last.end;
     let mut checker =
         RecordChecker::new(manifest.file_size, base.first..end, Position::AtRecordStart);
@@ -123,6 +126,7 @@ pub(super) async fn restore(cx: &Context, args: &RestoreArgs) -> Outcome {
         .await;
         end = written.inspect_err(|_| remove_unfinished(root))?;
     }
+    // Report the result. Corruption after the restored end of the log does not matter.
     let (time, broker) = (
         until.map_or(last.time, |until| until.min(last.time)),
         &manifest.broker,
@@ -180,7 +184,7 @@ fn remove_unfinished(root: &Path) {
     }
 }
 
-/// Returns the end of the log.
+/// Writes the commit log up to `until`, the list of consume queues and the users. Returns the end offset of the log.
 async fn write_store(
     storage: &BackupStorage,
     manifest: &Manifest,
@@ -201,6 +205,8 @@ async fn write_store(
         Some(until) => end_offset_at(root, &store, until, (base, last))?,
         None => last.end,
     };
+    // Take the queues from `base`, where the log starts (`true`), and only the queue deletions from `last` (`false`).
+    // Deletions after `end` are dropped from both.
     let queue_list =
         catalogue_until(&queue_lists[0], end, true) + &catalogue_until(&queue_lists[1], end, false);
     if let Some(users) = users {
@@ -243,6 +249,7 @@ async fn read_parts(
     Ok(())
 }
 
+/// The broker's list of consume queues as `base` and as `last` have saved it.
 async fn queue_lists(
     storage: &BackupStorage,
     (base, last): (Run, Run),
@@ -273,8 +280,9 @@ fn end_offset_at(
                 end = record.physical_offset();
                 return ControlFlow::Break(());
             }
-            // Each record of the metadata journal holds the offset of the newest snapshot of the tables; see the
-            // store's README.
+            // Topics and groups are stored in the log too, as journal records. Such a record's body starts with the
+            // version (1), a type byte, and the log offset of the newest complete metadata snapshot (-1 if there is
+            // none).
             if let (JOURNAL_TOPIC, [1, _, rest @ ..]) = (record.topic(), record.body()) {
                 snapshot_offset = rest
                     .first_chunk()

@@ -156,7 +156,8 @@ impl Copier<'_> {
             while from < gap.end {
                 let file_end = from - from % self.log_info.file_size + self.log_info.file_size;
                 let limit = (from + PART_BYTES).min(file_end).min(gap.end);
-                // The last part of an interrupted run is shorter, and can still be used.
+                // Prefer the longest stored file that starts at `from` and is as long as its name says. This reuses the
+                // last, shorter part of an interrupted run. File names sort as their ranges do.
                 let names = Part::name_of(from..from + 1)..=Part::name_of(from..limit);
                 let mut stored = self.listing.range(names).rev();
                 let to = stored.find_map(|(name, length)| {
@@ -171,7 +172,8 @@ impl Copier<'_> {
         ranges
     }
 
-    /// Copies a range of the log.
+    /// Copies a range of the log, normally as one part. If a file with other content already has that part's name, the
+    /// range is split into shorter parts.
     async fn copy(&self, range: Range<i64>) -> Result<Copied, Failure> {
         let bytes = self.read_log(range.clone()).await?;
         let mut rest = bytes.clone();
@@ -185,6 +187,7 @@ impl Copier<'_> {
             let is_stored = if was_there {
                 self.storage.has_content(&name, &bytes).await?
             } else {
+                // `None`: write only if the file does not exist.
                 self.storage.put_if(&name, bytes, None).await?
             };
             if is_stored {
@@ -221,6 +224,8 @@ impl Copier<'_> {
             let mut copied = 0;
             for gap in ranges.chunk_by(|previous, next| previous.end == next.start) {
                 let (from, to) = (gap[0].start, gap[gap.len() - 1].end);
+                // Parts may begin inside a record. Only the start of a log file and the end of a run are known record
+                // boundaries.
                 let is_at_record =
                     from % self.log_info.file_size == 0 || runs.iter().any(|run| run.end == from);
                 let position = if is_at_record {
@@ -287,9 +292,17 @@ impl Copier<'_> {
         if corrupt_ranges.is_empty() {
             return Ok(());
         }
-        let holes = self.cx.admin.damaged_records(self.addr).await?.records;
-        let is_new = |at: &i64| !holes.iter().any(|hole| (hole.from..hole.to).contains(at));
-        let Some(offset) = corrupt_ranges.iter().map(|range| range.start).find(is_new) else {
+        let unrepairable = self.cx.admin.damaged_records(self.addr).await?.records;
+        let may_be_repairable = |at: &i64| {
+            !unrepairable
+                .iter()
+                .any(|range| (range.from..range.to).contains(at))
+        };
+        let Some(offset) = corrupt_ranges
+            .iter()
+            .map(|range| range.start)
+            .find(may_be_repairable)
+        else {
             return Ok(());
         };
         let request =
@@ -344,7 +357,7 @@ impl Copier<'_> {
 
     /// Notifies the broker of the completed backup, for its metrics. An older broker treats the request as a read of
     /// one byte.
-    async fn report_success(&self) -> Result<(), String> {
+    async fn notify_broker(&self) -> Result<(), String> {
         let offset = self.log_info.end - 1;
         let request =
             Command::request_with(request::READ_LOG, &ReadLogRequest { offset, length: 1 });
@@ -363,7 +376,8 @@ impl Copier<'_> {
     }
 }
 
-/// The parts that no manifest lists yet.
+/// The parts that are stored but not yet in the manifest. They are saved in the progress file, so that the next run can
+/// resume if this one is interrupted.
 struct Progress {
     list: Manifest,
     /// Whether the storage has a progress file.
@@ -372,6 +386,7 @@ struct Progress {
     corrupt_ranges: Vec<Range<i64>>,
 }
 
+/// Performs one run: asks the broker for the range of its log, copies the missing parts, and commits a new manifest.
 pub(super) async fn backup(cx: &Context, args: &BackupArgs) -> Outcome {
     let passphrase = read_passphrase(&args.users)?;
     let storage = BackupStorage::open(&args.backup).await?;
@@ -386,6 +401,7 @@ pub(super) async fn backup(cx: &Context, args: &BackupArgs) -> Outcome {
     if previous_manifest.is_none() {
         storage.check_unused()?;
     }
+    // The answer's header has the range of the log, and its body the compressed list of consume queues.
     let answer = send_request(cx, &addr, Command::request(request::BEGIN_BACKUP)).await?;
     let log_info = answer
         .header()
@@ -410,6 +426,7 @@ pub(super) async fn backup(cx: &Context, args: &BackupArgs) -> Outcome {
         storage: &storage,
         listing: storage.list_lengths("log").await?,
     };
+    // Check that the existing backup belongs to this log and has all its files.
     let mut manifest = previous_manifest
         .clone()
         .unwrap_or_else(|| copier.empty_manifest());
@@ -420,11 +437,13 @@ pub(super) async fn backup(cx: &Context, args: &BackupArgs) -> Outcome {
     }
     copier.check_files(&manifest, &copier.listing)?;
     let log_info = &copier.log_info;
+    // The log that the broker has deleted since the last run, before any run could copy it.
     let missed_bytes = manifest
         .runs
         .last()
         .map_or(0, |last| (log_info.first - last.end).max(0));
 
+    // Resume an interrupted run, and work out which ranges remain.
     let saved_progress = Manifest::read_progress(&storage).await?;
     let mut progress = Progress {
         list: copier.empty_manifest(),
@@ -439,7 +458,8 @@ pub(super) async fn backup(cx: &Context, args: &BackupArgs) -> Outcome {
     let mut stored = manifest.clone();
     stored.add(&progress.list.parts);
     let missing = copier.missing_ranges(&stored);
-    let mut report_error = None;
+    let mut notify_error = None;
+    // Copy them and commit the manifest. A dry run only counts the bytes.
     let copied = if cx.dry_run {
         let is_new =
             |range: &Range<i64>| !copier.listing.contains_key(&Part::name_of(range.clone()));
@@ -463,14 +483,14 @@ pub(super) async fn backup(cx: &Context, args: &BackupArgs) -> Outcome {
             // Errors do not matter: a leftover progress file fills no gap, so later runs ignore it.
             let _ = storage.discard(manifest::PROGRESS_FILE).await;
         }
-        report_error = copier.report_success().await.err();
+        notify_error = copier.notify_broker().await.err();
         copied
     };
     let (broker, size) = (log_info.broker_name, text::size(copied as u64));
     let json = json!({ "broker": broker, "time": log_info.time, "from": log_info.first, "end": log_info.end, "copied": copied, "missed": missed_bytes, "users": users.is_some(), "damaged": corruption_json(&progress.corrupt_ranges) });
     let report = Report::new(json)
         .with_warnings(corruption_warning(&progress.corrupt_ranges))
-        .with_warnings(report_error);
+        .with_warnings(notify_error);
     let report = report.line(if cx.dry_run {
         format!("{size} of {broker} would be copied to {storage}")
     } else {
