@@ -90,6 +90,8 @@ async fn topics(cx: &Context, sets: &[SetState]) -> Result<Section, Failure> {
             .filter_map(move |set| Some((&*set.master.broker_name, set.topics.get(name)?)))
     };
     let mut names = Vec::from_iter(names_in_any_set(sets, |set| &set.topics));
+    // Omit the topics that brokers create for themselves. Retry and dead-letter topics are exported only if they have
+    // their own retention time.
     names.retain(|name| {
         !sets
             .iter()
@@ -115,6 +117,9 @@ async fn topics(cx: &Context, sets: &[SetState]) -> Result<Section, Failure> {
             settings.remove("writeQueueNums");
             settings.insert("queues".to_owned(), queues);
         }
+        // The order configuration lists an ordered topic's queue count at each set. The file can only say
+        // `order: true`, which derives those counts from the write queues, so check that this would give the same
+        // value.
         if let Some(order) = order? {
             if order
                 == with_queues(
@@ -172,7 +177,8 @@ fn groups(cx: &Context, sets: &[SetState]) -> Section {
     section
 }
 
-/// The newest version of each filter. Adds the attachments to `groups`.
+/// Returns the section with the newest version of each WebAssembly filter. Also adds to each entry of `groups` the
+/// filters that are attached to that group, by topic.
 async fn filters(
     cx: &Context,
     sets: &[SetState],
@@ -212,6 +218,7 @@ async fn filters(
             None => json!({ "filter": attachment.name, "parameters": attachment.parameters }),
         };
         entry["onError"] = json!(attachment.on_error);
+        // A group that does not use the newest module gets its own copy under `pinned`.
         if attachment.expression().is_none()
             && newest
                 .get(&attachment.name)
@@ -244,6 +251,7 @@ fn users(cx: &Context, sets: &[SetState]) -> Section {
             Some(settings)
         });
         let mut entry = json!(common_settings(cx, &format!("user {name}"), copies));
+        // Passwords are not exported. The file names an environment variable instead, which must be unique per user.
         let mut variable = format!(
             "PASSWORD_{}",
             name.to_ascii_uppercase()

@@ -36,6 +36,8 @@ struct Planner<'p> {
     planned: Vec<FilterVersion>,
 }
 
+/// Plans the deployments of modules, and then the attachments. An attachment applies a module or a `where` expression
+/// to the messages that one group gets from one topic.
 pub(super) async fn plan(
     cx: &Context,
     plan: &mut Plan,
@@ -101,6 +103,8 @@ pub(super) async fn plan(
         let Some(new) = planner.new_attachment(&path, group, topic, entry) else {
             continue;
         };
+        // Settings that the file omits keep their values. So start from the group's latest attachment of the same
+        // filter, if any set has one.
         let current = || sets.iter().filter_map(|set| set.attachment(group, topic));
         let in_use = current().filter(|attachment| attachment.name == new.name);
         let in_use = in_use.max_by_key(|attachment| attachment.attached_timestamp);
@@ -109,6 +113,8 @@ pub(super) async fn plan(
         if let Some(before) = current().max_by_key(|attachment| attachment.attached_timestamp) {
             base.on_error.clone_from(&before.on_error);
         }
+        // An expression has no module or version, and travels in the attachment's parameters. Validate it only if it is
+        // new.
         if let Some(expression) = new.expression() {
             if !current().any(|before| before.expression() == Some(expression)) {
                 planner.plan.check(
@@ -121,6 +127,8 @@ pub(super) async fn plan(
             planner.plan_attach(&path, base, entry, FilterVersion::default());
             continue;
         }
+        // Use the group's pinned module, or else the one in the `filters` section. If the file has neither, fetch the
+        // deployed module, so that it can be copied to the sets that lack it. `None` means an error was recorded.
         let version = match pinned.get(&(group, topic)).or(declared.get(&base.name)) {
             Some(version) => version.clone(),
             None => {
@@ -137,6 +145,7 @@ pub(super) async fn plan(
     }
 }
 
+/// Tries the expression on a sample of the topic's messages, and warns of signs that it does not fit them.
 async fn warn_of_mismatches(cx: &Context, expression: &str, group: &str, topic: &str) {
     let Ok(condition) = expression.parse() else {
         return;
@@ -192,12 +201,14 @@ impl Planner<'_> {
         let module = self.plan.check(path, load_module(self.source, entry))?;
         let changes_before = self.plan.changes.len();
         let version = self.plan_deploy(name, &module);
+        // A module that all sets already have needs no validation.
         if self.plan.changes.len() > changes_before {
             self.plan.check(path, check_module(name, &module))?;
         }
         Some(version)
     }
 
+    /// Plans to deploy `module` at each set that lacks it, and returns its version.
     fn plan_deploy(&mut self, name: &str, module: &Bytes) -> FilterVersion {
         let mut desired = FilterVersion::default();
         name.clone_into(&mut desired.name);
@@ -252,6 +263,8 @@ impl Planner<'_> {
             .unwrap_or_else(|| numbers().max().unwrap_or(0).saturating_add(1))
     }
 
+    /// Applies `entry` and `version` to `after`, and plans that attachment at each set. A change that may drop more
+    /// messages is recorded as a loss, which `apply` accepts only with `--allow-loss`.
     fn plan_attach(
         &mut self,
         path: &[&str],

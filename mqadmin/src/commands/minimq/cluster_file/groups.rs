@@ -26,11 +26,13 @@ pub(super) fn plan(cx: &Context, plan: &mut Plan, sets: &[SetState], name: &str,
         &entry.attributes,
     );
     let default = FullGroup::from(SubscriptionGroupConfig::new(name));
+    // A set that lacks the group starts from another set's settings, or else from the defaults.
     let template = sets
         .iter()
         .find_map(|set| set.groups.get(name))
         .unwrap_or(&default);
     let mut chosen = entry.sets.as_ref();
+    // A catalog (the cluster-wide store of settings) gives every set the same groups, so `sets` is ignored.
     if chosen.take_if(|_| plan.catalog.is_some()).is_some() {
         cx.reach.warn(format!(
             "`sets` of group {name} has no effect: with a catalog, a group is the same at all sets"
@@ -53,6 +55,7 @@ pub(super) fn plan(cx: &Context, plan: &mut Plan, sets: &[SetState], name: &str,
             plan.add_risk(cx, &format!("group {name}"), &path, &risk);
         }
         let mut settings = of_group(&after);
+        // For a new group, show only the non-default settings, and validate its name.
         if before.is_none() {
             let defaults = of_group(&default);
             settings.retain(|key, value| defaults.get(key) != Some(value));
@@ -64,6 +67,7 @@ pub(super) fn plan(cx: &Context, plan: &mut Plan, sets: &[SetState], name: &str,
                 );
             }
         }
+        // The request carries only the changed attributes, as `+key`.
         after.extras.attributes = signed_changes(
             before.and_then(|group| group.extras.attributes.as_ref()),
             after.extras.attributes,

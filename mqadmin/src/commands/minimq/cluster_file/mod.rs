@@ -82,6 +82,7 @@ struct ApplyArgs {
 
 async fn export(cx: &Context, cluster: &ClusterArgs) -> Outcome {
     let mut state = state::read(cx, cluster.name.as_deref(), None).await?;
+    // Omit queues that are only being drained after their topic has moved to other sets.
     state.forget_leaving_topics();
     let document = export::document(cx, &state.sets).await?;
     let text = serde_yaml_ng::to_string(&document)
@@ -154,6 +155,8 @@ async fn apply(cx: &Context, args: &FileArgs, allow_loss: bool) -> Outcome {
     if !allow_loss {
         source.fail_if_any(&plan.losses, "nothing is changed, because messages could be lost. If you mean that, use `mqadmin apply --allow-loss`:")?;
     }
+    // Resize ordered topics first. That pauses their sends to keep the message order, and needs a catalog (the
+    // cluster-wide store of settings).
     if let Some(catalog) = &plan.catalog {
         for (topic, planned) in &plan.resizes {
             resize_to(cx, &catalog.cluster, topic, planned).await?;

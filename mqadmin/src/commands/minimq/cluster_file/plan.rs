@@ -29,6 +29,7 @@ pub(super) struct Plan {
     pub(super) losses: Vec<Diagnostic>,
     /// The ordered topics whose queues change. They are resized before any other change.
     pub(super) resizes: BTreeMap<String, PlannedConfigs>,
+    /// The cluster-wide store of settings, if the cluster has one.
     pub(super) catalog: Option<CatalogView>,
 }
 
@@ -141,6 +142,8 @@ impl Plan {
     ) -> Reaction {
         let reaction = risk.reaction(Caller::Apply);
         match (reaction, risk) {
+            // A retry policy that would have no effect is a mistake in the file, which `--allow-loss` must not
+            // override.
             (Reaction::Refuse, Risk::IgnoredRetryPolicy) => self.add_error(path, risk),
             (Reaction::Refuse, _) => self.add_loss(path, risk),
             (Reaction::Warn, _) => cx.reach.warn(format!("{subject}: {risk}")),
@@ -159,6 +162,7 @@ impl Plan {
         given: &Attributes,
     ) -> Attributes {
         let valid = given.iter().filter_map(|(key, value)| {
+            // Only `reserve.time` may have a unit, as in `30d`. Brokers store it as a number of hours.
             let hours = || {
                 whole_hours(value)
                     .filter(|_| key == RESERVE_TIME.key)?
@@ -184,6 +188,7 @@ impl Plan {
             sets.iter()
                 .filter(|set| names.is_none_or(|names| names.contains(&set.master.broker_name))),
         );
+        // Fewer matches than names means that a name is unknown.
         if chosen.is_empty() || names.is_some_and(|names| names.len() > chosen.len()) {
             let known = Vec::from_iter(sets.iter().map(|set| &*set.master.broker_name));
             self.add_error(

@@ -65,7 +65,7 @@ impl<'c> Step<'c> {
 /// Groups the steps by master address. All steps that go through the catalog are listed under its proposing master.
 fn steps_by_master(plan: &Plan) -> BTreeMap<&str, Vec<Step<'_>>> {
     let mut by_master = BTreeMap::<&str, Vec<Step<'_>>>::new();
-    let mut indexes = BTreeMap::new();
+    let mut step_index_by_change = BTreeMap::new();
     for change in &plan.changes {
         let Some(master) = &change.master else {
             continue;
@@ -74,6 +74,8 @@ fn steps_by_master(plan: &Plan) -> BTreeMap<&str, Vec<Step<'_>>> {
             Request::Topic(topic) => Some(topic),
             _ => None,
         };
+        // Send directly to the set's master if there is no catalog, or for a topic that the catalog does not manage
+        // (system, retry and dead-letter topics).
         let Some(catalog) = plan
             .catalog
             .as_ref()
@@ -85,9 +87,11 @@ fn steps_by_master(plan: &Plan) -> BTreeMap<&str, Vec<Step<'_>>> {
                 .push(Step::new(change));
             continue;
         };
+        // Merge the identical changes of several sets into one step. For a topic they must also have the same
+        // placement: queue counts and permission.
         let steps = by_master.entry(&catalog.proposer).or_default();
         let placement = topic.map(|topic| Placement::of(topic));
-        let index = *indexes
+        let index = *step_index_by_change
             .entry((&change.subject, &change.details, placement))
             .or_insert(steps.len());
         match steps.get_mut(index) {
@@ -97,6 +101,7 @@ fn steps_by_master(plan: &Plan) -> BTreeMap<&str, Vec<Step<'_>>> {
         steps[index]
             .sets
             .extend(placement.map(|_| master.broker_name.as_str()));
+        // Prefer a master that gets the topic, because a broker validates a topic against its own configuration.
         steps[index].addr = catalog.proposer_among(steps[index].sets.iter().copied());
     }
     by_master
@@ -109,7 +114,8 @@ pub(super) async fn send<'c>(cx: &Context, plan: &'c Plan) -> SendOutcome<'c> {
         sent.send_in_order(cx, steps).await;
     }
     if let Some(catalog) = plan.catalog.as_ref().filter(|_| !sent.applied.is_empty()) {
-        // Entries that are still pending are found when `apply` plans again.
+        // Wait for the other masters to catch up with the catalog. No entries are named for checking, because those
+        // that are still pending are found when `apply` plans again.
         sent.failures.extend(
             wait_until_applied(
                 cx,
@@ -148,6 +154,7 @@ pub(super) async fn send<'c>(cx: &Context, plan: &'c Plan) -> SendOutcome<'c> {
 
 /// Waits until the new topics have routes. A broker registers a topic only after it has answered the request.
 async fn wait_for_routes(cx: &Context, done: &[&Change]) {
+    // A set that is down has an empty address.
     let at_running_sets = done.iter().filter(|change| {
         change
             .master
@@ -158,6 +165,7 @@ async fn wait_for_routes(cx: &Context, done: &[&Change]) {
         Request::Topic(topic) if change.is_new => Some((change.target_name(), &topic.topic_name)),
         _ => None,
     });
+    // Collecting into a map keeps only the last new topic of each set, which is the last to be registered.
     for (set, last_topic) in BTreeMap::from_iter(new) {
         while !cx
             .admin
@@ -177,6 +185,8 @@ impl<'c> SendOutcome<'c> {
         self.applied.extend(&step.duplicates);
     }
 
+    /// Sends the steps, batching neighbours with the same kind of request and the same sets. Stops at the first
+    /// failure.
     async fn send_in_order(&mut self, cx: &Context, steps: &[Step<'c>]) {
         let kinds = steps.chunk_by(|a, b| {
             discriminant(&a.change.request) == discriminant(&b.change.request) && a.sets == b.sets
@@ -205,6 +215,7 @@ impl<'c> SendOutcome<'c> {
     }
 }
 
+/// One request for all these steps. `None` unless they change topics or groups.
 fn batch_request(batch: &[Step<'_>]) -> Option<Command> {
     let mut topics = Vec::new();
     let mut groups = Vec::new();
@@ -287,6 +298,7 @@ async fn send_one(cx: &Context, step: &Step<'_>) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Sends a raw request, and repeats it while the broker answers that a filter module is still compiling.
 async fn call(cx: &Context, addr: &str, request: Command) -> Result<(), Failure> {
     let admin = cx.slow_admin(LONG_TIMEOUT);
     let answer = until_compiled(|| admin.raw(addr, request.clone())).await?;

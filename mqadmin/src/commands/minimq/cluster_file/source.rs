@@ -280,6 +280,7 @@ impl<'de> Visitor<'de> for Walk<'_> {
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
         let mut forbidden_keys = BTreeSet::new();
+        // To stop at the requested key, treat it as a duplicate.
         if let [key] = self.stop_at {
             forbidden_keys.insert(key.clone());
         }

@@ -56,7 +56,8 @@ impl ClusterState {
             .is_none_or(|catalog| catalog.is_active(&set.master.broker_name))
     }
 
-    /// Whether a drain or a resize has given this set's share of a topic to other sets.
+    /// Whether the topic is moving away from this set, after `broker drain` or `topic resize`: it has no write queues
+    /// here, but has some at another set.
     pub(super) fn is_topic_leaving(&self, set: &SetState, topic: &str) -> bool {
         let write_queues =
             |set: &SetState| set.topics.get(topic).map(|topic| topic.write_queue_nums);
@@ -87,6 +88,7 @@ impl ClusterState {
                 .iter()
                 .filter(|(_, set)| set.master().is_none() && !set.is_retired()),
         );
+        // Return early if no set is down.
         let Some(template) = self.sets.first().filter(|_| !stopped.is_empty()).cloned() else {
             return Ok(());
         };
@@ -95,13 +97,16 @@ impl ClusterState {
                 .keys()
                 .chain(file.groups.values().flat_map(|group| group.filters.keys())),
         );
-        let placed: Vec<_> = cx
+        let catalog_topics: Vec<_> = cx
             .map_concurrently(&names, |name| in_catalog(cx, catalog, name))
             .await
             .into_iter()
             .collect::<Result<_, _>>()?;
         for (set, _) in stopped {
-            let topics = placed.iter().flatten().filter_map(|copies| copies.get(set));
+            let topics = catalog_topics
+                .iter()
+                .flatten()
+                .filter_map(|copies| copies.get(set));
             self.sets.push(SetState {
                 master: BrokerAddress {
                     broker_name: set.clone(),
@@ -145,12 +150,16 @@ pub(super) async fn read(
         .catalog(cx)
         .await?;
     if let Some(catalog) = &catalog {
+        // Keep the sets that have joined the catalog (and so have a state) and were not retired, that is, removed from
+        // the cluster.
         masters.retain(|master| {
             catalog
                 .sets
                 .get(&master.broker_name)
                 .is_some_and(|set| set.state.is_some() && !set.is_retired())
         });
+        // For `diff` and `apply`, a set that is down does not count as unreached: it gets the changes from the catalog
+        // later.
         if file.is_some() {
             cx.reach.forget(catalog.sets.keys());
         }
@@ -213,6 +222,8 @@ async fn filters_by_set(
         Err(error) if is_unsupported_request(&error) => return Ok(BTreeMap::new()),
         answer => answer?,
     };
+    // The query covers all clusters. Fail only for one of our sets, and not if its broker just lacks support for
+    // filters.
     for (set, error) in all.missed {
         if !is_unsupported_request(&error) && masters.iter().any(|master| master.broker_name == set)
         {
@@ -229,6 +240,7 @@ async fn filters_by_set(
 async fn read_max_retention_hours(cx: &Context, addr: &str) -> Option<i64> {
     let status = cx.admin.archive_status(addr, None).await.ok()?;
     let settings = config(cx, addr).await.ok()?;
+    // Without an archive, no message outlives the broker's log files.
     settings
         .get("fileReservedTime")
         .filter(|_| status.location.is_none())?

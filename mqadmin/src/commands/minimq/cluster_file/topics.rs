@@ -24,6 +24,8 @@ use crate::queries::placements::has_placements;
 use crate::queries::settings::{Settings, of_topic};
 use crate::queries::topics::{is_broker_topic, reserve_hours};
 
+/// Plans one topic: chooses its sets, computes its new configuration at each, checks the risks of the whole change, and
+/// updates its order configuration.
 pub(super) async fn plan(
     cx: &Context,
     plan: &mut Plan,
@@ -38,11 +40,14 @@ pub(super) async fn plan(
         Owner::Topic,
         &entry.attributes,
     );
+    // A set that lacks the topic starts from another set's configuration.
     let template = sets.iter().find_map(|set| set.topics.get(name));
     let mut planned = PlannedConfigs::new();
     let mut is_resized = false;
     let mut write_queues = WriteQueues::new();
+    // The catalog (the cluster-wide store of settings) does not manage system, retry and dead-letter topics.
     let catalog = state.catalog.as_ref().filter(|_| has_placements(name));
+    // The risk check identifies a set by its name with a catalog, and by its master's address without one.
     let id_of = |set: &SetState| match catalog {
         Some(_) => set.master.broker_name.clone(),
         None => set.master.addr.clone(),
@@ -58,7 +63,8 @@ pub(super) async fn plan(
             .await?
             .is_some()
     {
-        // Applying the file again must not undo a resize, nor move message keys to a newly added set.
+        // The catalog already has the topic and the file names no sets, so keep the topic where it is. Applying the
+        // file again must not undo a resize, nor move message keys to a newly added set.
         chosen.retain(|set| set.topics.contains_key(name));
         cx.reach.warn("topics stay at their sets: to give one another set, name its `sets`, or use `mqadmin topic resize`".to_owned());
     }
@@ -78,6 +84,8 @@ pub(super) async fn plan(
         {
             plan.add_error(&["topics", name, "attributes", "reserve.time"], format!("{} keeps messages for at most {max} hours: give it an archiveLocation, or raise fileReservedTime", set.master.broker_name));
         }
+        // A topic is "leaving" a set after a drain or resize has moved its write queues elsewhere. Keep those queues as
+        // they are, unless the file names the set and the set is active (takes new topics).
         let is_named = entry.sets.is_some() && state.is_active(set);
         if let Some(before) = before.filter(|_| !is_named && state.is_topic_leaving(set, name)) {
             let queues = Arc::make_mut(&mut after.base);
@@ -86,12 +94,14 @@ pub(super) async fn plan(
         }
         is_resized |= before.map(|topic| topic.write_queue_nums) != Some(after.write_queue_nums);
         planned.insert(id_of(set), (*after.base).clone());
+        // The order configuration gets new counts only for active sets that the topic is not leaving.
         if (after.write_queue_nums > 0 || !state.is_topic_leaving(set, name))
             && state.is_active(set)
         {
             write_queues.insert(&*set.master.broker_name, after.write_queue_nums);
         }
         let settings = of_topic(&after);
+        // The request carries only the changed attributes, as `+key`.
         after.extras.attributes = signed_changes(
             before.and_then(|topic| topic.extras.attributes.as_ref()),
             after.extras.attributes,
@@ -107,6 +117,7 @@ pub(super) async fn plan(
             Request::Topic(after),
         );
     }
+    // Check the risks across all sets. If an ordered topic's queues change, `apply` resizes it with its sends paused.
     let copies = sets
         .iter()
         .filter_map(|set| Some((id_of(set), set.topics.get(name)?.clone())));
@@ -125,6 +136,7 @@ pub(super) async fn plan(
             plan.resizes.insert(name.to_owned(), planned.clone());
         }
     }
+    // Even if the file omits `order`, an existing topic's order configuration must follow its queue counts.
     if entry.order.is_some() || template.is_some() && is_resized {
         plan_order(cx, plan, name, entry.order, write_queues).await?;
     }
@@ -139,6 +151,7 @@ fn chosen_sets<'s>(
     entry: &Topic,
 ) -> Vec<&'s SetState> {
     let path = ["topics", name, "sets"];
+    // A topic that the catalog manages can be changed while a set is down. Other topics need the set's master.
     let takes_topic = |set: &&SetState| match has_placements(name) {
         true => state.is_active(set) || set.topics.contains_key(name),
         false => !set.is_down(),
@@ -147,6 +160,7 @@ fn chosen_sets<'s>(
         .chosen_sets(&path, entry.sets.as_ref(), &state.sets)
         .into_iter()
         .partition(takes_topic);
+    // Skipping a set is an error only if the file names it, or if no set remains.
     if let Some(set) = left_out
         .first()
         .filter(|_| entry.sets.is_some() || chosen.is_empty())
@@ -228,6 +242,7 @@ async fn plan_order(
         )
     });
     if value != before {
+        // Fail before any broker is changed: name servers have their own accounts, and may refuse ours.
         cx.admin.check_name_server_access().await?;
     }
     if before.is_some() && value.is_none() {

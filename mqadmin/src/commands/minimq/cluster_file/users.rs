@@ -30,6 +30,7 @@ pub(super) fn plan(cx: &Context, plan: &mut Plan, sets: &[SetState], name: &str,
         ));
     }
     for set in sets {
+        // A set that lacks the user copies it from a set that has it.
         let base = set_with_user
             .filter(|_| !set.access.users.contains_key(name))
             .unwrap_or(set);
@@ -69,6 +70,8 @@ fn plan_user(
         _ => {}
     }
     let mut scratch_users = Users::default();
+    // Validate as if a Super user (`true`) created the user. That needs a password, so use a placeholder if it is
+    // unknown.
     let mut with_password = user.clone();
     with_password
         .password
@@ -77,6 +80,7 @@ fn plan_user(
     let mut after = scratch_users.get(name).ok()??;
     let mut old = before.map(of_user);
     let mut new = of_user(&after);
+    // Send the password only if it changes, and show placeholders for it in the diff.
     if before.is_none_or(|before| before.password != user.password) {
         after.password.clone_from(&user.password);
         if let Some(old) = &mut old {
@@ -105,6 +109,7 @@ fn plan_policies(
 ) {
     let mut acl = AclInfo::default();
     acl.subject = format!("User:{name}");
+    // Validate each entry alone first, so that an error points to its line in the file.
     for (index, policy) in entry.policies.iter().enumerate() {
         acl.policies = vec![policy_info(policy)];
         plan.check(
@@ -150,6 +155,7 @@ fn policy_info(given: &PolicyEntry) -> PolicyInfo {
     policy
 }
 
+/// The policies in a form that can be diffed: one key per resource and policy type, with its rules as the value.
 fn policy_settings(acl: &AclInfo) -> Settings {
     let mut rules = Attributes::new();
     for policy in &acl.policies {
@@ -175,9 +181,11 @@ pub(super) fn plan_quotas(plan: &mut Plan, sets: &[SetState], file: &ClusterFile
         let quotas = plan.checked_attributes(&path, Owner::Account, given);
         for set in sets {
             let before = set.access.quotas.get(account);
+            // Skip the set if no quota changes.
             let Some(changes) = signed_changes(before, Some(quotas.clone())) else {
                 continue;
             };
+            // With an ACL file, the account may be defined there, so its name is not checked.
             if !set.access.has_acl_file
                 && !set.access.users.contains_key(account)
                 && !file.users.contains_key(account)
