@@ -68,7 +68,7 @@ pub(crate) fn flatten_answers<A, T, I: IntoIterator<Item = T>>(
 
 async fn list_corrupt_records(cx: &Context, args: &MastersArgs) -> Outcome {
     let brokers = args.target.masters_or_all(cx).await?;
-    let (answers, missing) = cx
+    let (answers, failures) = cx
         .fan_out(&brokers, |addr| cx.admin.damaged_records(addr))
         .await?;
     let records = flatten_answers(answers, |list| list.records);
@@ -94,12 +94,12 @@ async fn list_corrupt_records(cx: &Context, args: &MastersArgs) -> Outcome {
             }),
         ],
     );
-    Ok(report.with_failures(missing))
+    Ok(report.with_failures(failures))
 }
 
 async fn list_mixed_subscriptions(cx: &Context, args: &MastersArgs) -> Outcome {
     let brokers = args.target.masters_or_all(cx).await?;
-    let (answers, missing) = cx
+    let (answers, failures) = cx
         .fan_out(&brokers, |addr| cx.admin.mixed_subscriptions(addr))
         .await?;
     let members = flatten_answers(answers, |found| {
@@ -123,12 +123,12 @@ async fn list_mixed_subscriptions(cx: &Context, args: &MastersArgs) -> Outcome {
             }),
         ],
     );
-    Ok(report.with_failures(missing))
+    Ok(report.with_failures(failures))
 }
 
 async fn list_long_polls(cx: &Context, args: &MastersArgs) -> Outcome {
     let brokers = args.target.masters_or_all(cx).await?;
-    let (answers, missing) = cx
+    let (answers, failures) = cx
         .fan_out(&brokers, |addr| cx.admin.held_pulls(addr))
         .await?;
     let pulls = flatten_answers(answers, |mut list| {
@@ -150,12 +150,12 @@ async fn list_long_polls(cx: &Context, args: &MastersArgs) -> Outcome {
             }),
         ],
     );
-    Ok(report.with_failures(missing))
+    Ok(report.with_failures(failures))
 }
 
 async fn list_locks(cx: &Context, args: &MastersArgs) -> Outcome {
     let brokers = args.target.masters_or_all(cx).await?;
-    let (answers, missing) = cx
+    let (answers, failures) = cx
         .fan_out(&brokers, |addr| cx.admin.queue_locks(addr))
         .await?;
     let locks = flatten_answers(answers, |mut list| {
@@ -179,5 +179,5 @@ async fn list_locks(cx: &Context, args: &MastersArgs) -> Outcome {
             }),
         ],
     );
-    Ok(report.with_failures(missing))
+    Ok(report.with_failures(failures))
 }

@@ -166,7 +166,8 @@ struct Finding {
     why: &'static str,
 }
 
-/// A broker's settings, plus the flag [`NEEDS_NO_SLAVE`] from its runtime stats.
+/// A broker's settings, plus the flag [`NEEDS_NO_SLAVE`] from its runtime stats, which marks a master that acknowledges
+/// sends without a slave even though its role is `SYNC_MASTER`.
 async fn settings_of(cx: &Context, addr: &str) -> minimq_client::Result<BTreeMap<String, String>> {
     let mut settings = config(cx, addr).await?;
     let mut stats = cx.admin.broker_runtime(addr).await.unwrap_or_default();
@@ -176,13 +177,13 @@ async fn settings_of(cx: &Context, addr: &str) -> minimq_client::Result<BTreeMap
 
 async fn compare(cx: &Context, args: &ConfigCheckArgs) -> Outcome {
     let members = cx.members(args.cluster.as_deref()).await?;
-    let (settings, missing) = cx
+    let (settings, failures) = cx
         .fan_out_to_brokers(&members, |member| settings_of(cx, &member.addr))
         .await;
     if settings.is_empty() {
         return Err(Failure::NotFound(format!(
             "no broker returned its settings: {}",
-            missing.join("; ")
+            failures.join("; ")
         )));
     }
     let findings = findings(&settings);
@@ -205,7 +206,7 @@ async fn compare(cx: &Context, args: &ConfigCheckArgs) -> Outcome {
             ),
         );
     }
-    Ok(report.with_failures(missing))
+    Ok(report.with_failures(failures))
 }
 
 fn findings(settings: &[(&BrokerAddress, BTreeMap<String, String>)]) -> Vec<Finding> {
@@ -237,6 +238,7 @@ fn findings(settings: &[(&BrokerAddress, BTreeMap<String, String>)]) -> Vec<Find
             }
         }
     }
+    // Then check each broker by itself. A master has the broker id 0.
     for (member, table) in settings {
         let is = |key: &str, value: &str| {
             table

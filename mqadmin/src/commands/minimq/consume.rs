@@ -121,6 +121,7 @@ impl<'g> Output<'g> {
     }
 
     fn write(&mut self, message: &Delivery) -> Result<(), Failure> {
+        // Control characters are escaped, except in raw bodies that go to a file or a pipe.
         let is_on_terminal = || self.path.is_none() && std::io::stdout().is_terminal();
         let escaped = |line: &str| escape_line(line).into_owned().into_bytes();
         let mut bytes = match self.layout {
@@ -166,6 +167,8 @@ impl<'g> Output<'g> {
     }
 }
 
+/// Validates the options, then reads in one of three ways: the newest messages (`--last`), a scan of each queue, or as
+/// a member of a group (`-g`).
 async fn consume(cx: &Context, args: &ConsumeArgs) -> Outcome {
     let topic = &args.topic;
     refuse_without(
@@ -187,6 +190,7 @@ async fn consume(cx: &Context, args: &ConsumeArgs) -> Outcome {
         }
     }
     let mut output = Output::from_args(args, cx.form)?;
+    // Mark the result as incomplete if brokers that may have the topic are down.
     cx.expect_sets_of(topic).await?;
     let route = cx.admin.topic_route(topic).await?;
     for set in route
@@ -309,11 +313,13 @@ async fn consume_as_group(
     };
     // The consumer must shut down even after a failure, or its queue locks would block the next run.
     let copied = copy_until_idle(&consumer, topic, selection, &mut output, idle).await;
+    // Queues that cannot be read matter only if fewer than `--max` messages were written.
     let failing = consumer.failing().into_iter().filter(|_| !output.is_full());
     let failing = Vec::from_iter(failing.map(|(queue, error)| {
         format!("queue {} of {}: {error}", queue.queue_id, queue.broker_name)
     }));
-    // A consumer keeps trying when its group is refused, and would seem to have found nothing.
+    // If nothing was written, report a permission error. The consumer only keeps retrying after one, so the topic would
+    // seem to be empty.
     let mut errors = consumer
         .status()
         .problems
@@ -330,6 +336,7 @@ async fn consume_as_group(
     Ok(output.finish()?.with_failures(failing))
 }
 
+/// Polls, writes and commits until the output is full or no message has come for `idle`.
 async fn copy_until_idle(
     consumer: &PullConsumer,
     topic: &str,
@@ -338,7 +345,7 @@ async fn copy_until_idle(
     idle: Duration,
 ) -> Result<(), Failure> {
     let mut last_activity = Instant::now();
-    let mut failing_since = None;
+    let mut commit_failing_since = None;
     loop {
         let polled = if output.is_full() {
             Vec::new()
@@ -347,6 +354,7 @@ async fn copy_until_idle(
         };
         for message in polled {
             let is_selected = selection.matches(&message);
+            // A retried message comes from the group's retry queue, but `topic()` gives its original topic.
             let is_retry = message.queue().topic != topic;
             if is_retry && !(is_selected && message.topic() == topic) {
                 pause_at_retry(consumer, &message).await?;
@@ -362,11 +370,12 @@ async fn copy_until_idle(
         }
         let is_done = output.is_full() || last_activity.elapsed() >= idle;
         match consumer.commit().await {
-            Ok(()) if failing_since.take().is_some() => last_activity = Instant::now(),
+            // Commits work again. Restart the idle timer, since the outage may have held messages back.
+            Ok(()) if commit_failing_since.take().is_some() => last_activity = Instant::now(),
             Ok(()) if is_done => return Ok(()),
             Ok(()) => {}
             Err(error) => {
-                let since = *failing_since.get_or_insert_with(Instant::now);
+                let since = *commit_failing_since.get_or_insert_with(Instant::now);
                 if !error.is_retryable() || is_done && since.elapsed() > COMMIT_RETRY_TIMEOUT {
                     return Err(error.into());
                 }

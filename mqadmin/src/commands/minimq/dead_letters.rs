@@ -131,6 +131,7 @@ pub(crate) async fn list(cx: &Context, args: &DeadLetterListArgs) -> Outcome {
     };
     cx.expect_sets_of(&name::dlq_topic(group)).await?;
     let unhandled = DeadLetters::of(cx, group).await?;
+    // Read one more than `max`, to learn whether the list is truncated.
     let mut letters = unhandled
         .oldest(cx, selection, max + 1, &unhandled.bar(), Letter::of)
         .await?;
@@ -225,6 +226,7 @@ fn summary(shown: usize, total: i64, has_more: bool) -> String {
 
 pub(crate) async fn handle(cx: &Context, args: &HandleArgs, handling: Handling) -> Outcome {
     let (group, selection) = (&args.group, &args.selection);
+    // Require exactly one of `--all` and a selection. `is_all` means that no selecting option was given.
     if selection.is_all() != args.all {
         return Err(Failure::Usage(
             "give either --all, or a selection with --begin, --end, --tag, -k or -i".to_owned(),
@@ -239,6 +241,7 @@ pub(crate) async fn handle(cx: &Context, args: &HandleArgs, handling: Handling) 
         Handling::Replay => format!("Dead letters sent to group {group} again: {count}"),
         Handling::Discard => format!("Dead letters of group {group} discarded: {count}"),
     };
+    // The query for connections fails if the group has no member online.
     let is_waiting = handling == Handling::Replay
         && count > 0
         && cx.admin.consumer_connections(group, None).await.is_err();

@@ -211,7 +211,8 @@ async fn change_report(cx: &Context, mut change: FilterChange, line: &str, remed
         .unwrap_or_default()
     {
         if let Some(master) = change.done.iter().find_map(|set| catalog.master_of(set)) {
-            // Broker sets that were not reached get the change from the catalog.
+            // Do not report a broker set of this catalog that was merely unreachable: it gets the change from the
+            // catalog. An error with a response code is a refusal, and is still reported.
             change
                 .missed
                 .retain(|(set, error)| !catalog.sets.contains_key(set) || error.code().is_some());
@@ -302,6 +303,7 @@ async fn attach(cx: &Context, args: &FilterAttachArgs) -> Outcome {
     cx.admin.topic_route(topic).await?;
     cx.expect_all_sets(Needs::AnyMember).await?;
     let deployed = cx.admin.deployed_filters().await?;
+    // Inherit the settings that the command line omits from the group's latest attachment.
     let before = deployed
         .brokers
         .iter()
@@ -316,14 +318,17 @@ async fn attach(cx: &Context, args: &FilterAttachArgs) -> Outcome {
     if let Some(policy) = args.on_error {
         policy.clone_into(&mut attachment.on_error);
     }
-    let unknown = unknown_group_warning(cx, &deployed, group).await;
+    // Collect hints on likely mistakes: an unknown group, and the result of trying the expression on the topic's
+    // messages.
+    let group_warning = unknown_group_warning(cx, &deployed, group).await;
     let trial = match &args.condition {
         Some(condition) => Some(Trial::run(cx, condition, topic).await),
         None => None,
     };
     let mut remarks = Vec::from_iter(trial.iter().map(Trial::summary));
     remarks.extend(trial.iter().flat_map(Trial::hints));
-    remarks.extend(unknown.clone());
+    remarks.extend(group_warning.clone());
+    // Print progress while the filter servers compile the module, until this guard is dropped.
     let progress = deployed
         .find(&attachment.name, attachment.version)
         .map(|(found, _)| CompileProgress::start(&found.name, found.size as usize));
@@ -339,9 +344,9 @@ async fn attach(cx: &Context, args: &FilterAttachArgs) -> Outcome {
     if attachment.expression().is_none() {
         let parameters = Some(parameters_text(&attachment)).filter(|text| !text.is_empty());
         filter = format!("through {filter}");
-        let stop = if dialect::is_plain() { '.' } else { ';' };
+        let separator = if dialect::is_plain() { '.' } else { ';' };
         settings = format!(
-            "parameters: {}{stop} {settings}",
+            "parameters: {}{separator} {settings}",
             parameters.as_deref().unwrap_or("none")
         );
     }
@@ -355,13 +360,13 @@ async fn attach(cx: &Context, args: &FilterAttachArgs) -> Outcome {
     .await
     .line(settings)
     .wrap_json(|mut json| {
-        json["unknownGroup"] = unknown.is_some().into();
+        json["unknownGroup"] = group_warning.is_some().into();
         if let Some(trial) = &trial {
             json["trial"] = trial.json();
         }
         json
     })
-    // A dry run shows its requests in place of these lines.
+    // A dry run prints the requests instead of the report's lines, so there the remarks are added as warnings.
     .with_warnings(remarks.iter().filter(|_| cx.dry_run).cloned())
     .lines(remarks))
 }
@@ -502,7 +507,8 @@ const ATTACHMENT_COLUMNS: &[Column<Attachment>] = &[
     ("", "log", |row| plain_cell(notes_json(&row.totals.log))),
 ];
 
-/// The table, and a line for each module that is not compiled yet, each filter that has blocked a queue, and each kind of mismatch.
+/// The table of attachments, followed by notices: modules that are still compiling, filters whose failure may block a
+/// queue, and mismatches between an expression and the messages that it has seen.
 pub(crate) fn attachments_table(rows: &[Attachment]) -> Report {
     let compiling = rows.iter().filter(|row| row.totals.compiling).map(|row| {
         let attachment = &row.totals.attachment;

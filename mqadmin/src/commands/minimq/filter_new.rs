@@ -187,10 +187,13 @@ impl Template {
         }
     }
 
+    /// A Rust project with the source `filter`. `parser` is an extra dependency line for its manifest, or empty.
     fn rust(name: &str, filter: &str, parser: &str) -> Self {
         let versioned = |manifest: &str| manifest.replace("VERSION", env!("CARGO_PKG_VERSION"));
         let target = "wasm32-unknown-unknown";
-        let folder = std::env::var_os("CARGO_TARGET_DIR").map_or("", |_| " --target-dir target");
+        // Override `CARGO_TARGET_DIR`, so that the module is built at the path that we print.
+        let target_dir_option =
+            std::env::var_os("CARGO_TARGET_DIR").map_or("", |_| " --target-dir target");
         Self {
             files: vec![
                 ("src/lib.rs", filter.into()),
@@ -222,7 +225,7 @@ impl Template {
             build: vec![
                 "cargo test".into(),
                 format!("rustup target add {target}"),
-                format!("cargo build --release --target {target}{folder}"),
+                format!("cargo build --release --target {target}{target_dir_option}"),
             ],
             module: format!("target/{target}/release/{}.wasm", name.replace('-', "_")),
         }
@@ -279,7 +282,7 @@ fn create_project(cx: &Context, args: &FilterNewArgs) -> Outcome {
     }
     let files: Vec<&str> = files.iter().map(|(path, _)| *path).collect();
     let (tool, source) = (mqadmin_command(), files[0]);
-    let cluster = cx
+    let connection_option = cx
         .common
         .name_servers
         .as_ref()
@@ -290,7 +293,7 @@ fn create_project(cx: &Context, args: &FilterNewArgs) -> Outcome {
     commands.push(format!("{tool} filter test {module} -f {}", SAMPLES.0));
     commands.push(format!(
         "{tool} filter deploy {name} {module}{}",
-        cluster.unwrap_or_default()
+        connection_option.unwrap_or_default()
     ));
     let first = match cx.dry_run {
         true => format!("would make {display_path}, with the filter in {source}. Next:"),

@@ -74,13 +74,13 @@ async fn push(cx: &Context, args: &FilterPushArgs) -> Outcome {
     };
     cx.expect_sets_of(topic).await?;
     let outcomes = cx.admin.push_filter(topic, group, &name, &module).await?;
-    let (mut done, mut missing, mut first_failure) = (Vec::new(), Vec::new(), None);
+    let (mut done, mut failures, mut first_failure) = (Vec::new(), Vec::new(), None);
     for (addr, outcome) in outcomes {
         match outcome {
             Ok(()) => done.push(addr),
             Err(error) => {
                 let failure = Failure::from(error);
-                missing.push(failure.describe_at(&addr));
+                failures.push(failure.describe_at(&addr));
                 first_failure.get_or_insert(failure);
             }
         }
@@ -98,7 +98,7 @@ async fn push(cx: &Context, args: &FilterPushArgs) -> Outcome {
     }))
     .lines(lines)
     .line(UNAFFECTED)
-    .with_failures(missing))
+    .with_failures(failures))
 }
 
 async fn list(cx: &Context, args: &FilterListArgs) -> Outcome {
@@ -106,13 +106,13 @@ async fn list(cx: &Context, args: &FilterListArgs) -> Outcome {
         Some(addr) => vec![addr.to_owned()],
         None => filter_servers(cx).await?,
     };
-    let (done, missing) = cx
+    let (answers, failures) = cx
         .fan_out(&servers, |addr| cx.admin.filter_stats(addr))
         .await?;
     let (mut rows, mut json) = (Vec::new(), Vec::new());
     // Without the brokers' answer, the list still has all filters that run.
     let deployed = cx.admin.deployed_filters().await.ok();
-    for (addr, mut stats) in done {
+    for (addr, mut stats) in answers {
         let mut value = json_of(&stats);
         value["addr"] = addr.into();
         json.push(value);
@@ -135,7 +135,7 @@ async fn list(cx: &Context, args: &FilterListArgs) -> Outcome {
     ];
     Ok(Report::new(json.into())
         .screen_columns(&rows, LIST_COLUMNS, droppable_columns)
-        .with_failures(missing))
+        .with_failures(failures))
 }
 
 /// Adds the filters that are attached at the broker but idle. A filter server reports only those that it has run

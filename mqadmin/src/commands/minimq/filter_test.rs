@@ -323,6 +323,7 @@ impl FilterTestArgs {
     }
 }
 
+/// Loads the filters, runs them on each message of the file or topic, and reports the verdicts.
 async fn test(cx: &Context, args: &FilterTestArgs) -> Outcome {
     args.check()?;
     let max_messages = args.max;
@@ -354,8 +355,9 @@ async fn test(cx: &Context, args: &FilterTestArgs) -> Outcome {
         }
         verdict == KEPT
     };
-    let (mut json, mut lines) = (Vec::new(), Vec::new());
+    let (mut kept_json, mut lines) = (Vec::new(), Vec::new());
     let prints = args.print;
+    // With both options, the messages come from the file and `-t` only supplies their default topic.
     match (topic, file) {
         (_, Some(file)) => {
             let mut source = Lines::open(file)?;
@@ -372,7 +374,7 @@ async fn test(cx: &Context, args: &FilterTestArgs) -> Outcome {
                 if kept && prints {
                     let text = String::from_utf8_lossy(&line).into_owned();
                     // Keep a body as text: parsing would round its numbers, and lose a body that is not JSON.
-                    json.push(match args.bodies {
+                    kept_json.push(match args.bodies {
                         true => json!({ "body": text }),
                         false => parse_json_or_null(&line),
                     });
@@ -384,13 +386,14 @@ async fn test(cx: &Context, args: &FilterTestArgs) -> Outcome {
             let route = cx.admin.topic_route(topic).await?;
             for queue in route.readable.iter() {
                 let walk = QueueScan::within(cx, queue, args.period.checked()?).await?;
+                // The callback returns whether to continue the scan.
                 walk.run(cx, |message| {
                     if tally.total() >= max_messages {
                         return Ok(false);
                     }
                     let kept = keeps(&mut tally, &|| message.id(), message.record());
                     if kept && prints {
-                        json.push(message_json(&message));
+                        kept_json.push(message_json(&message));
                         lines.push(message_line(&message, true));
                     }
                     Ok(true)
@@ -409,7 +412,7 @@ async fn test(cx: &Context, args: &FilterTestArgs) -> Outcome {
         lines.extend(comparison.other.log_lines());
     }
     let (mut result_json, summary_lines) = tally.report();
-    result_json["keptMessages"] = json.into();
+    result_json["keptMessages"] = kept_json.into();
     let mut report = Report::default().lines(lines).line(&summary_lines[0]);
     for failure in &summary_lines[1..] {
         report = report.coloured_line(Colour::Red, failure);

@@ -145,13 +145,14 @@ async fn set_topic(
     Ok(cx.admin.create_full_topic(addr, topic).await?)
 }
 
-/// As [`set_topic`], for `sets` of a catalog in one request.
+/// Checks the risks, then creates or updates the topic at all `sets` with one request to the catalog.
 async fn place_topic(
     cx: &Context,
     catalog: &CatalogView,
     sets: &[&str],
     topic: &FullTopic,
 ) -> Result<(), Failure> {
+    // A topic that the catalog lacks may still exist at brokers that have auto-created it.
     let before = match in_catalog(cx, catalog, &topic.topic_name).await? {
         Some(copies) => copies,
         None => read_auto_created(cx, catalog, &topic.topic_name).await,
@@ -173,17 +174,20 @@ async fn import(cx: &Context, args: &ImportMetadataArgs) -> Outcome {
     } = read(&args.file)?;
     let masters = args.target.masters(cx).await?;
     let catalog = &args.target.catalog(cx).await?;
-    let active = &Vec::from_iter(catalog.iter().flat_map(|catalog| {
+    let active_sets = &Vec::from_iter(catalog.iter().flat_map(|catalog| {
         args.target
             .sets_in(catalog)
             .filter(|set| catalog.is_active(set))
     }));
+    // Choose the masters to send to, and count the sets that share the queues. With a catalog, one master (the
+    // proposer) takes all requests, for the sets that accept new topics.
     let (recipients, set_count) = match catalog {
-        Some(_) if active.is_empty() => return Err(no_active_set()),
-        Some(catalog) => (slice::from_ref(&catalog.proposer), active.len()),
+        Some(_) if active_sets.is_empty() => return Err(no_active_set()),
+        Some(catalog) => (slice::from_ref(&catalog.proposer), active_sets.len()),
         // Count unreachable sets too: they get their share when the command is repeated.
         None => (&masters[..], masters.len() + cx.reach.unreached_count()),
     };
+    // A priority topic has one queue per priority at every set, so its counts are not divided.
     for topic in topics
         .iter_mut()
         .filter(|topic| !has_priorities(topic))
@@ -197,15 +201,17 @@ async fn import(cx: &Context, args: &ImportMetadataArgs) -> Outcome {
             &mut Arc::make_mut(&mut group.base).retry_queue_nums,
             set_count,
         );
+        // A request needs its attributes as `+key`.
         group.extras.attributes = signed_changes(None, group.extras.attributes.take());
     }
     let (topics, groups) = (&topics, &groups);
-    let (done, mut missing) = cx
+    // Send all topics and then all groups to each recipient. A refused entry does not stop the others.
+    let (answers, mut error_lines) = cx
         .fan_out(recipients, |addr| async move {
             let present = &cx.admin.full_topics(addr).await?.topic_config_table;
-            let set_topics = cx
+            let topic_results = cx
                 .map_concurrently(topics, async |topic| match catalog {
-                    Some(catalog) => place_topic(cx, catalog, active, topic).await,
+                    Some(catalog) => place_topic(cx, catalog, active_sets, topic).await,
                     None => set_topic(cx, addr, topic, present.get(&topic.topic_name)).await,
                 })
                 .await;
@@ -220,13 +226,13 @@ async fn import(cx: &Context, args: &ImportMetadataArgs) -> Outcome {
                 warn_of_group(cx, known.get(&group.group_name), group);
                 Ok(())
             };
-            let set_groups = cx.map_concurrently(groups, &set_group).await;
+            let group_results = cx.map_concurrently(groups, &set_group).await;
             let names = topics
                 .iter()
                 .map(|topic| ("topic", &topic.topic_name))
                 .chain(groups.iter().map(|group| ("group", &group.group_name)));
             let failures = names
-                .zip(set_topics.into_iter().chain(set_groups))
+                .zip(topic_results.into_iter().chain(group_results))
                 .filter_map(|((kind, name), result)| {
                     Some(format!(
                         "{kind} {}: {}",
@@ -237,14 +243,15 @@ async fn import(cx: &Context, args: &ImportMetadataArgs) -> Outcome {
             Ok(Vec::from_iter(failures))
         })
         .await?;
-    let (brokers, failures): (Vec<_>, Vec<_>) = done.into_iter().unzip();
+    let (brokers, failures): (Vec<_>, Vec<_>) = answers.into_iter().unzip();
     let failures = failures.concat();
     let requests = brokers.len() * (topics.len() + groups.len());
     let mut brokers = Vec::from_iter(brokers.into_iter().map(str::to_owned));
+    // With a catalog, report the masters that have applied the changes, instead of the one that took the requests.
     if let Some(catalog) = catalog {
         Applied {
             brokers,
-            failures: missing,
+            failures: error_lines,
         } = wait_until_applied(
             cx,
             catalog,
@@ -264,9 +271,9 @@ async fn import(cx: &Context, args: &ImportMetadataArgs) -> Outcome {
         }
         count => format!("imported only in part at {broker_list}; {counts}, refusals: {count}"),
     };
-    missing.extend(failures.into_iter().take(MAX_LISTED_FAILURES));
+    error_lines.extend(failures.into_iter().take(MAX_LISTED_FAILURES));
     Ok(Report::new(json)
         .line(line)
         .with_warnings(warnings)
-        .with_failures(missing))
+        .with_failures(error_lines))
 }

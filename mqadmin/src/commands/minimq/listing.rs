@@ -71,7 +71,7 @@ async fn keys(cx: &Context, args: &KvListArgs) -> Outcome {
 
 /// Lists the non-system groups with their state and lag.
 async fn groups_with_lag(cx: &Context, masters: &[String]) -> Outcome {
-    let (groups, missing) = lag::read(cx, masters, Scope::All).await?;
+    let (groups, failures) = lag::read(cx, masters, Scope::All).await?;
     let mut columns: Vec<Column<GroupLag>> = vec![
         ("#Group", "", |group| plain_cell(&*group.group)),
         ("#State", "", |group| {
@@ -94,7 +94,7 @@ async fn groups_with_lag(cx: &Context, masters: &[String]) -> Outcome {
             30,
         ))
     }));
-    Ok(Report::default().with_failures(missing).screen_columns(
+    Ok(Report::default().with_failures(failures).screen_columns(
         &groups,
         &columns,
         &["#Topics", "#Members"],
@@ -106,7 +106,7 @@ async fn groups(cx: &Context, args: &GroupListArgs) -> Outcome {
     if cx.is_on_terminal() && !args.all {
         return groups_with_lag(cx, &brokers).await;
     }
-    let (done, missing) = cx
+    let (done, failures) = cx
         .fan_out(&brokers, |addr| cx.admin.full_groups(addr))
         .await?;
     let groups = flatten_answers(done, |found| found.subscription_group_table.into_values());
@@ -131,7 +131,7 @@ async fn groups(cx: &Context, args: &GroupListArgs) -> Outcome {
             ("#Broker Id", "", |(_, group)| plain_cell(group.broker_id)),
         ],
     );
-    Ok(report.with_failures(missing))
+    Ok(report.with_failures(failures))
 }
 
 async fn accounts(cx: &Context, args: &MastersArgs) -> Outcome {
@@ -139,7 +139,7 @@ async fn accounts(cx: &Context, args: &MastersArgs) -> Outcome {
     let result = cx
         .fan_out(&brokers, |addr| cx.admin.access_rules(addr))
         .await;
-    let (done, missing) = match result {
+    let (done, failures) = match result {
         Err(Failure::Client(error)) if is_unsupported_request(&error) => {
             return Err(Failure::Refused(format!(
                 "{}: only RocketMQ brokers of 4.6.0 to 4.9.7 give their accounts away; others keep them to their file (`mqadmin clusterAclConfigVersion` shows where)",
@@ -157,7 +157,7 @@ async fn accounts(cx: &Context, args: &MastersArgs) -> Outcome {
         rows.extend(broker_rows);
     }
     let report = Report::default().columns(&rows, ACCOUNT_COLUMNS);
-    Ok(report.with_json(json.into()).with_failures(missing))
+    Ok(report.with_json(json.into()).with_failures(failures))
 }
 
 /// Each row is the address of a broker and one of its accounts.

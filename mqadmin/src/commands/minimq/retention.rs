@@ -160,11 +160,15 @@ pub(crate) async fn purge(cx: &Context, args: &PurgeTopicArgs) -> Outcome {
     }
     let now = text::now_ms();
     let until = before.unwrap_or(now).min(now);
+    // The command that is suggested for unreached brokers has an absolute time, so that a later run purges no newer
+    // messages.
     cx.reach.set_retry_command(&format!(
         "topic purge {topic} --before {until}{}",
         args.target.as_option()
     ));
     let brokers = selected_brokers(cx, &args.target, Some(topic)).await?;
+    // Before purging, estimate the store time of the newest message to be purged. The disk space is freed only when its
+    // log file expires.
     let totals = cx
         .map_concurrently(&brokers, |addr| TopicTotal::at(cx, addr, topic))
         .await;
@@ -174,8 +178,8 @@ pub(crate) async fn purge(cx: &Context, args: &PurgeTopicArgs) -> Outcome {
         .map(|total| total.last_ms)
         .filter(|ms| *ms > 0)
         .max();
-    let newest = newest.unwrap_or(until).min(until);
-    let (done, missing) = cx
+    let newest_purged_ms = newest.unwrap_or(until).min(until);
+    let (done, failures) = cx
         .fan_out(&brokers, |addr| cx.admin.purge_topic(addr, topic, before))
         .await?;
     let counts = done
@@ -188,10 +192,12 @@ pub(crate) async fn purge(cx: &Context, args: &PurgeTopicArgs) -> Outcome {
         )
     });
     let purged = Vec::from_iter(done.iter().filter(|(_, count)| *count > 0));
-    let spaces = cx
-        .map_concurrently(&purged, |(addr, _)| space_after_purge(cx, addr, newest))
+    let reclaim_estimates = cx
+        .map_concurrently(&purged, |(addr, _)| {
+            space_after_purge(cx, addr, newest_purged_ms)
+        })
         .await;
-    let space = spaces
+    let space = reclaim_estimates
         .into_iter()
         .flatten()
         .max_by_key(|space| space.expires_ms);
@@ -205,7 +211,7 @@ pub(crate) async fn purge(cx: &Context, args: &PurgeTopicArgs) -> Outcome {
     Ok(Report::new(json)
         .lines(lines)
         .lines(space)
-        .with_failures(missing))
+        .with_failures(failures))
 }
 
 fn time_cell(ms: Option<i64>) -> Cell {
@@ -256,7 +262,7 @@ const COLUMNS: &[Column<TopicRetention>] = &[
 
 pub(crate) async fn status(cx: &Context, args: &ArchivesArgs) -> Outcome {
     let brokers = selected_brokers(cx, &args.target, args.topic.as_deref()).await?;
-    let (answers, missing) = cx
+    let (answers, failures) = cx
         .fan_out(&brokers, |addr| {
             cx.admin.archive_status(addr, args.topic.as_deref())
         })
@@ -275,7 +281,7 @@ pub(crate) async fn status(cx: &Context, args: &ArchivesArgs) -> Outcome {
             "topics": json_rows(&status.topics, COLUMNS),
         }));
     }
-    Ok(report.with_json(json.into()).with_failures(missing))
+    Ok(report.with_json(json.into()).with_failures(failures))
 }
 
 fn add_status(report: Report, addr: &str, status: &ArchiveStatus) -> Report {
@@ -319,7 +325,7 @@ fn add_status(report: Report, addr: &str, status: &ArchiveStatus) -> Report {
 
 async fn verify(cx: &Context, args: &ArchivesArgs) -> Outcome {
     let brokers = selected_brokers(cx, &args.target, args.topic.as_deref()).await?;
-    let (answers, missing) = cx
+    let (answers, failures) = cx
         .fan_out(&brokers, |addr| {
             cx.admin.verify_archive(addr, args.topic.as_deref())
         })
@@ -355,9 +361,11 @@ async fn verify(cx: &Context, args: &ArchivesArgs) -> Outcome {
             "faults": faults,
         }));
     }
-    Ok(report.with_json(json.into()).with_failures(missing))
+    Ok(report.with_json(json.into()).with_failures(failures))
 }
 
+/// Makes the broker the owner of its archive, as is needed after a restore. The answer counts the segments that were
+/// added, those that no longer exist (`dropped`), and the former owner's later ones that were left out (`abandoned`).
 async fn adopt(cx: &Context, args: &MasterArgs) -> Outcome {
     let addr = cx.broker_addr(&args.broker).await?;
     let adopted = cx.admin.adopt_archive(&addr).await?;
@@ -403,7 +411,7 @@ fn parse_hours(time: &str) -> Result<i64, WrongValue> {
 async fn recover(cx: &Context, args: &ArchiveRecoverArgs) -> Outcome {
     let topic = &args.topic;
     let brokers = selected_brokers(cx, &args.target, Some(topic)).await?;
-    let (done, missing) = cx
+    let (done, failures) = cx
         .fan_out(&brokers, |addr| {
             cx.admin.recover_expired(addr, topic, args.keep)
         })
@@ -428,7 +436,7 @@ async fn recover(cx: &Context, args: &ArchiveRecoverArgs) -> Outcome {
         }
         json.push(json!({ "addr": addr, "messages": recovery.messages, "hours": recovery.hours, "hoursForAll": recovery.hours_for_all }));
     }
-    Ok(report.with_json(json.into()).with_failures(missing))
+    Ok(report.with_json(json.into()).with_failures(failures))
 }
 
 async fn list_orphans(cx: &Context, args: &MasterArgs) -> Outcome {

@@ -140,6 +140,7 @@ fn check_delay_options(envelope: &Envelope) -> Result<(), Failure> {
             "--at {} is in the past: give a later time, with its day",
             at.text
         ))),
+        // At most one of the three options is given.
         (_, None, None) | (None, _, None) | (None, None, _) => Ok(()),
         _ => Err(Failure::Usage(
             "give only one of --delay, --after and --at".to_owned(),
@@ -264,6 +265,7 @@ async fn check_priority_topic(cx: &Context, topic: &str) -> Result<(), Failure> 
 }
 
 async fn send(cx: &Context, args: &SendArgs) -> Outcome {
+    // The envelope has the options that apply to every message, such as key, tag and delay.
     let (topic, envelope) = (&args.topic, &args.envelope);
     let input = Input {
         topic: topic.clone(),
@@ -287,6 +289,7 @@ async fn send(cx: &Context, args: &SendArgs) -> Outcome {
         return dry_run_report(input.spawn_reader(), topic).await;
     }
     let producer = cx.client.producer(PRODUCER_GROUP).build().await?;
+    // A broker may auto-create the topic at the first send. Check now, to warn later of a possibly mistyped name.
     let is_new = matches!(
         cx.admin.topic_route(topic).await,
         Err(Error::TopicNotFound { .. })
@@ -361,6 +364,7 @@ async fn send_all(
     let mut summary = SendSummary::default();
     loop {
         let mut read = Vec::new();
+        // A signal closes the channel. The loop then drains it, and ends when it is empty.
         tokio::select! {
             biased;
             _ = shutdown.requested(), if !messages.is_closed() => {
@@ -397,9 +401,11 @@ async fn send_all(
 struct SendSummary {
     sent: u64,
     duplicates: u64,
+    /// Messages that the master has stored, but whose flush or replication was not confirmed.
     unconfirmed: u64,
     failed: u64,
     ids: Vec<String>,
+    /// The handles with which timed messages can be cancelled.
     recall_handles: Vec<String>,
     last_error: Option<Error>,
     /// Why the input was not read to its end.

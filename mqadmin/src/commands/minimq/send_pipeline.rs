@@ -53,6 +53,7 @@ impl Importer<'_> {
         &mut self,
         messages: Vec<(Message, MessageOrigin)>,
     ) -> Result<Vec<Option<Result<SendReceipt, Error>>>, Error> {
+        // Look up the topic's queues when the first exported message needs them.
         if let (None, None, Some((first, _))) = (
             &self.queues,
             &self.fixed_queue,
@@ -62,6 +63,8 @@ impl Importer<'_> {
         ) {
             self.queues = Some(self.producer.queues(first.topic()).await?);
         }
+        // Split the messages into sequences that are sent concurrently: one per target queue, and one for each message
+        // that may go to any queue.
         let (mut sequences, mut by_queue) = (Vec::new(), BTreeMap::<_, Vec<usize>>::new());
         for (index, (_, origin)) in messages.iter().enumerate() {
             match self
@@ -84,6 +87,7 @@ impl Importer<'_> {
             .cx
             .map_concurrently(&sequences, |(queue, indexes)| async move {
                 let mut outcomes = Vec::new();
+                // Skip the whole sequence if its queue has failed in an earlier call.
                 for &index in indexes
                     .iter()
                     .filter(|_| !queue.is_some_and(|queue| failed_queues.contains(queue)))
@@ -106,6 +110,7 @@ impl Importer<'_> {
                             .borrow_mut()
                             .record(message.body().len(), start.elapsed());
                     }
+                    // Only an exported message, which has a source queue, blocks those after it.
                     let blocks_queue = outcome.is_err() && queue_id.is_some();
                     outcomes.push((index, outcome));
                     if blocks_queue {

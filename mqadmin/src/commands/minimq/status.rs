@@ -105,7 +105,8 @@ pub(crate) const BROKER_COLUMNS: &[Column<BrokerState>] = &[
     }),
 ];
 
-/// The columns for text output. The last one, the replication lag, is omitted if there are no slaves.
+/// The columns for text output. The last one, the replication lag, is omitted if there are no slaves. The dispatch lag
+/// is omitted in plain mode (`dialect::is_plain`), the output style for people at a terminal.
 fn broker_columns(brokers: &[BrokerState]) -> Vec<Column<BrokerState>> {
     let has_slaves = brokers.iter().any(|broker| broker.address.id != 0);
     let mut columns = BROKER_COLUMNS[..BROKER_COLUMNS.len() - usize::from(!has_slaves)].to_vec();
@@ -122,7 +123,7 @@ async fn most_lagging_groups(
     count: usize,
 ) -> Result<(Vec<GroupProgress>, Vec<String>), Failure> {
     cx.expect_all_sets(Needs::Master).await?;
-    let (mut groups, missing) = match all_groups(cx).await {
+    let (mut groups, failures) = match all_groups(cx).await {
         Ok(found) => found,
         // No master answers, which the table of brokers already shows.
         Err(failure) if failure.is_unanswered() || failure.is_denied() => (Vec::new(), Vec::new()),
@@ -130,7 +131,7 @@ async fn most_lagging_groups(
     };
     groups.sort_by(|a, b| b.diff.cmp(&a.diff).then_with(|| a.group.cmp(&b.group)));
     groups.truncate(count);
-    Ok((groups, missing))
+    Ok((groups, failures))
 }
 
 const GROUP_COLUMNS: &[Column<GroupProgress>] = &[
@@ -219,7 +220,8 @@ async fn status(cx: &Context, args: &StatusArgs) -> Outcome {
         ..
     } = &state;
     let brokers = Vec::from_iter(state.registered().iter().map(|node| node.broker.clone()));
-    let others = name_servers
+    // Collect a notice for each unhealthy server.
+    let non_brokers = name_servers
         .iter()
         .map(|server| (&server.addr, &server.state))
         .chain(
@@ -227,15 +229,15 @@ async fn status(cx: &Context, args: &StatusArgs) -> Outcome {
                 .iter()
                 .map(|server| (&server.addr, &server.state)),
         );
-    let notices =
-        others.filter_map(|(addr, state)| Some((state, format!("{addr}: {}", state.reason()?))));
+    let notices = non_brokers
+        .filter_map(|(addr, state)| Some((state, format!("{addr}: {}", state.reason()?))));
     let notices = notices.chain(
         brokers
             .iter()
             .filter_map(|broker| Some((&broker.state, broker.notice()?))),
     );
     // A server that reports a problem has answered, so it does not make the report incomplete.
-    let (mut problems, missing): (Vec<_>, Vec<_>) =
+    let (mut problems, failures): (Vec<_>, Vec<_>) =
         notices.partition(|(state, _)| matches!(state, Health::Reported(_)));
     // Nor does a proxy that is down, since its state comes from the name servers.
     problems.extend(proxies.iter().filter_map(|proxy| {
@@ -244,9 +246,9 @@ async fn status(cx: &Context, args: &StatusArgs) -> Outcome {
             format!("proxy {}: {}", proxy.report.addr, proxy.state.reason()?),
         ))
     }));
-    let mut missing: Vec<String> = missing.into_iter().map(|(_, text)| text).collect();
+    let mut failures: Vec<String> = failures.into_iter().map(|(_, text)| text).collect();
     let (groups, unanswered) = most_lagging_groups(cx, args.count).await?;
-    missing.extend(unanswered);
+    failures.extend(unanswered);
     let json = json!({
         "nameServers": json_rows(name_servers, NAME_SERVER_COLUMNS),
         "brokers": json_rows(&brokers, BROKER_COLUMNS),
@@ -272,13 +274,15 @@ async fn status(cx: &Context, args: &StatusArgs) -> Outcome {
     if !problem_lines.is_empty() {
         report = report.line("").lines(problem_lines);
     }
-    Ok(node_table::with_fields(report.with_json(json), &state).with_failures(missing))
+    Ok(node_table::with_fields(report.with_json(json), &state).with_failures(failures))
 }
 
 fn server_tables(state: &ClusterState, brokers: &[BrokerState]) -> Report {
-    let has_roles = !dialect::is_plain() || state.layout != Layout::Nodes;
+    // In a cluster of all-in-one nodes, plain mode shows only the table of nodes, without those of name servers and
+    // filter servers.
+    let shows_role_tables = !dialect::is_plain() || state.layout != Layout::Nodes;
     let mut report = match dialect::is_plain() {
-        true if has_roles => node_table::text(state)
+        true if shows_role_tables => node_table::text(state)
             .line("")
             .columns(&state.name_servers, NAME_SERVER_COLUMNS),
         true => node_table::text(state),
@@ -287,7 +291,7 @@ fn server_tables(state: &ClusterState, brokers: &[BrokerState]) -> Report {
             .line("")
             .screen_columns(brokers, &broker_columns(brokers), DROPPABLE_BROKER_COLUMNS),
     };
-    if has_roles && !state.filter_servers.is_empty() {
+    if shows_role_tables && !state.filter_servers.is_empty() {
         report = report.line("").screen_columns(
             &state.filter_servers,
             FILTER_SERVER_COLUMNS,
@@ -328,7 +332,7 @@ async fn top(cx: &Context, args: &TopArgs) -> Outcome {
 
 async fn top_screen(cx: &Context, args: &TopArgs) -> Outcome {
     let brokers = broker_states(cx).await?;
-    let (groups, missing) = most_lagging_groups(cx, args.count).await?;
+    let (groups, failures) = most_lagging_groups(cx, args.count).await?;
     let sum = |key: &str| -> f64 {
         let tables = brokers
             .iter()
@@ -364,5 +368,5 @@ async fn top_screen(cx: &Context, args: &TopArgs) -> Outcome {
         .line("")
         .screen_columns(&groups, &group_columns(), DROPPABLE_GROUP_COLUMNS)
         .with_failures(unreachable.collect::<Vec<_>>())
-        .with_failures(missing))
+        .with_failures(failures))
 }

@@ -132,6 +132,7 @@ fn advance(bar: &ProgressBar, progress: RecoveryProgress) {
 fn verify(store: &Store) -> Outcome {
     let reader = open(store)?;
     let bar = byte_progress_bar();
+    // The journal's records are in the commit log, so they are checked during the same scan.
     let mut journal = JournalCheck::new(Path::new(&store.dir)).map_err(store_failure)?;
     let report = verify_with_observer(
         &reader,
@@ -150,6 +151,8 @@ fn verify(store: &Store) -> Outcome {
         .map(ToString::to_string)
         .chain(listed_journal_findings())
         .collect();
+    // Corruption is the findings that neither a crash nor copying a running store explains. A broker repairs the others
+    // when it starts.
     let (corruption, corruption_total) = report.findings.damage();
     let corruption: Vec<String> = corruption
         .iter()
@@ -302,6 +305,7 @@ fn dump(cx: &Context, args: &StoreDumpArgs) -> Outcome {
         return Err(failure);
     }
     let mut out = Report::already_printed();
+    // Report the corrupt ranges, and a torn write at the end of the log (`cut`).
     if let Some(report) = report {
         for range in &report.damaged {
             out = out.with_failure(format!(

@@ -125,6 +125,8 @@ async fn tail(cx: &Context, args: &TailArgs) -> Outcome {
     let ends = cx
         .map_concurrently(&route.readable, |queue| cx.admin.max_offset(queue))
         .await;
+    // `--last N`: on a terminal, search for the newest N matches of the whole topic and print them first. In a pipe,
+    // start N messages before the end of each queue.
     let (mut batch, mut rewind) = (Vec::new(), args.last);
     if dialect::is_plain() && args.last > 0 {
         let found = newest(cx, topic, &selection, args.last as usize).await?;
@@ -142,10 +144,12 @@ async fn tail(cx: &Context, args: &TailArgs) -> Outcome {
         pulls.push(pull(cx, queue.clone(), from, expression));
     }
     let mut printed = 0;
+    // The queues whose last pull failed, so that each outage causes only one warning.
     let mut failing: BTreeMap<MessageQueue, String> = BTreeMap::new();
     if max_messages == Some(0) {
         return Ok(Report::already_printed());
     }
+    // Print the current batch, wait for any queue's pull to return, and start that queue's next pull.
     loop {
         if let Some(warning) = selection.take_warning() {
             warn(&format!("mqadmin tail: {warning}"));

@@ -157,6 +157,7 @@ pub(crate) async fn recall(cx: &Context, args: &TimerRecallArgs) -> Outcome {
             Err(failure) => failures.push(failure),
         }
     }
+    // If nothing was recalled, the whole command fails.
     if let Some(failure) = failures.pop_if(|_| recalled.is_empty()) {
         return Err(failure);
     }
