@@ -45,6 +45,7 @@ pub(super) async fn describe(
     let (configs, _) = cx
         .fan_out(&brokers, |addr| cx.admin.broker_config(addr))
         .await?;
+    // Origins are shown only for a single broker.
     let [(addr, text)] = &configs[..] else {
         return Ok((config_report(configs, &[]), None));
     };
@@ -119,6 +120,7 @@ async fn outdated_broker<'c>(
         match answer {
             Ok(report) if !report.knows_broker_keys => return Ok(Some(addr)),
             Err(error) if is_unsupported_request(&error) => return Ok(Some(addr)),
+            // Only the proposer, the master that submits our change to the catalog, has to be reachable.
             Err(error) if *addr == catalog.proposer => return Err(error.into()),
             _ => {}
         }
@@ -167,6 +169,7 @@ async fn alter_catalog(
     Ok(report.await?.line("The catalog has the change, so it also holds for later members and sets, and after a restore."))
 }
 
+/// Asks for confirmation if the new retention time may delete messages. `hours` is `None` for `--unset`.
 async fn confirm_retention_change(
     cx: &Context,
     catalog: &CatalogView,
@@ -209,6 +212,7 @@ async fn alter_locally(cx: &Context, target: &Target, settings: &[Setting]) -> O
         update_config(cx, &args).await
     });
     let mut report = report.await?;
+    // Point out each changed key that another source of settings will override at the broker's next start.
     for (addr, answer) in brokers.iter().zip(
         cx.map_concurrently(&brokers, |addr| key_origins(&cx.admin, addr))
             .await,
@@ -240,6 +244,8 @@ async fn change_each<'k, V>(
         report =
             match with_value_diff(cx, std::slice::from_ref(key), read, change(key, value)).await {
                 Ok(done) => report.section(key, done),
+                // Nothing has changed yet, so the whole command fails. Later failures are reported beside the changes
+                // made.
                 Err(failure) if index == 0 => return Err(failure),
                 Err(failure) => {
                     report.with_failure(format!("{key} is not changed: {}", failure.describe()))

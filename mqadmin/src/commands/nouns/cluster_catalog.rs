@@ -147,6 +147,7 @@ async fn join(cx: &Context, JoinArgs { set, prefer }: &JoinArgs) -> Outcome {
     )))
 }
 
+/// Reads the state of a set that is about to join the catalog.
 async fn read_candidate(cx: &Context, set: &str) -> Result<Candidate, Failure> {
     let mut members = cx.list_brokers(None).await?;
     members.retain(|member| member.broker_name == set);
@@ -187,6 +188,7 @@ async fn status(cx: &Context, args: &ClusterArgs) -> Outcome {
         .status(&StatusQuery::default())
         .await
     {
+        // Name servers that do not support catalogs count as having none.
         Err(refusal) if refusal.reason != Reason::Unsupported => (Status::default(), Some(refusal)),
         answer => (answer.unwrap_or_default(), None),
     };
@@ -206,6 +208,7 @@ async fn status(cx: &Context, args: &ClusterArgs) -> Outcome {
             text::size(MAX_CATALOG_BYTES as u64)
         )),
         (None, Some(refusal)) => report.with_failure(format!("the catalog could not be read: {refusal}")),
+        // The name servers have no catalog, but a set has a copy of one.
         (None, None) if sets.iter().any(|set| set.revision().is_some()) => {
             report.with_failure(format!("the name servers have lost the catalog of {cluster}: `mqadmin cluster init` rebuilds it"))
         }

@@ -131,20 +131,20 @@ fn override_warning() -> Option<String> {
 fn list(cx: &Context) -> Outcome {
     let folder = folder(cx)?;
     let current = folder.current()?;
-    let (mut rows, mut missing) = (Vec::new(), Vec::new());
+    let (mut rows, mut failures) = (Vec::new(), Vec::new());
     for name in folder.names()? {
         match folder.read(&name) {
             Ok(saved) => rows.push(ContextRow {
                 saved,
                 is_current: current == Some(name),
             }),
-            Err(failure) => missing.push(failure.describe()),
+            Err(failure) => failures.push(failure.describe()),
         }
     }
     Ok(Report::default()
         .columns(&rows, COLUMNS)
         .with_warnings(current.and(override_warning()))
-        .with_failures(missing))
+        .with_failures(failures))
 }
 
 fn describe(cx: &Context, args: &DescribeArgs) -> Outcome {

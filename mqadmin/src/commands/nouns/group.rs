@@ -189,6 +189,7 @@ async fn set_consume_enabled(cx: &Context, args: &PauseArgs, may_consume: bool) 
     change(cx, &args.group, changes, &args.target, result_text).await
 }
 
+/// Changes an existing group, and reports the old and new values. `result_text` is the report's verb, such as "paused".
 pub(super) async fn change(
     cx: &Context,
     name: &str,
@@ -208,6 +209,7 @@ pub(super) async fn change(
     .await
 }
 
+/// Writes `changes` to the group, which is created if necessary. Keys that are not fixed fields become attributes.
 async fn patch(
     cx: &Context,
     name: &str,
@@ -246,6 +248,7 @@ async fn delete(cx: &Context, args: &DeleteArgs) -> Outcome {
         .or_only_cluster(cx)
         .await?;
     let done = delete_group(cx, &target, &args.group, args.with_offsets).await?;
+    // The only warning of a deletion is that the group was not found. Its offsets may still have existed.
     let result_text = if done.warning.is_some() {
         "does not exist"
     } else {
@@ -278,10 +281,10 @@ async fn describe(cx: &Context, DescribeArgs { group, cluster }: &DescribeArgs) 
         progress(cx, &progress_args)
     );
     let offline = Report::new(json!([])).line("No member is connected.");
-    let unread = Report::default().line("The group has no offsets yet.");
+    let no_offsets = Report::default().line("The group has no offsets yet.");
     let (members, progress) = (
         or_if_not_found(members, offline),
-        or_if_not_found(progress, unread),
+        or_if_not_found(progress, no_offsets),
     );
     // Errors are ignored here, because the progress section reports the masters that do not answer.
     let lag = lags
@@ -314,6 +317,7 @@ fn summary_line(group: &str, sets: &[SetSettings], members: &Report, lag: &Group
         _ if sets.is_empty() => "has a filter, but no settings yet".to_owned(),
         _ if paused.len() == sets.len() => "is paused".to_owned(),
         _ if !paused.is_empty() => format!("is paused at {}", paused.join(", ")),
+        // The members could not be read.
         None => "is not paused".to_owned(),
         Some(0) => "is offline".to_owned(),
         Some(members) => format!("runs with {}", text::count(members, "member")),
@@ -371,6 +375,7 @@ async fn seek(cx: &Context, args: &SeekArgs) -> Outcome {
         cluster: None,
     };
     let reset = Reset::to(args.to.ms, &args.group, &topic);
+    // Only a terminal gets the summary line, which needs the offsets from before the seek.
     if !cx.is_on_terminal() || cx.dry_run {
         return Ok(offsets::report(None, reset.run(cx, &target).await?));
     }
@@ -410,7 +415,7 @@ fn seek_summary(
 
 async fn only_topic(cx: &Context, group: &str) -> Result<String, Failure> {
     let masters = Target::default().masters_or_all(cx).await?;
-    let (groups, missing) = lag::read(cx, &masters, Scope::Group(group)).await?;
+    let (groups, failures) = lag::read(cx, &masters, Scope::Group(group)).await?;
     let mut topics = Vec::from_iter(
         groups
             .into_iter()
@@ -418,7 +423,7 @@ async fn only_topic(cx: &Context, group: &str) -> Result<String, Failure> {
     );
     topics.retain(|topic| !topic.starts_with(minimq_protocol::name::RETRY_PREFIX));
     let problem = match &topics[..] {
-        _ if !missing.is_empty() || cx.reach.unreached_count() > 0 => {
+        _ if !failures.is_empty() || cx.reach.unreached_count() > 0 => {
             "not all broker sets could be asked".to_owned()
         }
         [topic] => return Ok(topic.clone()),

@@ -248,6 +248,8 @@ fn entries_for_resource<'e>(
 
 async fn grant(cx: &Context, GrantArgs { right, source_ip }: &GrantArgs) -> Outcome {
     let addresses = source_ip.clone().unwrap_or_default().0;
+    // Among the entries with the same source addresses, merge those with the same decision into one new entry, and
+    // remove the actions from those with the opposite decision.
     let add = |resource: &str, entries: &mut Vec<PolicyEntryInfo>| {
         let mut granted = right.actions.clone();
         for entry in entries.iter_mut() {
@@ -293,9 +295,12 @@ async fn revoke(cx: &Context, right: &RightArgs) -> Outcome {
         }
     };
     let report = right.edit(cx, "revoked", remove).await?;
-    let changed = report.json()["brokers"][0].as_str().map(str::to_owned);
-    Ok(match changed.filter(|_| !right.deny && !cx.dry_run) {
-        Some(addr) => report.with_warnings(right.remaining_rights(cx, &addr).await),
-        None => report,
-    })
+    // After revoking an Allow, ask one of the changed brokers whether another rule still allows the actions.
+    let changed_broker = report.json()["brokers"][0].as_str().map(str::to_owned);
+    Ok(
+        match changed_broker.filter(|_| !right.deny && !cx.dry_run) {
+            Some(addr) => report.with_warnings(right.remaining_rights(cx, &addr).await),
+            None => report,
+        },
+    )
 }

@@ -189,6 +189,8 @@ fn headline(cx: &Context, noun: &str, name: &str, result: &str) -> Report {
     })
 }
 
+/// One row per topic: its new write queues at each set, and whether its sends are paused during the move to keep their
+/// order.
 fn moves_table(moves: &[TopicMove]) -> Report {
     let table = Report::default().columns(
         moves,

@@ -73,7 +73,9 @@ async fn search(cx: &Context, args: &SearchArgs) -> Outcome {
         return Ok(locations_report(search.run(cx).await?, selection));
     };
     cx.expect_sets_of(topic).await?;
-    // Scripts get the messages in the topic's queues. Brokers that do not report locations can find only those.
+    // There are two lookups. `search.run` finds a message at any location, but not all brokers support it.
+    // `search_queues` finds only those in the topic's queues. A search by key on a terminal shows the first; all others
+    // show the second, with the locations added if they are known.
     match search
         .run(cx)
         .await
@@ -177,6 +179,8 @@ fn with_locations(report: Report, found: KeyMatches, form: OutputFormat) -> Repo
         .with_warnings(warnings)
 }
 
+/// Looks up a key or an id in each broker's index of the topic, and reports the newest matches. For an id, also reports
+/// which groups have consumed the message (its "tracks").
 async fn search_queues(cx: &Context, args: &SearchArgs, topic: &str, key: &str) -> Outcome {
     let scan = &args.scan;
     let selection = Selection::new(&scan.period, &scan.content)?;
@@ -190,7 +194,7 @@ async fn search_queues(cx: &Context, args: &SearchArgs, topic: &str, key: &str) 
     };
     let addrs = Target::default().serving(cx, lookup.topic).await?;
     let route = cx.admin.topic_route(lookup.topic).await?;
-    let (answers, missing) = cx
+    let (answers, failures) = cx
         .fan_out(&addrs, async |addr| {
             let mut found = cx.admin.query_at(addr, lookup, args.id.is_some()).await?;
             if found.is_empty() && args.id.is_some() {
@@ -233,13 +237,14 @@ async fn search_queues(cx: &Context, args: &SearchArgs, topic: &str, key: &str) 
         }
         messages.push(value);
     }
+    // The JSON has the same fields as that of a scan, although an index lookup cannot be resumed.
     let json = json!({ "messages": messages, "searched": searched, "left": 0, "stopped": has_more.then_some("max"), "resume": null });
     Ok(Report::new(json)
         .lines(lines)
         .line(format!("{} found", found.len()))
         .lines(has_more.then(|| TRUNCATED_HINT.to_owned()))
         .with_warnings(selection.take_warning())
-        .with_failures(missing))
+        .with_failures(failures))
 }
 
 /// One line per group that says whether it has consumed the message. A terminal gets the state in plain words, also for

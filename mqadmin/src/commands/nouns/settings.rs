@@ -192,6 +192,8 @@ impl Changes {
     }
 }
 
+/// The topic's configuration at each set, according to the catalog (the cluster-wide store of settings). `None` for a
+/// group, or if no catalog applies.
 async fn topic_in_catalog(
     cx: &Context,
     kind: Kind,
@@ -212,6 +214,7 @@ async fn present_settings(
     target: &Target,
 ) -> Result<Vec<Option<Settings>>, Failure> {
     if let Some(topic) = topic_in_catalog(cx, kind, name, target).await? {
+        // Whether a topic is ordered is stored at the name servers, so add that to each set's settings.
         let order = kind.settings_at_name_servers(cx, name).await?;
         let with_order = |copy| of_topic(copy).into_iter().chain(order.clone()).collect();
         return Ok(topic.sets().map(|(_, copy)| copy.map(with_order)).collect());
@@ -298,6 +301,7 @@ pub(super) fn table(sets: &[SetSettings]) -> Report {
                 Some(value) if dialect::is_plain() => {
                     formatted_cell(value, dialect::setting(row.key, value))
                 }
+                // -1 and 0 select the broker's default, so they get no unit.
                 Some(hours) if row.key == RESERVE_TIME && !["-1", "0"].contains(&hours) => {
                     formatted_cell(hours, format!("{hours}h"))
                 }

@@ -164,6 +164,7 @@ async fn alter(cx: &Context, AlterArgs { topic, unset }: &AlterArgs) -> Outcome 
     change(cx, &topic.name, topic.changes(unset)?, &topic.target).await
 }
 
+/// Changes an existing topic, and reports the old and new values.
 pub(super) async fn change(cx: &Context, name: &str, changes: Changes, target: &Target) -> Outcome {
     let target = target.or_only_cluster(cx).await?;
     changes.check_alter(cx, Kind::Topic, name, &target).await?;
@@ -182,6 +183,8 @@ pub(super) async fn change(cx: &Context, name: &str, changes: Changes, target: &
     .await
 }
 
+/// Adds `changes` to `update` and runs it. Keys that are not fixed fields become attributes. `result_text` is the
+/// report's verb, such as "created".
 async fn patch(
     cx: &Context,
     mut update: TopicUpdate<'_>,
@@ -213,6 +216,7 @@ async fn patch(
 async fn delete(cx: &Context, args: &DeleteArgs) -> Outcome {
     let cluster = cluster_or_only(cx, args.cluster.as_deref()).await?;
     let done = delete_topic(cx, &args.topic, &cluster).await?;
+    // The only warning of a deletion is that the topic was not found.
     let result_text = if done.warning.is_some() {
         "does not exist"
     } else {
@@ -275,11 +279,11 @@ async fn sizes_section(cx: &Context, topic: &str, sets: &[SetSettings]) -> Repor
     let answers = cx
         .map_concurrently(sets, |set| TopicTotal::at(cx, &set.addr, topic))
         .await;
-    let (mut rows, mut missing) = (Vec::new(), Vec::new());
+    let (mut rows, mut failures) = (Vec::new(), Vec::new());
     for (set, answer) in sets.iter().zip(answers) {
         match answer {
             Ok(total) => rows.push((set, total)),
-            Err(error) => missing.push(cx.reach.describe(&set.addr, &error.into())),
+            Err(error) => failures.push(cx.reach.describe(&set.addr, &error.into())),
         }
     }
     let omits_queues = rows.iter().any(|(set, total)| {
@@ -293,8 +297,9 @@ async fn sizes_section(cx: &Context, topic: &str, sets: &[SetSettings]) -> Repor
     };
     let notice = omits_queues
         .then(|| format!("{heading} leaves out empty queues that take no new messages."));
+    // A column with an empty heading appears only in JSON.
     let on_terminal = |heading| if cx.is_on_terminal() { heading } else { "" };
-    let table = Report::default().with_failures(missing).columns(
+    let table = Report::default().with_failures(failures).columns(
         &rows,
         &[
             ("#Broker", "broker", |(set, _)| plain_cell(&*set.broker)),
@@ -319,13 +324,13 @@ async fn sizes_section(cx: &Context, topic: &str, sets: &[SetSettings]) -> Repor
 }
 
 async fn groups_section(cx: &Context, topic: &str, masters: &[String]) -> Outcome {
-    let (groups, missing) = lag::read(cx, masters, Scope::Topic(topic)).await?;
+    let (groups, failures) = lag::read(cx, masters, Scope::Topic(topic)).await?;
     let mut columns: Vec<Column<GroupLag>> = vec![
         ("#Group", "group", |group| plain_cell(&*group.group)),
         ("#Lag", "lag", |group| plain_cell(group.total.messages)),
     ];
     columns.extend(lag_details(cx.is_on_terminal()));
     Ok(Report::default()
-        .with_failures(missing)
+        .with_failures(failures)
         .columns(&groups, &columns))
 }
