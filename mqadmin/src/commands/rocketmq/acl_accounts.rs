@@ -170,8 +170,8 @@ async fn change_rules(
     change: impl AsyncFn(&str) -> Result<(), Error>,
 ) -> Outcome {
     let (brokers, absent) = recipients(cx, target).await?;
-    let (done, missing) = cx.fan_out(&brokers, |addr| change(addr)).await?;
-    let addrs = Vec::from_iter(done.iter().map(|(addr, ())| *addr));
+    let (answers, failures) = cx.fan_out(&brokers, |addr| change(addr)).await?;
+    let addrs = Vec::from_iter(answers.iter().map(|(addr, ())| *addr));
     Ok(Report::new(json)
         .with_field("brokers", json!(addrs))
         .lines(
@@ -179,7 +179,7 @@ async fn change_rules(
                 .iter()
                 .map(|addr| format!("{line_prefix} {addr} success.")),
         )
-        .with_failures(missing)
+        .with_failures(failures)
         .with_failures(absent))
 }
 
@@ -212,14 +212,15 @@ async fn delete(cx: &Context, args: &DeleteAclConfigArgs) -> Outcome {
 
 async fn versions(cx: &Context, target: &Target) -> Outcome {
     let brokers = target.masters(cx).await?;
-    let (done, missing) = cx
+    let (answers, failures) = cx
         .fan_out(&brokers, |addr| cx.admin.access_version(addr))
         .await?;
     let mut versions = Vec::new();
-    for (_, acl) in &done {
+    for (_, acl) in &answers {
         let files = acl.files.0.iter();
         let before = versions.len();
         versions.extend(files.map(|(file, version)| (acl, file.as_str(), version)));
+        // A broker that reports no versions per file gets one row with its overall version.
         if versions.len() == before {
             versions.push((acl, "", &acl.version));
         }
@@ -256,7 +257,7 @@ async fn versions(cx: &Context, target: &Target) -> Outcome {
         .line(format!(
             "get {scope}'s plain access config version success."
         ))
-        .with_failures(missing))
+        .with_failures(failures))
 }
 
 async fn update_white_addresses(cx: &Context, args: &UpdateGlobalWhiteAddrArgs) -> Outcome {

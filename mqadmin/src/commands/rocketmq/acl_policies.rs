@@ -177,6 +177,7 @@ async fn merge_entries(cx: &Context, args: &EntryArgs, operation: &str) -> Outco
     let mut acl = AclInfo::default();
     acl.subject = args.subject.clone();
     acl.policies.push(policy);
+    // A new entry replaces the existing one for its resource. Read those first, to warn about them.
     let brokers = args.target.settings_sources(cx, Needs::AnyMember).await?;
     let mut warnings = BTreeSet::new();
     for before in cx
@@ -230,21 +231,21 @@ async fn delete(cx: &Context, args: &DeleteAclArgs) -> Outcome {
 
 pub(crate) async fn get(cx: &Context, args: &GetAclArgs) -> Outcome {
     let brokers = args.target.masters_or_all(cx).await?;
-    let (done, missing) = cx
+    let (answers, failures) = cx
         .fan_out(&brokers, |addr| cx.admin.acl(addr, &args.subject))
         .await?;
-    Ok(table(&flatten_answers(done, Option::into_iter)).with_failures(missing))
+    Ok(table(&flatten_answers(answers, Option::into_iter)).with_failures(failures))
 }
 
 async fn list_acls(cx: &Context, args: &ListAclArgs) -> Outcome {
     let brokers = args.target.masters_or_all(cx).await?;
-    let (done, missing) = cx
+    let (answers, failures) = cx
         .fan_out(&brokers, |addr| {
             cx.admin
                 .acls(addr, args.subject.as_deref(), args.resource.as_deref())
         })
         .await?;
-    Ok(table(&flatten_answers(done, Vec::into_iter)).with_failures(missing))
+    Ok(table(&flatten_answers(answers, Vec::into_iter)).with_failures(failures))
 }
 
 struct Row<'a> {
@@ -294,7 +295,7 @@ fn in_brackets(items: &[String]) -> Cell {
 
 async fn check(cx: &Context, args: &AclCheckArgs) -> Outcome {
     let brokers = args.target.masters_or_all(cx).await?;
-    let (verdicts, missing) = cx
+    let (verdicts, failures) = cx
         .fan_out(&brokers, |addr| {
             cx.admin.check_access(
                 addr,
@@ -318,5 +319,5 @@ async fn check(cx: &Context, args: &AclCheckArgs) -> Outcome {
             ("#Rule", "rule", |(_, verdict)| plain_cell(&*verdict.rule)),
         ],
     );
-    Ok(report.with_failures(missing))
+    Ok(report.with_failures(failures))
 }

@@ -178,15 +178,15 @@ async fn cluster_table(cx: &Context, args: &ClusterListArgs) -> Outcome {
     // A terminal also shows the nodes that are down. Scripts get only the registered brokers, as from RocketMQ's tool.
     if dialect::is_plain() && !args.more_stats {
         let state = ClusterState::read(cx, args.cluster.as_deref()).await?;
-        let missing = state
+        let failures = state
             .nodes()
             .filter_map(|node| unreachable_line(&node.broker));
-        return Ok(node_table::text(&state).with_failures(missing));
+        return Ok(node_table::text(&state).with_failures(failures));
     }
     let addresses = cx.list_brokers(args.cluster.as_deref()).await?;
     let rows = states_of(cx, addresses).await;
-    let missing = rows.iter().filter_map(unreachable_line);
-    // The text shows either rates or totals. JSON always has both.
+    let failures = rows.iter().filter_map(unreachable_line);
+    // The text shows either rates or totals. JSON always has both: an empty heading hides a column only from the text.
     let more = args.more_stats;
     let rates = |heading: &'static str| if more { "" } else { heading };
     let totals = |heading: &'static str| if more { heading } else { "" };
@@ -248,17 +248,17 @@ async fn cluster_table(cx: &Context, args: &ClusterListArgs) -> Outcome {
     ];
     Ok(Report::default()
         .columns(&rows, columns)
-        .with_failures(missing))
+        .with_failures(failures))
 }
 
 async fn status(cx: &Context, args: &MembersArgs) -> Outcome {
     let brokers = args.target.members(cx).await?;
-    let (done, missing) = cx
+    let (answers, failures) = cx
         .fan_out(&brokers, |addr| cx.admin.broker_runtime(addr))
         .await?;
     let (mut json, mut report) = (serde_json::Map::new(), Report::default());
     let prefix_with_addr = args.target.broker.is_none();
-    for (addr, table) in done {
+    for (addr, table) in answers {
         report = report.lines(key_lines(&table).map(|line| {
             if prefix_with_addr {
                 format!("{addr:<24} {line}")
@@ -268,7 +268,7 @@ async fn status(cx: &Context, args: &MembersArgs) -> Outcome {
         }));
         json.insert(addr.to_owned(), json!(table));
     }
-    Ok(report.with_json(json.into()).with_failures(missing))
+    Ok(report.with_json(json.into()).with_failures(failures))
 }
 
 async fn get_config(cx: &Context, args: &MembersArgs) -> Outcome {
@@ -280,10 +280,10 @@ async fn get_config(cx: &Context, args: &MembersArgs) -> Outcome {
         (None, Some(cluster)) => cx.list_brokers(Some(cluster)).await?,
         _ => Vec::new(),
     };
-    let (done, missing) = cx
+    let (answers, failures) = cx
         .fan_out(&brokers, |addr| cx.admin.broker_config(addr))
         .await?;
-    Ok(config_report(done, &addresses).with_failures(missing))
+    Ok(config_report(answers, &addresses).with_failures(failures))
 }
 
 /// Prints the settings of each server, given as (address, properties text). The title of a server that is among
@@ -344,29 +344,30 @@ pub(crate) async fn update_config(cx: &Context, args: &UpdateBrokerConfigArgs) -
     }
     let is_retention_time = RETENTION_KEYS.contains(&key.as_str());
     if is_retention_time {
+        // Ask for confirmation if a shorter retention time would delete messages.
         shorter_time::confirm(cx, &brokers, |addr| {
             cx.admin.preview_settings(addr, &settings)
         })
         .await?;
     }
-    let is_one_member = args
+    let is_given_by_address = args
         .target
         .broker
         .as_ref()
         .is_some_and(|broker| broker.contains(':'));
     // Slaves get a new retention time too, or a failover would undo the change.
-    let members = if args.update_all_broker || is_retention_time && !is_one_member {
+    let members = if args.update_all_broker || is_retention_time && !is_given_by_address {
         cx.list_brokers(None).await?
     } else {
         Vec::new()
     };
     let update = |addr| cx.admin.update_broker_config(addr, &settings);
-    let (done, mut missing) = cx.fan_out(&brokers, update).await?;
-    let mut addrs: Vec<&str> = done.iter().map(|(addr, ())| *addr).collect();
+    let (answers, mut failures) = cx.fan_out(&brokers, update).await?;
+    let mut addrs: Vec<&str> = answers.iter().map(|(addr, ())| *addr).collect();
     for slave in slaves_of(&addrs, &members) {
         match update(slave).await {
             Ok(()) => addrs.push(slave),
-            Err(error) => missing.push(cx.reach.describe(slave, &error.into())),
+            Err(error) => failures.push(cx.reach.describe(slave, &error.into())),
         }
     }
     let lines = addrs.iter().map(|addr| updated_line(addr));
@@ -378,7 +379,7 @@ pub(crate) async fn update_config(cx: &Context, args: &UpdateBrokerConfigArgs) -
                     .iter()
                     .filter_map(|addr| address_warning(addr, key, value)),
             )
-            .with_failures(missing),
+            .with_failures(failures),
     )
 }
 
@@ -434,7 +435,7 @@ async fn change_write_permission(cx: &Context, args: &WritePermArgs, add: bool) 
     }
     let verb = if add { "add" } else { "wipe" };
     let servers = cx.admin.name_servers();
-    let (done, missing) = cx
+    let (answers, failures) = cx
         .fan_out(&servers, |server| async move {
             if add {
                 cx.admin.add_write_permission(server, broker).await
@@ -443,7 +444,7 @@ async fn change_write_permission(cx: &Context, args: &WritePermArgs, add: bool) 
             }
         })
         .await?;
-    if done.iter().all(|(_, topics)| *topics == 0) {
+    if answers.iter().all(|(_, topics)| *topics == 0) {
         // No topic was changed. Check whether the broker exists.
         cx.broker_addr(broker).await?;
     }
@@ -452,17 +453,19 @@ async fn change_write_permission(cx: &Context, args: &WritePermArgs, add: bool) 
         "this does not last: producers return when a topic of {broker} changes, its master changes or restarts, or a name server restarts. `mqadmin broker drain {broker}` lasts"
     ));
     }
-    let json: Vec<_> = done
+    let json: Vec<_> = answers
         .iter()
         .map(|(server, topics)| json!({ "nameServer": server, "topics": topics }))
         .collect();
-    let lines = done.iter().map(|(server, topics)| {
+    let lines = answers.iter().map(|(server, topics)| {
         format!("{verb} write perm of broker[{broker}] in name server[{server}] OK, {topics}")
     });
-    let missing = missing
+    let failures = failures
         .into_iter()
         .map(|error| format!("{verb} write perm of broker[{broker}] Failed: {error}"));
-    Ok(Report::new(json.into()).lines(lines).with_failures(missing))
+    Ok(Report::new(json.into())
+        .lines(lines)
+        .with_failures(failures))
 }
 
 #[cfg(test)]

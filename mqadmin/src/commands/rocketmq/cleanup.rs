@@ -58,7 +58,7 @@ async fn clean(cx: &Context, args: &CleanArgs, cleanup: Cleanup) -> Outcome {
     if brokers.is_empty() {
         return Err(Failure::NotFound("no broker is registered".to_owned()));
     }
-    let (done, missing) = cx
+    let (answers, failures) = cx
         .fan_out(&brokers, |addr| async move {
             match cleanup {
                 Cleanup::ExpiredQueues => cx.admin.clean_expired_queues(addr).await,
@@ -67,14 +67,14 @@ async fn clean(cx: &Context, args: &CleanArgs, cleanup: Cleanup) -> Outcome {
             }
         })
         .await?;
-    let addrs: Vec<&str> = done.iter().map(|(addr, ())| *addr).collect();
+    let addrs: Vec<&str> = answers.iter().map(|(addr, ())| *addr).collect();
     let lines = addrs.iter().map(|addr| format!("success {addr}"));
     Ok(Report::new(json!({ "brokers": addrs }))
         .lines(lines)
-        .line(if missing.is_empty() {
+        .line(if failures.is_empty() {
             "success"
         } else {
             "false"
         })
-        .with_failures(missing))
+        .with_failures(failures))
 }

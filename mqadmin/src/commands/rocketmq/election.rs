@@ -150,25 +150,30 @@ const ELECTION_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(crate) async fn elect(cx: &Context, args: &ElectMasterArgs) -> Outcome {
     let broker = &*resolve_candidate(cx, args).await?;
+    // Read each member's ACL users now, to warn afterwards if the new master lacks some.
     let users = UsersOfSet::read(cx, broker).await;
     // Name servers without controller mode have no leader. That is an error only if `-a` names them.
     let leader = match leader(cx, args.controllers.as_deref()).await {
         Err(failure) if args.controllers.is_some() => return Err(failure),
         answer => answer.ok(),
     };
+    // If the name servers' leader knows the set, by its name or by a member's address, it holds the election. Without a
+    // member id, it chooses the slave.
     if let Some(leader) = leader {
         let sets = cx
             .admin
             .in_sync_sets(&leader, &[])
             .await?
             .replicas_info_table;
-        let id = |set: &ReplicasInfo| {
+        let candidate_id_in = |set: &ReplicasInfo| {
             let mut members = set.in_sync_replicas.iter().chain(&set.not_in_sync_replicas);
             members
                 .find(|member| member.broker_address == broker)
                 .map(|member| member.broker_id)
         };
-        let found = sets.iter().map(|(name, set)| (name, id(set), set));
+        let found = sets
+            .iter()
+            .map(|(name, set)| (name, candidate_id_in(set), set));
         if let Some((name, id, before)) = found
             .into_iter()
             .find(|(name, id, _)| *name == broker || id.is_some())
@@ -183,6 +188,7 @@ pub(crate) async fn elect(cx: &Context, args: &ElectMasterArgs) -> Outcome {
             return Ok(report(&addr, &elected).with_warnings(users.warning(&addr)));
         }
     }
+    // Otherwise ask the slave to promote itself.
     let addr = match broker.contains(':') {
         true => broker.to_owned(),
         false => most_up_to_date_slave(cx, broker).await?,
@@ -254,6 +260,7 @@ async fn wait_for_new_master(
             broker_role: config.get("brokerRole").unwrap_or_default().to_owned(),
             log_end: number(&table, "commitLogMaxOffset"),
             old_master: before.master_address.clone(),
+            // An orderly handover is inferred: the old master was alive and in sync, and the election was not forced.
             handed_over: was_alive(before.master_broker_id) && !by_force,
         };
         return Ok((addr, elected));

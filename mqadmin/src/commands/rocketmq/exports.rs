@@ -165,11 +165,13 @@ async fn metadata(cx: &Context, args: &ExportMetadataArgs) -> Outcome {
             Ok((topics, groups))
         })
         .await?;
+    // Merge the masters' answers: add up the queue counts, and take the other settings from the first master.
     let mut topics: BTreeMap<String, FullTopic> = BTreeMap::new();
     let mut groups: BTreeMap<String, FullGroup> = BTreeMap::new();
     for (_, (some_topics, some_groups)) in done {
         for (name, topic) in some_topics {
             match topics.get_mut(&name) {
+                // A priority topic has one queue per priority at every broker, so its counts are not added up.
                 Some(first) if has_priorities(first) => {}
                 Some(sum) => {
                     let sum = Arc::make_mut(&mut sum.base);
@@ -255,8 +257,8 @@ async fn metrics_of(cx: &Context, member: &BrokerAddress) -> Result<(Value, Tota
         // If nothing was sent to a topic, it has no statistics.
         admin.broker_stats(addr, "TOPIC_PUT_NUMS", topic).await.ok()
     };
-    let half = rate("RMQ_SYS_TRANS_HALF_TOPIC").await;
-    let delayed = rate("SCHEDULE_TOPIC_XXXX").await;
+    let transaction_stats = rate("RMQ_SYS_TRANS_HALF_TOPIC").await;
+    let delay_stats = rate("SCHEDULE_TOPIC_XXXX").await;
     let names: Vec<&String> = groups.keys().collect();
     let members = cx
         .map_concurrently(&names, |group| {
@@ -275,29 +277,32 @@ async fn metrics_of(cx: &Context, member: &BrokerAddress) -> Result<(Value, Tota
             )
         })
         .collect();
-    let day = |kind: &str| {
+    let count_yesterday = |kind: &str| {
         number(&runtime, &format!("msg{kind}TotalTodayMorning"))
             - number(&runtime, &format!("msg{kind}TotalYesterdayMorning"))
     };
     let tps = BTreeMap::from([
         ("normalInTps", first_rate(&runtime, "putTps")),
         ("normalOutTps", first_rate(&runtime, "getTransferedTps")),
-        ("transInTps", half.map_or(0.0, |data| data.stats_minute.tps)),
+        (
+            "transInTps",
+            transaction_stats.map_or(0.0, |data| data.stats_minute.tps),
+        ),
         (
             "scheduleInTps",
-            delayed.map_or(0.0, |data| data.stats_minute.tps),
+            delay_stats.map_or(0.0, |data| data.stats_minute.tps),
         ),
     ]);
     let days = BTreeMap::from([
-        ("normalOneDayInNum", day("Put")),
-        ("normalOneDayOutNum", day("Get")),
+        ("normalOneDayInNum", count_yesterday("Put")),
+        ("normalOneDayOutNum", count_yesterday("Get")),
         (
             "transOneDayInNum",
-            half.map_or(0, |data| data.stats_day.sum),
+            transaction_stats.map_or(0, |data| data.stats_day.sum),
         ),
         (
             "scheduleOneDayInNum",
-            delayed.map_or(0, |data| data.stats_day.sum),
+            delay_stats.map_or(0, |data| data.stats_day.sum),
         ),
     ]);
     let value = json!({

@@ -132,10 +132,10 @@ async fn delete(cx: &Context, args: &DeleteSubGroupArgs) -> Outcome {
 async fn show_config(cx: &Context, args: &GetConsumerConfigArgs) -> Outcome {
     let group = &args.group;
     let masters = cx.masters(None).await?;
-    let (answers, missing) = cx
+    let (answers, failures) = cx
         .fan_out_to_brokers(&masters, |master| cx.admin.full_group(&master.addr, group))
         .await;
-    let (mut json, mut report) = (Vec::new(), Report::default().with_failures(missing));
+    let (mut json, mut report) = (Vec::new(), Report::default().with_failures(failures));
     for (master, found) in answers {
         let Some(found) = found else { continue };
         let value = json_of(&found);

@@ -412,7 +412,8 @@ async fn find_by_any_id(
     let may_be_producer_id = id.len() >= 32 && id.bytes().all(|byte| byte.is_ascii_hexdigit());
     let topics = match args.topic.as_deref() {
         Some(topic) => vec![topic.to_owned()],
-        // A broker has answered, so the id was a broker's.
+        // Do not search all topics if the id has the wrong form, or if a broker has answered (the error has a response
+        // code), which shows that the id was a broker's.
         None if !may_be_producer_id || error.code().is_some() => return Err(error.into()),
         None => cx.admin.topics().await?,
     };
@@ -426,6 +427,7 @@ async fn find_by_any_id(
         .await;
     let (found, failed): (Vec<_>, Vec<_>) = found.into_iter().partition(Result::is_ok);
     // Prefer the copy in the real topic: a message may first wait in a system topic.
+    // Each result is `Ok(Option<message>)`, hence the two `flatten`s.
     let first = found.into_iter().flatten().flatten().min_by_key(|message| {
         (
             name::is_system_topic(message.record().topic()),
@@ -449,6 +451,7 @@ async fn find_by_any_id(
     })
 }
 
+/// With `-c`, fails unless a broker of that cluster has stored the message.
 async fn check_cluster(
     cx: &Context,
     args: &QueryMsgByIdArgs,
@@ -473,6 +476,7 @@ async fn check_cluster(
     )))
 }
 
+/// Finds each message, then shows it, has a group member consume it (`-g` and `-d`), or sends it again (`-s`).
 async fn by_id(cx: &Context, args: &QueryMsgByIdArgs) -> Outcome {
     let ids: Vec<&str> = args.id.non_empty().collect();
     if ids.is_empty() {
@@ -528,12 +532,12 @@ async fn look_up(
     let addrs = Target::of_cluster(cluster)
         .serving(cx, lookup.topic)
         .await?;
-    let (done, missing) = cx
+    let (answers, failures) = cx
         .fan_out(&addrs, |addr| cx.admin.query_at(addr, lookup, unique))
         .await?;
-    let mut found: Vec<Delivery> = done.into_iter().flat_map(|(_, found)| found).collect();
+    let mut found: Vec<Delivery> = answers.into_iter().flat_map(|(_, found)| found).collect();
     found.sort_by_key(|message| (message.stored_ms(), message.queue_offset()));
-    Ok((found, missing))
+    Ok((found, failures))
 }
 
 async fn by_key(cx: &Context, args: &QueryMsgByKeyArgs) -> Outcome {
@@ -555,8 +559,8 @@ async fn by_key(cx: &Context, args: &QueryMsgByKeyArgs) -> Outcome {
         begin_ms: begin_ms.unwrap_or(0),
         end_ms: end_ms.unwrap_or(i64::MAX),
     };
-    let (found, missing) = look_up(cx, args.cluster.as_deref(), lookup, false).await?;
-    if found.is_empty() && missing.is_empty() {
+    let (found, failures) = look_up(cx, args.cluster.as_deref(), lookup, false).await?;
+    if found.is_empty() && failures.is_empty() {
         return Err(Failure::NotFound(format!(
             "query message by key finished, but no message. (CODE: 208): topic {} holds no message with key {}",
             lookup.topic, lookup.key
@@ -567,7 +571,7 @@ async fn by_key(cx: &Context, args: &QueryMsgByKeyArgs) -> Outcome {
             "mqadmin queryMsgByKey: these are the newest matches, and there may be more: --end shows older ones",
         );
     }
-    let report = Report::new(found.iter().map(message_json).collect()).with_failures(missing);
+    let report = Report::new(found.iter().map(message_json).collect()).with_failures(failures);
     Ok(report.text_columns(
         &found,
         &[
@@ -586,12 +590,13 @@ async fn by_unique_key(cx: &Context, args: &QueryMsgByUniqueKeyArgs) -> Outcome 
     if member.is_some() {
         refuse_display_options(&args.display)?;
     }
+    // Without a cluster or period to check, the id can be passed on without looking the message up here.
     if let Some(member) = member
         && !is_narrowed
     {
         return consume_directly(cx, member, topic, id).await;
     }
-    let (mut found, missing) = if args.show_all || is_narrowed {
+    let (mut found, failures) = if args.show_all || is_narrowed {
         let lookup = MessageLookup {
             topic,
             key: id,
@@ -604,7 +609,7 @@ async fn by_unique_key(cx: &Context, args: &QueryMsgByUniqueKeyArgs) -> Outcome 
         let first = cx.admin.message_by_unique_id(topic, id).await?;
         (first.into_iter().collect(), Vec::new())
     };
-    if found.is_empty() && missing.is_empty() {
+    if found.is_empty() && failures.is_empty() {
         return Err(Failure::NotFound(format!(
             "query message by key finished, but no message. (CODE: 208): topic {topic} holds no message with id {id}"
         )));
@@ -617,7 +622,7 @@ async fn by_unique_key(cx: &Context, args: &QueryMsgByUniqueKeyArgs) -> Outcome 
     }
     Ok(with_tracks(cx, &args.display, &found)
         .await?
-        .with_failures(missing))
+        .with_failures(failures))
 }
 
 async fn by_offset(cx: &Context, args: &QueryMsgByOffsetArgs) -> Outcome {

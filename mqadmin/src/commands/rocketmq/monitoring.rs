@@ -79,7 +79,7 @@ fn problems_of(group: &GroupProgress, lag_threshold: i64) -> Vec<(&'static str, 
 /// Checks all groups once and prints their problems. Returns whether all brokers have answered.
 async fn run_round(cx: &Context, lag_threshold: i64) -> Result<bool, Failure> {
     let masters = cx.masters(None).await?;
-    let (groups, mut missing) = all_groups(cx).await?;
+    let (groups, mut failures) = all_groups(cx).await?;
     let mut found: Vec<(String, &'static str, String)> = Vec::new();
     for group in &groups {
         let problems = problems_of(group, lag_threshold);
@@ -121,11 +121,11 @@ async fn run_round(cx: &Context, lag_threshold: i64) -> Result<bool, Failure> {
         text::count(groups.len(), "group")
     );
     cx.show(&Report::new(summary).line(line))?;
-    missing.extend(cx.reach.take_unreached());
-    for what in &missing {
+    failures.extend(cx.reach.take_unreached());
+    for what in &failures {
         warn(&format!("mqadmin startMonitoring: {what}"));
     }
-    Ok(missing.is_empty())
+    Ok(failures.is_empty())
 }
 
 async fn watch(cx: &Context, args: &StartMonitoringArgs) -> Outcome {

@@ -98,17 +98,17 @@ async fn delete(cx: &Context, args: &DeleteKvConfigArgs) -> Outcome {
 
 async fn get_config(cx: &Context) -> Outcome {
     let servers = cx.admin.name_servers();
-    let (done, missing) = cx
+    let (answers, failures) = cx
         .fan_out(&servers, |server| cx.admin.name_server_config(server))
         .await?;
-    Ok(config_report(done, &[]).with_failures(missing))
+    Ok(config_report(answers, &[]).with_failures(failures))
 }
 
 async fn update_config(cx: &Context, args: &UpdateNamesrvConfigArgs) -> Outcome {
     let (key, value) = (&args.key, &args.value);
     let settings = BTreeMap::from([(key.to_owned(), value.to_owned())]);
     let servers = cx.admin.name_servers();
-    let (done, missing) = cx
+    let (answers, failures) = cx
         .fan_out(&servers, |server| async {
             // The name server accepts unknown keys without an error, so check the key first.
             let known =
@@ -121,13 +121,13 @@ async fn update_config(cx: &Context, args: &UpdateNamesrvConfigArgs) -> Outcome 
             Ok(known)
         })
         .await?;
-    let (done, unknown): (Vec<_>, Vec<_>) = done.into_iter().partition(|(_, known)| *known);
+    let (done, unknown): (Vec<_>, Vec<_>) = answers.into_iter().partition(|(_, known)| *known);
     if done.is_empty() {
         return Err(Failure::NotFound(format!(
             "the name servers have no key {key}; `mqadmin getNamesrvConfig` shows those they have"
         )));
     }
-    let missing = missing.into_iter().chain(
+    let failures = failures.into_iter().chain(
         unknown
             .iter()
             .map(|(server, _)| format!("{server}: has no key {key}")),
@@ -140,6 +140,6 @@ async fn update_config(cx: &Context, args: &UpdateNamesrvConfigArgs) -> Outcome 
                 servers.join(", ")
             ))
             .line(format!("{key} : {value}"))
-            .with_failures(missing),
+            .with_failures(failures),
     )
 }

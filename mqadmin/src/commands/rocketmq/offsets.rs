@@ -170,6 +170,7 @@ async fn skip(cx: &Context, args: &SkipAccumulatedMessageArgs) -> Outcome {
     Ok(report(None, reset.run(cx, &target).await?))
 }
 
+/// The table of new offsets. As in RocketMQ, its columns depend on whether the group had members online.
 pub(crate) fn report(heading: Option<String>, done: ResetDone) -> Report {
     let report = Report::default()
         .lines(heading)
@@ -234,11 +235,12 @@ async fn clone_offsets(cx: &Context, args: &CloneGroupOffsetArgs) -> Outcome {
         )));
     }
     cx.expect_sets_of(topic).await?;
+    // Called only to fail if the source group is unknown.
     cx.admin.brokers_of_group(from).await?;
     let brokers = cx.admin.brokers_of(topic).await?;
     let addrs: Vec<String> = brokers.into_iter().map(|(_, addr)| addr).collect();
     check_source(cx, &addrs, (from, topic), offline).await?;
-    let (_, missing) = cx
+    let (_, failures) = cx
         .fan_out(&addrs, |addr| {
             cx.admin
                 .clone_offsets_at(addr, from, to, Some(topic), offline)
@@ -246,7 +248,7 @@ async fn clone_offsets(cx: &Context, args: &CloneGroupOffsetArgs) -> Outcome {
         .await?;
     let line =
         format!("clone group offset success. srcGroup[{from}], destGroup=[{to}], topic[{topic}]");
-    Ok(Report::done(line).with_failures(missing))
+    Ok(Report::done(line).with_failures(failures))
 }
 
 /// Fails if the source group has nothing to copy, because brokers would answer with success. Failed queries are

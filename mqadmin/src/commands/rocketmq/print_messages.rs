@@ -159,13 +159,14 @@ async fn print(cx: &Context, args: &PrintMsgArgs) -> Outcome {
     let route = cx.admin.topic_route(topic).await?;
     let (mut json, mut lines) = (Vec::new(), Vec::new());
     for queue in route.readable.iter() {
-        let mut walk = QueueScan::within(cx, queue, range).await?;
-        walk.expression = Expression::Tags(tags);
+        let mut scan = QueueScan::within(cx, queue, range).await?;
+        scan.expression = Expression::Tags(tags);
         lines.push(format!(
             "minOffset={}, maxOffset={}, {queue}",
-            walk.from, walk.to
+            scan.from, scan.to
         ));
-        walk.run(cx, |message| {
+        // The callback returns whether to continue the scan.
+        scan.run(cx, |message| {
             if json.len() >= max_messages {
                 return Ok(false);
             }
@@ -192,11 +193,11 @@ async fn print_queue(cx: &Context, args: &PrintMsgByQueueArgs) -> Outcome {
     if !route.readable.contains(&queue) {
         return Err(no_such_queue(&queue.topic));
     }
-    let mut walk = QueueScan::within(cx, &queue, args.period.checked()?).await?;
-    walk.expression = Expression::Tags(&args.tags);
+    let mut scan = QueueScan::within(cx, &queue, args.period.checked()?).await?;
+    scan.expression = Expression::Tags(&args.tags);
     let mut by_tag: BTreeMap<String, u64> = BTreeMap::new();
     let (mut json, mut lines, mut count) = (Vec::new(), Vec::new(), 0);
-    walk.run(cx, |message| {
+    scan.run(cx, |message| {
         if count >= max_messages {
             return Ok(false);
         }
@@ -215,7 +216,7 @@ async fn print_queue(cx: &Context, args: &PrintMsgByQueueArgs) -> Outcome {
     tags.sort_by(|a, b| b.1.cmp(&a.1).then_with(|| a.0.cmp(&b.0)));
     let counted: BTreeMap<&str, u64> = tags.iter().map(|(tag, n)| (tag.as_str(), *n)).collect();
     let report = Report::new(json!({
-        "from": walk.from, "to": walk.to, "count": count, "tags": counted, "messages": json,
+        "from": scan.from, "to": scan.to, "count": count, "tags": counted, "messages": json,
     }))
     .lines(lines);
     Ok(if counts {
@@ -258,6 +259,7 @@ fn check_consume(args: &ConsumeMessageArgs) -> Result<(), Failure> {
     if end.is_some_and(|end| end > now) {
         return refuse("Please set the endTimestamp before now!");
     }
+    // A negative end is the sentinel for "latest".
     if let (Some(begin), Some(end)) = (begin, end)
         && begin > end
         && end >= 0
@@ -291,10 +293,10 @@ async fn consume(cx: &Context, args: &ConsumeMessageArgs) -> Outcome {
         if json.len() >= max_messages {
             break;
         }
-        let mut walk = QueueScan::within(cx, queue, args.period.range()).await?;
-        walk.from = args.offset.unwrap_or(walk.from);
-        walk.group = &args.group;
-        walk.run(cx, |message| {
+        let mut scan = QueueScan::within(cx, queue, args.period.range()).await?;
+        scan.from = args.offset.unwrap_or(scan.from);
+        scan.group = &args.group;
+        scan.run(cx, |message| {
             lines.push(message_line(&message, true));
             json.push(message_json(&message));
             Ok(json.len() < max_messages)

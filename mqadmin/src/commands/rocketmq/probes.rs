@@ -189,13 +189,13 @@ async fn measure_topic(cx: &Context, args: &CheckMsgSendRtArgs) -> Outcome {
     let topic = &args.topic;
     let producer = producer(cx).await?;
     let queues = producer.queues(topic).await?;
-    let (mut sends, mut missing) = (Vec::new(), Vec::new());
+    let (mut sends, mut failures) = (Vec::new(), Vec::new());
     let (mut sum, mut counted) = (0.0, 0u32);
     for (index, queue) in queues.iter().cycle().take(args.amount).enumerate() {
         let (sent, rt) = probe(&producer, queue, args.size).await;
         let succeeded = sent.is_ok();
         if let Err(error) = sent {
-            missing.push(error.to_string());
+            failures.push(error.to_string());
         }
         // The first send opens the connection, so it is not measured.
         if index > 0 {
@@ -225,7 +225,7 @@ async fn measure_topic(cx: &Context, args: &CheckMsgSendRtArgs) -> Outcome {
     Ok(report
         .wrap_json(|sends| json!({ "sends": sends, "averageMs": average }))
         .line(format!("Avg RT: {average_text}"))
-        .with_failures(missing))
+        .with_failures(failures))
 }
 
 async fn measure_cluster(cx: &Context, args: &ClusterRtArgs) -> Outcome {
@@ -243,7 +243,7 @@ async fn round(cx: &Context, args: &ClusterRtArgs) -> Outcome {
     let room = args.machine_room.as_deref().unwrap_or("noname");
     let masters = cx.masters(args.cluster.as_deref()).await?;
     let producer = producer(cx).await?;
-    let (mut rows, mut missing) = (Vec::new(), Vec::new());
+    let (mut rows, mut failures) = (Vec::new(), Vec::new());
     for member in &masters {
         let queues = broker_topic_queues(&producer, &member.broker_name).await;
         let (mut succeeded, mut failed, mut sum) = (0u32, 0u32, 0.0);
@@ -255,17 +255,20 @@ async fn round(cx: &Context, args: &ClusterRtArgs) -> Outcome {
                         Ok(_) => succeeded += 1,
                         Err(error) => {
                             if failed == 0 {
-                                missing.push(format!("{}: {error}", member.broker_name));
+                                failures.push(format!("{}: {error}", member.broker_name));
                             }
                             failed += 1;
                         }
                     }
+                    // The first send opens the connection, so it is measured only if it is the only one.
                     if index > 0 || amount == 1 {
                         sum += rt;
                     }
                 }
             }
-            Err(failure) => missing.push(format!("{}: {}", member.broker_name, failure.describe())),
+            Err(failure) => {
+                failures.push(format!("{}: {}", member.broker_name, failure.describe()))
+            }
         }
         let counted = (amount as f64 - 1.0).max(1.0);
         let rt = sum / counted;
@@ -276,11 +279,11 @@ async fn round(cx: &Context, args: &ClusterRtArgs) -> Outcome {
     let report = Report::default().columns(
         &rows,
         &[
-            ("#Cluster Name", "cluster", |(p, ..)| {
-                plain_cell(&*p.cluster)
+            ("#Cluster Name", "cluster", |(master, ..)| {
+                plain_cell(&*master.cluster)
             }),
-            ("#Broker Name", "broker", |(p, ..)| {
-                plain_cell(&*p.broker_name)
+            ("#Broker Name", "broker", |(master, ..)| {
+                plain_cell(&*master.broker_name)
             }),
             ("#RT", "rtMs", |(_, rt, ..)| {
                 formatted_cell(*rt, format!("{rt:.2}"))
@@ -306,5 +309,5 @@ async fn round(cx: &Context, args: &ClusterRtArgs) -> Outcome {
     } else {
         report
     };
-    Ok(report.with_failures(missing))
+    Ok(report.with_failures(failures))
 }

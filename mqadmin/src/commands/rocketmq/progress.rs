@@ -81,6 +81,7 @@ pub(crate) async fn progress(cx: &Context, args: &ConsumerProgressArgs) -> Outco
     let sets = SetFilter::of_cluster(cx, args.cluster.as_deref()).await?;
     let topic = args.topic.as_deref();
     if let Some(topic) = topic {
+        // Called only to fail if the topic does not exist.
         cx.admin.topic_route(topic).await?;
     }
     let is_selected = |queue: &MessageQueue| {
@@ -105,6 +106,7 @@ pub(crate) async fn progress(cx: &Context, args: &ConsumerProgressArgs) -> Outco
         answer => answer?,
     };
     received.retain(|received| is_selected(&received.queue));
+    // Hide empty retry queues.
     received.retain(|row| {
         row.waiting + row.in_flight > 0 || !row.queue.topic.starts_with(name::RETRY_PREFIX)
     });
@@ -169,7 +171,8 @@ pub(crate) async fn progress(cx: &Context, args: &ConsumerProgressArgs) -> Outco
             })
             .columns(&received, consume_mode::COLUMNS);
     }
-    // `group describe` has the totals in its first line.
+    // Plain mode (the output style for terminals) applies when `group describe` calls this function. That command has
+    // the totals in its first line, so omit them here.
     if dialect::is_plain() {
         return Ok(report.with_json(json));
     }
@@ -192,7 +195,7 @@ struct QueueProgress<'a> {
 async fn progress_of_all(cx: &Context, args: &ConsumerProgressArgs) -> Outcome {
     let order = args.sort.unwrap_or(Order::Name);
     cx.expect_all_sets(Needs::Master).await?;
-    let (mut groups, missing) = all_groups(cx).await?;
+    let (mut groups, failures) = all_groups(cx).await?;
     order.sort(&mut groups, |row| {
         (row.clients.len() as i64, row.tps, row.diff)
     });
@@ -220,5 +223,5 @@ async fn progress_of_all(cx: &Context, args: &ConsumerProgressArgs) -> Outcome {
     columns.extend(lag_details(false));
     Ok(Report::default()
         .columns(&groups, &columns)
-        .with_failures(missing))
+        .with_failures(failures))
 }

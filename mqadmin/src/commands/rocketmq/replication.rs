@@ -151,17 +151,17 @@ async fn status(cx: &Context, args: &HaStatusArgs) -> Outcome {
     let answers = cx
         .map_concurrently(&brokers, |addr| cx.admin.replication(addr))
         .await;
-    let (mut json, mut states, mut missing) = (Map::new(), Vec::new(), Vec::new());
+    let (mut json, mut states, mut failures) = (Map::new(), Vec::new(), Vec::new());
     for (addr, answer) in brokers.iter().zip(answers) {
         match answer {
             Ok(info) => {
                 json.insert(addr.clone(), parse_json_or_null(&info.to_wire()));
                 states.push((addr.as_str(), info));
             }
-            Err(error) if is_unsupported_request(&error) => missing.push(format!(
+            Err(error) if is_unsupported_request(&error) => failures.push(format!(
                 "{addr} does not report its replication state: it is not a broker, or it runs RocketMQ 4.x; `mqadmin status` compares the logs of such brokers"
             )),
-            Err(error) => missing.push(cx.reach.describe(addr, &error.into())),
+            Err(error) => failures.push(cx.reach.describe(addr, &error.into())),
         }
     }
     let report = if dialect::is_plain() {
@@ -169,7 +169,9 @@ async fn status(cx: &Context, args: &HaStatusArgs) -> Outcome {
     } else {
         rocketmq_style_report(&states)
     };
-    Ok(report.with_json(Value::Object(json)).with_failures(missing))
+    Ok(report
+        .with_json(Value::Object(json))
+        .with_failures(failures))
 }
 
 fn rocketmq_style_report(brokers: &[(&str, HaRuntimeInfo)]) -> Report {

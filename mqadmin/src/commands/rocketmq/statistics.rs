@@ -115,6 +115,7 @@ async fn consume_stats(cx: &Context, args: &BrokerConsumeStatsArgs) -> Outcome {
 /// The statistics of a topic for one group.
 struct GroupTopicStats {
     group: String,
+    /// The group's lag in messages. `None` if it could not be read.
     diff: Option<i64>,
     out: Rate,
 }
@@ -142,6 +143,7 @@ async fn stats_all(cx: &Context, args: &StatsAllArgs) -> Outcome {
     let order = args.sort.unwrap_or(Order::Name);
     let topics = match args.topic.as_deref() {
         Some(topic) => {
+            // Called only to fail if the topic does not exist.
             cx.admin.topic_route(topic).await?;
             vec![topic.to_owned()]
         }
@@ -156,14 +158,14 @@ async fn stats_all(cx: &Context, args: &StatsAllArgs) -> Outcome {
     let answers = cx
         .map_concurrently(&topics, |topic| stats_of_topic(cx, topic))
         .await;
-    let (mut rows, mut missing) = (Vec::new(), Vec::new());
+    let (mut rows, mut failures) = (Vec::new(), Vec::new());
     for (topic, answer) in topics.iter().zip(answers) {
         let (incoming, groups) = match answer {
             Ok(found) => found,
             // The list of topics includes names of clusters, which have no route.
             Err(Error::TopicNotFound { .. }) if args.topic.is_none() => continue,
             Err(error) => {
-                missing.push(format!("{topic}: {error}"));
+                failures.push(format!("{topic}: {error}"));
                 continue;
             }
         };
@@ -180,6 +182,7 @@ async fn stats_all(cx: &Context, args: &StatsAllArgs) -> Outcome {
                 .map(|group_stats| (topic, incoming, Some(group_stats))),
         );
     }
+    // The closure gives a row's size, rate and lag, of which `order` picks one.
     order.sort(&mut rows, |(_, incoming, group_stats)| {
         let lag = group_stats
             .as_ref()
@@ -221,5 +224,5 @@ async fn stats_all(cx: &Context, args: &StatsAllArgs) -> Outcome {
             ),
         ],
     );
-    Ok(report.with_failures(missing))
+    Ok(report.with_failures(failures))
 }

@@ -246,6 +246,7 @@ async fn update_permission(cx: &Context, args: &UpdateTopicPermArgs) -> Outcome 
     if let Some(before) = PlacedTopic::read(cx, &args.target, name).await? {
         return update_permission_in_catalog(cx, args, &before).await;
     }
+    // No catalog manages the topic. Check that it exists, then read and rewrite its configuration at each master.
     cx.admin.topic_route(name).await?;
     let brokers = args.target.masters(cx).await?;
     let update = TopicUpdate {
@@ -255,7 +256,7 @@ async fn update_permission(cx: &Context, args: &UpdateTopicPermArgs) -> Outcome 
         ..TopicUpdate::default()
     };
     update.check_patch_risks(cx, &brokers).await?;
-    let (done, mut missing) = cx
+    let (done, mut failures) = cx
         .fan_out(&brokers, |addr| async move {
             let Some(topic) = cx.admin.topic_config(addr, name).await? else {
                 return Ok(None);
@@ -271,15 +272,15 @@ async fn update_permission(cx: &Context, args: &UpdateTopicPermArgs) -> Outcome 
             Ok::<_, Error>(Some((before, updated)))
         })
         .await?;
-    let (mut changed, mut last) = (Vec::new(), None);
+    let (mut changed, mut config_line) = (Vec::new(), None);
     for (addr, outcome) in done {
         let Some((before, updated)) = outcome else {
-            missing.push(format!("topic {name} is not at {addr}"));
+            failures.push(format!("topic {name} is not at {addr}"));
             continue;
         };
         changed.push((addr, before));
         if before != new_perm && args.target.broker.is_some() {
-            last = Some(format!("{}.", describe(&updated, None)));
+            config_line = Some(format!("{}.", describe(&updated, None)));
         }
     }
     if changed.is_empty() {
@@ -289,7 +290,7 @@ async fn update_permission(cx: &Context, args: &UpdateTopicPermArgs) -> Outcome 
         )));
     }
     let report = permission_report(args, &changed);
-    Ok(report.lines(last).with_failures(missing))
+    Ok(report.lines(config_line).with_failures(failures))
 }
 
 async fn update_permission_in_catalog(
@@ -406,14 +407,14 @@ async fn status(cx: &Context, args: &TopicStatusArgs) -> Outcome {
                 plain_cell(&*q.broker_name)
             }),
             ("#QID", "queueId", |(q, _)| plain_cell(q.queue_id)),
-            ("#Min Offset", "minOffset", |(_, o)| {
-                plain_cell(o.min_offset)
+            ("#Min Offset", "minOffset", |(_, offsets)| {
+                plain_cell(offsets.min_offset)
             }),
-            ("#Max Offset", "maxOffset", |(_, o)| {
-                plain_cell(o.max_offset)
+            ("#Max Offset", "maxOffset", |(_, offsets)| {
+                plain_cell(offsets.max_offset)
             }),
-            ("#Last Updated", "lastUpdated", |(_, o)| {
-                let last = o.last_update_timestamp;
+            ("#Last Updated", "lastUpdated", |(_, offsets)| {
+                let last = offsets.last_update_timestamp;
                 formatted_cell(last, text::time(last))
             }),
         ],
@@ -428,6 +429,8 @@ async fn clusters(cx: &Context, args: &TopicClusterListArgs) -> Outcome {
         .fold(report, |report, cluster| report.line(cluster)))
 }
 
+/// Lists topics in one of three forms: with stats (`--sort`, and the default on a terminal), as bare names (`--all`,
+/// and the default in a pipe), or with their clusters and groups (`-c`).
 async fn list(cx: &Context, args: &TopicListArgs) -> Outcome {
     let mut topics = cx.admin.topics().await?;
     topics.sort();
@@ -463,19 +466,19 @@ async fn list(cx: &Context, args: &TopicListArgs) -> Outcome {
             Ok::<_, Error>((clusters, groups))
         })
         .await;
-    let (mut rows, mut json, mut missing) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut rows, mut json, mut failures) = (Vec::new(), Vec::new(), Vec::new());
     for (topic, answer) in topics.iter().zip(answers) {
         let (clusters, groups) = match answer {
             Ok(found) => found,
             // The list of topics includes names of clusters, which have no route.
             Err(Error::TopicNotFound { .. }) => continue,
             Err(error) => {
-                missing.push(format!("{topic}: {error}"));
+                failures.push(format!("{topic}: {error}"));
                 continue;
             }
         };
         let groups = groups.unwrap_or_else(|error| {
-            missing.push(format!("{topic}: {error}"));
+            failures.push(format!("{topic}: {error}"));
             Vec::new()
         });
         for cluster in &clusters {
@@ -503,7 +506,7 @@ async fn list(cx: &Context, args: &TopicListArgs) -> Outcome {
                 ("#Consumer Group", |(_, _, group)| plain_cell(&**group)),
             ],
         )
-        .with_failures(missing))
+        .with_failures(failures))
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -538,6 +541,7 @@ async fn update_order_config(cx: &Context, args: &UpdateOrderConfArgs) -> Outcom
                 .ok_or_else(|| Failure::Usage("please set orderConf with option -v.".to_owned()))?;
             check_queues(cx, topic, conf).await?;
             cx.admin.set_order_config(topic, conf, true).await?;
+            // Read the value back, because the servers may store an adjusted one.
             let stored = cx.admin.order_config(topic).await?;
             Ok(match stored.filter(|stored| !cx.dry_run && stored != conf) {
                 None => Report::done(format!("update orderConf success. topic=[{topic}], orderConf=[{conf}]")),

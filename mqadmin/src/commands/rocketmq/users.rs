@@ -170,6 +170,8 @@ pub(crate) async fn change_everywhere(
         .with_warnings(absent_warnings(cx, target).await))
 }
 
+/// A warning for each broker of the cluster that is down and misses the change. There is none if one broker was
+/// targeted, or if a catalog (the cluster-wide store of settings) delivers the change later.
 async fn absent_warnings(cx: &Context, target: &Target) -> Vec<String> {
     if target.broker.is_some() || matches!(target.catalog(cx).await, Ok(Some(_))) {
         return Vec::new();
@@ -254,10 +256,10 @@ pub(crate) async fn delete(cx: &Context, args: &DeleteUserArgs) -> Outcome {
 pub(crate) async fn get(cx: &Context, args: &GetUserArgs) -> Outcome {
     let name = &args.username;
     let brokers = args.target.masters_or_all(cx).await?;
-    let (done, missing) = cx
+    let (answers, missing) = cx
         .fan_out(&brokers, |addr| cx.admin.user(addr, name))
         .await?;
-    let users = flatten_answers(done, Option::into_iter);
+    let users = flatten_answers(answers, Option::into_iter);
     if users.is_empty() && missing.is_empty() {
         return Err(Failure::NotFound(format!(
             "there is no user {name}; `mqadmin user list` shows the users"
@@ -268,12 +270,12 @@ pub(crate) async fn get(cx: &Context, args: &GetUserArgs) -> Outcome {
 
 async fn list_users(cx: &Context, args: &ListUserArgs) -> Outcome {
     let brokers = args.target.masters_or_all(cx).await?;
-    let (done, missing) = cx
+    let (answers, missing) = cx
         .fan_out(&brokers, |addr| {
             cx.admin.users(addr, args.filter.as_deref())
         })
         .await?;
-    Ok(table(&flatten_answers(done, Vec::into_iter)).with_failures(missing))
+    Ok(table(&flatten_answers(answers, Vec::into_iter)).with_failures(missing))
 }
 
 fn table(users: &[(&str, UserInfo)]) -> Report {

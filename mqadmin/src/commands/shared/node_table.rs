@@ -10,6 +10,8 @@ fn cell_or_dash(value: impl Into<Value>, text: Option<String>) -> Cell {
     formatted_cell(value, text.unwrap_or_else(|| "-".to_owned()))
 }
 
+/// Each column is a heading, a JSON key and a cell function. An empty heading or key omits it from the text or the
+/// JSON.
 fn columns<'n>(state: &ClusterState) -> Vec<Column<&'n Node>> {
     let (name_heading, set_heading) = match state.layout {
         Layout::Nodes if state.sets.len() > 1 => ("#Node", "#Set"),
@@ -58,6 +60,7 @@ pub(crate) fn text(state: &ClusterState) -> Report {
     if nodes.is_empty() {
         return report;
     }
+    // The listed columns may be dropped on a narrow screen.
     report.line("").screen_columns(
         &nodes,
         &columns(state),

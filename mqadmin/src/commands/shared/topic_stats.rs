@@ -101,6 +101,7 @@ pub(crate) async fn list_topics(cx: &Context, names: &[String], order: Order) ->
             missing.push("some topics have no figures: the account may not see them".to_owned());
         }
     }
+    // A column with an empty heading appears only in JSON.
     let on_terminal = |heading| if cx.is_on_terminal() { heading } else { "" };
     let columns: &[Column<TopicSummary<'_>>] = &[
         ("#Topic", "topic", |row| plain_cell(row.topic)),
