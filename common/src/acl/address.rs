@@ -154,6 +154,7 @@ fn pattern_v6(entry: &str) -> Option<Pattern<u16>> {
         None => entry.split(':').collect(),
         Some((_, tail)) if tail.contains("::") => return None,
         Some((head, tail)) => {
+            // Splitting an empty head, as in `::1-5`, would yield one empty group.
             let head: Vec<&str> = head.split(':').filter(|_| !head.is_empty()).collect();
             let tail: Vec<&str> = tail.split(':').collect();
             let zeros = GROUPS
@@ -169,6 +170,7 @@ fn pattern_v6(entry: &str) -> Option<Pattern<u16>> {
     if parts.len() > GROUPS || first_wildcard == 0 || first_wildcard + 2 < parts.len() {
         return None;
     }
+    // `from_str_radix` accepts a leading `+`, which an address must not have.
     let group = |text: &str| {
         u16::from_str_radix(text, 16)
             .ok()

@@ -35,6 +35,7 @@ struct Refusal {
 }
 
 impl Refusal {
+    /// Logs the refusal. For a summary line, `repeated` is the number of identical lines that were suppressed.
     fn write(&self, repeated: Option<u64>) {
         let Self {
             user,
@@ -50,7 +51,8 @@ impl Refusal {
 struct RefusalWindow {
     started_at: Instant,
     counts: BTreeMap<Refusal, u64>,
-    lines: usize,
+    logged_lines: usize,
+    /// The number of refusals that were not logged because of `MAX_LINES_PER_WINDOW`.
     beyond_limit: u64,
 }
 
@@ -93,16 +95,16 @@ impl RefusalLog {
         let window = window.get_or_insert_with(|| RefusalWindow {
             started_at: Instant::now(),
             counts: BTreeMap::new(),
-            lines: 0,
+            logged_lines: 0,
             beyond_limit: 0,
         });
         let count = window.counts.get(&refusal).copied().unwrap_or(0);
         if count < MAX_IDENTICAL_LINES {
-            if window.lines == MAX_LINES_PER_WINDOW {
+            if window.logged_lines == MAX_LINES_PER_WINDOW {
                 window.beyond_limit += 1;
                 return;
             }
-            window.lines += 1;
+            window.logged_lines += 1;
             refusal.write(None);
         }
         window.counts.insert(refusal, count + 1);
@@ -172,6 +174,7 @@ impl Drop for AuditedChange {
             result,
         } = &*self;
         let what = format!("{:.MAX_TEXT_CHARS$}", what.join(" "));
+        // `tracing` omits a field that is `None`, so only unsigned requests get the field `signed`.
         let signed = (!is_signed).then_some(false);
         tracing::info!(target: "audit", user, signed, from, request, what, result, "change");
     }

@@ -30,6 +30,7 @@ pub struct CatalogUsers {
 impl CatalogUsers {
     /// The revision of the last change of users. `None`: the catalog has never had a user.
     pub fn last_change(catalog: &Content) -> Option<i64> {
+        // A deleted user leaves no entry, so each deletion increments the counter entry `UserDeletions` instead.
         let entries = catalog
             .of_kind(Kind::User)
             .chain(catalog.of_kind(Kind::UserDeletions));
@@ -86,6 +87,7 @@ fn unreadable_user_message(name: &str) -> String {
 }
 
 impl User {
+    /// Decodes a user. Returns `None` if the entry is malformed, has no password, or has an invalid policy.
     fn from_entry(entry: &Entry) -> Option<Self> {
         let value: UserEntry = entry
             .decode()
@@ -97,6 +99,7 @@ impl User {
             is_enabled: !value.is_disabled,
             policies: Default::default(),
         };
+        // Only `Users` can parse and validate policies, so wrap the user in a temporary table.
         let mut single_user = Users {
             by_name: BTreeMap::from([(entry.name().to_owned(), user)]),
             ..Users::default()
@@ -161,6 +164,7 @@ impl Users {
 
     /// Whether `self` has an operator-created user (not one created at startup) that `other` lacks.
     pub fn has_created_users_beyond(&self, other: &Self) -> bool {
+        // `migrated` holds the names of the users that were created at startup.
         self.by_name
             .keys()
             .any(|name| !self.migrated.contains(name) && !other.contains(name))
@@ -169,6 +173,7 @@ impl Users {
     /// Copies the passwords that an operator has edited in the local `users.json`, whose content is `file`. Skips users
     /// that the catalog has changed since the file was written, because the file may hold their old password.
     pub fn take_edited_passwords(&mut self, file: &Self, catalog: &Content) {
+        // There is nothing to copy unless the file was written from this catalog and edited afterwards.
         let Some(file_revision) = file
             .revision_in(&catalog.version.id)
             .filter(|_| file.are_edited())
@@ -199,12 +204,15 @@ impl Users {
         catalog: &Content,
         edits: &mut Edits,
     ) -> Result<(), UserError> {
+        // A change that only revokes rights is urgent, and may use the full size of an entry.
         edits.is_urgent = self.grant_no_more_than(before);
         let limit = if edits.is_urgent {
             MAX_COMMAND_BYTES
         } else {
             MAX_ENTRY_BYTES_AFTER_GRANT
         };
+        // The catalog has a single deletion counter, whose name is empty. Updating it makes `last_change` see the
+        // deletion.
         let mut deletions: UserDeletions = catalog.get("").ok().flatten().unwrap_or_default();
         for name in before.by_name.keys().filter(|name| !self.contains(name)) {
             deletions.count += 1;
@@ -218,6 +226,8 @@ impl Users {
         {
             let key = Kind::User.key(name);
             let mut value = user.to_entry(name);
+            // Keep the old entry's fields that this release does not know (`other`). Never overwrite an entry that
+            // cannot be decoded.
             if let Some(old) = catalog.entries.get(&key) {
                 let old = User::from_entry(old).and(old.decode::<UserEntry>().ok());
                 value.other = old.ok_or_else(|| unreadable_user_message(name))?.other;

@@ -176,10 +176,15 @@ fn truncate_name(name: &str) -> String {
 
 /// The rule that decides about one right of an account.
 pub(super) enum DecidingRule<'a> {
+    /// Allowed, because the account is an administrator.
     Admin,
+    /// Refused, because only administrators have this right.
     NotAdmin,
+    /// Allowed, because the server does not enforce the policies of users.
     AuthorizationOff,
+    /// Allowed, because every plain account may send message traces.
     TraceTopic,
+    /// Decided by the policy entry that matches the query. Refused if no entry matches.
     Policies(AccessQuery<'a>, Option<(PolicyType, &'a Entry)>),
 }
 
@@ -236,6 +241,8 @@ fn is_signed_by(caller: &SdkCaller<'_>, account: &Account) -> bool {
     )
 }
 
+/// Converts a `Need`, which is stated as a plain account's permission, into a `Right`, which covers both kinds of
+/// accounts.
 fn right_of(need: Need<'_>) -> Right<'_> {
     Right {
         target: match need.resource {
@@ -287,9 +294,10 @@ impl AccessControl {
         peer: IpAddr,
     ) -> Result<Caller, Denied> {
         let name = sdk.access_key.unwrap_or_default();
-        let caller = self.caller(RequestOrigin::of_sdk(code, sdk, peer), name, |account| {
+        let caller = self.resolve_caller(RequestOrigin::of_sdk(code, sdk, peer), name, |account| {
             is_signed_by(sdk, account)
         });
+        // With no rights to check, `require` only authenticates.
         self.require(&caller, []).map(|()| caller)
     }
 
@@ -300,7 +308,7 @@ impl AccessControl {
         self.sender_via(command, peer.into())
     }
 
-    fn caller(
+    fn resolve_caller(
         &self,
         origin: RequestOrigin,
         name: &str,
@@ -447,6 +455,7 @@ impl AccessControl {
         if is_direct && rules.white_list.matches(origin.peer) {
             return Ok(Pass::GlobalWhiteList);
         }
+        // A missing or disabled account is not an error yet, because an exempt request may pass without an account.
         let account = match rules.accounts.get(name) {
             Some(account) if is_direct && account.white_list.matches(origin.peer) => {
                 return Ok(Pass::AccountWhiteList);
@@ -456,6 +465,8 @@ impl AccessControl {
             None if name.trim().is_empty() => Err(CheckFailure::NoAccessKey),
             None => Err(CheckFailure::UnknownAccount),
         };
+        // Authenticate, unless the configuration exempts this request code. An exempt request is treated as correctly
+        // signed.
         let settings = &self.user_settings;
         if settings
             .without_authentication
@@ -467,6 +478,7 @@ impl AccessControl {
         } else if !is_signed(account?) {
             return Err(CheckFailure::WrongSignature);
         }
+        // Authorize, unless the configuration exempts this request code.
         if settings
             .without_authorization
             .contains(origin.code, is_from_sdk)
@@ -489,21 +501,26 @@ impl AccessControl {
         Ok(Pass::Signed)
     }
 
+    /// Finds the rule that grants or refuses `right` to `account`. `addresses` are the possible addresses of the
+    /// client.
     pub(super) fn deciding_rule<'a>(
         &'a self,
         account: &'a Account,
         right: Right<'a>,
         addresses: &[IpAddr],
     ) -> DecidingRule<'a> {
+        // First the cases that need no policy. `account.plain` is `None` for a user of ACL 2.0, and `right.plain` is
+        // what a plain account must have.
         let actions = match (&account.plain, right.plain) {
             (None, _) | (Some(_), PlainRequirement::Admin) if account.admin => {
                 return DecidingRule::Admin;
             }
             (None, _) if !self.user_settings.authorizes => return DecidingRule::AuthorizationOff,
+            // A right without actions is reserved for administrators.
             (None, _) if right.actions == Actions::NONE => return DecidingRule::NotAdmin,
             (None, _) => right.actions,
             (Some(_), PlainRequirement::Admin) => return DecidingRule::NotAdmin,
-            // Lists of permissions limit even an admin account.
+            // A plain admin account is unrestricted only if it lists no `topicPerms` or `groupPerms`.
             (Some(permissions), _) if account.admin && !permissions.has_named_permissions() => {
                 return DecidingRule::Admin;
             }
@@ -529,7 +546,9 @@ impl AccessControl {
             DecidingRule::Policies(query, found)
         };
         let rule = rule_for(actions);
-        // Routes and commits are parts of sending and consuming, so a Deny of another action must not take them away.
+        // Any one of `actions` is enough, but the lookup above stops at a Deny for any of them. For a user's route
+        // query or offset commit, retry with Pub and Sub separately: these requests are parts of sending and consuming,
+        // so a Deny of another action must not block them.
         let is_route_or_commit =
             actions == AccessLevel::Use.actions() || actions == AccessLevel::Commit.actions();
         if rule.allows() || account.plain.is_some() || !is_route_or_commit {
@@ -655,7 +674,7 @@ impl ViaGateway for AccessControl {
         I: IntoIterator<Item = (&'f str, &'f str)>,
     {
         let (name, is_signed) = request.credentials();
-        let caller = self.caller(request.origin(gateway_client), name, is_signed);
+        let caller = self.resolve_caller(request.origin(gateway_client), name, is_signed);
         self.require(&caller, []).map(|()| caller)
     }
 
@@ -671,11 +690,14 @@ impl ViaGateway for AccessControl {
     {
         let (name, is_signed) = request.credentials();
         let origin = request.origin(gateway_client);
-        let admin = self
+        // An admin-only request code adds `Right::ADMIN` to the required rights.
+        let admin_right = self
             .admin_codes
             .binary_search(&request.code)
             .map(|_| Right::ADMIN);
-        let rights = admin.into_iter().chain(needs.into_iter().map(right_of));
+        let rights = admin_right
+            .into_iter()
+            .chain(needs.into_iter().map(right_of));
         self.evaluate(&self.rules.load(), origin, name, is_signed, rights)
             .map_err(|failure| failure.to_error(name, request.code))
             .inspect_err(|error| self.refusals.log_request(name, origin, &error.to_string()))
@@ -689,6 +711,6 @@ impl ViaGateway for AccessControl {
             peer: source.peer,
         };
         let (name, is_signed) = request.credentials();
-        self.caller(RequestOrigin::new(command.code, source), name, is_signed)
+        self.resolve_caller(RequestOrigin::new(command.code, source), name, is_signed)
     }
 }

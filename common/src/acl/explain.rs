@@ -54,6 +54,8 @@ impl AccessControl {
         }
         let deciding_rule = self.deciding_rule(account, right, address.as_slice());
         let mut rule = describe(account, &deciding_rule);
+        // Without an address, entries that are limited to networks never match. Say so if such an entry covers the
+        // resource.
         if let DecidingRule::Policies(query, _) = deciding_rule
             && address.is_none()
             && account.policies.entries().any(|entry| {
@@ -65,6 +67,8 @@ impl AccessControl {
         Ok(verdict(deciding_rule.allows(), &rule))
     }
 
+    /// The right that `actions` need on the resource. `pattern` must name exactly one resource, so a prefix is an
+    /// error.
     fn right_for<'p>(
         &self,
         actions: Actions,
@@ -77,6 +81,7 @@ impl AccessControl {
             }
             Some(ResourceKind::Topic) => Target::Topic(&pattern.name),
             Some(ResourceKind::Group) => Target::Group(&pattern.name),
+            // The server's cluster name is a setting of ACL 2.0. Without ACL 2.0, any name is accepted.
             Some(ResourceKind::Cluster) if !self.has_users || *pattern.name == **cluster => {
                 Target::Cluster
             }
@@ -89,6 +94,7 @@ impl AccessControl {
                 ));
             }
         };
+        // Plain accounts know only PUB, SUB and admin, so map the action to one of these.
         let plain = match (target, actions) {
             (Target::Cluster, _) => PlainRequirement::Admin,
             (_, Actions::PUB) => PlainRequirement::Permission(Permission::PUB),

@@ -166,7 +166,8 @@ impl EditableAclFile {
                     put(account, name, value.as_str());
                 }
             }
-            // The YAML writer would quote the word, and RocketMQ does not accept `"yes"`.
+            // Store `admin` as a boolean. The YAML writer would quote a word such as `yes`, and RocketMQ does not
+            // accept `"yes"`.
             if let (Some(_), Some(admin)) = (&text.admin, text.is_admin()) {
                 put(account, ADMIN, admin);
             }

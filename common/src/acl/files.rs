@@ -160,7 +160,8 @@ impl AccountFiles {
             }
         };
         self.last_error = None;
-        let mut candidate = Vec::with_capacity(paths.len());
+        // Reread each file whose stamp differs. A file that cannot be used keeps its last valid content.
+        let mut updated_files = Vec::with_capacity(paths.len());
         let mut kept_old_rules = false;
         for path in paths {
             let old = self
@@ -173,25 +174,28 @@ impl AccountFiles {
                 && stamp.is_some()
                 && old.stamp == stamp
             {
-                candidate.push(old.clone());
+                updated_files.push(old.clone());
                 continue;
             }
             match self.read_and_validate(&path, old.as_ref()) {
                 Ok(new) => {
                     self.logged_errors.remove(&path);
-                    candidate.push(new);
+                    updated_files.push(new);
                 }
                 Err(error) => {
                     kept_old_rules = true;
                     self.record_error(&path, stamp, error);
-                    candidate.extend(old);
+                    updated_files.extend(old);
                 }
             }
         }
-        let key = |loaded: &LoadedFile| (loaded.path.clone(), loaded.content.clone());
-        let changed = candidate.iter().map(key).ne(self.loaded.iter().map(key));
+        let path_and_content = |loaded: &LoadedFile| (loaded.path.clone(), loaded.content.clone());
+        let changed = updated_files
+            .iter()
+            .map(path_and_content)
+            .ne(self.loaded.iter().map(path_and_content));
         // Take the new state even if the content is the same, because the stamps have changed.
-        self.loaded = candidate;
+        self.loaded = updated_files;
         if !changed {
             return (
                 if kept_old_rules {
@@ -231,6 +235,8 @@ impl AccountFiles {
         self.last_error.as_deref()
     }
 
+    /// Validates `update` and applies it to the first file that has the account. A new account goes to the default
+    /// file.
     pub(super) fn update_account(&mut self, update: &AccountUpdate) -> Result<Rules, AclFileError> {
         let refused = AclFileError::Refused;
         check_length("accessKey", &update.access_key).map_err(refused)?;
@@ -323,9 +329,9 @@ impl AccountFiles {
         change: impl FnOnce(&mut EditableAclFile),
     ) -> Result<Rules, AclFileError> {
         let missing = || AclFileError::NoFile(self.default_file.clone());
-        let mut candidate = self.loaded.clone();
+        let mut updated_files = self.loaded.clone();
         let loaded = index
-            .and_then(|index| candidate.get_mut(index))
+            .and_then(|index| updated_files.get_mut(index))
             .ok_or_else(missing)?;
         let mut document =
             EditableAclFile::parse(&loaded.content).map_err(AclFileError::Refused)?;
@@ -338,13 +344,13 @@ impl AccountFiles {
             .unwrap_or_default();
         let (path, content) = (loaded.path.clone(), loaded.content.clone());
         let rules = self
-            .compile_rules(&candidate)
+            .compile_rules(&updated_files)
             .map_err(AclFileError::Refused)?;
         write_private_with_backup(&path, &content)?;
-        if let Some(loaded) = candidate.iter_mut().find(|loaded| loaded.path == path) {
+        if let Some(loaded) = updated_files.iter_mut().find(|loaded| loaded.path == path) {
             loaded.stamp = FileStamp::of(&path).ok();
         }
-        self.loaded = candidate;
+        self.loaded = updated_files;
         Ok(rules)
     }
 
@@ -394,6 +400,8 @@ impl AccountFiles {
         if FileStamp::of(path).ok() != new.stamp {
             return Err(format!("{} is being written right now", path.display()));
         }
+        // A file that is being rewritten in place is empty for a moment. Applying that state would drop all its
+        // accounts.
         let had_content = old.is_some_and(|old| old.parsed != RawAclFile::default());
         if had_content && new.parsed == RawAclFile::default() {
             return Err(format!("{} became empty", path.display()));

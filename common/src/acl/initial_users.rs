@@ -62,6 +62,7 @@ pub fn create_initial_users(
             .iter()
             .any(|(name, user)| user.is_super && user.is_enabled && Some(name) != inner_name);
         if has_other_admin && Some(&initial.username) != inner_name {
+            // Recording the name makes `create_once` skip this user.
             users.migrated.insert(initial.username.clone());
         }
         create_once(&mut users, initial)?;
@@ -86,10 +87,12 @@ pub fn create_initial_users(
     Ok(())
 }
 
+/// Creates the user, unless it exists or an earlier startup has recorded its name.
 fn create_once(users: &mut Users, info: &UserInfo) -> Result<(), AclFileError> {
     let name = &info.username;
     let is_first_time = users.migrated.insert(name.clone());
     match users.by_name.get(name) {
+        // `true`: act as a Super user, so that a Super user may be created.
         None if is_first_time => users
             .create(info, true)
             .map_err(|error| invalid_user_error(name, &error))?,
@@ -125,6 +128,7 @@ fn migrate_accounts(settings: &AclSettings, users: &mut Users) -> Result<(), Acl
         let Some(permissions) = &account.plain else {
             continue;
         };
+        // Skip an account that was migrated before, or whose name a user already has.
         if !users.migrated.insert(name.to_string()) || users.by_name.contains_key(&**name) {
             continue;
         }

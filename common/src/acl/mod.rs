@@ -179,6 +179,7 @@ pub struct AccessControl {
 #[derive(Default)]
 struct RuleSources {
     account_files: Option<AccountFiles>,
+    /// The compiled rules of `account_files` alone, without users.
     accounts: Rules,
     user_file: Option<UserFile>,
     /// Users that no request to this server can change: the service accounts of a `minimq node`, or, on a name server,
@@ -352,6 +353,7 @@ impl AccessControl {
         self.reload(&mut self.sources.lock())
     }
 
+    /// Rereads the changed files of both kinds of accounts, and activates the resulting rules.
     fn reload(&self, sources: &mut RuleSources) -> Poll {
         let (accounts_poll, accounts) = sources
             .account_files
@@ -370,12 +372,14 @@ impl AccessControl {
             self.activate_rules(sources);
         }
         self.update_health(sources);
+        // Combine the outcomes: `Kept` (a file is unusable) outranks `Reloaded`, which outranks `Unchanged`.
         match (accounts_poll, users_poll) {
             (Poll::Kept, _) | (_, Poll::Unchanged) => accounts_poll,
             _ => users_poll,
         }
     }
 
+    /// Copies the problems of the users file to fields that health checks can read without locking `sources`.
     fn update_health(&self, sources: &RuleSources) {
         let Some(file) = &sources.user_file else {
             return;

@@ -99,6 +99,7 @@ pub const REQUIRED_RIGHTS: &[RequirementRow] = {
         RequirementRow {
             what: "send, send a batch, reply",
             codes: &[SEND_MESSAGE_V2, SEND_BATCH_MESSAGE, SEND_REPLY_MESSAGE_V2],
+            // These requests have one-letter field names, and `b` is the topic.
             requirements: &[Topic("b", Send), Topic("topic", Send)],
         },
         RequirementRow {
@@ -450,8 +451,11 @@ pub fn rights_in_fields<'a>(
         })
 }
 
-/// A missing field needs no right, because the handler refuses the request or does without it. Tools leave a field blank to mean
-/// all topics or groups: a list then shows what the caller may see, and a change needs an admin.
+/// The right needed on the topic or group that a field names, or `None` if no right is needed.
+///
+/// Tools leave a field blank or out to mean all topics or groups. A change of all needs an admin. Describing all needs
+/// no right, because the answer shows only what the caller may see. Any other missing field needs no right either,
+/// because the handler refuses the request or does without the field.
 fn right_for_field<'a>(
     value: Option<&'a str>,
     level: AccessLevel,
@@ -484,6 +488,7 @@ pub fn needs_of<'a>(code: i32, field: impl Fn(&str) -> Option<&'a str>) -> Optio
         };
         let permission = match right.plain {
             PlainRequirement::Permission(permission) => permission,
+            // The check of the request code already requires an admin.
             PlainRequirement::Admin if BROKER_ADMIN_CODES.contains(&code) => return None,
             // An internal topic. Only an admin account without `topicPerms` and `groupPerms` meets this need.
             PlainRequirement::Admin => Permission::DENY,

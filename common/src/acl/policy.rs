@@ -60,10 +60,12 @@ impl Policy {
                 self.named.push(entry);
             }
         }
+        // `find` takes the first match. For the same pattern, Deny sorts before Allow and therefore wins.
         for list in [&mut self.named, &mut self.prefixed] {
             list.sort_by(|a, b| (&a.pattern, a.decision).cmp(&(&b.pattern, b.decision)));
             list.dedup();
         }
+        // The sort is stable. `*`, which has no resource type, comes after patterns such as `Topic:*`.
         self.prefixed.sort_by_key(|entry| {
             (
                 Reverse(entry.pattern.name.len()),
@@ -136,6 +138,7 @@ impl Policies {
         else {
             return (query, matching.next());
         };
+        // The catch-all patterns `*` and `Topic:*` have an empty name, and do not count here.
         if let Some(explicit_entry) = matching.find(|(_, entry)| !entry.pattern.name.is_empty()) {
             return (query, Some(explicit_entry));
         }

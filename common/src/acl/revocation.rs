@@ -38,6 +38,7 @@ impl Users {
 }
 
 impl User {
+    /// Whether the user was neither promoted nor enabled, gained no Allow entry and lost no Deny entry.
     fn grants_no_more_than(&self, old: &Self) -> bool {
         let mut policies = self
             .policies
@@ -95,6 +96,7 @@ impl Policy {
             })
     }
 
+    /// Takes over the entries of `new` for each resource pattern in which `old` and `new` differ.
     fn reapply(&mut self, old: &Self, new: &Self) {
         let (before, after) = (old.by_pattern(), new.by_pattern());
         let mut changed: BTreeSet<&ResourcePattern> =

@@ -110,23 +110,25 @@ impl Rights {
         if is_internal_topic(topic) {
             topic = properties.get(property::REAL_TOPIC).unwrap_or(topic);
         }
-        // An orderly Java consumer sends its retries itself, and names their topic without its namespace.
+        // `RETRY_TOPIC` names the original topic. An orderly Java consumer sends its retries itself, with
+        // `RECONSUME_TIME` set, and omits the namespace from that name. For such a message, a right on the name with
+        // the namespace added is enough.
         let is_allowed_in_namespace = |origin: &str| {
             let full = name::with_namespace(origin, name::namespace_of(topic));
             properties.get(property::RECONSUME_TIME).is_some()
                 && self.allows([level.on_topic(&full)])
         };
-        let origin = is_retry_or_dlq_topic(topic)
+        let original_topic = is_retry_or_dlq_topic(topic)
             .then(|| properties.get(property::RETRY_TOPIC))
             .flatten()
             .filter(|origin| !is_allowed_in_namespace(origin));
-        // A dead letter whose properties had no room for `RETRY_TOPIC` may come from any topic.
+        // A dead letter whose properties had no room for `RETRY_TOPIC` may come from any topic, so it needs an admin.
         let is_origin_unknown = topic.starts_with(name::DLQ_PREFIX)
             && properties.as_bytes().len() > MAX_PROPERTIES_LEN - MAX_RETRY_TOPIC_PROPERTY_LEN
             && properties.get(property::RETRY_TOPIC).is_none();
         [topic]
             .into_iter()
-            .chain(origin)
+            .chain(original_topic)
             .map(move |topic| level.on_topic(topic))
             .chain(is_origin_unknown.then_some(Right::ADMIN))
     }
@@ -165,6 +167,7 @@ impl Rights {
                 }
             }
         }
+        // Unlimited rights, or rules that can no longer change, never lead to a refusal.
         std::future::pending().await
     }
 
@@ -177,7 +180,8 @@ impl Rights {
         for requirement in requirements_of(command.code).unwrap_or_default() {
             if let Requirement::Body(level) = *requirement {
                 let names = BodyResources::of(command).unwrap_or_default();
-                // The handler refuses a body that it cannot read.
+                // An unreadable body names no resources, which is safe because the handler refuses it. An
+                // administrative request that names none still needs an admin, so that it never passes unchecked.
                 if level.plain() == PlainRequirement::Admin
                     && names.groups.is_empty()
                     && names.topics.is_empty()
@@ -221,6 +225,7 @@ impl BodyResources {
                         .topics
                         .extend(subscriptions.map(|subscription| subscription.topic));
                 }
+                // A proxy sets this field when it acts for a gRPC SDK client.
                 if command.ext.contains(SDK_PEER) {
                     let producers = heartbeat.producer_data_set.into_iter();
                     names

@@ -118,12 +118,14 @@ impl Rules {
         if !users.is_empty() {
             all.push_str(&format!("{users:?}"));
         }
+        // An HMAC with an empty key serves as a plain hash.
         let hash = SigningKey::new("").prove(all.as_bytes());
         hash.map(|byte| format!("{byte:02x}")).concat()
     }
 }
 
 impl Account {
+    /// Validates an account of `plain_acl.yml`, and translates its permissions into policies.
     fn compile(text: &RawAccount, mut warn: impl FnMut(String)) -> Result<Self, String> {
         let secret = text.secret_key.as_ref().map_or("", |secret| &secret.0);
         check_length("accessKey", text.access_key.as_deref().unwrap_or_default())?;
@@ -138,7 +140,7 @@ impl Account {
             ));
             false
         });
-        let mut permission = |field: &str, text: &str| {
+        let mut parse_permission = |field: &str, text: &str| {
             Permission::parse(text).unwrap_or_else(|| {
                 warn(format!(
                     "{field}: `{text}` counts as DENY; known are DENY, PUB, SUB, PUB|SUB"
@@ -146,23 +148,23 @@ impl Account {
                 Permission::DENY
             })
         };
-        let mut default = |field, text: &Option<String>| match text.as_deref() {
+        let mut parse_default = |field, text: &Option<String>| match text.as_deref() {
             None | Some("") => Permission::DENY,
-            Some(text) => permission(field, text),
+            Some(text) => parse_permission(field, text),
         };
-        let default_topic = default("defaultTopicPerm", &text.default_topic_perm);
-        let default_group = default("defaultGroupPerm", &text.default_group_perm);
-        let mut list = |field: &str, items: &Option<Vec<String>>| {
+        let default_topic = parse_default("defaultTopicPerm", &text.default_topic_perm);
+        let default_group = parse_default("defaultGroupPerm", &text.default_group_perm);
+        let mut parse_list = |field: &str, items: &Option<Vec<String>>| {
             let mut list = BTreeMap::new();
             for item in items.iter().flatten() {
                 let (name, text) = split_item(item)
                     .ok_or_else(|| format!("{field}: {}", invalid_item_message(item)))?;
-                list.insert(name.into(), permission(field, text));
+                list.insert(name.into(), parse_permission(field, text));
             }
             Ok::<_, String>(list)
         };
-        let topics = list("topicPerms", &text.topic_perms)?;
-        let groups = list("groupPerms", &text.group_perms)?;
+        let topics = parse_list("topicPerms", &text.topic_perms)?;
+        let groups = parse_list("groupPerms", &text.group_perms)?;
         let permissions = PlainPermissions {
             default_topic,
             default_group,

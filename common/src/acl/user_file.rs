@@ -38,6 +38,7 @@ const FILE_LIMITS: Limits = Limits {
 
 pub(super) struct UserFile {
     path: PathBuf,
+    /// The file's metadata at the last read or write, to detect changes. `None` if the file was missing.
     stamp: Option<FileStamp>,
     pub(super) users: Arc<Users>,
     /// Why the current content of the file could not be applied.
@@ -106,9 +107,12 @@ impl UserFile {
             Ok(mut users) => {
                 // Keep the names of the users created at startup, which a generated file may lack.
                 users.migrated.extend(self.users.migrated.iter().cloned());
+                // `origin` is the catalog version that the users were copied from. A handwritten file names none, and
+                // stays tied to the current catalog.
                 if users.origin.is_none() {
                     users.origin = self.users.origin.clone().map(CatalogOrigin::of_unknown_age);
                 }
+                // Replay the unsaved revocations onto the new content, so that the reload does not undo them.
                 if let Some(unsaved) = &mut self.unsaved {
                     let before = std::mem::replace(&mut unsaved.in_file, Arc::new(users.clone()));
                     users.reapply(&before, &self.users);
@@ -142,6 +146,7 @@ impl UserFile {
             Some(version) if version.id == active_version.id => {
                 version.revision < active_version.revision
             }
+            // The file comes from a different catalog.
             Some(_) => self.is_only_writer,
             None => true,
         };
@@ -152,6 +157,8 @@ impl UserFile {
         is_older && !from_file.has_same_users(&self.users) && !(is_handwritten() && only_revokes())
     }
 
+    /// Keeps the active users, and records why the file is ignored. Returns `Reloaded` the first time, so that watchers
+    /// of the rules are notified.
     fn refuse_rollback(&mut self) -> Poll {
         let fault = format!(
             "{} is older than the users in force, or not of their catalog, so it does not count. The broker writes it again when it \
@@ -178,6 +185,7 @@ impl UserFile {
     /// Like [`Self::save`], but a change that only revokes rights takes effect even if it cannot be written.
     pub(super) fn save_or_revoke_in_memory(&mut self, users: Users) -> Result<(), String> {
         self.check_size(&users).map_err(|error| error.to_string())?;
+        // Try to write, unless the file is invalid and may be an edit in progress.
         let failure = self
             .load_error
             .clone()
@@ -185,6 +193,7 @@ impl UserFile {
         let Some(cause) = failure else {
             return Ok(());
         };
+        // The change was not saved. Activate it anyway if it revokes rights and grants none.
         let differs_from_file = self.unsaved.is_some() || users != *self.users;
         if !(differs_from_file && users.grant_no_more_than(&self.users)) {
             return Err(cause);
@@ -193,6 +202,7 @@ impl UserFile {
         Ok(())
     }
 
+    /// Makes `users` the active users although they could not be written, and remembers what the file holds.
     fn keep_unsaved(&mut self, users: Users, cause: String) {
         let before = std::mem::replace(&mut self.users, Arc::new(users));
         let in_file = self
@@ -213,6 +223,7 @@ impl UserFile {
     }
 
     fn check_size(&self, users: &Users) -> Result<(), AclFileError> {
+        // Grants are users and Allow entries. Rules are all entries and their addresses.
         let limit = if users.grant_count() > self.users.grant_count() {
             Some(MAX_LEN)
         } else {
@@ -229,20 +240,22 @@ impl UserFile {
         Ok(())
     }
 
+    /// Writes `users` unless the file is up to date, and makes them the active users.
     fn write(&mut self, users: &Users) -> Result<(), AclFileError> {
         let in_file = self
             .unsaved
             .as_ref()
             .map_or(&self.users, |unsaved| &unsaved.in_file);
-        let is_in_file = self.load_error.is_none() && users.by_name == in_file.by_name;
-        if is_in_file && self.unsaved.is_none() && *users == **in_file {
+        let file_has_same_users = self.load_error.is_none() && users.by_name == in_file.by_name;
+        if file_has_same_users && self.unsaved.is_none() && *users == **in_file {
             return Ok(());
         }
         let content = json::encode_pretty(&UsersJson(users), Flavour::Fastjson);
         match write_private_with_backup(&self.path, &content) {
             Ok(()) => self.stamp = FileStamp::of(&self.path).ok(),
-            // A read-only file with the right users is usable.
-            Err(error) if is_in_file => {
+            // Only bookkeeping such as the catalog version is lost, so a read-only file with the right users stays
+            // usable.
+            Err(error) if file_has_same_users => {
                 tracing::warn!("cannot note where the users come from: {error}");
             }
             Err(error) => return Err(error.into()),
@@ -269,9 +282,13 @@ pub fn declare_only_writer(control: &AccessControl) {
 /// Reloads the file now if it has changed. Meant for a server that shares the file with the server that writes it.
 /// Costs one `stat` if nothing has changed.
 pub fn reload_changed_users(control: &AccessControl) {
-    let mut stored = control.sources.lock();
-    if stored.user_file.as_ref().is_some_and(UserFile::has_changed) {
-        control.reload(&mut stored);
+    let mut sources = control.sources.lock();
+    if sources
+        .user_file
+        .as_ref()
+        .is_some_and(UserFile::has_changed)
+    {
+        control.reload(&mut sources);
     }
 }
 
@@ -282,14 +299,15 @@ pub fn reload_changed_users(control: &AccessControl) {
 /// The file cannot be written. No user is added then, but existing users are still changed or deleted, since that may
 /// revoke a right.
 pub fn replace_users(control: &AccessControl, mut users: Users) -> Result<(), UserError> {
-    let mut stored = control.sources.lock();
-    let file = stored.user_file()?;
+    let mut sources = control.sources.lock();
+    let file = sources.user_file()?;
     let before = file.users.clone();
     // This broker's configuration may name other initial users than its master's.
     users.migrated.extend(before.migrated.iter().cloned());
     let written = file.write(&users).map_err(|error| error.to_string());
     if let Err(cause) = &written {
         users.by_name.retain(|name, _| before.contains(name));
+        // Recompute the origin's digest, so that the reduced set of users does not look edited by hand.
         if let Some(origin) = users.origin.take() {
             users.set_origin(origin.version);
         }
@@ -299,10 +317,10 @@ pub fn replace_users(control: &AccessControl, mut users: Users) -> Result<(), Us
     }
     if file.users.by_name != before.by_name || file.users.origin != before.origin {
         let source = file.users.origin.as_ref().map_or("master", |_| "catalog");
-        control.activate_rules(&stored);
+        control.activate_rules(&sources);
         audit::log_local_change(&format!("take the users and policies of the {source}"));
     }
-    control.update_health(&stored);
+    control.update_health(&sources);
     Ok(written?)
 }
 
@@ -335,6 +353,7 @@ impl Users {
         Ok(all)
     }
 
+    /// Records the catalog version of these users, with a digest by which later edits are detected.
     pub(super) fn set_origin(&mut self, version: Version) {
         self.origin = Some(CatalogOrigin {
             version,

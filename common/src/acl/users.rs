@@ -207,7 +207,8 @@ impl Users {
         let pattern = ResourcePattern::parse(resource)?;
         let mut policies = Policies::clone(&user.policies);
         policies.get_mut(policy).remove(|other| *other == pattern);
-        // RocketMQ's `mqadmin` cannot name a policy, and would report success while the entry stays active.
+        // Fail if nothing was removed but the user's other policy (Custom or Default) has the resource. RocketMQ's
+        // `mqadmin` cannot name a policy, and would otherwise report success while the entry stays active.
         if policies == *user.policies && policies.entries().any(|entry| entry.pattern == pattern) {
             let policy = keyword_of(&policy, &POLICY_TYPES);
             return Err(format!("the entry for {pattern} is not in the {policy} policy: name the other one with --policyType of mini-MQ's mqadmin").into());
