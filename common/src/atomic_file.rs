@@ -124,7 +124,7 @@ fn read_main_or_backup<V, E: fmt::Display>(
 ) -> Result<(Option<Read<V>>, bool), AtomicFileError> {
     // People edit these files with programs that may save them in UTF-16 or with a byte order mark.
     let mut parse = |content: &[u8]| parse(&user_text::decode(content));
-    let main = match read_if_not_empty(path)? {
+    let main_parse_error = match read_if_not_empty(path)? {
         Some(content) => match parse(&content) {
             Ok(value) => {
                 let origin = Origin::Main;
@@ -135,7 +135,7 @@ fn read_main_or_backup<V, E: fmt::Display>(
         None => None,
     };
     let backup = backup_path(path);
-    match (read_if_not_empty(&backup)?, main) {
+    match (read_if_not_empty(&backup)?, main_parse_error) {
         (None, None) => Ok((None, false)),
         (None, Some(main)) => Err(AtomicFileError::Damaged {
             path: path.into(),
@@ -157,6 +157,7 @@ fn read_main_or_backup<V, E: fmt::Display>(
     }
 }
 
+/// Performs the steps in the module's description. `new_mode` applies only if the file does not exist yet.
 fn write(path: &Path, content: &[u8], new_mode: u32) -> Result<(), AtomicFileError> {
     let target = match fs::symlink_metadata(path) {
         Ok(meta) if meta.is_symlink() => {
@@ -183,11 +184,13 @@ fn write(path: &Path, content: &[u8], new_mode: u32) -> Result<(), AtomicFileErr
     if let Err(error) = write_temporary(&temporary, content, mode, old.is_some()) {
         // A partly written file would only waste space on a full disk.
         let _ = fs::remove_file(&temporary);
+        // The folder of a bind-mounted file may be read-only while the file itself is writable.
         return match crate::system::is_mount_point(&target) {
             true => write_in_place(&target, content),
             false => Err(error),
         };
     }
+    // An empty file must not replace a usable backup.
     if old.is_some_and(|meta| meta.len() > 0) {
         keep_backup(&target)?;
     }
@@ -218,6 +221,7 @@ fn write_in_place(path: &Path, content: &[u8]) -> Result<(), AtomicFileError> {
     written.map_err(io_error("write", path))
 }
 
+/// Creates, writes and syncs the file. With `exact_mode`, the umask does not reduce `mode`.
 fn write_temporary(
     path: &Path,
     content: &[u8],

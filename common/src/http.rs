@@ -152,6 +152,7 @@ impl From<Response> for Reply {
 #[derive(Default)]
 pub struct HttpAcceptor {
     tls: Option<Arc<Acceptor>>,
+    /// The connections that have not sent a request yet. When there are too many, the oldest is evicted.
     unidentified: UnidentifiedConnections,
 }
 
@@ -215,7 +216,8 @@ impl HttpAcceptor {
         A: FnOnce(Request) -> F,
     {
         let (tls, eviction) = (self.tls.clone(), self.unidentified.add());
-        let evicted = (*eviction).clone();
+        // The connection can be evicted while `eviction` is alive. Evicting it cancels the `CancellationToken` inside.
+        let cancellation = (*eviction).clone();
         let exchange = async move {
             let stream = match tls {
                 Some(tls) => tls.accept(stream, HANDSHAKE_TIMEOUT).await?,
@@ -224,7 +226,7 @@ impl HttpAcceptor {
             exchange_on(stream, eviction, max_body, answer).await
         };
         async move {
-            evicted
+            cancellation
                 .run_until_cancelled(exchange)
                 .await
                 .unwrap_or(Ok(()))
@@ -262,14 +264,19 @@ async fn exchange_on<F>(
 where
     F: Future<Output: Into<Reply>>,
 {
-    let read = match read_request(&mut stream, max_body).await? {
+    let request_or_refusal = match read_request(&mut stream, max_body).await? {
         None => return Ok(()),
         Some(read) => read,
     };
-    let _evictable_while_draining = read.is_err().then_some(eviction);
-    let is_refused = read.is_err();
-    let with_body = read.as_ref().is_ok_and(|request| request.method != "HEAD") || is_refused;
-    let reply: Reply = match read {
+    // After a valid request, the token is dropped here, so the connection can no longer be evicted. After a refusal it
+    // is kept.
+    let _evictable_while_draining = request_or_refusal.is_err().then_some(eviction);
+    let is_refused = request_or_refusal.is_err();
+    let with_body = request_or_refusal
+        .as_ref()
+        .is_ok_and(|request| request.method != "HEAD")
+        || is_refused;
+    let reply: Reply = match request_or_refusal {
         Ok(request) => answer(request).await.into(),
         Err(refusal) => refusal.into(),
     };
@@ -304,7 +311,7 @@ async fn read_request(
     max_body: usize,
 ) -> io::Result<Option<Result<Request, Response>>> {
     let mut bytes = Vec::new();
-    let (mut request, head) = loop {
+    let (mut request, head_len) = loop {
         let mut headers = [httparse::EMPTY_HEADER; MAX_HEADERS];
         let mut parsed = httparse::Request::new(&mut headers);
         match parsed.parse(&bytes) {
@@ -332,7 +339,7 @@ async fn read_request(
         let text = format!("a body has at most {max_body} bytes here\n");
         return Ok(Some(Err(Response::text("413 Content Too Large", text))));
     }
-    request.body = bytes.split_off(head);
+    request.body = bytes.split_off(head_len);
     while request.body.len() < length {
         if stream.read_buf(&mut request.body).await? == 0 {
             return Ok(None);

@@ -25,6 +25,7 @@ pub fn at_most(preferred: usize, divisor: u64) -> usize {
 /// container, the process's own cgroup may be mounted as the root.
 fn cgroup_limit(groups: &str, mounts: &Path) -> Option<u64> {
     let files = groups.lines().filter_map(|line| {
+        // A line is `ID:CONTROLLERS:PATH`. The controllers are empty for cgroup v2, and listed for v1.
         let (controllers, group) = line.split_once(':')?.1.split_once(':')?;
         let group = Path::new(group.trim_start_matches('/'));
         match controllers {

@@ -3,6 +3,10 @@
 //!
 //! An *overlay* is a set of values that are stored elsewhere and override all local sources (file, environment, command
 //! line).
+//!
+//! The values are a struct that implements `Section`. Its method `show` visits each key with its value as text. `set`
+//! parses one value, and returns whether the key exists. `derive` recomputes the defaults that depend on other keys,
+//! except for the keys that its predicate reports as set.
 
 use std::collections::{HashMap, HashSet};
 use std::path::PathBuf;
@@ -60,11 +64,13 @@ impl State {
         values: &T,
         overlay: &[(&str, &str)],
     ) -> (T, HashMap<&'static str, String>) {
+        // Undo the current overlay.
         let mut values = values.clone();
         for (key, local_value) in &self.overlaid {
             let restored = values.set(key, local_value, Reading::Start);
             debug_assert_eq!(restored, Ok(true), "{key} takes the value that it had");
         }
+        // Apply the new overlay, remembering each local value that it hides.
         let mut overlaid = HashMap::new();
         values.clone().show(&mut |key, local_value| {
             if let Some((_, value)) = overlay.iter().find(|(name, _)| key.is(name))
@@ -140,6 +146,8 @@ impl<T: Section> Config<T> {
         Self::resolve(sources, ordered, warnings, finish, clock)
     }
 
+    /// Builds the configuration from raw settings in order of increasing precedence. Collects all invalid values into
+    /// one error.
     fn resolve(
         sources: &Sources,
         ordered: Vec<RawSetting>,
@@ -163,12 +171,15 @@ impl<T: Section> Config<T> {
         let mut problems =
             sources.ignored_security_settings::<T>(&|key| effective_value_of::<T>(&effective, key));
         expand_paths::<T>(&mut effective, &mut warnings, &mut problems);
+        // If this server has the key `aclFile`, default it to a file found in the usual locations. The loop below
+        // overrides that with an explicit setting.
         let home = effective_value_of::<T>(&effective, "rocketmqHome");
         if let Some(file) =
             find_key::<T>("aclFile").and_then(|_| paths::find_acl_file(home, sources.file()))
         {
             let _ = values.set("aclFile", &file.to_string_lossy(), Reading::Start);
         }
+        // Apply each setting. `key` is `None` if the key is unknown.
         for (
             key,
             RawSetting {
@@ -178,6 +189,8 @@ impl<T: Section> Config<T> {
             },
         ) in effective
         {
+            // An unknown or ignored key is an error if it asks for durability or security. Otherwise it only causes a
+            // warning.
             if key.is_none_or(|key| key.ignored.is_some())
                 && let Some(expected) = safety::rejection_reason(&spelling, &value)
             {
@@ -214,6 +227,7 @@ impl<T: Section> Config<T> {
                     reason,
                 });
             }
+            // Parse the value. A remark about it becomes a warning, or part of the error if parsing fails.
             let (effective_value, remark) = match adapted::clamped(key.name, &value) {
                 Some(clamped) => (clamped.value, Some(clamped.reason)),
                 None => (value.as_str(), literal_syntax_warning(&value)),
@@ -235,6 +249,7 @@ impl<T: Section> Config<T> {
             }
             explicit_keys.insert(key.name, origin);
         }
+        // Compute the derived defaults, and validate the values as a whole.
         if problems.is_empty() {
             values.derive(&|name| explicit_keys.contains_key(name));
             if let Err(invalid) = finish(&mut values) {
@@ -365,11 +380,13 @@ impl<T: Section> Config<T> {
         let mut state = self.state.lock();
         let old = self.values.load_full();
         let mut new = T::clone(&old);
-        let mut keys: Vec<&'static Key> = Vec::new();
+        let mut updated_keys: Vec<&'static Key> = Vec::new();
+        // Apply the entries to a copy, so that a failure changes nothing.
         for entry in requested.entries() {
             let key = find_key::<T>(entry.key)
                 .ok_or_else(|| UpdateError::Unknown(entry.key.to_owned()))?;
             if !key.mutable {
+                // Tolerate a key that has no effect if the entry only repeats its current value.
                 let mut candidate = T::clone(&old);
                 if key.ignored.is_some()
                     && candidate
@@ -388,25 +405,26 @@ impl<T: Section> Config<T> {
                 .map_err(|expected| {
                     UpdateError::Value(problem(key, entry.value, expected, Origin::RunTime))
                 })?;
-            if !keys.iter().any(|known| known.name == key.name) {
-                keys.push(key);
+            if !updated_keys.iter().any(|known| known.name == key.name) {
+                updated_keys.push(key);
             }
         }
-        if keys.is_empty() {
+        if updated_keys.is_empty() {
             return Ok(Update::default());
         }
         new.derive(&|name| {
             state.explicit_keys.contains_key(name)
                 || state.overlaid.contains_key(name)
-                || keys.iter().any(|key| key.name == name)
+                || updated_keys.iter().any(|key| key.name == name)
         });
         (self.finish)(&mut new).map_err(|invalid| {
             UpdateError::Value(validation_problem(&new, invalid, Origin::RunTime))
         })?;
         if let Some(path) = &state.save_path {
-            save_to_file(path, &new, &keys)?;
+            save_to_file(path, &new, &updated_keys)?;
         }
 
+        // Nothing can fail from here on: publish the values, and record their new origin.
         let mut update = Update {
             changed: differences(&*old, &new),
             ..Update::default()
@@ -416,7 +434,7 @@ impl<T: Section> Config<T> {
             timestamp_ms: self.clock.now_ms(),
             counter: state.version.counter + 1,
         };
-        for key in keys {
+        for key in updated_keys {
             state.overlaid.remove(key.name);
             let before = state.explicit_keys.insert(key.name, Origin::RunTime);
             if let Some(before @ (Origin::Environment(_) | Origin::CommandLine)) = before {
@@ -621,6 +639,7 @@ fn effective_value_of<T: Section>(
     value.filter(|value| !value.trim().is_empty())
 }
 
+/// Expands `~` and variables in the values of path keys, unless the path exists under its literal name.
 fn expand_paths<T: Section>(
     given: &mut [(Option<&'static Key>, RawSetting)],
     warnings: &mut Vec<Warning>,
@@ -731,6 +750,7 @@ fn validation_problem<T: Section>(values: &T, invalid: Invalid, origin: Origin) 
     }
 }
 
+/// The keys whose values differ, with secrets masked. A key that several sections declare is reported once.
 fn differences<T: Section>(old: &T, new: &T) -> Vec<Change> {
     let mut before = HashMap::new();
     old.show(&mut |key, value| {

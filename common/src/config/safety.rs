@@ -67,10 +67,12 @@ const SAFETY_CRITICAL_KEYS: &[&str] = &[
 /// Decides whether an unknown or ignored key must stop the startup. Returns the text that follows "expected" in the
 /// error, or `None` if a warning is enough.
 pub(super) fn rejection_reason(key: &str, value: &str) -> Option<String> {
-    // In `export aclEnable=true`, the key is `export`.
+    // Catch a security setting that ended up in the value: the line `export aclEnable=true` parses as the key `export`
+    // with the value `aclEnable=true`.
     if let Some((inner, _)) = security::first_security_setting(value) {
         return Some(format!("{inner} at the beginning of a line of its own"));
     }
+    // The fallback: a key whose name suggests access control or TLS is rejected if no more specific rule below applies.
     let security_reason = security::rejection_reason(key, value).map(str::to_owned);
     let value = value.replace(' ', "");
     if value.is_empty() {
@@ -91,7 +93,8 @@ pub(super) fn rejection_reason(key: &str, value: &str) -> Option<String> {
         let expected = harmless.first().unwrap_or(&"no value");
         return (!is_harmless).then(|| format!("{expected}: {advice}"));
     }
-    // A correctly spelt key is not a typo: it is meant for another kind of server.
+    // Reject a near miss of a safety-critical key. An exact match is not a typo: it is meant for another kind of
+    // server.
     most_similar(key, SAFETY_CRITICAL_KEYS.iter().copied())
         .filter(|intended| *intended != key && intended.len().abs_diff(key.len()) <= 1)
         .map(|intended| format!("the key to be spelt {intended}"))

@@ -101,16 +101,17 @@ impl Sources {
         };
         let known = known_variables::<T>();
         let mut problems = Vec::new();
-        let mut pairs = Vec::new();
+        let mut misplaced_settings = Vec::new();
         for word in &self.stray_arguments {
-            pairs.extend(security::security_settings(word).map(|pair| (Origin::CommandLine, pair)));
+            misplaced_settings
+                .extend(security::security_settings(word).map(|pair| (Origin::CommandLine, pair)));
         }
         for (name, value) in &self.environment {
             let origin = || Origin::Environment(name.clone());
             if JAVA_OPTIONS.contains(&name.as_str()) {
                 let tls_settings =
                     security::security_settings(value).filter(|(key, _)| key.starts_with("tls."));
-                pairs.extend(tls_settings.map(|pair| (origin(), pair)));
+                misplaced_settings.extend(tls_settings.map(|pair| (origin(), pair)));
             } else if !known.contains(name)
                 && ENABLING_VALUES
                     .iter()
@@ -120,7 +121,8 @@ impl Sources {
                 problems.push(problem(origin(), name, value, expected.to_owned()));
             }
         }
-        for (origin, (key, value)) in pairs {
+        // A misplaced setting is harmless if the key already has that value from a real source.
+        for (origin, (key, value)) in misplaced_settings {
             if value_of(key).is_none_or(|set| set.trim() != value) {
                 problems.push(problem(
                     origin,
@@ -223,6 +225,7 @@ impl Sources {
                 .map(|(key, value, origin)| RawSetting { key, value, origin }),
         );
         T::keys(&mut |key: &'static Key| {
+            // The main name comes last, so that its variable overrides those of the aliases.
             for name in key.aliases.iter().chain(std::iter::once(&key.name)) {
                 let variable = environment_name(name);
                 if let Some((_, value)) =

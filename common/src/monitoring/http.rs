@@ -49,15 +49,17 @@ pub(super) async fn serve(
     loop {
         let accept = poll_fn(|cx| match &*shared.listener.lock() {
             Some(listener) => listener.poll_accept(cx),
+            // The listener was closed for shutdown, and `stop` will end this wait.
             None => Poll::Pending,
         });
         match stop.run_until_cancelled(accept).await {
             None => return,
             Some(Ok((stream, _))) => {
                 let (shared, scrapes) = (shared.clone(), scrapes.clone());
-                // A scrape keeps its permit until its answer is written.
-                let permit = Arc::new(OnceLock::new());
-                let held_permit = permit.clone();
+                // A scrape keeps its permit until its answer is written, which is after the handler returns. So the
+                // handler puts the permit into a slot that the connection's task owns.
+                let permit_slot = Arc::new(OnceLock::new());
+                let held_permit = permit_slot.clone();
                 let exchange =
                     acceptor.exchange(stream, MAX_BODY, async move |request: Request| {
                         if request.path == "/metrics" {
@@ -67,7 +69,7 @@ pub(super) async fn serve(
                                     "too many requests for metrics at a time\n",
                                 );
                             };
-                            let _ = permit.set(acquired);
+                            let _ = permit_slot.set(acquired);
                         }
                         answer(request, &shared).await
                     });
@@ -109,6 +111,7 @@ fn prefix_of(problem: &Problem) -> &'static str {
 /// The `/readyz` response: one line for each problem, with status 503 if the server is not ready.
 fn readiness(list: &ProblemList) -> Response {
     let mut text = String::new();
+    // Failures are all problems other than warnings.
     if list.failures().next().is_none() {
         text.push_str("ok\n");
     }
