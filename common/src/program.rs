@@ -210,6 +210,8 @@ pub fn run<P: Parser>(
         Err(error) => {
             // If the message cannot be printed, nothing else can be done.
             let _ = error.print();
+            // clap reports `--help` and `--version` as errors for standard output. They exit with 0, and real errors
+            // with 1.
             return ExitCode::from(u8::from(error.use_stderr()));
         }
     };

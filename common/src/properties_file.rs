@@ -118,6 +118,7 @@ impl PropertiesFile {
         } = &self.lines[last]
             && old != value
         {
+            // Keep the key and separator as they were written, if they are on one line.
             let start = prefix_len.map_or_else(
                 || escaped_key_prefix(key, true),
                 |length| raw[..length].to_owned(),
@@ -160,7 +161,8 @@ impl PropertiesFile {
     fn append(&mut self, key: &str, value: &str) {
         let end = self.newline();
         if let Some(Line::Other(raw) | Line::Entry { raw, .. }) = self.lines.last_mut() {
-            // A backslash at the end of the last line would join the new line to it.
+            // End the last line first. A trailing backslash would join the new entry to it, so add an empty line for
+            // the backslash to join, or drop the backslash if the line has no line end.
             let dangling = ends_with_continuation(raw);
             if raw.ends_with(['\n', '\r']) {
                 if dangling {
@@ -225,6 +227,7 @@ fn escaped_key_prefix(key: &str, ascii_only: bool) -> String {
     out + "="
 }
 
+/// Appends an escaped value. Only leading spaces need escapes, because a parser would skip them.
 fn escape_into(out: &mut String, value: &str, ascii_only: bool) {
     let mut leading = true;
     for c in value.chars() {
@@ -276,6 +279,7 @@ fn physical_lines(text: &str) -> Vec<(&str, &str)> {
     lines
 }
 
+/// Whether a line ends in an unescaped backslash, which joins the next line to it.
 fn is_continued(content: &str) -> bool {
     content.bytes().rev().take_while(|&b| b == b'\\').count() % 2 == 1
 }
@@ -301,14 +305,15 @@ fn parse_lines(text: &str) -> Result<Vec<Line>, PropertiesError> {
             lines.push(Line::Other(first_raw.to_owned()));
             continue;
         }
+        // Join this line and its continuation lines into one logical line.
         let indent = content.len() - trimmed.len();
         let mut raw = first_raw.to_owned();
         let mut logical = trimmed.to_owned();
         let mut last = trimmed;
-        let mut first_len = logical.len();
+        let mut first_line_len = logical.len();
         while is_continued(last) {
             logical.pop();
-            first_len = first_len.min(logical.len());
+            first_line_len = first_line_len.min(logical.len());
             let Some(&(content, following_raw)) = physical.get(next) else {
                 break;
             };
@@ -324,7 +329,7 @@ fn parse_lines(text: &str) -> Result<Vec<Line>, PropertiesError> {
         let (key_len, value_at, separator) = split(&logical);
         let key = unescape(&logical[..key_len], line)?;
         let value = unescape(&logical[value_at..], line)?;
-        let prefix_len = (separator && value_at <= first_len).then_some(indent + value_at);
+        let prefix_len = (separator && value_at <= first_line_len).then_some(indent + value_at);
         lines.push(Line::Entry {
             raw,
             prefix_len,

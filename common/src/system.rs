@@ -115,6 +115,7 @@ pub(crate) fn read_uncached(
         match open(path, flags, Mode::empty())
             .map(|direct| read_aligned(&direct.into(), buffer, offset))
         {
+            // Direct I/O is unavailable if the file cannot be opened for it, or if the read is rejected as invalid.
             Err(_) => Ok(None),
             Ok(Err(error)) if error.kind() == ErrorKind::InvalidInput => Ok(None),
             Ok(read) => read.map(Some),
@@ -129,10 +130,12 @@ fn read_aligned(file: &File, buffer: &mut [u8], offset: u64) -> io::Result<usize
     const BLOCK: usize = 4096;
     let skipped = (offset % BLOCK as u64) as usize;
     let len = (skipped + buffer.len()).next_multiple_of(BLOCK);
+    // Allocate one block more than needed, and use the part that starts at an aligned address.
     let mut memory = vec![0_u8; len + BLOCK];
     let start = memory.as_ptr().addr().wrapping_neg() % BLOCK;
     let blocks = &mut memory[start..start + len];
     let mut filled = 0;
+    // A read that ends inside a block has reached the end of the file.
     while filled < len && filled.is_multiple_of(BLOCK) {
         let at = offset - skipped as u64 + filled as u64;
         match rustix::io::retry_on_intr(|| rustix::io::pread(file, &mut blocks[filled..], at))? {
@@ -181,6 +184,7 @@ fn fsync_recursively(path: &Path) -> io::Result<()> {
 /// bcachefs and APFS use new blocks for each write. For FUSE, overlayfs and network file systems it is unknown.
 pub fn writes_in_place(file: &File) -> io::Result<bool> {
     on_linux!({
+        // The `statfs` magic numbers of ext2 to ext4, XFS and tmpfs.
         Ok(
             [0xEF53, 0x5846_5342, 0x0102_1994]
                 .contains(&(rustix::fs::fstatfs(file)?.f_type as u64)),

@@ -26,6 +26,7 @@ crate::config! {
 /// Returns a function that looks up the value of a `tls.` key in this configuration.
 pub fn values<T: Section>(keys: &T) -> impl Fn(&str) -> Option<String> + use<T> {
     let mut values = HashMap::new();
+    // `show` visits each key with its value as text.
     keys.show(&mut |key, value| {
         if key.name.starts_with("tls.") {
             values.extend(value.map(|value| (key.name, value)));
