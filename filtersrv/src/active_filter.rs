@@ -240,6 +240,7 @@ impl ActiveFilter {
 
     /// The filter's statistics. `uploaders` is the number of connections that uploaded it.
     pub(crate) fn stats(&self, uploaders: usize, now: Instant) -> FilterStats {
+        // An instance that is busy with a batch is reported with no memory, to avoid waiting for it.
         let memory = self
             .slot
             .try_lock()

@@ -74,7 +74,7 @@ pub(crate) struct BatchResult {
     pub(crate) mismatches: MismatchCounter,
     /// How the batch ended.
     pub(crate) end: BatchEnd,
-    /// Whether any message was decided.
+    /// Whether the batch made progress or failed. False only if it left even its first message undecided.
     decided: bool,
 }
 
@@ -137,6 +137,7 @@ impl BatchRunner {
 /// What a batch has collected so far.
 struct BatchProgress<'b> {
     body: &'b Bytes,
+    /// The byte ranges of the kept records in `body`.
     kept: Vec<(usize, usize)>,
     /// How many more messages may be kept.
     remaining: u64,
@@ -171,6 +172,8 @@ impl BatchProgress<'_> {
     }
 }
 
+/// Evaluates the records on the current thread, and updates the filter's statistics. `slot` holds the filter's
+/// WebAssembly instance between batches.
 fn run_batch(
     filter: &ActiveFilter,
     slot: &mut Option<Instance>,
@@ -196,6 +199,7 @@ fn run_batch(
     // Drop a used-up instance now, because it may hold much memory after a large body.
     slot.take_if(|instance| instance.is_spent());
     let decided = progress.counts.received() > 0 || !matches!(end, BatchEnd::Undecided(_));
+    // Remember for this queue where the filter failed, if it did. Repeated failures at one offset show a blocked queue.
     if decided && let Some(Ok(first)) = split_records(body.clone()).next() {
         let failed = if let BatchEnd::Failed { offset, .. } = end {
             Some(offset)
@@ -215,6 +219,8 @@ fn run_batch(
     }
 }
 
+/// Decides for each record whether to keep it, until a limit or an error ends the batch. The outer loop obtains a
+/// filter instance, and the inner loop uses it until it is spent: it has trapped, or its memory has grown too large.
 fn evaluate_records(
     filter: &ActiveFilter,
     slot: &mut Option<Instance>,
@@ -237,6 +243,7 @@ fn evaluate_records(
                 };
             }
         };
+        // The batch's time limit applies only after the first message, so that every batch makes progress.
         if progress.counts.received() > 0 && begin.elapsed() >= limits.batch {
             return BatchEnd::Undecided(offset);
         }
@@ -245,15 +252,19 @@ fn evaluate_records(
             Err(error) => return handle_start_failure(filter, progress, offset, &error),
         };
         // Processes messages until the instance must be replaced.
-        let mut last = Instant::now();
+        let mut message_start = Instant::now();
         while let Some(Ok(view)) = &next {
-            if progress.counts.received() > 0 && last.duration_since(begin) >= limits.batch {
+            if progress.counts.received() > 0 && message_start.duration_since(begin) >= limits.batch
+            {
                 return BatchEnd::Undecided(view.queue_offset());
             }
             if progress.remaining == 0 {
+                // Enough messages are kept. No timeout occurred, so clear the backoff of earlier timeouts.
                 filter.reset_backoff();
                 return BatchEnd::Undecided(view.queue_offset());
             }
+            // `limits.message` is set only when running inline. A slow message is then no failure, but is left for the
+            // thread pool.
             if limits.message.is_some() && evaluator.may_overrun(view) {
                 return BatchEnd::Undecided(view.queue_offset());
             }
@@ -266,8 +277,8 @@ fn evaluate_records(
             progress
                 .counts
                 .nanos
-                .push(now.duration_since(last).as_nanos() as u64);
-            last = now;
+                .push(now.duration_since(message_start).as_nanos() as u64);
+            message_start = now;
             let end = position + view.size();
             if let Some(end) =
                 record_verdict(filter, progress, view, (position, end), verdict, policy)
@@ -348,6 +359,7 @@ fn handle_start_failure(
     refusal: &Explained<InstanceError>,
 ) -> BatchEnd {
     let reason = format!("the filter does not start: {refusal}");
+    // Pause the filter only if its own start failed, not if the server is at its instance limit.
     if matches!(refusal.error, InstanceError::Start(_)) {
         filter.start_backoff(Instant::now(), offset, &reason);
         progress.counts.error = Some(format!("queue offset {offset}: {reason}"));

@@ -117,6 +117,7 @@ impl Compiler {
             .take_cached(hash)
             .or_else(|| self.engine.find(&hash).map(Ok))
         {
+            // Put a success back as the most recently used. A cached error is reported only once.
             if compiled.is_ok() {
                 compilations.cache(hash, compiled.clone());
             }

@@ -69,6 +69,8 @@ fn error_text(error: impl ToString) -> String {
 /// Compiles a module or an expression, and starts it with its parameters.
 async fn load(state: &State, command: &Command) -> Result<Command, String> {
     let header: LoadFilterRequest<'_> = command.header().map_err(error_text)?;
+    // An attachment binds the filter to a topic and group, and has its parameters. Without one, the module is only
+    // compiled.
     let attachment = header
         .attachment
         .map(|json| FilterAttachment::from_json(json.as_bytes()));
@@ -106,6 +108,7 @@ async fn load(state: &State, command: &Command) -> Result<Command, String> {
             .map_or_else(|| attachment.filter(), |_| attachment.name.clone());
         let mut filter = ActiveFilter::new(key, name.into(), compiled);
         filter.deployment = Some(Arc::new(Deployment::new(attachment.parameters)));
+        // Create an instance now, so that wrong parameters fail this request instead of the first message.
         let start = move || {
             let started = filter
                 .evaluator(&mut filter.slot().blocking_lock(), None)
@@ -134,8 +137,10 @@ fn still_compiling(command: &Command) -> Command {
 async fn evaluate(state: &State, command: &Command) -> Result<Command, String> {
     let header: JudgeMessagesRequest = command.header().map_err(error_text)?;
     let Some(mut filter) = state.deployed.get_and_touch(header.id) else {
+        // This code makes the broker load the filter again.
         return Ok(Command::response_to(command, response::QUERY_NOT_FOUND));
     };
+    // A dry run uses a copy, so that it neither counts in the filter's statistics nor pauses it.
     if command.ext.contains(DRY_RUN) {
         filter = Arc::new(filter.for_trial());
     }
@@ -153,6 +158,8 @@ async fn evaluate(state: &State, command: &Command) -> Result<Command, String> {
         .batches
         .run(&filter, command.body.clone(), max_kept)
         .await?;
+    // `has_started` means that the filter ran and failed on a message. The broker applies its error policy to that
+    // message.
     let failure = match batch.end {
         BatchEnd::Failed {
             reason,
@@ -176,9 +183,11 @@ async fn evaluate(state: &State, command: &Command) -> Result<Command, String> {
         .iter()
         .flat_map(|deployment| deployment.take_lines());
     let mut answer = Command::response_to(command, response::SUCCESS).with_header(&header);
+    // Tell the broker that it may omit message bodies from later requests.
     if !filter.reads_bodies {
         answer.ext.push(IGNORES_BODIES, "true");
     }
+    // Report the values whose type did not fit the expression.
     if let Some(report) = filter.code.mismatches(&batch.mismatches) {
         answer.ext.push(
             MismatchReport::FIELD,

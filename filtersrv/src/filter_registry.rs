@@ -99,6 +99,7 @@ impl FilterRegistry {
             upload.filter.hash() == info.hash && upload.filter.class_name == info.class_name
         };
         let Some(at) = entry.uploads.iter().position(same) else {
+            // The module is new. Ignore it only if it has no checksum and the uploader already gets a filter.
             let has_filter = !entry.uploads.is_empty();
             let is_served = |connection| {
                 matches!(
@@ -108,6 +109,7 @@ impl FilterRegistry {
             };
             return info.crc == 0 && info.connection.map_or(has_filter, is_served);
         };
+        // The module is known. Move it to the end, as the latest upload.
         let mut upload = entry.uploads.remove(at);
         upload.uploaded_at = now;
         upload.used_at = now;
@@ -131,6 +133,7 @@ impl FilterRegistry {
         if self.refresh_if_known(info, now) {
             return Ok(());
         }
+        // An entry with only a class name or a refusal also counts towards the limit.
         let in_use: usize = self
             .entries
             .values()
@@ -167,6 +170,7 @@ impl FilterRegistry {
         filter: &Arc<Filter>,
         now: Instant,
     ) -> Result<(), RegistryFull> {
+        // Take the old filters out unless the module is unchanged, and restore them if installing fails.
         let mut old = Vec::new();
         if let Some(entry) = self.entries.get_mut(&info.key)
             && !entry
@@ -248,7 +252,7 @@ impl FilterRegistry {
         let connection_upload = self
             .connections
             .get(&connection)
-            .and_then(|connection_upload| connection_upload.get(key))
+            .and_then(|uploads| uploads.get(key))
             .cloned();
         let Some(entry) = self.entries.get_mut(key) else {
             return FilterChoice::None(None);
@@ -286,8 +290,8 @@ impl FilterRegistry {
 
     /// Whether this connection has no filter of its own in use for a topic and group.
     pub(crate) fn lacks_upload(&self, connection: u64, key: &FilterKey) -> bool {
-        let connection_upload = self.connections.get(&connection);
-        connection_upload.is_none_or(|connection_upload| !connection_upload.contains_key(key))
+        let uploads = self.connections.get(&connection);
+        uploads.is_none_or(|uploads| !uploads.contains_key(key))
     }
 
     /// Forgets which filters this connection uploaded.
@@ -314,11 +318,10 @@ impl FilterRegistry {
         self.entries.retain(|_, entry| {
             !entry.uploads.is_empty() || now.saturating_duration_since(entry.used_at) < expiry
         });
-        for connection_upload in self.connections.values_mut() {
-            connection_upload.retain(|_, filter| !expired.iter().any(|g| Arc::ptr_eq(g, filter)));
+        for uploads in self.connections.values_mut() {
+            uploads.retain(|_, filter| !expired.iter().any(|g| Arc::ptr_eq(g, filter)));
         }
-        self.connections
-            .retain(|_, connection_upload| !connection_upload.is_empty());
+        self.connections.retain(|_, uploads| !uploads.is_empty());
         expired
     }
 

@@ -41,6 +41,8 @@ impl Service for Handler {
         answers: &mut Answers<'_>,
     ) {
         let state = &self.0;
+        // A proxy's gateway relays outside clients. Without access control here, they could read a protected broker's
+        // messages through this server.
         let is_from_gateway = source_of(answers.connection()).gateway_client.is_some();
         if is_from_gateway
             && state.access.is_none()

@@ -50,6 +50,7 @@ struct Pull {
     queue_id: i32,
     offset: i64,
     count: u32,
+    /// How long the broker may hold the pull as a long poll.
     suspend: Duration,
     /// The offset to commit for the group.
     commit: Option<i64>,
@@ -115,7 +116,8 @@ impl Offsets {
         self.answer(response::PULL_RETRY_IMMEDIATELY, Vec::new())
     }
 
-    /// If messages have been skipped, reports that progress instead of the failure.
+    /// Returns `failed`, unless the filter has already dropped messages. The consumer is then told to pull again from
+    /// the offset after them, so that the progress is not lost.
     fn or_progress(&self, failed: Answer) -> Answer {
         if self.progressed() {
             self.retry_immediately()
@@ -280,6 +282,7 @@ async fn needs_own_filter(state: &State, pull: &Pull) -> bool {
     if pull.commit.is_some() {
         return false;
     }
+    // If the connection has its own upload, that is used in either mode, so the broker need not be asked.
     let has_own = !state
         .registry
         .lock()
@@ -315,6 +318,7 @@ async fn filter_for(state: &State, pull: &Pull) -> Result<Arc<ActiveFilter>, Ans
         state.config.client_upload_filter_class_enable && needs_own_filter(state, pull).await;
     let deadline = tokio::time::Instant::now() + UPLOAD_WAIT;
     loop {
+        // Register for the notification before checking, so that no upload is missed in between.
         let uploaded = state.uploaded.notified();
         tokio::pin!(uploaded);
         uploaded.as_mut().enable();
@@ -356,6 +360,8 @@ fn missing_filter_remark(choice: &FilterChoice, key: &FilterKey) -> String {
     }
 }
 
+/// Pulls from the broker in rounds, until the filter keeps a message or there is another answer. If the rounds or their
+/// time run out, tells the consumer to pull again from the offset reached.
 async fn pull_until_match(
     state: &State,
     pull: &Pull,
@@ -374,6 +380,7 @@ async fn pull_until_match(
         if round > 0 && elapsed >= MAX_ROUNDS_TIME {
             break;
         }
+        // Only the first round may use the consumer's full long-poll time.
         let suspend = if round == 0 {
             pull.suspend
         } else {
@@ -413,6 +420,8 @@ enum Step {
     Answer(Answer),
 }
 
+/// Runs the messages in the broker's answer through the filter, and advances `offsets` past those that it has kept or
+/// dropped.
 async fn handle_broker_answer(
     state: &State,
     pull: &Pull,
@@ -445,7 +454,8 @@ async fn handle_broker_answer(
     };
     (offsets.min, offsets.max) = (header.min_offset, header.max_offset);
     if code != response::SUCCESS {
-        // First report the skipped messages. The consumer's next pull gets this answer again.
+        // The broker has no messages. If earlier rounds dropped some, report that progress first. The consumer's next
+        // pull gets this answer again.
         return Step::Answer(if offsets.progressed() {
             offsets.retry_immediately()
         } else {
@@ -477,6 +487,7 @@ async fn handle_broker_answer(
             None
         }
         BatchEnd::Undecided(next) => {
+            // The batch stopped early, because its time was up or it has kept enough messages.
             offsets.next = next;
             None
         }
@@ -498,6 +509,7 @@ async fn handle_broker_answer(
             )))
         }
     };
+    // Deliver kept messages even after a failure. The next pull then starts at the failed message.
     match failed {
         _ if !batch.kept.is_empty() => Step::Answer(offsets.answer(response::SUCCESS, batch.kept)),
         Some(failed) => Step::Answer(offsets.or_progress(failed)),
@@ -518,10 +530,11 @@ fn broker_request(
     pull: &Pull,
     (offset, count): (i64, u32),
     suspend: Duration,
-    first: bool,
+    is_first_round: bool,
 ) -> Command {
     let as_consumer_group = state.config.pull_as_own_group;
-    let commit = pull.commit.filter(|_| first && as_consumer_group);
+    // Commit the consumer's offset only once, and never for the filter server's shared group.
+    let commit = pull.commit.filter(|_| is_first_round && as_consumer_group);
     let header = PullMessageRequest {
         consumer_group: if as_consumer_group {
             &pull.key.group
@@ -532,6 +545,7 @@ fn broker_request(
         queue_id: pull.queue_id,
         queue_offset: offset,
         max_msg_nums: count as i32,
+        // The last three flags: has a subscription, no class filter, no lite pull.
         sys_flag: pull_flag::build(commit.is_some(), !suspend.is_zero(), true, false, false),
         commit_offset: commit.unwrap_or(0),
         suspend_timeout_millis: suspend.as_millis() as i64,

@@ -162,6 +162,7 @@ impl Registration {
         let header = RegisterFilterServerRequest {
             filter_server_addr: self.address(),
         };
+        // `JUDGES` tells the broker that this server can evaluate messages with the filters that operators deploy.
         let command = Command::request_with(request::REGISTER_FILTER_SERVER, &header)
             .with_ext(JUDGES, "true");
         let failed = |error: CallError| error.to_string();
@@ -207,6 +208,7 @@ impl Registration {
             consumer_group: "FILTERSRV_CONSUMER",
             topic: "SELF_TEST_TOPIC",
             max_msg_nums: 1,
+            // Only the flag "has a subscription" is set.
             sys_flag: pull_flag::build(false, false, true, false, false),
             subscription: Some("*"),
             ..PullMessageRequest::default()

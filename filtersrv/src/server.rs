@@ -171,12 +171,15 @@ impl FilterServer {
 }
 
 impl State {
-    /// Registers this server's port in the process-wide table of local servers, for as long as the result lives.
+    /// Lets clients in this process dial the listening socket instead of the advertised address, which may work only
+    /// from outside. The registration lasts as long as the result lives.
     fn register_port(&self, listening: SocketAddr) -> Arc<LocalServer> {
         let advertised = self.registration.address().to_owned();
         let ip = advertised.parse::<SocketAddr>().ok().map(|addr| addr.ip());
-        let ip_in_rules = ip.filter(|_| self.access.is_some());
-        LocalServer::register(listening, ip_in_rules, move |address| address == advertised)
+        // With access control, they prefer the advertised IP to loopback, so that they do not gain the rights that
+        // address rules grant to loopback.
+        let acl_ip = ip.filter(|_| self.access.is_some());
+        LocalServer::register(listening, acl_ip, move |address| address == advertised)
     }
 
     fn spawn_tasks(self: &Arc<Self>, repository: Option<Arc<Repository>>) {

@@ -68,6 +68,7 @@ pub(crate) fn upload(state: &Arc<State>, command: &Command, answers: &mut Answer
         topic: header.topic.into(),
         group: header.consumer_group.into(),
     };
+    // Repository mode: only the class name is registered, and the body is ignored.
     if !state.config.client_upload_filter_class_enable {
         return match register_class(state, &key, header.class_name) {
             Ok(()) => answers.answer(id, Command::response(id, response::SUCCESS)),
@@ -108,6 +109,7 @@ fn check_body(header: &RegisterMessageFilterClassRequest<'_>, body: &[u8]) -> Re
         );
     }
     let crc = body_crc(body);
+    // A checksum of 0 means that the client has sent none.
     if header.class_crc != 0 && header.class_crc != crc {
         return Err(format!(
             "registerFilterClass error: classCRC is {}, but that of the body is {crc}",
@@ -117,6 +119,8 @@ fn check_body(header: &RegisterMessageFilterClassRequest<'_>, body: &[u8]) -> Re
     Ok(())
 }
 
+/// Answers at once if the filter is already in use, since consumers repeat their upload periodically. Otherwise
+/// compiles and installs it.
 async fn process_upload(state: &State, upload: Upload, responder: Responder) {
     let hash = hash_of(&upload.body).await;
     let info = UploadInfo {
@@ -128,8 +132,8 @@ async fn process_upload(state: &State, upload: Upload, responder: Responder) {
     };
     let known = {
         let mut registry = state.registry.lock();
-        // Checked under the lock. When a connection closes, it is first marked as closed and then removed from the
-        // registry, so its upload cannot remain there.
+        // Do not register an upload for a closed connection, because nothing would remove it. Checking under the lock
+        // is enough: a connection is marked as closed before it is removed from the registry.
         !upload.connection.is_closed() && registry.refresh_if_known(&info, Instant::now())
     };
     if known {

@@ -29,6 +29,7 @@ pub(crate) fn merge_segments(module: &[u8]) -> Option<Vec<u8>> {
                 return Some(joined);
             }
             other => {
+                // A section's range excludes its header, so the next section starts where this one ends.
                 section_start = other
                     .as_section()
                     .map_or(section_start, |(_, range)| range.end)

@@ -41,6 +41,7 @@ pub(crate) fn check(module: &[u8], config: &EngineConfig) -> Result<(), CompileE
                 }
             }
             Payload::FunctionSection(section) => {
+                // Imported functions have the lowest indexes, so the first function body comes after them.
                 function_index = signatures.functions.len();
                 for kind in section {
                     signatures
@@ -105,6 +106,7 @@ impl Signatures {
         for local in body.get_locals_reader()? {
             locals += u64::from(local?.0);
         }
+        // The stack of enclosing blocks. The outermost is the function itself.
         let mut labels = vec![Label {
             values: results,
             is_loop: false,
@@ -117,6 +119,7 @@ impl Signatures {
                     .and_then(|position| labels.get(position))
                     .map_or(0, |label| label.values)
             };
+            // Each instruction costs one unit, plus the extra cost that its arm returns.
             effort += 1 + match operator? {
                 Operator::LocalGet { .. }
                 | Operator::LocalSet { .. }
@@ -140,6 +143,7 @@ impl Signatures {
                 Operator::Loop { blockty } => {
                     (blocks, loop_depth) = (blocks + 1, loop_depth + 1);
                     let arity = self.block_arity(blockty);
+                    // A branch to a loop passes the loop's parameters, and one to any other block passes the results.
                     labels.push(Label {
                         values: arity.0,
                         is_loop: true,
@@ -172,7 +176,8 @@ impl Signatures {
                 break;
             }
         }
-        // Where branches meet, each local in use may need a new value.
+        // Where branches meet, each local in use may need a new value. Charge 1/16 unit for each pair of a used local
+        // and a basic block.
         Ok(effort + locals.min(local_uses) * blocks / 16)
     }
 }

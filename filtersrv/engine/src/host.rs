@@ -56,6 +56,7 @@ impl LogLimit {
 /// The data that belongs to one instance.
 pub(crate) struct Host {
     pub(crate) context: FilterContext,
+    /// The parameters and log buffer of a filter that an operator has deployed. `None` for a consumer's upload.
     pub(crate) deployment: Option<Arc<Deployment>>,
     message: Option<MessageView<Bytes>>,
     /// How many bytes of the body the filter has copied, capped at the body's length.
@@ -171,6 +172,7 @@ impl Host {
             .as_deref()
     }
 
+    /// The host function `number`: the numeric field of the message that `selector` names, or an ABI error code.
     fn number(&mut self, selector: i32) -> Result<i64, i32> {
         use abi::number as n;
         if selector == n::BODY_LEN {
@@ -217,6 +219,7 @@ impl MemoryLimit {
 
 /// Limits for the growth of one instance.
 pub(crate) struct Limits {
+    /// This instance's part of the memory budget that all instances share.
     pub(crate) reservation: Reservation,
     /// Set when the budget granted memory but allocating it failed.
     pub(crate) grow_failed: bool,
@@ -334,6 +337,7 @@ fn parameter<'h>(
     deployment.parameter(name).ok_or(abi::ABSENT)
 }
 
+/// Looks up a named value, parses it as `T`, and writes it to the guest address `out`. Returns 0 or an ABI error code.
 fn lookup_number<T: std::str::FromStr>(
     memory: &mut [u8],
     host: &mut Host,
@@ -352,6 +356,8 @@ fn lookup_number<T: std::str::FromStr>(
     }
 }
 
+/// The host function `text`: copies the text that `selector` names to the guest. Returns its full length or an ABI
+/// error code.
 fn text(memory: &mut [u8], host: &mut Host, selector: i32, out: i32, capacity: i32) -> i32 {
     use abi::text as t;
     let context = &host.context;
@@ -373,6 +379,7 @@ fn text(memory: &mut [u8], host: &mut Host, selector: i32, out: i32, capacity: i
     let mut id = [0; MAX_ID_LEN];
     let mut address = String::new();
     let value = match selector {
+        // For a retried message, a deployed filter sees the topic that it is attached to, not the retry topic.
         t::TOPIC if host.deployment.is_some() && message.topic().starts_with(RETRY_PREFIX) => {
             Some(&*context.topic)
         }
@@ -401,6 +408,8 @@ fn text(memory: &mut [u8], host: &mut Host, selector: i32, out: i32, capacity: i
     })
 }
 
+/// The host function `body`: copies the body from byte `from` to the guest. Returns the number of bytes copied or an
+/// ABI error code.
 fn body(memory: &mut [u8], host: &mut Host, from: i32, out: i32, length: i32) -> i32 {
     let Some(out) = guest_slice_mut(memory, out, length) else {
         return abi::BAD_POINTER;
@@ -421,6 +430,7 @@ fn body(memory: &mut [u8], host: &mut Host, from: i32, out: i32, length: i32) ->
     copied as i32
 }
 
+/// The host function `log`. Two special levels pass the text of the filter's error or panic to the host.
 fn log(host: &mut Host, level: i32, bytes: &[u8]) {
     if level == abi::ERROR_TEXT {
         host.error_text = (!bytes.is_empty()).then(|| sanitize_line(bytes));
@@ -429,6 +439,7 @@ fn log(host: &mut Host, level: i32, bytes: &[u8]) {
     if level == abi::PANIC_TEXT {
         host.panic_text = Some(sanitize_line(bytes));
     }
+    // In a test run, an observer collects the lines instead of the server's log.
     if let Some(deployment) = &host.deployment
         && let Some(observer) = &deployment.observer
     {
@@ -463,7 +474,7 @@ fn read_utf16_string(memory: &[u8], at: i32) -> Option<String> {
         .map(|pair| u16::from_le_bytes([pair[0], pair[1]]));
     Some(
         char::decode_utf16(units)
-            .map(|guest| guest.unwrap_or(char::REPLACEMENT_CHARACTER))
+            .map(|decoded| decoded.unwrap_or(char::REPLACEMENT_CHARACTER))
             .collect(),
     )
 }

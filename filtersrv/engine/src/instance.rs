@@ -49,12 +49,15 @@ impl Instance {
         host.deployment = deployment;
         let mut store = Store::new(&engine.wasm, host);
         store.limiter(|host| &mut host.limits);
+        // Wasmtime calls this when the granted epochs (ticks of 1 ms) have passed. Grant more unless the CPU time is
+        // used up.
         store.epoch_deadline_callback(|mut store| {
             let more = store.data_mut().time.check();
             Ok(more.map_or(UpdateDeadline::Interrupt, UpdateDeadline::Continue))
         });
         let ticks = store.data_mut().time.begin_call();
         store.set_epoch_deadline(ticks);
+        // The epoch advances only while such a guard exists.
         let _ticker_guard = engine.ticker.keep_ticking();
         let filter = initialise(compiled, &mut store);
         store.data_mut().end_call();
@@ -233,6 +236,7 @@ fn take_error_text(failure: &Failure, host: &mut Host) -> Option<String> {
         .take_if(|_| matches!(failure, Failure::Guest(_)))
 }
 
+/// Converts wasmtime's error. Adds the filter's panic text, and the memory limit that it ran into, if there are any.
 fn classify_failure(error: &wasmtime::Error, host: &mut Host) -> Failure {
     if let Some(failure) = error.downcast_ref::<Failure>() {
         return failure.clone();

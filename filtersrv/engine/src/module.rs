@@ -115,6 +115,8 @@ pub(crate) fn validate(module: &[u8], config: &EngineConfig) -> Result<(), Compi
     if Parser::is_component(module) {
         return Err(CompileError::Component);
     }
+    // An exceeded limit is reported before validation, which may be slow. A parse error is reported after it, because
+    // validation can name an unsupported feature.
     let limits_checked = check_limits(module, config);
     if let Err(limit @ CompileError::Limit { .. }) = limits_checked {
         return Err(limit);
@@ -123,6 +125,7 @@ pub(crate) fn validate(module: &[u8], config: &EngineConfig) -> Result<(), Compi
         return Err(needed_feature(module).unwrap_or_else(|| invalid(&error)));
     }
     limits_checked?;
+    // Reject a module that would take too long to compile.
     effort::check(module, config)?;
     check_interface(module)
 }
@@ -200,6 +203,7 @@ fn check_limits(module: &[u8], config: &EngineConfig) -> Result<(), CompileError
 
 /// Checks imports and exports of a valid module.
 fn check_interface(module: &[u8]) -> Result<(), CompileError> {
+    // First collect the types, the type index of each function, and the exports. Imports are checked on the way.
     let mut types: Vec<Option<FuncType>> = Vec::new();
     let mut functions: Vec<u32> = Vec::new();
     let mut imports_wasi = false;
@@ -238,7 +242,8 @@ fn check_interface(module: &[u8]) -> Result<(), CompileError> {
             _ => {}
         }
     }
-    let function = |name: &str| {
+    // Then check that the exports of the filter ABI exist and have the right signatures.
+    let exported_signature = |name: &str| {
         let (_, _, index) = exports
             .iter()
             .find(|(export, kind, _)| export == name && *kind == ExternalKind::Func)?;
@@ -248,16 +253,17 @@ fn check_interface(module: &[u8]) -> Result<(), CompileError> {
     let is_exported = |name: &str| exports.iter().any(|(export, _, _)| export == name);
     let returns_i32 = |f: &FuncType| f.params().is_empty() && f.results() == [ValType::I32];
     let missing = |expected| CompileError::MissingExport { expected };
-    if function(abi::MARKER).is_none() {
+    if exported_signature(abi::MARKER).is_none() {
         return Err(missing(
             "the function \"minimq_filter_abi_1\", the mark of its ABI",
         ));
     }
-    if !function(abi::FILTER).is_some_and(returns_i32) {
+    if !exported_signature(abi::FILTER).is_some_and(returns_i32) {
         return Err(missing("\"filter\" as a function () -> i32"));
     }
     let is_bare = |f: &FuncType| f.params().is_empty() && f.results().is_empty();
-    let has_wrong_type = |name: &&str| is_exported(name) && !function(name).is_some_and(is_bare);
+    let has_wrong_type =
+        |name: &&str| is_exported(name) && !exported_signature(name).is_some_and(is_bare);
     if abi::SET_UP.iter().any(has_wrong_type) {
         return Err(missing(
             "\"_initialize\" and \"__wasm_call_ctors\", if at all, as functions () -> ()",
@@ -269,7 +275,7 @@ fn check_interface(module: &[u8]) -> Result<(), CompileError> {
             "\"_initialize\" instead of \"_start\": build it as a library, in Go with -buildmode=c-shared",
         ));
     }
-    if is_exported(abi::INIT) && !function(abi::INIT).is_some_and(returns_i32) {
+    if is_exported(abi::INIT) && !exported_signature(abi::INIT).is_some_and(returns_i32) {
         return Err(missing("\"init\", if at all, as a function () -> i32"));
     }
     let is_memory = |(name, kind, _): &(String, ExternalKind, u32)| {

@@ -67,6 +67,7 @@ fn build_index(text: &[u8], spans: &mut Vec<PropertySpan>) {
     spans.clear();
     let mut begin = 0;
     let mut name_end = None;
+    // Records one pair, unless its name or its value is empty.
     let mut end_piece = |begin: u32, name_end: Option<u32>, end: u32| {
         if let Some(name_end) = name_end
             && begin < name_end
@@ -101,6 +102,7 @@ fn for_each_separator(text: &[u8], mut visit: impl FnMut(usize, u8)) {
     let (words, rest) = text.as_chunks::<8>();
     let mut begin = 0;
     for block in words.chunks(8) {
+        // Bit N is set if byte N of the block may be a separator.
         let mut found = block
             .iter()
             .rev()

@@ -85,6 +85,9 @@ impl TimeLimit {
         }
     }
 
+    /// The calculation of `check`. CPU time is not read when a call begins, so the call's usage is the larger of two
+    /// lower bounds: the CPU time since measuring started less what earlier calls may have used, and the CPU time since
+    /// this call's first check.
     fn remaining_ticks(&mut self, elapsed: Duration, cpu_now: Duration) -> Option<u64> {
         // The CPU time of earlier calls is unknown, but cannot exceed the wall-clock time before this call began.
         let earlier_calls = elapsed.saturating_sub(self.min_call_duration);

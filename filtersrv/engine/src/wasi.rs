@@ -68,6 +68,7 @@ fn zero(memory: &mut [u8], at: i32, length: i32) -> Option<()> {
     guest_slice_mut(memory, at, length).map(|out| out.fill(0))
 }
 
+/// Implements `args_sizes_get` and `environ_sizes_get`: writes 0 to both output pointers.
 fn empty_list(mut guest: Guest<'_>, count: i32, bytes: i32) -> i32 {
     errno(&mut guest, |memory, _| {
         zero(memory, count, 4).and(zero(memory, bytes, 4))
@@ -89,6 +90,8 @@ fn poll(mut guest: Guest<'_>, _subscriptions: i32, _events: i32, _count: i32, ou
     errno(&mut guest, |memory, _| zero(memory, out, 4))
 }
 
+/// Implements `fd_write`. `buffers` points to `count` pairs of a 32-bit address and length, and `out` receives the
+/// number of bytes written.
 fn write(mut guest: Guest<'_>, file: i32, buffers: i32, count: i32, out: i32) -> i32 {
     let stream = match file {
         1 => Stream::Output,
