@@ -1,5 +1,9 @@
 //! `Call`: the context of one gRPC call to the proxy. It has the client's identity and deadline, sends requests to
 //! brokers on the client's behalf, and looks up topic routes.
+//!
+//! A client's *slot* is its registration on one connection. It lasts only as long as the client's calls, until a broker
+//! allows a request that needs a right. That *admits* the client, and the slot stays. A *suspect* broker has failed
+//! recently, and is avoided where there is a choice.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -62,6 +66,7 @@ impl Call {
         Ok(Self {
             context: connection.context.clone(),
             session,
+            // End a little before the client gives up, so that it learns the reason for a failure.
             deadline: Instant::now()
                 + (time - connection.context.timings.deadline_margin.min(time / 10)),
             responses: connection.responses.clone(),
@@ -109,11 +114,12 @@ impl Call {
             request.code,
             request::SEND_MESSAGE_V2 | request::SEND_BATCH_MESSAGE
         ) {
-            // JSON would have to escape the separators of the properties.
+            // Sends use binary headers, because JSON would have to escape the separators of the properties.
             request.serialize = SerializeType::Rocketmq;
         } else {
             request.ext.push(SDK_CLIENT, &member.identity.client_id);
         }
+        // Without a `Telemetry` stream, this proxy cannot pass the broker's requests on to the client.
         if request.code == request::HEART_BEAT && member.activity.lock().stream.is_none() {
             request.ext.push(SDK_WITHOUT_STREAM, "true");
         }
@@ -129,7 +135,8 @@ impl Call {
         address: &Arc<str>,
         request: Command,
     ) -> impl Future<Output = Result<Command>> {
-        // A describe request without a topic needs no right, so its success must not admit the client.
+        // `DESCRIBE_FOR_SDK` queries settings. Without a topic it needs no right, so its success must not admit the
+        // client.
         let needs_right =
             request.code != request::DESCRIBE_FOR_SDK || request.ext.contains("topic");
         let room = self.context.connector.check_room_for(request.body.len());
@@ -169,6 +176,7 @@ impl Call {
         if let Some(slot) = &self.slot {
             match result {
                 Err(refusal) if refusal.code == code::UNAUTHORIZED => slot.record_refusal(),
+                // Other errors prove nothing about the credentials. A long poll that ended empty counts as a success.
                 Err(refusal) if refusal.broker_code != Some(POLLING_TIMEOUT) => {}
                 _ => {
                     slot.set_authenticating_broker(address);
@@ -202,6 +210,7 @@ impl Call {
         request: Command,
     ) -> Result<Command> {
         let mut route = self.route(topic).await?;
+        // The cached route may be older than the broker, so bypass the cache.
         if route.broker(broker).is_none() {
             route = Box::pin(self.fetch_route(topic, Duration::ZERO)).await?;
         }
@@ -231,6 +240,7 @@ impl Call {
         }
     }
 
+    /// Fetches the route from a name server, unless another call has just done so.
     pub(crate) async fn fresh_route(&self, topic: &str) -> Result<Arc<Route>> {
         self.fetch_route(topic, self.context.timings.shared_fetch)
             .await
@@ -265,6 +275,8 @@ impl Call {
             sleep(self.context.timings.retry_backoff).await;
             return Box::pin(self.fresh_route(topic)).await.map_err(|_| refusal);
         }
+        // The codes up to `UNAUTHORIZED` blame the request or its credentials. Higher ones, such as forbidden, not
+        // found and server errors, may come from a stale route.
         if refusal.code > code::UNAUTHORIZED {
             self.context.routes.refresh_in_background(topic);
         }

@@ -50,6 +50,7 @@ fn queue(
     id: i32,
 ) -> MessageQueue {
     let reads = id < broker.read_queues;
+    // The id -1 means any queue, which is writable if the broker has a write queue.
     let writes = id.max(0) < broker.write_queues;
     MessageQueue {
         topic: topic.clone(),
@@ -76,7 +77,9 @@ pub(crate) async fn route(call: &Call, request: QueryRouteRequest) -> Result<Que
     let topic = &*call.topic(&request.topic)?;
     check_echoed_fields(&request.topic, &request.endpoints)?;
     refresh_route(call, topic).await;
+    // A broker checks the client's rights, and reports which message types the topic accepts.
     let (route, description) = call.refresh_description(topic).await?;
+    // If the client's initial settings were just refused, repeat that refusal here, where the Java SDK reports it.
     call.context
         .refused_starts
         .check(&call.session.member.identity, &request.topic)?;

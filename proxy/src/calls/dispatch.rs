@@ -59,6 +59,7 @@ pub(crate) async fn handle_call(
     let time = context.timings.request_read_timeout;
     let mut requests = RequestReader::new(body, limit(), encoding);
     let read = tokio::time::timeout(time, async {
+        // Before refusing an oversized send, ask the brokers whether they have raised their limit.
         if let ("SendMessage", Ok(call)) = (method, &call)
             && requests.announces_oversized().await?
         {
@@ -68,6 +69,7 @@ pub(crate) async fn handle_call(
         requests.read_single(&context.memory).await
     });
     let too_slow = |_| malformed_request(format!("it has not ended in {} s", time.as_secs_f64()));
+    // `charge` counts the request against the proxy's memory limit until it is dropped.
     let (bytes, mut charge) = read.await.map_err(too_slow)??;
     let call = call?;
     // This future would be as large as the largest handler's. So all handlers are boxed except the small one for
@@ -82,6 +84,7 @@ pub(crate) async fn handle_call(
             ));
         }
         "ChangeInvisibleDuration" => {
+            // The response echoes the receipt handle, so it is about as large as the request.
             call.responses.check_room_for(bytes.len())?;
             let response = Box::pin(settle::change_invisible_duration(&call, decode(bytes)?)).await;
             return Ok((code_of(&response.status), responses.unary(&response)));
@@ -104,6 +107,7 @@ pub(crate) async fn handle_call(
         "NotifyClientTermination" => {
             responses.unary(&Box::pin(membership::terminate(&call, decode(bytes)?)).await?)
         }
+        // Only `SyncLiteSubscription` is left.
         _ => {
             return Err(Refusal::new(
                 code::NOT_IMPLEMENTED,

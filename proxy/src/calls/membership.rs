@@ -88,6 +88,7 @@ impl Call {
         let mut refusal = Refusal::transient("no broker has a master now");
         masters.sort_by_cached_key(|address| self.context.routes.is_suspect(address));
         for (at, address) in masters.iter().enumerate() {
+            // Only the last master may use all the remaining time.
             let call = if at + 1 < masters.len() {
                 self.with_short_timeout()
             } else {
@@ -190,6 +191,7 @@ impl Call {
             topic: Some(topic),
             ..Default::default()
         };
+        // The brokers that allow automatic creation are those that have the template topic.
         let template = self.fresh_route(name::AUTO_CREATE_TOPIC).await?;
         let masters = self.context.routes.masters_for_new_topic(&template);
         let is_retry_or_dlq = name::group_of_dlq_topic(topic)
@@ -208,7 +210,8 @@ impl Call {
             )
         };
         if is_retry_or_dlq || masters.is_empty() {
-            // Only a client with the permission learns that the topic is missing.
+            // The topic cannot be created. Let a broker check the client's rights first, so that only a permitted
+            // client learns that the topic is missing.
             self.describe_at(self.context.routes.local_cluster_masters().await?, &query)
                 .await?;
         } else {
@@ -266,6 +269,7 @@ impl Call {
         Ok((route, description))
     }
 
+    /// Reserves memory for a topic or filter of `len` bytes, within both the client's limit and the proxy's.
     fn charge_subscription(&self, len: usize) -> Result<[Charge; 2]> {
         self.context
             .memory
@@ -414,10 +418,10 @@ impl Call {
                 join_all(masters.map(|address| call.call_broker(address, request.clone()))).await
             }
         };
-        let is_allowed = answers.iter().any(Result::is_ok);
+        let any_succeeded = answers.iter().any(Result::is_ok);
         let refusals = answers.into_iter().filter_map(Result::err);
         let mut decisive =
-            refusals.filter(|refusal| !is_allowed || refusal.code == code::UNAUTHORIZED);
+            refusals.filter(|refusal| !any_succeeded || refusal.code == code::UNAUTHORIZED);
         decisive.next().map_or(Ok(()), Err)
     }
 
@@ -458,8 +462,10 @@ fn ignore_unless_unauthorized(result: Result<()>) -> Result<()> {
 }
 
 pub(crate) async fn heartbeat(call: &Call, heartbeat: HeartbeatRequest) -> Result<Outcome> {
+    // This proxy may not know all topics of a consumer, so notify the masters without a known topic too.
     call.broadcast_heartbeat(&heartbeat).await;
     let data = call.heartbeat_data();
+    // A client is admitted once a broker has allowed one of its calls on this connection.
     let is_admitted = call.slot.as_ref().is_some_and(|slot| slot.is_admitted());
     if !is_admitted && data.consumer_data_set.is_empty() && data.producer_data_set.is_empty() {
         // No broker knows this client yet, but one has to check its account.
@@ -495,8 +501,8 @@ pub(crate) async fn terminate(call: &Call, termination: HeartbeatRequest) -> Res
             .map(|consumer| &*consumer.group_name),
     };
     let request = Command::request_with(request::UNREGISTER_CLIENT, &header);
-    // Unless a broker has authenticated the call, it may come from anybody who knows the client id. The client then
-    // stays registered until its session ends.
+    // Forget the client only if a broker has accepted the call, since anybody who knows the client id could send it.
+    // Otherwise the client stays registered until its session ends.
     if let Err(refusal) = call.call_all(masters.iter(), None, request).await {
         return ignore_unless_unauthorized(Err(refusal)).map(|()| success());
     }
@@ -513,6 +519,7 @@ pub(crate) async fn terminate(call: &Call, termination: HeartbeatRequest) -> Res
             )
         });
     }
+    // Clear the client's topics. Changing `terminations` ends its waiting receive calls.
     let mut activity = call.session.member.activity.lock();
     *activity = Activity {
         terminations: activity.terminations + 1,

@@ -58,6 +58,7 @@ struct ReceiveRequest {
     /// The tag filter, applied again here because brokers compare only hashes of tags. Kept as text, which is much
     /// smaller than a parsed list.
     tags: Option<String>,
+    /// Whether the broker keeps extending the invisible time. True for push consumers, false for simple consumers.
     auto_renew: bool,
     invisible_ms: i64,
     /// The pop request for brokers. Each poll sets its own `pollTime`.
@@ -66,6 +67,8 @@ struct ReceiveRequest {
     _charge: RequestCharge,
 }
 
+/// Validates the call, records the subscription, waits for messages, and returns them as a response stream. `charge` is
+/// the request's share of the proxy's memory limit.
 pub(crate) async fn receive(
     call: Call,
     mut request: ReceiveMessageRequest,
@@ -78,6 +81,7 @@ pub(crate) async fn receive(
         .long_polling_timeout
         .as_ref()
         .map(|time| Duration::from_millis(time.ms().max(0) as u64));
+    // Stop waiting early enough to answer before the call's deadline.
     let wait = requested
         .unwrap_or(call.context.timings.max_receive_wait)
         .min(call.context.timings.max_receive_wait)
@@ -93,6 +97,7 @@ pub(crate) async fn receive(
     let receive = Arc::new(validate_request(call, &request, topic, charge)?);
     let call = &receive.call;
     let filter = filter_of(&request.filter_expression);
+    // `ensure_subscribed` returns whether the subscription is new or changed.
     if call
         .ensure_subscribed(&receive.group, &receive.topic, filter, receive.auto_renew)
         .await?
@@ -106,13 +111,16 @@ pub(crate) async fn receive(
         .stopping
         .run_until_cancelled(wait_for_messages(&receive, &broker, until))
         .await;
+    // `None` if the proxy is stopping or no message has arrived.
     match batch.transpose()?.flatten() {
         Some(mut batch) => {
+            // Fails if clients have too many unread response bytes. Dropping the batch then releases its messages.
             call.responses.check_room()?;
             let mut parts = batch.encode().into_iter();
             if batch.encoded.is_empty() {
                 return Err(no_message());
             }
+            // The stream owns the batch, which counts as delivered only when the last part has been taken.
             let frames = std::iter::from_fn(move || {
                 let part = parts.next();
                 if part.is_none() {
@@ -169,6 +177,7 @@ fn validate_request(
         let limit = call.context.config.grpc.max_waiting;
         Refusal::new(code::TOO_MANY_REQUESTS, format!("{limit} calls wait for messages at the proxy, no more are allowed (grpcMaxWaitingReceives)"))
     })?;
+    // `queue_id: -1` means any queue, and `init_mode: 1` starts a new group at the end of the queues.
     let header = PopMessageRequest {
         consumer_group: group,
         topic: &topic,
@@ -206,6 +215,7 @@ async fn wait_for_messages(
 ) -> Result<Option<ReceivedBatch>> {
     let call = &receive.call;
     let topic = &*receive.topic;
+    // This counter changes when the client announces its shutdown, which ends the wait.
     let terminations = || call.session.member.activity.lock().terminations;
     let mut route = call.route(topic).await?;
     let initial_terminations = terminations();
@@ -213,6 +223,7 @@ async fn wait_for_messages(
     loop {
         call.responses.check_room()?;
         if route.brokers.is_empty() {
+            // The topic has no route. `describe` creates the topic if the brokers allow that.
             (route, _) = call.describe(topic, None).await?;
         }
         let mut brokers: Vec<_> = route
@@ -232,23 +243,25 @@ async fn wait_for_messages(
                 .master()
                 .is_ok_and(|address| !call.context.routes.is_suspect(address))
         };
-        let poll = match brokers.len() {
+        // With several brokers, first ask each without waiting, then poll each briefly.
+        let poll_time = match brokers.len() {
             1 => call.context.timings.poll,
             _ if is_first_round => Duration::ZERO,
             _ => call.context.timings.short_poll,
         };
+        // Skip brokers that have no master or have failed recently, unless no others are left.
         if brokers.iter().any(is_healthy) {
             brokers.retain(is_healthy);
         }
         let mut refusal = None;
-        let mut has_answer = false;
+        let mut has_empty_answer = false;
         for broker in brokers {
             if terminations() != initial_terminations {
                 return Ok(None);
             }
             // Stop near the deadline: even a poll without waiting takes time at a broker that scans a backlog, and
             // several such polls add up.
-            if has_answer
+            if has_empty_answer
                 && Instant::now() >= until
                 && call.time_left() < call.context.timings.receive_margin
             {
@@ -257,12 +270,12 @@ async fn wait_for_messages(
             match pop(
                 receive,
                 broker,
-                poll.min(until.saturating_duration_since(Instant::now())),
+                poll_time.min(until.saturating_duration_since(Instant::now())),
             )
             .await
             {
                 Ok(Some(batch)) => return Ok(Some(batch)),
-                Ok(None) => has_answer = true,
+                Ok(None) => has_empty_answer = true,
                 // The client has announced its termination, perhaps through another proxy.
                 Err(failed) if failed.broker_code == Some(response::CONSUMER_NOT_ONLINE) => {
                     return Ok(None);
@@ -270,7 +283,8 @@ async fn wait_for_messages(
                 Err(failed) => refusal = Some(failed),
             }
         }
-        // The client may know a newer route, from another proxy.
+        // No broker had messages. Refetch the route if it may be stale: the client has named an unknown broker (perhaps
+        // from another proxy's newer route), a refusal suggests it, or no broker is readable.
         let is_requested_unknown = is_first_round
             && !requested_broker.is_empty()
             && route.broker(requested_broker).is_none();
@@ -278,13 +292,15 @@ async fn wait_for_messages(
         if (is_requested_unknown
             || refusal
                 .as_ref()
-                .map_or(!has_answer, Refusal::suggests_stale_route))
+                .map_or(!has_empty_answer, Refusal::suggests_stale_route))
             && let Some(changed) = call.changed_route(topic, &route).await
         {
             route = changed;
             continue;
         }
-        route = match (has_answer, Instant::now() < until) {
+        // Poll again while there is time. If no broker answered, `retry_route` backs off first, or fails if the refusal
+        // is permanent.
+        route = match (has_empty_answer, Instant::now() < until) {
             (true, true) => call.route(topic).await?,
             // A broker that refuses for good must not look like an empty one.
             (true, false) => {
@@ -301,6 +317,8 @@ async fn wait_for_messages(
     }
 }
 
+/// Polls one broker, which waits for up to `poll`. Returns `None` if it has no messages. A broker that answers too late
+/// is marked as suspect, and avoided for a while.
 async fn pop(
     receive: &Arc<ReceiveRequest>,
     broker: &Broker,
@@ -331,6 +349,8 @@ async fn pop(
     }
 }
 
+/// Sends the pop request and applies the tag filter. The request may outlive the client's call, so that messages in a
+/// late answer can be released.
 async fn fetch_batch(
     receive: Arc<ReceiveRequest>,
     broker: String,
@@ -372,7 +392,7 @@ async fn fetch_batch(
         .and_then(|text| TagExpression::parse(Some(text)).ok());
     let matches_filter = |record: &MessageView| {
         let matches = |tags: &TagExpression| tags.matches(record.tags());
-        // The group gets its retries and its replayed dead letters whatever it subscribes now.
+        // Retries and replayed dead letters, recognized by `RETRY_TOPIC`, bypass the group's current filter.
         tags.as_ref().is_none_or(matches)
             || record.properties().get(property::RETRY_TOPIC) == Some(record.topic())
     };
@@ -391,6 +411,7 @@ async fn fetch_batch(
         encoded: Vec::new(),
         is_oversized: false,
     };
+    // Acknowledge the messages that the filter drops, so that they are not redelivered.
     for record in filtered_out {
         batch.send_oneway(batch.receipt(position_of(&record)).acknowledgement());
     }
@@ -410,6 +431,7 @@ struct ReceivedBatch {
     broker: String,
     address: Arc<str>,
     pop_time: i64,
+    /// The broker's checksum of group and topic, which receipt handles carry in RocketMQ's field `revive_qid`.
     checksum: i32,
     records: Vec<MessageView>,
     /// The messages that have moved from `records` into the response.
@@ -560,7 +582,8 @@ impl ReceivedBatch {
             id = record.unique_key(),
             "a dead letter, since {reason}"
         );
-        // A group that reads its own dead letters would otherwise copy this one for ever.
+        // If the group is reading its own dead letters, acknowledge instead. Rejecting would copy the message to the
+        // same topic forever.
         self.send_oneway(
             if name::group_of_dlq_topic(&receipt.topic) == Some(&*receipt.group) {
                 receipt.acknowledgement()
@@ -583,7 +606,8 @@ impl Drop for ReceivedBatch {
             let failure = self.receipt(position).nack(Backoff::GroupPolicy);
             self.send_oneway(failure.with_ext(LAST_ERROR, reason));
         }
-        // An SDK hands messages to its program only when the whole response has come.
+        // Release the encoded messages too, because an SDK hands messages to its program only when the whole response
+        // has arrived.
         for position in self
             .records
             .iter()

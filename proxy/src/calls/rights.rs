@@ -18,6 +18,7 @@ impl Call {
     /// rights.
     pub(crate) fn admit(&self) {
         // A client without an account has no right to lose.
+        // `slot.admit()` returns true only the first time.
         if let Some(slot) = &self.slot
             && slot.admit()
             && self.session.member.identity.access_key.is_some()
@@ -57,11 +58,12 @@ async fn wait_for_revocation(call: &Call, authenticating_broker: Option<Arc<str>
                 let _ = timeout(timings.route_refresh, woken).await;
             }
         };
-        // A client without topics can still lose its account.
-        let without_topics = authenticating_broker
+        // A client without topics has no masters, but can still lose its account. Watch the broker that first accepted
+        // the account.
+        let fallback_broker = authenticating_broker
             .as_ref()
             .filter(|_| masters.is_empty());
-        let brokers = masters.iter().chain(without_topics);
+        let brokers = masters.iter().chain(fallback_broker);
         let watches = try_join_all(brokers.map(|address| watch_broker(call, address, &request)));
         tokio::select! {
             Err(refusal) = watches => return refusal,

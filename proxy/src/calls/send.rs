@@ -36,6 +36,8 @@ const MESSAGES_FIELD: u32 = 1;
 /// Roughly what the response has for each message, beside its id.
 const RESULT_BYTES: usize = 32;
 
+/// Handles `SendMessage`: validates the messages, checks their type against the topic, sends them to a broker, and
+/// builds a result for each. `charge` is the request's share of the proxy's memory limit.
 pub(crate) async fn send(
     call: &Call,
     request: Bytes,
@@ -55,6 +57,8 @@ pub(crate) async fn send(
     call.responses.check_room_for(results.sum())?;
     let first = &messages[0];
     let mut rules = call.ensure_publishing(&topic, &requested_name).await?;
+    // A topic accepts either one message type (`only_type`), or all except `PRIORITY`. If the cached rules would refuse
+    // this message, refresh them first, since the topic may have changed.
     if rules
         .only_type
         .map_or(first.kind == message_type::PRIORITY, |kind| {
@@ -85,7 +89,7 @@ pub(crate) async fn send(
             reason,
         ));
     }
-    let is_half = first.kind == message_type::TRANSACTION;
+    let is_transactional = first.kind == message_type::TRANSACTION;
     let (broker, answer) = send_with_retries(call, &topic, rules, &messages).await?;
     let unreadable = || {
         Refusal::new(
@@ -97,7 +101,8 @@ pub(crate) async fn send(
         stored, placements, ..
     } = answer.header().map_err(|_| unreadable())?;
     let mut transaction_id = String::new();
-    if is_half {
+    // The transaction id encodes the location of the half message, so that any proxy can end the transaction.
+    if is_transactional {
         call.session.member.activity.lock().sends_transactions = true;
         let log_offset = stored
             .msg_id
@@ -122,6 +127,8 @@ pub(crate) async fn send(
             recall_handle: stored.recall_handle.unwrap_or_default().to_owned(),
         });
     let mut entries: Vec<_> = entries.collect();
+    // With deduplication, the offsets need not be consecutive. The broker then lists where each message is stored, and
+    // a duplicate gets the offset and id of its original.
     let placements = placements
         .unwrap_or_default()
         .split(',')
@@ -186,6 +193,7 @@ fn validate(
             format!("a send has 1 to {MAX_BATCH_MESSAGES} messages"),
         )
     };
+    // Count the messages before decoding, which takes far more memory than the encoded request.
     if fields(&request)
         .filter(|(number, _)| *number == MESSAGES_FIELD)
         .nth(MAX_BATCH_MESSAGES)
@@ -214,7 +222,8 @@ fn validate(
             ));
         }
         let message = message::validate(&topic, message, max_body_bytes, charge)?;
-        // A batch is stored as a whole, in one queue.
+        // A batch is stored as a whole, in one queue. The types above `FIFO` (timed, transactional and priority) cannot
+        // be batched.
         if messages.first().is_some_and(|first| {
             first.group != message.group || first.kind.max(message.kind) > message_type::FIFO
         }) {
@@ -258,6 +267,8 @@ async fn send_with_retries(
         if route.brokers.is_empty() {
             (route, _) = Box::pin(call.describe(topic, None)).await?;
         }
+        // Choose a queue and send. The outer error means that nothing was sent, and the inner result is that of the
+        // broker call.
         let attempt =
             async {
                 let (broker, queue_id) = match &first.group {
@@ -289,6 +300,7 @@ async fn send_with_retries(
                 }
                 refusal
             }
+            // Try another broker at once, unless a FIFO message group ties the message to its queue.
             Ok((broker, Err(refusal)))
                 if refusal.retry == Retry::Elsewhere && first.group.is_none() =>
             {
@@ -404,6 +416,7 @@ fn send_request(topic: &str, queue_id: i32, messages: &[ValidatedMessage]) -> Re
     let first = &messages[0];
     let batch = messages.len() > 1;
     let header = SendMessageRequestV2(header::SendMessageRequest {
+        // gRPC producers have no group, so the proxy uses the topic's name.
         producer_group: topic,
         topic,
         // Name no template topic, so that a send by a stale route cannot auto-create a deleted topic.

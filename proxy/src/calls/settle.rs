@@ -109,6 +109,8 @@ impl<'a> Receipt<'a> {
         self.change_request(invisible_ms, false, None)
     }
 
+    /// Builds a `CHANGE_MESSAGE_INVISIBLETIME` request. With `suspend`, the delivery does not count as an attempt.
+    /// `outcome` reports a failed delivery, and a time of -1 then selects the group's retry delay.
     fn change_request(&self, invisible_time: i64, suspend: bool, outcome: Option<&str>) -> Command {
         let header = ChangeInvisibleTimeRequest {
             invisible_time,
@@ -120,6 +122,8 @@ impl<'a> Receipt<'a> {
             .with_header(&header)
     }
 
+    /// Acknowledges the message in one batch with the client's concurrent acknowledgements. If no batch confirms it,
+    /// sends it alone.
     async fn acknowledge(&self, call: &Call) -> Result<()> {
         let ack = Ack {
             group: &self.group,

@@ -75,8 +75,8 @@ pub(crate) fn open(
     headers: &Headers,
     commands: RequestReader,
 ) -> Result<Frames> {
-    // Only validate the headers. The client gets no slot on the connection until its first settings, when a broker
-    // checks its account.
+    // Only validate the headers. A live `Call` would keep the client registered on the connection, which must wait for
+    // its first settings, when a broker checks its account.
     drop(Call::new(connection, headers)?);
     let connection = connection.clone();
     let headers = headers.clone();
@@ -116,6 +116,8 @@ impl Drop for StreamGuard<'_> {
     }
 }
 
+/// Waits for the first settings. Then answers settings, and periodically tells the brokers that this proxy has the
+/// client's stream, until the stream ends or a right of the client is revoked.
 async fn serve(
     connection: &Arc<ConnectionContext>,
     headers: &Headers,
@@ -160,6 +162,8 @@ async fn next_settings(
     Ok(None)
 }
 
+/// Answers each settings message, beginning with `first`. Refusing the first settings ends the stream. Later refusals
+/// are only reported.
 async fn answer_commands(
     call: &Call,
     first: (Settings, RequestCharge),
@@ -221,6 +225,8 @@ async fn answer_commands(
                 }
             }
         };
+        // The settings are accepted. Keep the client registered on the connection, and make this stream the target for
+        // transaction checks.
         call.context
             .refused_starts
             .forget(&call.session.member.identity);
@@ -303,8 +309,8 @@ fn ignore_missing_topic<T>(result: Result<T>) -> Result<Option<T>> {
     }
 }
 
-/// Gets a group's settings from a broker of `topic`, or from any broker. This also authenticates the client, which is
-/// skipped for topics that are already registered.
+/// Gets a group's settings from a broker of `topic`, or from any broker. The broker also authenticates the client.
+/// Callers rely on that, because registering an already known topic contacts no broker.
 async fn describe(
     call: &Call,
     topic: Option<&str>,
@@ -332,6 +338,7 @@ async fn describe(
     .await
 }
 
+/// Registers the producer's topics, fills in the server's settings, and returns the retry policy for sends.
 async fn answer_producer(call: &Call, publishing: &mut Publishing) -> Result<RetryPolicy> {
     describe(call, None, None).await?;
     for topic in &publishing.topics {
@@ -346,6 +353,7 @@ async fn answer_producer(call: &Call, publishing: &mut Publishing) -> Result<Ret
     Ok(exponential(3, 10, 1000))
 }
 
+/// Replaces the consumer's subscriptions, fills in the server's settings, and returns the group's retry policy.
 async fn answer_consumer(
     call: &Call,
     subscription: &mut Subscription,
@@ -398,6 +406,7 @@ async fn answer_consumer(
     )
 }
 
+/// Removes the subscriptions to all topics that are not in `topics`.
 async fn unsubscribe_others(call: &Call, group: &str, topics: &[Cow<'_, str>]) -> Result<()> {
     let kept: HashSet<&str> = topics.iter().map(Cow::as_ref).collect();
     let activity = &call.session.member.activity;

@@ -60,6 +60,7 @@ struct ItemKey {
     pop_time: i64,
     invisible_time: i64,
     revive_qid: i32,
+    /// The queue offset divided by `ITEM_SPAN`.
     span_number: i64,
 }
 
@@ -135,6 +136,7 @@ impl Batch {
     ) {
         let_ready_calls_run().await;
         let entries = std::mem::take(&mut *self.entries.lock());
+        // A single acknowledgement needs no batch. Dropping its entry makes the caller send it alone.
         if entries.len() < 2 {
             return;
         }

@@ -46,6 +46,8 @@ pub(crate) fn forward_check(
         );
     };
     let len = message.encoded_len() + CHECK_OVERHEAD;
+    // Returns whether a client has sent transactions, with its stream and its name for the topic. `None` if the client
+    // does not publish to the topic, has no stream, or cannot receive a message of this size.
     let stream_of = |member: &Member| {
         let activity = member.activity.lock();
         let requested_name = &activity

@@ -34,6 +34,7 @@ pub(crate) struct PublishedTopic {
     pub(crate) rules: SendRules,
     /// The topic as the client names it, which may be without its namespace.
     pub(crate) requested_name: String,
+    /// Holds this entry's memory against the client's limit and the proxy's.
     pub(crate) _charges: [Charge; 2],
 }
 
@@ -72,6 +73,7 @@ impl Activity {
             .map(|subscription| subscription.data.clone())
     }
 
+    /// Whether the client has announced its termination, and has not registered again since.
     pub(super) fn has_terminated(&self) -> bool {
         self.terminations > 0 && self.group.is_none() && self.published.is_empty()
     }

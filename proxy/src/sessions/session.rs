@@ -32,6 +32,7 @@ impl Drop for Session {
     fn drop(&mut self) {
         if let Some(sessions) = self.sessions.upgrade() {
             let mut all = sessions.all.lock();
+            // Remove the entry, unless a new session of the same client has replaced it.
             if all
                 .get(&self.member.identity)
                 .is_some_and(|known| known.strong_count() == 0)

@@ -68,6 +68,7 @@ impl ClientSlot {
 
     /// Admits the client, so that the slot outlasts its calls. Returns false if it was already admitted.
     pub(crate) fn admit(self: &Arc<Self>) -> bool {
+        // The plain load avoids an atomic write on every call.
         if self.is_admitted() || self.is_admitted.swap(true, Ordering::Relaxed) {
             return false;
         }
@@ -153,6 +154,7 @@ impl ClientSlots {
         })
     }
 
+    /// Returns the client's session and slot for a call, and creates them if necessary.
     pub(crate) fn bind(
         self: &Arc<Self>,
         identity: Identity,
@@ -216,6 +218,7 @@ impl ClientSlots {
             .lock()
             .extract_if(|_, binding| !std::mem::take(&mut binding.is_used))
             .collect();
+        // Dropped after the lock is released, because dropping a slot takes that lock.
         drop(unused);
     }
 

@@ -98,6 +98,7 @@ fn non_empty(text: &Option<String>) -> Option<&str> {
     text.as_deref().filter(|text| !text.is_empty())
 }
 
+/// Decodes a message. First limits the fields other than the body, which take far more memory when decoded.
 pub(crate) fn decode(encoded: Bytes) -> Result<Message> {
     let others = || fields(&encoded).filter(|(number, _)| *number != BODY_FIELD);
     require(
@@ -150,7 +151,7 @@ pub(crate) fn validate(
         .filter(|_| kind == message_type::PRIORITY)
         .map(|priority| priority.to_string());
     let is_half = kind == message_type::TRANSACTION;
-    let immunity = system
+    let first_check_delay = system
         .transaction_recovery
         .filter(|_| is_half)
         .map(|time| time.seconds.to_string());
@@ -167,7 +168,7 @@ pub(crate) fn validate(
         (property::TRAN_MSG, is_half.then_some("true")),
         (
             property::CHECK_IMMUNITY_TIME_IN_SECONDS,
-            immunity.as_deref(),
+            first_check_delay.as_deref(),
         ),
         (property::PGROUP, is_half.then_some(topic)),
     ] {
@@ -309,6 +310,8 @@ fn check_properties(user: &[Property], system: &SystemProperties) -> Result<()> 
     )
 }
 
+/// The type of a message. Only `TRANSACTION` is taken from the declared type. The others follow from the fields that
+/// are set.
 fn kind_of(system: &SystemProperties) -> Result<i32> {
     require(
         matches!(
@@ -323,6 +326,7 @@ fn kind_of(system: &SystemProperties) -> Result<i32> {
         system.delivery_timestamp.is_some(),
         non_empty(&system.message_group).is_some(),
     );
+    // A negative priority counts as none.
     if system.priority.is_none_or(|priority| priority < 0) {
         return Ok(kind);
     }
@@ -386,8 +390,8 @@ pub(crate) fn from_record(
     let mut user_properties = Vec::new();
     let mut is_transactional = false;
     let mut is_delayed = false;
-    let mut origin = None;
-    let mut empty = Cow::default();
+    let mut original_topic = None;
+    let mut empty_property_names = Cow::default();
     for (name, value) in record.properties().iter_lossy() {
         match &*name {
             property::TAGS => system.tag = Some(value.into()),
@@ -403,7 +407,7 @@ pub(crate) fn from_record(
             property::PRIORITY => system.priority = priority_of(&value),
             property::TRAN_MSG => is_transactional = value == "true",
             property::DELAY => is_delayed = value != "0",
-            property::RETRY_TOPIC => origin = Some(value),
+            property::RETRY_TOPIC => original_topic = Some(value),
             // The broker's `TIMER_OUT_MS` comes later and wins. It also gives the delivery time of a message that was
             // sent with a relative delay.
             property::TIMER_DELIVER_MS | property::TIMER_OUT_MS => {
@@ -411,7 +415,7 @@ pub(crate) fn from_record(
             }
             TRACE_CONTEXT => system.trace_context = Some(value.into()),
             BORN_HOST => system.born_host = value.into(),
-            EMPTY_PROPERTIES => empty = value,
+            EMPTY_PROPERTIES => empty_property_names = value,
             other if is_reserved(other) => {}
             _ => user_properties.push(Property {
                 key: name.into(),
@@ -419,7 +423,7 @@ pub(crate) fn from_record(
             }),
         }
     }
-    add_empty_properties(&empty, &mut user_properties);
+    add_empty_properties(&empty_property_names, &mut user_properties);
     let namespace = added_namespace(requested_name(topic), record.topic());
     if system.message_id.is_empty() {
         system.message_id = record.message_id().to_string();
@@ -436,7 +440,7 @@ pub(crate) fn from_record(
             system.message_group.is_some(),
         )
     };
-    system.dead_letter_queue = origin
+    system.dead_letter_queue = original_topic
         .filter(|_| record.topic().starts_with(name::DLQ_PREFIX))
         .map(|topic| DeadLetterQueue {
             topic: name::without_namespace(&topic, namespace).into(),

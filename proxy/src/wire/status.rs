@@ -178,6 +178,7 @@ pub(crate) fn check_answer(answer: Command) -> Result<Command> {
         ),
         (_, remark) => remark.to_owned(),
     };
+    // A mini-MQ broker may also name the kind of its refusal, which is more precise than the result code.
     let (code, retry) = match RefusalKind::of(&answer) {
         Some(
             RefusalKind::NotMaster
