@@ -35,6 +35,7 @@ pub(super) struct Addresses<'a> {
 }
 
 impl Addresses<'_> {
+    /// The name and topology of this gateway's broker set: the configured set, or else the only one in the cluster.
     fn served_set(&self) -> Result<(&String, &SetTopology), Refusal> {
         let mut candidates =
             self.topology
@@ -71,7 +72,8 @@ impl Addresses<'_> {
         if let Target::Master = target {
             return Ok(master.clone());
         }
-        // An upload and its pulls must meet at one filter server, also through different gateways.
+        // Always pick the lowest address, because a filter's upload and its pulls must reach the same filter server,
+        // even through different gateways.
         let first = set.filter_servers.get(master).into_iter().flatten().min();
         first.cloned().ok_or_else(|| {
             Refusal::unavailable(format!("the master of {name} has no filter server now"))
@@ -103,6 +105,7 @@ impl Addresses<'_> {
                  `mqadmin broker alter {name} --set remotingAccessAddr=HOST:PORT`, with the address that they dial"
             ))
         })?;
+        // Two live sets must not share an address, because a gateway relays to only one set.
         let mut sets = self.topology.sets.iter();
         match sets.find(|(other, set)| {
             *other != name && !set.members.is_empty() && address_of(other) == Some(address)
@@ -120,6 +123,7 @@ impl Addresses<'_> {
             Ok((_, served)) => served,
             Err(refusal) => return self.config.advertised.as_ref().map(|_| refusal.remark),
         };
+        // Without an advertised address, the set is not meant for remoting clients, so there is nothing to report.
         self.config
             .advertised
             .as_ref()

@@ -75,6 +75,8 @@ impl ClientDialer {
         Ok(connection)
     }
 
+    /// Connects through an in-memory pipe if the broker runs in this process, and otherwise over TCP, with TLS if
+    /// configured.
     async fn open(&self, address: &str) -> io::Result<FrameStream> {
         let gateway = &self.gateway;
         if let Some(pipe) = gateway

@@ -65,6 +65,7 @@ impl NameServerRelay {
         self.call.is_none() && self.queue.is_empty()
     }
 
+    /// Runs the queued requests in order, and appends their answers to `to_client`. Pauses while that queue is full.
     pub(super) fn poll(&mut self, cx: &mut Context<'_>, to_client: &mut FrameQueue) {
         loop {
             if let Some(call) = &mut self.call {
@@ -116,6 +117,7 @@ impl NameServerCall {
             gateway.warn(self.dialer.client, &refusal.remark);
             refusal.to_answer(self.request.id)
         });
+        // `GATEWAY_FIELD` tells the client that it has reached a gateway, and lists the name servers behind it.
         (
             connection,
             answer.with_ext(GATEWAY_FIELD, &gateway.topology.name_servers.join(";")),
@@ -145,6 +147,7 @@ impl NameServerCall {
                 refusal.remark
             ))
         })?;
+        // Return the first failure, or else the first success.
         let failed = answers
             .iter()
             .position(|answer| answer.code != response::SUCCESS);
@@ -159,6 +162,7 @@ impl NameServerCall {
         let mut cause = String::new();
         let mut addresses = gateway.topology.name_servers_in_order().peekable();
         while let Some(address) = addresses.next() {
+            // The last name server gets a longer timeout, since there is none left to try.
             let time = match addresses.peek() {
                 Some(_) => gateway.timings.name_server_timeout,
                 None => gateway.timings.probe_timeout,
@@ -191,6 +195,8 @@ impl NameServerCall {
         Ok(answer)
     }
 
+    /// Replaces the broker addresses in an answer. A client that knows about gateways gets the internal addresses, with
+    /// which it can ask the gateway for a specific server.
     async fn rewrite(&self, mut answer: Command) -> Result<Command, Refusal> {
         let knows_gateways = frame::parse(self.frame.clone())
             .is_ok_and(|request| request.ext.contains(KNOWS_GATEWAYS_FIELD));

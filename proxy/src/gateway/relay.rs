@@ -4,6 +4,9 @@
 //! The connection ends with a TCP reset. RocketMQ's Java client 4.9 fails its in-flight requests only on a reset, and
 //! the Go client not even then; otherwise they wait for their timeouts. So the relay first answers all requests in
 //! flight, and resets at a quiet moment, when no request is on its way.
+//!
+//! With `SELECT_SERVER` as its first request, a client can *select* one server by its internal address. All its
+//! requests then go to that server.
 
 use std::future::poll_fn;
 use std::io;
@@ -107,6 +110,7 @@ impl Relay {
         }
     }
 
+    /// Reads the first frame, and refuses it, selects a server for it, or relays it as an ordinary request.
     async fn start(&mut self, refusal_reason: Option<String>) -> io::Result<Start> {
         let gateway = self.dialer.gateway.clone();
         let frame = tokio::select! {
@@ -137,6 +141,8 @@ impl Relay {
         Ok(())
     }
 
+    /// Relays until the client leaves, idles or stalls, an upstream connection ends, or the proxy stops. The caller
+    /// then resets the client's connection.
     async fn run(&mut self) {
         let gateway = self.dialer.gateway.clone();
         let timings = &gateway.timings;
@@ -146,8 +152,9 @@ impl Relay {
         loop {
             tokio::select! {
                 event = poll_fn(|cx| self.poll(cx)) => {
-                    // A reset makes the client send a heartbeat at once, which the new server needs. A busy client is
-                    // not reset, because a send could fail.
+                    // If the server has changed, end the connection at a quiet moment: the reset makes the client send
+                    // a heartbeat at once, which the new server needs. A client that stays busy is not reset, because a
+                    // send could fail. Any other event ends the relay.
                     let Event::ServerChanged = event else { break };
                     if timeout(timings.short_timeout, self.until_quiet()).await.is_ok() {
                         break;
@@ -171,6 +178,7 @@ impl Relay {
         let _ = timeout(timings.failover_wait, self.flush()).await;
     }
 
+    /// Starts to drain each upstream connection whose server has been replaced, as after a failover.
     fn follow_topology(&mut self) {
         let gateway = &self.dialer.gateway;
         if let Ok(topology) = gateway.topology.cached() {
@@ -180,6 +188,7 @@ impl Relay {
         }
     }
 
+    /// Waits for a quiet moment, and escalates to the next `RelayMode` whenever none comes in time.
     async fn drain_for_shutdown(&mut self) {
         let stage = self.dialer.gateway.timings.stop_stage;
         for next in [RelayMode::WithholdingAnswers, RelayMode::NotReading] {
@@ -267,9 +276,11 @@ impl Relay {
                 }
             }
             let has_answers = !to_client.is_empty();
+            // Even withheld answers are written once their buffer is full.
             let may_write = self.mode != RelayMode::WithholdingAnswers || to_client.is_congested();
             let is_flushed = may_write && self.client.poll_flush(cx).is_ready();
-            // A source that was paused has registered no waker.
+            // Loop again if a full queue may have room now: answers were flushed, or paused reading can resume. A
+            // source that was paused has registered no waker, so nothing else would poll it.
             let has_new_room = has_answers && is_flushed || requests.is_ready() && self.may_read();
             if !has_new_room {
                 return Poll::Pending;
@@ -365,6 +376,8 @@ impl Watchdog {
             self.stalled_since = None;
             return self.last_activity.elapsed() >= gateway.timings.idle;
         }
+        // Answers are waiting, and the client has read none since the last check. It gets less time if the buffer
+        // memory of all connections is used up.
         let limit = if gateway.budget.is_full() {
             gateway.timings.short_timeout
         } else {

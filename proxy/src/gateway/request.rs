@@ -97,7 +97,7 @@ impl Request {
     }
 }
 
-/// Where a request goes unless its connection has selected a server.
+/// Where a request goes, unless the client has pinned its connection to one server with `SELECT_SERVER`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Destination {
     Master,
@@ -116,6 +116,7 @@ pub(super) enum ClientFrame {
 
 /// Uses the servers' own parsers, so that no frame can mean one thing here and another there.
 pub(super) fn classify(frame: &Bytes) -> Result<ClientFrame, FrameError> {
+    // Fast path: a send with the usual JSON header needs no full parse.
     if let Some(UsualSend { id, code, .. }) = UsualSend::read(frame) {
         return Ok(ClientFrame::Request(
             Request { id, code },

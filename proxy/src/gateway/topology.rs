@@ -81,9 +81,11 @@ impl TopologyWatch {
         }
     }
 
+    /// Asks the name servers in turn until one gives a reliable topology, and publishes it.
     async fn fetch(&self) {
         let called = Instant::now();
         let mut last_fetch_start = self.last_fetch_start.lock().await;
+        // Another caller started and finished a fetch while this one waited for the lock.
         if last_fetch_start.is_some_and(|at| at > called) {
             return;
         }
@@ -91,6 +93,8 @@ impl TopologyWatch {
         for _ in 0..self.name_servers.len() {
             let index = self.preferred.load(Ordering::Relaxed);
             let answer = self.fetch_from(&self.name_servers[index]).await;
+            // A name server is in doubt if it is partitioned from the others, which may know newer masters. Its answer,
+            // or an error, is published only while there is no topology at all.
             let is_reliable = answer.as_ref().is_ok_and(|topology| !topology.is_in_doubt);
             self.latest.send_if_modified(|latest| {
                 let has_changed = (is_reliable || latest.is_err()) && *latest != answer;

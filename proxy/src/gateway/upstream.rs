@@ -32,7 +32,9 @@ enum State {
 /// Why a connection has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum EndReason {
+    /// The connection broke, or did not drain in time. The server may have handled the unanswered requests.
     Lost,
+    /// The gateway drained and closed the connection. Only long polls were unanswered.
     Retired,
 }
 
@@ -59,6 +61,7 @@ impl Upstream {
         }
     }
 
+    /// Pins this upstream to the server that the client has chosen with `SELECT_SERVER`.
     pub(super) fn select(&mut self, connection: ServerConnection) {
         self.target = Target::Selected(connection.address.clone());
         self.state = State::Connected(connection);
@@ -161,6 +164,7 @@ impl Upstream {
         while !to_client.is_congested()
             && let Poll::Ready(read) = connection.stream.poll_frame(cx)
         {
+            // A read error or a malformed frame ends the connection.
             let Ok((Ok(command), frame)) = read.map(|frame| (frame::parse(frame.clone()), frame))
             else {
                 self.state = State::Disconnected;
@@ -182,7 +186,8 @@ impl Upstream {
                 return Poll::Ready(EndReason::Retired);
             }
             if deadline.poll_unpin(cx).is_ready() {
-                // A former master that comes back must not get sends that the client has long since repeated.
+                // Reset the connection to discard unsent data. A former master that comes back must not get sends that
+                // the client has long since repeated.
                 connection.stream.reset_on_drop();
                 self.state = State::Disconnected;
                 return Poll::Ready(EndReason::Lost);

@@ -107,6 +107,7 @@ impl Proxy {
             proxy.clone(),
         );
         let monitoring = monitoring.map_err(io::Error::other)?;
+        // Other servers in this process recommend this port when they warn of a gRPC client on a remoting port.
         grpc_client::name_proxy_port(address.port());
         let tasks = TaskTracker::new();
         let reporter = Client::new(ClientConfig {

@@ -34,10 +34,12 @@ pub(crate) async fn run(
                 .map(|server| client.call(server, request.clone(), time)),
         )
     };
+    // Shutdown has two stages. Restarting the loop when draining begins reports that state at once.
     for stage in [&proxy.draining, &proxy.context.stopping] {
         let repeat = async {
             loop {
-                // A name server of RocketMQ, or of an earlier release, answers with another code.
+                // Warn only of `SYSTEM_ERROR`. A name server of RocketMQ or of an earlier release does not know this
+                // request, and answers with another code.
                 for answer in report_to_all().await.into_iter().flatten() {
                     if answer.code == response::SYSTEM_ERROR {
                         tracing::warn!(

@@ -24,6 +24,7 @@ const PRIORITY_LEN: usize = 5;
 
 // RFC 7541, section 5.2 and the appendices.
 const HUFFMAN: u8 = 0x80;
+/// The index of `:authority` in HPACK's static table.
 const NAME_INDEX: usize = 1;
 const NAME: &[u8] = b":authority";
 const NAME_IN_HUFFMAN: &[u8] = b"\xB8\x3B\x53\x39\xEC\x32\x7D\x7F";
@@ -94,6 +95,7 @@ impl FrameScanner {
         };
         let len = u32::from_be_bytes([0, high, middle, low]) as usize;
         match kind {
+            // Wait for one more byte, the length of the padding.
             HEADERS if flags & PADDED != 0 && padding.is_empty() => return,
             HEADERS => {
                 self.before = if flags & PRIORITY == 0 {
@@ -165,6 +167,7 @@ impl IntegerKind {
         }
     }
 
+    /// The state that follows a complete integer. A name index of 0 means that a literal name follows.
     fn end(self, value: usize) -> HpackState {
         match (self, value) {
             (Self::Alone, _) | (Self::ValueLength { .. }, 0) => HpackState::Start,
@@ -188,7 +191,8 @@ impl HpackState {
     fn rewrite(&mut self, mut block: &mut [u8]) {
         while let Some(byte) = block.split_off_first_mut() {
             *self = self.next(byte);
-            // Of the other names and values, only the last byte changes the state.
+            // Skip to the last byte of a name or value that does not belong to `:authority`. Only that byte changes the
+            // state.
             if let Self::Name {
                 left,
                 expected: None,
@@ -205,8 +209,11 @@ impl HpackState {
         }
     }
 
+    /// Consumes one byte, rewrites it if it is part of the value of `:authority`, and returns the next state.
     fn next(self, byte: &mut u8) -> Self {
         match self {
+            // The high bits select, in this order: an indexed field, a literal that is added to the table, a table size
+            // update, and a literal that is not added.
             Self::Start => match *byte {
                 0x80.. => IntegerKind::Alone.begin(*byte, 0x7F),
                 0x40..0x80 => IntegerKind::NameIndex.begin(*byte, 0x3F),

@@ -74,6 +74,7 @@ impl Connection {
     /// refused.
     pub(super) async fn until_evictable(&self) {
         loop {
+            // After a refusal, check periodically until a broker has allowed a call of some client on this connection.
             self.shared.slots.refused.notified().await;
             loop {
                 sleep(self.proxy.context.timings.rights_pause).await;

@@ -34,6 +34,7 @@ pub(super) async fn serve(
         tracing::warn!(%peer, "{}", proxy.connection_limit_message());
     }
     let opening = timeout(context.timings.handshake, open(&proxy, socket));
+    // From the outside in: the proxy is not stopping, there was no timeout, no I/O error, and the peer has sent data.
     match context.stopping.run_until_cancelled(opening).await {
         Some(Ok(Ok(Some((stream, CLASSIC_FIRST_BYTE))))) => {
             Box::pin(serve_classic(&proxy, stream, peer, permit)).await

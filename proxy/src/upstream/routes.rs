@@ -30,10 +30,12 @@ const DEFAULT_CLUSTER: &str = "DefaultCluster";
 pub(crate) struct Broker {
     pub(crate) name: String,
     cluster: String,
+    /// The address of the member with broker id 0, which is the master.
     master: Option<Arc<str>>,
     /// Each count is 0 if the topic's permission forbids that access.
     pub(crate) read_queues: i32,
     pub(crate) write_queues: i32,
+    /// When the name servers stopped listing this set, if it is kept from an earlier route.
     absent_since: Option<Instant>,
 }
 
@@ -67,7 +69,8 @@ impl Route {
             };
             Broker {
                 name: queues.broker_name.clone(),
-                // A set that is down has no addresses.
+                // A set that is down has no entry with addresses and cluster, so assume the cluster of the first listed
+                // set.
                 cluster: addresses
                     .or(data.broker_datas.first())
                     .and_then(|set| set.cluster.clone())
@@ -179,10 +182,11 @@ impl Routes {
         max_age: Duration,
     ) -> Result<Arc<Route>> {
         let called_at = Instant::now();
-        let mut previous = topic.fetching.lock().await;
-        let last = topic.cached.lock().as_ref().map(|(route, _)| route.clone());
-        if let Some(last) = last.clone().filter(|_| {
-            previous
+        let mut last_fetch = topic.fetching.lock().await;
+        let cached_route = topic.cached.lock().as_ref().map(|(route, _)| route.clone());
+        // Reuse the cached route if the last fetch is recent enough.
+        if let Some(last) = cached_route.clone().filter(|_| {
+            last_fetch
                 .as_ref()
                 .is_some_and(|(at, _)| *at + max_age > called_at)
         }) {
@@ -190,24 +194,27 @@ impl Routes {
         }
         // Share a failure that occurred while waiting for the lock, so that callers do not time out one after the
         // other.
-        if let Some((at, Some(refusal))) = &*previous
+        if let Some((at, Some(refusal))) = &*last_fetch
             && *at > called_at
         {
-            return last.ok_or_else(|| refusal.clone());
+            return cached_route.ok_or_else(|| refusal.clone());
         }
         let requested_at = Instant::now();
         let fetched = self
-            .fetch_merged_route(name, last.as_deref())
+            .fetch_merged_route(name, cached_route.as_deref())
             .await
             .map(Arc::new);
-        *previous = Some(match &fetched {
+        *last_fetch = Some(match &fetched {
             Ok(_) => (requested_at, None),
             Err(refusal) => (Instant::now(), Some(refusal.clone())),
         });
-        let route = fetched.or_else(|refusal| last.ok_or(refusal))?;
+        let route = fetched.or_else(|refusal| cached_route.ok_or(refusal))?;
         let mut cached = topic.cached.lock();
-        let used = cached.as_ref().map_or(requested_at, |(_, used)| *used);
-        *cached = (!route.brokers.is_empty()).then(|| (route.clone(), used));
+        let last_used = cached
+            .as_ref()
+            .map_or(requested_at, |(_, last_used)| *last_used);
+        // An empty route means that the topic does not exist, which is not cached.
+        *cached = (!route.brokers.is_empty()).then(|| (route.clone(), last_used));
         Ok(route)
     }
 
@@ -233,6 +240,8 @@ impl Routes {
         }
     }
 
+    /// Fetches the route, and adds the broker sets of the previous route `last` that are missing only because their
+    /// master is down. They stay for `route_retention`.
     async fn fetch_merged_route(&self, topic: &str, last: Option<&Route>) -> Result<Route> {
         let mut route = self.fetch_registered_route(topic).await?;
         let before = last.map_or(&[][..], |last| &last.brokers);
@@ -267,16 +276,18 @@ impl Routes {
         Ok(route)
     }
 
-    /// Removes the write queues of drained broker sets without a master. Such a set cannot register that change itself,
-    /// and its message groups would keep waiting for it.
+    /// Removes the write queues of broker sets that have no master and that the name server reports as inactive,
+    /// because an operator has drained them. Such a set cannot register that change itself, and its message groups
+    /// would keep waiting for it.
     async fn close_inactive_sets(&self, route: &mut Route) -> Result<()> {
-        let is_awaited = |broker: &Broker| broker.master.is_none() && broker.write_queues > 0;
-        if route.brokers.iter().any(is_awaited) {
+        let is_writable_without_master =
+            |broker: &Broker| broker.master.is_none() && broker.write_queues > 0;
+        if route.brokers.iter().any(is_writable_without_master) {
             let answer = self
                 .call_name_server(Command::request(request::GET_BROKER_CLUSTER_INFO))
                 .await?;
             for broker in &mut route.brokers {
-                if is_awaited(broker)
+                if is_writable_without_master(broker)
                     && announces_inactive_set(&answer, &broker.cluster, &broker.name)
                 {
                     broker.write_queues = 0;
@@ -326,6 +337,7 @@ impl Routes {
     /// and all proxies choose the same.
     pub(crate) fn masters_for_new_topic(&self, template: &Route) -> Vec<Arc<str>> {
         let clusters = template.brokers.iter().map(|broker| &broker.cluster);
+        // Unless a cluster is configured, prefer the default cluster, and then the first by name.
         let first = clusters.min_by_key(|name| (*name != DEFAULT_CLUSTER, *name));
         let preferred = self.cluster_name.as_ref().or(first);
         let brokers = template
@@ -389,6 +401,7 @@ impl Routes {
                         requested_at.elapsed() < self.timings.route_retention
                     })
             };
+            // A second reference means that the entry is in use right now, for example by a fetch.
             self.topics
                 .write()
                 .retain(|_, topic| Arc::strong_count(topic) > 1 || is_used(topic));
