@@ -46,6 +46,7 @@ pub fn restore_archive(
     ));
     begin_empty_log(&settings, environment, inventory.log_end())?;
     let broker = standalone_master(config, environment, storage)?;
+    // Journal maintenance makes the journal, the broker's metadata log, writable for the restore.
     let restored = broker
         .replication
         .maintain_journal()
@@ -53,6 +54,7 @@ pub fn restore_archive(
         // Record the retention settings now: the next start cannot tell that the store comes from a backup, whose
         // messages may have a longer retention time.
         .and_then(|()| broker.log.write_expiry_edits());
+    // Save the metadata tables to their files and close the store, even after a failure.
     broker.log.export_all();
     let closed = broker.store.close();
     restored.map_err(to_start_error)?;
@@ -84,6 +86,7 @@ fn begin_empty_log(
         environment.store_clock(),
         &mut |_| {},
     )?;
+    // An empty log has a negative minimum offset.
     if store.log().min_offset().get() < 0 {
         internal::begin_log_above(&store, above, environment.clock.now_ms())?;
     }

@@ -50,6 +50,7 @@ impl ArchiveReads {
         let first = block
             .as_ref()
             .and_then(|block| block.entries_from(0).first());
+        // A hole is possible only if the read found no block, or one that begins after the requested offset.
         if first.is_none_or(|first| first.offset > position.offset)
             && self.is_hole(topic, position).await?
         {
@@ -78,10 +79,14 @@ impl ArchiveReads {
         self.holes.lock().clone()
     }
 
+    /// Whether the first offset from `position` on that is not recorded as lost should be archived, but is in no
+    /// segment.
     async fn is_unrecorded_gap(&self, name: &str, position: Hole) -> io::Result<bool> {
         let entry = self.archived.look(name, Clone::clone).unwrap_or_default();
         let offsets = self.offsets(name, position.queue_id);
         let offset = entry.losses.skip_lost(position.queue_id, position.offset);
+        // Beyond the archive's end, nothing is missing if the topic is no longer archived (`hours` is 0), or if a
+        // recorded loss leads there.
         let continues_in_local_log =
             offset >= offsets.end && (entry.hours == 0 || offset > position.offset);
         if continues_in_local_log || offsets.is_empty() || position.offset < offsets.start {
@@ -108,6 +113,8 @@ impl ArchiveReads {
         entry: &ArchivedTopic,
         position: Hole,
     ) -> io::Result<bool> {
+        // `skipped_to` is the log offset below which the recorded losses lie, or 0 if none was recorded. While the
+        // segments end before it, attribute any gap to those losses.
         if topic
             .segments
             .last()
@@ -121,8 +128,11 @@ impl ArchiveReads {
             .await?
         {
             None => Ok(false),
+            // The gap begins after all recorded losses.
             Some(Gap::After(end)) if (1..=end).contains(&entry.skipped_to) => Ok(true),
             Some(_) => {
+                // Compare the gap's size with the count of losses. If no message follows, the size is unknown, and any
+                // recorded loss may explain the gap.
                 let block = reader
                     .block_from(topic, position.queue_id, position.offset)
                     .await?;

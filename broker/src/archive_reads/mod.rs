@@ -44,6 +44,7 @@ const FREE_BYTES_PER_SPILLED_BYTE: u64 = 16;
 pub(crate) struct ArchiveReads {
     /// `None` without `archiveLocation`.
     reader: Option<Reader>,
+    /// Each topic's list of segments (the archive's objects), and its archived queue offsets.
     archived: Arc<ArchiveTable>,
     low_watermarks: Arc<LowWatermarks>,
     stopping: CancellationToken,
@@ -154,6 +155,7 @@ impl ArchiveReads {
         }
     }
 
+    /// Like `block_from`, and also prefetches the following blocks for a sequential reader.
     async fn stream_from(
         &self,
         name: &str,
@@ -168,6 +170,8 @@ impl ArchiveReads {
             .await
     }
 
+    /// The block (a run of one queue's records) with the first record at or after a queue offset. Fails if that would
+    /// skip missing messages that are not recorded as lost.
     async fn block_from(
         &self,
         name: &str,
@@ -215,9 +219,12 @@ impl Archive for ArchiveReads {
         }
     }
 
-    fn replaces(&self, topic: &str, at: i64) -> bool {
+    /// Whether a restore has dropped the topic's local messages at this log offset, because the archive has them.
+    fn replaces(&self, topic: &str, log_offset: i64) -> bool {
         let restored = self.archived.look(topic, |entry| entry.restored.clone());
-        restored.flatten().is_some_and(|log| log.contains(&at))
+        restored
+            .flatten()
+            .is_some_and(|log| log.contains(&log_offset))
     }
 
     fn scan(
@@ -271,8 +278,9 @@ impl Archive for ArchiveReads {
     ) -> Result<Option<i64>, StoreError> {
         let segments = &self.archived.segments(name);
         let topic = self.unexpired(name, segments);
-        // Answer without a storage request if possible. Consumers ask whether a queue began after some time, and start
-        // at its end if the query fails.
+        // If the time precedes the whole archive, return the queue's start without a storage request. This query should
+        // survive an outage: consumers use it to learn whether a queue began after some time, and start at the queue's
+        // end if it fails.
         if topic
             .segments
             .first()

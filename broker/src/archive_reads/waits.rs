@@ -73,6 +73,7 @@ impl BlockingReads {
             )));
         };
         may_block(|| block_on(read, timeout)).unwrap_or_else(|| {
+            // The expiry of a shorter timeout does not show that the archive has stalled.
             if timeout >= ARCHIVE_READ_TIMEOUT {
                 *self.last_stall.lock() = Some((Instant::now(), progress_before));
             }

@@ -77,6 +77,7 @@ impl TopicManifest {
         }
         writeln!(text, "hours {}\ngone {}", self.hours, self.gone_below)?;
         writeln!(text, "lost {} {}", self.lost, self.skipped_to)?;
+        // The format calls the low watermark `floor`.
         for (name, low_watermark) in [("floor", &self.low_watermark), ("purged", &self.purged)] {
             writeln!(
                 text,
@@ -115,8 +116,8 @@ impl TopicManifest {
         for (below, time) in &self.expired {
             writeln!(text, "expired {below} {}", time.as_millis())?;
         }
-        for (mark, end) in &self.abandoned {
-            writeln!(text, "abandoned {mark} {end}")?;
+        for (upload_id, end) in &self.abandoned {
+            writeln!(text, "abandoned {upload_id} {end}")?;
         }
         let sum = crc32fast::hash(text.as_bytes());
         Ok(format!("{text}sum {sum}\n"))

@@ -27,6 +27,7 @@ const MAX_STREAMS: usize = 1024;
 struct Stream {
     /// The length of the block that is being read.
     block_length: usize,
+    /// How many bytes of records to prefetch after the current block.
     distance: usize,
     last_read: Instant,
     /// Whether all blocks within `distance` of the current block have been requested.
@@ -65,6 +66,8 @@ impl Streams {
             stream.last_read = now;
             return (!stream.is_prefetched).then_some((key, stream.distance));
         }
+        // The reader has entered a new block. If it reads sequentially, its stream is stored under the end of the
+        // previous block, which is this block's first offset.
         let previous = self
             .0
             .remove(&self.key(topic, block.queue_id, block.first_offset));
@@ -104,6 +107,7 @@ impl Reader {
             .lock()
             .count_if_cache_is_tight(self.loader.cache_bytes())
         {
+            // Also keep downloaded blocks in a temporary file, so that an evicted block needs no second download.
             self.loader.activate_spill(streams);
         }
         let rest = Topic {
@@ -145,7 +149,8 @@ impl Reader {
                 if !self.loader.may_read_ahead() {
                     return false;
                 }
-                // A block with a single long record fills a request alone.
+                // Fetch several blocks with one request, but an oversized block (a single long record) alone. Blocks
+                // that an earlier iteration has requested are not requested again.
                 let following = opened.index.blocks[number..numbers.end]
                     .iter()
                     .take(per_request);

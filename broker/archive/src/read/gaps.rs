@@ -23,18 +23,21 @@ impl Reader {
         queue_id: i32,
         offset: i64,
     ) -> io::Result<Option<Gap>> {
-        let next = match self.first_ending_after(topic, 0, queue_id, offset).await? {
+        // Find the first segment in which the queue ends after `offset`. If the queue also starts there at or before
+        // `offset`, there is no gap.
+        let next_segment = match self.first_ending_after(topic, 0, queue_id, offset).await? {
             Some((_, opened)) if opened.index.starts_at_or_before(queue_id, offset) => {
                 return Ok(None);
             }
             Some((number, _)) => number,
             None => topic.segments.len(),
         };
-        let Some(previous) = topic.segments[..next].last() else {
+        let Some(previous) = topic.segments[..next_segment].last() else {
             return Ok(Some(Gap::AtStart));
         };
-        // The queue's last message before the gap may be in a much earlier segment.
-        let last = self
+        // The gap follows the segment with the queue's last message before `offset`. That need not be `previous`: each
+        // index stores the end offsets of all queues, even of those without a record in its segment.
+        let last_before_gap = self
             .loader
             .open(topic.name, previous)
             .await?
@@ -42,12 +45,17 @@ impl Reader {
             .end_of(queue_id)
             - 1;
         Ok(Some(
-            match self.first_ending_after(topic, 0, queue_id, last).await? {
+            match self
+                .first_ending_after(topic, 0, queue_id, last_before_gap)
+                .await?
+            {
                 Some((number, opened))
-                    if number > 0 || opened.index.starts_at_or_before(queue_id, last) =>
+                    if number > 0
+                        || opened.index.starts_at_or_before(queue_id, last_before_gap) =>
                 {
                     Gap::After(topic.segments[number].to)
                 }
+                // That message is older than the first segment, or does not exist.
                 _ => Gap::AtStart,
             },
         ))

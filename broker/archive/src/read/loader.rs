@@ -81,12 +81,14 @@ pub(super) struct Loader {
     blocks: Arc<Cache<Block>>,
     /// A temporary file that takes downloaded blocks when the block cache is too small.
     spill: Option<Arc<Spill>>,
+    /// One permit for each request that is running or queued.
     outstanding: Arc<Semaphore>,
     running: Semaphore,
     /// The concurrency limit of each segment that has requests, by segment id.
     running_by_segment: Mutex<HashMap<u64, Weak<Semaphore>>>,
     /// The segments whose index has failed or stalled, and has not been read since.
     suspect_segments: Mutex<HashSet<u64>>,
+    /// Detects blocks that are evicted and downloaded again while a consumer is still reading them.
     thrashing: Mutex<Thrashing>,
     stats: Mutex<ReaderStats>,
     failure: Mutex<Option<Failure>>,
@@ -136,6 +138,7 @@ impl Loader {
         self.blocks.capacity
     }
 
+    /// Starts keeping downloaded blocks in the spill file, sized for `streams` sequential readers.
     pub(super) fn activate_spill(&self, streams: usize) {
         if let Some(spill) = &self.spill {
             if !spill.is_active() {
@@ -153,12 +156,15 @@ impl Loader {
         MAX_OUTSTANDING - self.outstanding.available_permits() < MAX_RUNNING_AHEAD
     }
 
+    /// Returns a segment with its index, which is downloaded unless it is cached.
     pub(super) async fn open(
         self: &Arc<Self>,
         topic: &str,
         segment: &Segment,
     ) -> io::Result<OpenSegment> {
         let id = self.id_hasher.hash_one((topic, segment));
+        // `part` is the cached or future value. Only the first caller to miss the cache gets a claim, which obliges it
+        // to load the value for all. A segment has one index, so its part number is 0.
         let (part, claim) = self.indexes.find_or_claim((id, 0));
         if let Some(claim) = claim {
             let storage = self.storage.clone();
@@ -234,7 +240,8 @@ impl Loader {
         self.block_with_prefetch(opened, number..number + 1)
     }
 
-    /// As [`Self::block`], for a consumer at a queue offset.
+    /// As [`Self::block`], for a consumer at a queue offset. Also counts cache misses, and activates the spill file if
+    /// the cache thrashes.
     pub(super) fn block_for_consumer(
         self: &Arc<Self>,
         opened: &OpenSegment,
@@ -275,6 +282,7 @@ impl Loader {
                 let read = move || spill.get((opened.id, first), &info);
                 match loader.storage.blocking(read).await {
                     Ok(Some(block)) => claim.complete(Ok(block)),
+                    // The spilled copy was overwritten, or cannot be read.
                     _ => loader.download(&opened, first, vec![claim]),
                 }
             });
@@ -406,7 +414,9 @@ impl Loader {
         }
         stats.read_bytes += length;
         self.suspect_segments.lock().remove(&segment_id);
-        // A success ends an outage, but says nothing about another object or block.
+        // Clear the reported failure if this success shows that its cause is gone. Any success ends an outage. A
+        // missing or forbidden object needs a success in the same segment. Corruption stays, since it may be in another
+        // block.
         failure.take_if(|failure| match failure.error.kind() {
             io::ErrorKind::InvalidData => false,
             io::ErrorKind::NotFound | io::ErrorKind::PermissionDenied => {

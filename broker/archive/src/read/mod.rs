@@ -42,6 +42,7 @@ pub struct Topic<'a> {
 #[derive(Clone)]
 pub struct Reader {
     loader: Arc<Loader>,
+    /// The read-ahead state of the consumers that read sequentially.
     streams: Arc<Mutex<Streams>>,
 }
 
@@ -152,8 +153,9 @@ impl Reader {
         Ok(None)
     }
 
-    /// Bisects the segments from `low` on for the first in which a queue ends after an offset. It steps around segments
-    /// that cannot be read, unless they may have that offset.
+    /// Binary-searches the segments from index `low` on for the first in which a queue ends after `offset`, and returns
+    /// it with its position in the list. Each segment stores the end offsets of all queues, even of those without a
+    /// record in it. Unreadable segments are bypassed, unless they may contain the offset.
     async fn first_ending_after(
         &self,
         topic: Topic<'_>,
@@ -170,6 +172,7 @@ impl Reader {
             } else if opened.index.starts_at_or_before(queue_id, offset) {
                 return Ok(Some((number, opened)));
             } else {
+                // The queue has no record here at or before `offset`, so an earlier segment may qualify too.
                 high = number;
                 found = Some((number, opened));
             }

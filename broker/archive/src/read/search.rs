@@ -95,6 +95,7 @@ impl Reader {
         let blocks = &opened.index.blocks;
         let mut numbers = opened.index.blocks_from(queue_id, 0);
         let Some(number) = numbers.find(|number| blocks[*number].last_ms >= time_ms) else {
+            // Only other queues have such a record in this segment, so this queue's next record is the answer.
             return Ok(Some(opened.index.end_of(queue_id)));
         };
         if blocks[number].first_ms >= time_ms {
@@ -135,10 +136,13 @@ impl Reader {
                 .map(|block| block.record_at(log_offset))
             {
                 Some(Some(record)) => return Ok(Some(record)),
+                // The block is cached, and does not contain the record.
                 Some(None) => {}
                 None => uncached.push(number),
             }
         }
+        // The log ranges of different queues' blocks overlap. The key table, which also indexes log offsets, tells
+        // which block to download.
         for number in self
             .filter_by_key_table(&opened, uncached, hash_of_log_offset(log_offset))
             .await?
@@ -182,11 +186,13 @@ impl Reader {
                 let (opened, numbers) = candidates?;
                 self.collect_matches(&opened, &numbers, query, &mut newest)
                     .await?;
+                // The result is full, and the remaining segments are older.
                 if newest.cutoff_offset.is_some() {
                     break 'search;
                 }
             }
         }
+        // With segments left unsearched, an empty result would wrongly say that the key does not exist.
         if let Some(next) = unsearched.first().filter(|_| newest.records.is_empty()) {
             let text = format!(
                 "the key is not in the newest {MAX_SEARCHED_SEGMENTS} archived segments of this time range, and one query searches no more: ask \

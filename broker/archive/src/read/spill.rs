@@ -47,6 +47,7 @@ struct Ring {
     /// The reverse of `slots`.
     keys: HashMap<usize, Key>,
     next_slot: usize,
+    /// Whether the ring was activated or read since the last idle check.
     was_needed: bool,
 }
 
@@ -106,6 +107,8 @@ impl Spill {
         }
     }
 
+    /// Writes a block to the ring's next slot, evicting that slot's block. Returns `None` if spilling is inactive, the
+    /// size limit allows no slot, or the write fails.
     fn try_put(&self, key: Key, compressed: &[u8]) -> Option<()> {
         let max_slots = (self.space.max_bytes)() as usize / SLOT_LENGTH;
         let slot = self.with_ring(|ring| {

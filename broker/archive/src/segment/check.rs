@@ -147,6 +147,7 @@ impl ChunkReader {
     pub(super) async fn read(&mut self, range: Range<u64>) -> io::Result<Bytes> {
         if range.start < self.start || range.end > self.start + self.bytes.len() as u64 {
             let end = (range.start + CHUNK_LENGTH).min(self.length).max(range.end);
+            // Free the old chunk before the next one is allocated.
             self.bytes = Bytes::new();
             self.bytes = self.storage.read(&self.name, range.start..end).await?;
             self.start = range.start;

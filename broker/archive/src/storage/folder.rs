@@ -239,6 +239,7 @@ impl MultipartUpload for FileUpload {
 }
 
 impl FileUpload {
+    /// Moves the file into a new upload that can be sent to a blocking thread.
     fn take(&mut self) -> Self {
         Self {
             file: self.file.take(),

@@ -188,6 +188,8 @@ impl Backend for Bucket {
     }
 }
 
+/// Writes an object with a conditional PUT. If those are disabled, `Keep` falls back to a non-atomic existence check,
+/// and `ReplaceVersion` overwrites unconditionally.
 async fn put(client: AmazonS3, path: Path, bytes: Bytes, if_exists: IfExists) -> Result<(), Error> {
     let mode = match if_exists.clone() {
         IfExists::Replace => PutMode::Overwrite,

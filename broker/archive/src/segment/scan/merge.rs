@@ -16,11 +16,13 @@ use crate::segment::{BlockInfo, Segment};
 use crate::storage::Storage;
 
 pub(super) struct Merge<'v, V> {
+    /// Cursors over the segments that cover `position`.
     sources: Vec<SegmentCursor>,
     /// The messages below this log offset are gone for good.
     start: i64,
     /// The messages below this log offset have been visited.
     position: i64,
+    /// Counts messages and reports missing offsets. It also holds the visitor and the topic's manifest.
     tally: Tally<'v, V>,
 }
 
@@ -51,6 +53,7 @@ impl<'v, V: Visitor> Merge<'v, V> {
         segment: &Segment,
         source: io::Result<SegmentCursor>,
     ) -> io::Result<()> {
+        // All messages of this segment were removed, so only count the object.
         if segment.to <= self.start {
             self.tally.end_segment(segment, &[]);
             return Ok(());
@@ -76,6 +79,8 @@ impl<'v, V: Visitor> Merge<'v, V> {
         Ok(self.tally.finish())
     }
 
+    /// Visits all messages below the log offset `target`. Each step runs to the nearest end of an open segment, visits
+    /// that range queue by queue, and closes the segments that end there.
     async fn advance_to(&mut self, target: i64) -> io::Result<()> {
         while self.position < target {
             let ends = self.sources.iter().map(|source| source.segment.to);
@@ -96,6 +101,7 @@ impl<'v, V: Visitor> Merge<'v, V> {
         Ok(())
     }
 
+    /// Visits a queue's records in `log_range` in log order, merging the sources and skipping duplicates.
     async fn visit_queue(&mut self, queue_id: i32, log_range: Range<i64>) -> io::Result<()> {
         for source in &mut self.sources {
             source.select(queue_id, log_range.clone());
@@ -145,6 +151,8 @@ impl<'v, V: Visitor> Merge<'v, V> {
                         is_in_overlap,
                     });
                 } else if let Err(error) = source.load(&block).await {
+                    // Called for its side effect: the tally starts tracking the queue no later than this block, so that
+                    // the block's offsets are reported as missing.
                     self.tally
                         .expected_offset(block.queue_id, block.first_offset);
                     self.tally.record_unreadable(error)?;

@@ -147,6 +147,7 @@ pub async fn scan(
         let source = SegmentCursor::open(storage, &listed).await;
         Ok((listed, source))
     };
+    // List the storage once: collect the topics that have a manifest, and open a few segments ahead of the merge.
     let mut with_manifest = BTreeSet::new();
     let objects = storage.objects().inspect_ok(|object| {
         let folder = TopicFolder::of_manifest(object);
@@ -160,6 +161,7 @@ pub async fn scan(
     );
     let mut summaries = Vec::new();
     let mut next = opened.try_next().await?;
+    // The listing is sorted, so a folder's segments are adjacent. Merge one folder at a time.
     while let Some((first, _)) = &next {
         let folder = first.folder.clone();
         let mut merge = Merge::begin(storage, folder.clone(), visitor).await?;
