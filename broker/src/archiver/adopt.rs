@@ -2,6 +2,9 @@
 //! after the journal or objects were lost. The journal's segment list is repaired to match the stored objects. A
 //! previous owner then finds a different id in the owner marker (an object that names the only writer), and becomes
 //! read-only.
+//!
+//! A segment is an object with a topic's messages from the commit log offsets `from..to`. The journal, the broker's
+//! replicated metadata log, lists each topic's segments. A manifest is a topic's metadata object.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -33,23 +36,29 @@ impl Archiver {
         self.confirm_leading().await?;
         self.blocking(move |archiver| archiver.wait_until_readable(log_end))
             .await?;
+        // If this store comes from a backup, record that first. The offset argument matters only on a slave.
         self.blocking(|archiver| archiver.record_restore(i64::MAX))
             .await?;
         let has_marker = self.read_marker().await?.is_some();
         let mut objects = self.list_objects().await?;
         let mut adopted = ArchiveAdoption::default();
         let archived_end = objects.values().flatten().map(|object| object.to).max();
+        // The archive has never been used, so there is nothing to adopt.
         if !has_marker && archived_end.is_none() && self.archived.owner().is_none() {
             return Ok(adopted);
         }
+        // The journal knows no segments, and the objects reach beyond this commit log, so another log has produced
+        // them.
         if self.is_list_lost() && archived_end > Some(self.log.end()) {
             return Err(Refusal::error(format!(
                 "{place} has segments of another log. To get their messages, stop this broker and run `mqbroker --restore-archive` with \
                  its options. Otherwise give it another archiveLocation"
             )));
         }
+        // Phase 1: plan and validate the repair of each topic's list, without changing anything.
         let mut repairs = Vec::new();
         for (topic, objects) in &mut objects {
+            // Retired segments await deletion, and must not be listed again.
             let retired = self.entry(topic).retired;
             objects.retain(|object| !retired.contains_key(&object.upload_id));
             if self.log.tables().topics.contains(topic) {
@@ -60,6 +69,7 @@ impl Archiver {
                 adopted.skipped_topics.push(topic.clone());
             }
         }
+        // Phase 2: fence the previous owner, and add the segments that were found to the lists.
         let is_takeover = !self.has_seen_own_marker();
         let id = self.put_marker().await?;
         let mut missing = BTreeMap::new();
@@ -80,6 +90,8 @@ impl Archiver {
         // Record the ownership only now, so that no upload or deletion works from a half-repaired segment list.
         self.write_owner(id, Ownership::Marked).await?;
         self.check_owner().await?;
+        // Phase 3: close the remaining gaps. Use the non-overlapping parts of unlisted objects, then upload again what
+        // the commit log still has (`refill`), and record the rest as lost.
         for (topic, segments) in missing {
             if self.is_in_use(&topic) {
                 let cached = self.load_manifest(&mut manifests, &topic).await?;
@@ -93,6 +105,7 @@ impl Archiver {
                     .await?;
             }
         }
+        // After a takeover, keep only the cached manifests of topics that this broker archives.
         manifests
             .0
             .retain(|topic, _| !is_takeover || self.is_in_use(topic));
@@ -118,6 +131,8 @@ impl Archiver {
 
     /// Writes the owner marker, which fences any other owner. Returns the owner id to record in the journal.
     pub(super) async fn put_marker(&self) -> Result<u64, Refusal> {
+        // Keep the id if the marker already has it. Otherwise choose a new one: the original of a restored broker has
+        // the same id in its journal.
         let owner = self.archived.owner().filter(|_| self.has_seen_own_marker());
         let id = owner.map_or_else(new_owner_id, |owner| owner.id);
         self.with_timeout(SHORT_TIMEOUT, self.storage()?.create())
@@ -151,6 +166,7 @@ impl Archiver {
                 .take(free_slots)
                 .map(|object| (object.upload_id, end)),
         );
+        // Restart the grace periods that precede the deletion of expired segments.
         manifest.expired.clear();
         Ok(later.count() as i64)
     }
@@ -159,6 +175,7 @@ impl Archiver {
     fn check_repair(&self, repair: &Repair, has_marker: bool) -> Result<(), Refusal> {
         let topic = &repair.topic;
         let tables = self.log.tables();
+        // The commit log no longer has the segment's start, and the segment has not expired.
         let is_only_copy = |segment: &Segment| {
             segment.from < self.store.log().min_offset().get()
                 && segment.to > tables.low_watermarks.log_offset(topic)

@@ -16,7 +16,9 @@ impl Archiver {
     /// The last of a topic's leading segments that are older than its retention time, unless the low watermark has
     /// already passed it.
     fn last_expired(&self, topic: &str) -> Option<Segment> {
+        // Nothing expires while the expiry clock is suspended.
         let ages = self.log.expiry_clock.ages().ok()?;
+        // A longer, earlier `fileReservedTime` may still apply to the oldest messages.
         let retention_ms = self
             .retention_hours(topic)
             .max(self.log.former_retention_hours(topic))

@@ -35,6 +35,7 @@ pub(super) struct Audit {
 }
 
 impl Archiver {
+    /// Audits all archived topics if the interval has passed or a new fault has appeared, and schedules the next audit.
     pub(super) async fn audit_if_due(self: &Arc<Self>, audit: &mut Audit) -> Result<(), Refusal> {
         let mut faults = BTreeSet::from_iter(self.reads.holes().into_keys());
         faults.extend(self.state.lock().corrupt_segments.keys().cloned());
@@ -42,7 +43,9 @@ impl Archiver {
             .next_due
             .is_none_or(|next_due| next_due <= Instant::now())
             || !faults.is_subset(&audit.known_faults);
+        // Forget repaired faults, so that their return counts as new.
         audit.known_faults.retain(|fault| faults.contains(fault));
+        // A new master waits until its consume queues are complete.
         if !is_due || self.log.awaits_messages() {
             return Ok(());
         }
@@ -66,8 +69,8 @@ impl Archiver {
         let delay = if failures.is_empty() {
             AUDIT_INTERVAL
         } else {
-            // If the whole storage is down, return without a backoff, so that the audit runs as soon as the outage
-            // ends.
+            // Probe the storage by reading its owner id. If the whole storage is down, this returns without setting a
+            // backoff, so that the audit runs as soon as the outage ends.
             self.check_owner().await?;
             (started.elapsed() * BACKOFF_FACTOR).clamp(MIN_BACKOFF, AUDIT_INTERVAL)
         };
@@ -114,6 +117,8 @@ impl Archiver {
         }
     }
 
+    /// Adds the stored `objects` that fill gaps to the topic's segment list, and then rebuilds missing or corrupt
+    /// segments from the commit log (`refill`).
     async fn audit_topic(
         self: &Arc<Self>,
         topic: &str,
@@ -124,7 +129,7 @@ impl Archiver {
         let missing = self
             .blocking(move |archiver| archiver.write_repair(repair))
             .await?;
-        let lost = {
+        let to_rebuild = {
             let corrupt = &mut self.state.lock().corrupt_segments;
             corrupt.extend(
                 missing
@@ -138,7 +143,7 @@ impl Archiver {
                     .map(|(_, segment)| *segment),
             )
         };
-        self.refill(topic, &lost).await
+        self.refill(topic, &to_rebuild).await
     }
 
     /// Rechecks the known holes (missing offsets), and forgets the repaired ones. Never waits: the reads continue, and

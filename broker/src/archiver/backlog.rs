@@ -38,6 +38,8 @@ impl Archiver {
         dispatched: i64,
     ) -> Result<Option<Backlog>, StoreError> {
         let from = self.unarchived_from(topic);
+        // The earlier count is valid unless the backlog's start has moved, it is a placeholder from `unknown_backlog`,
+        // or the topic was deleted since.
         let earlier = earlier.filter(|earlier| {
             earlier.from == from
                 && !earlier.counted.is_empty()
@@ -51,12 +53,14 @@ impl Archiver {
             ..Backlog::default()
         });
         let segment_bytes = self.config.get().archive.segment_bytes.0;
-        let mut first = None;
+        let mut oldest_message = None;
         backlog.messages = 0;
         for queue in self.store.queues().of_topic(topic) {
+            // Skip a queue whose last record ends before the backlog begins.
             if queue.physical_end() <= from {
                 continue;
             }
+            // Resume after the counted entries. A queue that is new to the count may hold the backlog's oldest message.
             let (start, mut cursor) = match backlog.counted.get(&queue.queue_id()) {
                 Some(counted) => (counted.start, QueueCursor::new(queue.clone(), counted.end)),
                 None => {
@@ -66,7 +70,7 @@ impl Archiver {
                         .filter(|entry| entry.physical_offset < backlog.first_log_offset)
                     {
                         backlog.first_log_offset = entry.physical_offset;
-                        first = Some((queue.clone(), cursor.offset()));
+                        oldest_message = Some((queue.clone(), cursor.offset()));
                     }
                     (cursor.offset(), cursor)
                 }
@@ -82,7 +86,7 @@ impl Archiver {
                 .counted
                 .insert(queue.queue_id(), start..cursor.offset());
         }
-        if let Some((queue, offset)) = first {
+        if let Some((queue, offset)) = oldest_message {
             let record = self.store.reader().checked_record(&queue, offset, None)?;
             backlog.first_ms = record
                 .and_then(|record| Some(RecordRef::parse_slice(&record).ok()?.store_timestamp()));
@@ -90,8 +94,8 @@ impl Archiver {
         Ok((backlog.first_log_offset < dispatched).then_some(backlog))
     }
 
-    /// A cursor at a queue's first entry from a log offset on. It skips the filler entries that a slave writes for
-    /// messages restored from the archive, since those are not lost.
+    /// A cursor at a queue's first entry from a log offset on. It skips filler entries (placeholders without a record)
+    /// at archived offsets: a slave writes those for messages restored from the archive, so they are not lost.
     pub(super) fn cursor_at(
         &self,
         queue: Arc<ConsumeQueue>,
@@ -102,6 +106,7 @@ impl Archiver {
         if cursor.offset() >= archived.end {
             return Ok(cursor);
         }
+        // `peek` moves the cursor past filler entries. Those beyond the archive's end must not be skipped.
         cursor.peek(self.store.reader())?;
         Ok(QueueCursor::new(queue, cursor.offset().min(archived.end)))
     }

@@ -40,6 +40,7 @@ struct QueueBuffer {
     cursor: QueueCursor,
     offsets: Range<i64>,
     records: Vec<u8>,
+    /// The length of each record in `records`.
     lengths: Vec<usize>,
     /// The queue offset after the last intact record.
     intact_end: i64,
@@ -47,6 +48,7 @@ struct QueueBuffer {
 }
 
 impl QueueBuffer {
+    /// Records the offsets between the last intact record and `offset` as corrupt.
     fn record_corruption_before(&mut self, offset: i64) {
         if self.intact_end < offset {
             self.corrupt.push(QueueRange {
@@ -65,6 +67,7 @@ impl Archiver {
         within: Range<i64>,
         max_bytes: usize,
     ) -> Result<Option<BuiltSegment>, Refusal> {
+        // Archive only messages that are durable and already in their consume queues.
         let below = self
             .durable_end()
             .min(within.end)
@@ -74,15 +77,17 @@ impl Archiver {
             .look(topic, |entry| (entry.end(), entry.queues.clone()));
         let (previous_end, listed_queues) = listed.unwrap_or_default();
         let reader = self.store.reader();
-        let corrected = reader.corrected_entries();
+        let repairs_before = reader.corrected_entries();
         let mut buffers = self.empty_buffers(topic, within.start)?;
         let log_range = self.fill(&mut buffers, below, max_bytes)?;
+        // Verify the queue entries at which the cursors have stopped. The store repairs a corrupt entry, and counts the
+        // repair.
         buffers
             .iter()
             .try_for_each(|buffer| buffer.cursor.check(reader))?;
-        // A corrupt consume queue entry may have placed a message outside the segment's log range, where no later
-        // segment would look for it.
-        if reader.corrected_entries() != corrected {
+        // Give up this attempt if an entry was repaired. The corrupt entry may have placed a message outside the
+        // segment's log range, where no later segment would look for it.
+        if reader.corrected_entries() != repairs_before {
             return Err(Refusal::error(
                 "damaged queue entries have been corrected meanwhile",
             ));
@@ -90,6 +95,8 @@ impl Archiver {
         let Some(log_range) = log_range else {
             return Ok(None);
         };
+        // Encode the records queue by queue. The segment's index needs the end offset of every archived queue, even of
+        // those without a record in it.
         let mut ends: BTreeMap<i32, i64> = listed_queues
             .into_iter()
             .map(|(id, offsets)| (id, offsets.end))
@@ -166,6 +173,7 @@ impl Archiver {
         below: i64,
         mut remaining_bytes: usize,
     ) -> Result<Option<Range<i64>>, StoreError> {
+        // Merge the queues in log order, with a min-heap of each queue's next entry: (log offset, size, buffer index).
         let head = |buffer: &mut QueueBuffer, index: usize| {
             let entry = buffer
                 .cursor
@@ -181,6 +189,7 @@ impl Archiver {
         }
         let mut log_range = None;
         while remaining_bytes > 0 && !heads.is_empty() {
+            // Choose the records for one read.
             let mut locations = Vec::new();
             let mut queue_positions = Vec::new();
             let mut bytes = 0;
@@ -197,6 +206,7 @@ impl Archiver {
                 bytes += length;
             }
             remaining_bytes = remaining_bytes.saturating_sub(bytes);
+            // Read them, verify each against its queue entry (`None` = corrupt), and add it to its queue's buffer.
             let records = sparse_records(&self.store, &locations)?;
             for ((record, (index, offset)), (at, _)) in
                 records.into_iter().zip(queue_positions).zip(locations)
@@ -206,7 +216,8 @@ impl Archiver {
                     self.store
                         .reader()
                         .checked_record(buffer.cursor.queue(), offset, record)?;
-                // The length in the entry of a corrupt record may be wrong, and must not cover the next record.
+                // A corrupt record extends the log range by only one byte: the length in its entry may be wrong, and
+                // the range must not cover the next record.
                 let length = record.as_ref().map_or(1, Bytes::len);
                 log_range.get_or_insert(at.get()..at.get()).end = at.get() + length as i64;
                 if let Some(record) = record {

@@ -67,6 +67,8 @@ impl Archiver {
                 .delete_retired(topic, batch.segments.split_off(remaining))
                 .await;
             batch.has_failed |= outcome.is_err();
+            // Report a failure at once. Report success, which clears the topic's error, only when the whole batch has
+            // succeeded.
             if outcome.is_err() || remaining == 0 && !batch.has_failed {
                 self.record_job_outcome(Job::Deletion, topic, outcome);
             }

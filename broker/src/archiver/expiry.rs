@@ -30,6 +30,7 @@ impl Archiver {
         let mut delay = ROUND_INTERVAL;
         while sleep_unless_stopping(&self.stopping, delay).await {
             delay = ROUND_INTERVAL;
+            // Only a master that owns the archive, according to the owner marker stored there, may expire segments.
             if !self.is_leading() || !self.has_seen_own_marker() {
                 // Drop the cached manifests, since another master may change them.
                 self.manifests.lock().await.0.clear();
@@ -37,7 +38,9 @@ impl Archiver {
                 self.retain_faults(Job::Expiry, |_| false);
                 self.retain_faults(Job::Deletion, |_| false);
             } else if self.state.lock().failure.is_none() {
-                // In this order, so that the manifest marks a segment as gone before the journal forgets it.
+                // Collect the deletions before `expire`, which saves each topic's manifest (its metadata object in the
+                // archive). That way the manifest marks a segment as gone before its deletion makes the journal forget
+                // it.
                 self.collect_deletion_batches(&mut deletions);
                 self.load_stray_manifests().await;
                 self.expire().await;
@@ -57,6 +60,8 @@ impl Archiver {
         }
     }
 
+    /// Raises a topic's low watermark, retires the segments that are purged or past their grace period, and saves the
+    /// manifest. A failure of the first step is returned only after the others have run.
     async fn expire_topic(self: &Arc<Self>, topic: &str) -> Result<(), Refusal> {
         let mut manifests = self.manifests.lock().await;
         let is_in_use = self.is_in_use(topic);
@@ -72,6 +77,7 @@ impl Archiver {
         if !cached.is_current(self.log.tables()) {
             self.save_manifest(topic, cached).await?;
         }
+        // The journal has no entry for the topic any more, so stop maintaining its manifest.
         if !is_in_use && self.archived.look(topic, |_| ()).is_none() {
             manifests.0.remove(topic);
         }
@@ -87,6 +93,8 @@ impl Archiver {
             &segments,
             self.log.tables().low_watermarks.log_offset(topic),
         );
+        // Maps a segment's end log offset to the time for which all segments up to it have been expired. Drop the
+        // entries of segments that were retired or recovered.
         let expired_for = &mut cached.manifest.expired;
         expired_for.retain(|end, _| {
             expired
@@ -94,6 +102,7 @@ impl Archiver {
                 .is_ok()
         });
         let elapsed = cached.grace_counted_at.elapsed();
+        // Once per step, add the elapsed time, and start the period of newly expired segments.
         if expired_for.is_empty() || elapsed >= grace / GRACE_STEPS {
             cached.grace_counted_at = Instant::now();
             expired_for.values_mut().for_each(|time| *time += elapsed);

@@ -31,7 +31,7 @@ pub(crate) struct RetentionHold {
     /// `deadLetterReserveTime`.
     settings: Option<(DataVersion, i64, i64)>,
     next_scan: Instant,
-    /// The commit log is retained from this offset on.
+    /// The commit log is retained from this offset on: 0 retains everything, and `i64::MAX` nothing.
     retain_from: i64,
     /// A higher `retain_from`, and the end of the log when it was computed. It applies once the log is durable up to
     /// that end, since the journal record that allows it could be lost before.
@@ -64,6 +64,7 @@ impl RetentionHold {
     /// Recomputes the offset to retain, and passes it to the log. `expects_journal`: this broker replicates a master
     /// that writes a journal.
     pub(crate) async fn advance(&mut self, expects_journal: bool) {
+        // Keep trying to record a restore from a backup in the journal, the broker's replicated metadata log.
         if let Some(end) = self.restored_end
             && self
                 .archiver
@@ -73,18 +74,21 @@ impl RetentionHold {
         {
             self.restored_end = None;
         }
-        let is_stale = !self.archiver.log.catch_up.is_current();
+        let is_behind_catalog = !self.archiver.log.catch_up.is_current();
         self.refresh_long_retention_topics();
         let archiver = self.archiver.clone();
         let journal = &archiver.log.journal;
-        // Until a new replica has the metadata tables, any topic may need archiving, so retain everything.
+        // Retain everything while the metadata tables may be incomplete, since any topic may then need archiving. That
+        // is so while this broker is behind the cluster's catalog, lacks journal records, or has not loaded its
+        // master's journal.
         let lacks_tables = archiver.storage.is_some()
-            && (is_stale
+            && (is_behind_catalog
                 || journal.gap().is_some()
                 || expects_journal && !journal.is_source_of_tables());
         if lacks_tables {
             self.move_towards(0);
         } else if self.long_retention_topics.is_empty() && archiver.archived.is_empty() {
+            // No topic needs the archive, so release the whole log.
             if self.retain_from < i64::MAX {
                 archiver.state.lock().backlogs = Arc::default();
                 self.move_towards(i64::MAX);
@@ -150,7 +154,7 @@ impl Archiver {
         // Messages after this offset may not be in their consume queues yet.
         let dispatched = self.store.dispatcher().position().get();
         let earlier = self.state.lock().backlogs.clone();
-        let has_own_marker = self.has_seen_own_marker();
+        let owns_archive = self.has_seen_own_marker();
         let mut topics = BTreeSet::from_iter(self.archived.topics());
         topics.extend(long_retention_topics.iter().cloned());
         topics.extend(self.long_retention_retry_topics());
@@ -159,8 +163,9 @@ impl Archiver {
         for topic in topics {
             // On failure the next scan tries again. Meanwhile this broker retains its log by its local settings.
             let _ = self.record_hours(&topic);
-            if !has_own_marker {
-                // This broker may be unable to reach the segments, so its log may be its only copy after a failover.
+            if !owns_archive {
+                // The archive does not show this broker set's owner id, so this broker may be unable to reach the
+                // uploaded segments. Retain their messages too: after a failover, its log may be its only copy.
                 needed = needed.min(self.first_local_segment(&topic).unwrap_or(needed));
             }
             if self
@@ -170,7 +175,7 @@ impl Archiver {
             {
                 continue;
             }
-            // The upload reports a queue that cannot be read.
+            // If a queue cannot be read, assume the largest possible backlog. The upload reports the error.
             let backlog = self
                 .backlog(&topic, earlier.get(&topic), dispatched)
                 .unwrap_or_else(|_| Some(self.unknown_backlog(&topic)));
@@ -183,6 +188,7 @@ impl Archiver {
         needed
     }
 
+    /// A topic's retention time, if it exceeds the commit log's.
     fn long_retention_hours(&self, topic: &str) -> Option<i64> {
         Some(self.retention_hours(topic))
             .filter(|hours| *hours > self.config.get().store.file_reserved_time)
@@ -246,10 +252,10 @@ impl Archiver {
     /// Records and returns whether retaining the log from `from` keeps the cleaner from deleting a file.
     fn update_cleaner_blocked(&self, from: i64) -> bool {
         let is_blocked = self.log.wants_to_delete().is_some_and(|below| from < below);
-        let held = &mut self.state.lock().cleaner_blocked;
-        held.take_if(|(at, _)| !is_blocked || *at != from);
+        let blocked = &mut self.state.lock().cleaner_blocked;
+        blocked.take_if(|(at, _)| !is_blocked || *at != from);
         if is_blocked {
-            held.get_or_insert((from, Instant::now()));
+            blocked.get_or_insert((from, Instant::now()));
         }
         is_blocked
     }
@@ -257,7 +263,8 @@ impl Archiver {
     /// Gives up the oldest log file if the archive fails and the disk is full. Returns the log offset below which nothing is held.
     fn drop_oldest_file_if_full(&self) -> Result<i64, Refusal> {
         let log = self.store.log();
-        // Read before the disk is looked at, since the cleaner may delete this file and thereby make room.
+        // Find the oldest file's end before checking the disk. In the other order, the cleaner could delete that file
+        // in between, and the next one would be dropped although there is room again.
         let below = log.next_file_start(log.min_offset()).get();
         let is_full = || {
             self.store.cleaner().check_disks().immediately
@@ -270,6 +277,7 @@ impl Archiver {
         if self.config.get().is_slave() {
             return Ok(below);
         }
+        // A master records the file's unarchived messages as lost, so that readers skip them.
         let backlogs = self.state.lock().backlogs.clone();
         for (topic, _) in backlogs
             .iter()

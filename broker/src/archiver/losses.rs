@@ -1,5 +1,8 @@
 //! Finds the queue offsets that are missing between a topic's archive segments, and records them as lost when an
 //! operator asks for it. Until then such a gap is a "hole", at which readers get an error. Afterwards readers skip it.
+//!
+//! A segment is an archive object with a topic's messages from the commit log offsets `from..to`. The journal, the
+//! broker's replicated metadata log, keeps each topic's segment list and losses (its `entry`).
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -18,7 +21,8 @@ pub(super) fn count_offsets(ranges: &[QueueRange]) -> i64 {
     ranges.iter().map(QueueRange::count).sum()
 }
 
-/// The journal edits that let readers skip the `lost` offsets, and set the topic's total of lost messages.
+/// The journal edits that let readers skip the `lost` offsets, and set the topic's total of lost messages. Messages
+/// below the log offset `skipped_to` will not be uploaded any more.
 pub(super) fn loss_edits(lost: &[QueueRange], skipped_to: i64, total: i64) -> Vec<ArchiveEdit> {
     let skipped = lost.iter().cloned().map(ArchiveEdit::Skipped);
     skipped
@@ -26,6 +30,7 @@ pub(super) fn loss_edits(lost: &[QueueRange], skipped_to: i64, total: i64) -> Ve
         .collect()
 }
 
+/// The parts of these queue ranges that are recorded as lost.
 pub(super) fn lost_among(losses: &Losses, queues: &[(i32, Range<i64>)]) -> Vec<QueueRange> {
     queues
         .iter()
@@ -129,11 +134,14 @@ impl Archiver {
         let Some(queue) = self.store.queues().get(topic, queue_id) else {
             return low_watermark;
         };
+        // The messages of this queue that the commit log has deleted all lay below this log offset.
         let deleted_below = match queue.physical_end() {
             // A queue whose files have expired no longer knows where its last message was.
             0 => log_start,
             end => end.min(log_start),
         };
+        // If the manifest covers that part of the log, none of them was archived, and the queue starts with its local
+        // messages. Otherwise assume the earliest possible start.
         if manifest_end > 0 && deleted_below <= manifest_end {
             queue.min_offset()
         } else {
@@ -177,6 +185,8 @@ impl Archiver {
                 starts,
             )
             .await?;
+        // Holes are new losses. Gaps that readers already skip are new only as far as they exceed the losses that were
+        // counted without offsets.
         let total = entry.lost + tally.in_holes + (tally.skipped - entry.unlocated_losses()).max(0);
         let edits = loss_edits(&tally.ranges, entry.skipped_to.max(tally.log_end), total);
         // Write nothing if the topic was deleted meanwhile.
@@ -192,6 +202,8 @@ impl Archiver {
         Ok(total - entry.lost)
     }
 
+    /// Collects the gaps before and between `segments`, and between the last one and the local log. `covered` begins as
+    /// an empty range at each queue's first archived offset, and grows with each segment.
     async fn tally(
         self: &Arc<Self>,
         topic: &str,
@@ -228,6 +240,7 @@ impl Archiver {
         Ok(tally)
     }
 
+    /// Adds `gaps`, whose messages lay below the log offset `log_end`, to `tally`.
     async fn tally_gaps(
         &self,
         topic: &str,
@@ -267,6 +280,7 @@ impl Archiver {
 #[derive(Default)]
 struct GapTally {
     ranges: Vec<QueueRange>,
+    /// The number of offsets at which readers get an error.
     in_holes: i64,
     /// The number of offsets that readers skip already. An earlier loss that was recorded without offsets may include
     /// them.

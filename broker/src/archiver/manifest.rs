@@ -22,7 +22,8 @@ pub(super) struct CachedManifest {
     pub(super) manifest: TopicManifest,
     /// The version that the archive has. `None` if it is missing or corrupt, or after a failed write.
     stored: Option<TopicManifest>,
-    /// The time up to which the grace periods in `manifest.expired` have been counted.
+    /// The time up to which `manifest.expired` has been updated. That field tracks the grace periods, for which expired
+    /// segments (the objects with the messages) are kept before their deletion.
     pub(super) grace_counted_at: Instant,
     /// The table revisions that `stored` reflects.
     saved_revisions: Option<Revisions>,
@@ -65,6 +66,7 @@ impl Archiver {
         topic: &str,
         limit: Duration,
     ) -> Result<(), Refusal> {
+        // `None` if the topic is not archived. Retired segments are no longer read, but their objects await deletion.
         let has_objects = self.archived.look(topic, |entry| {
             !entry.segments.is_empty() || !entry.retired.is_empty()
         });
@@ -91,7 +93,10 @@ impl Archiver {
             if !manifests.0.contains_key(&topic) {
                 match self.load_manifest(&mut manifests, &topic).await {
                     Ok(cached) if cached.manifest.settings.is_some() => {}
+                    // The manifest already records the deletion.
                     Ok(_) => _ = manifests.0.remove(&topic),
+                    // The archive's owner marker cannot be read either, so the storage is down. Try again in the next
+                    // round.
                     Err(_) if self.read_marker().await.is_err() => return,
                     // The next audit finds this manifest again.
                     Err(_) => {}
@@ -134,6 +139,8 @@ impl Archiver {
         cached: &mut CachedManifest,
     ) -> Result<(), Refusal> {
         cached.saved_revisions = None;
+        // If the journal has lost the queues' first archived offsets, recover them from the manifest before it is
+        // overwritten.
         self.find_unknown_starts(topic, &cached.manifest).await?;
         let revisions = Revisions::of(self.log.tables());
         self.update_manifest(topic, &mut cached.manifest);
@@ -160,6 +167,8 @@ impl Archiver {
         manifest.purged = entry
             .purged
             .unwrap_or_else(|| manifest.low_watermark.clone());
+        // Compute `gone_below`, the log offset below which a restore ignores segments. It covers purged messages, and
+        // the retired segments before the first one that is still in use.
         let first_listed = entry
             .segments
             .first()
@@ -168,8 +177,10 @@ impl Archiver {
         let gone = ends
             .filter(|end| *end <= first_listed)
             .fold(manifest.gone_below, i64::max);
-        // The manifest may come from a previous owner of the archive, whose log went further.
+        // Cap it at that first segment: the old value may come from a previous owner of the archive, whose log went
+        // further.
         manifest.gone_below = gone.max(manifest.purged.below).min(first_listed);
+        // Record the first and the last unexpired segment, whose loss would leave no visible gap.
         let live = self.reads.unexpired(topic, &entry.segments).segments;
         manifest.boundary_segments = live
             .first()

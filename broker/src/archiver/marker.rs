@@ -1,6 +1,10 @@
 //! Checks that the archive belongs to this broker set (a master and its slaves). The set's journal and a marker object
 //! in the archive hold the same random owner id. This distinguishes an unmounted or unshared folder from an empty
 //! archive, and keeps a second broker of the same name from writing.
+//!
+//! The journal, the broker's replicated metadata log, also records the `Ownership`: `Claimed` (the id is chosen, but
+//! the marker may not exist yet), `Marked` (the marker is written), or `Restored` (this store comes from a backup, and
+//! the original broker may still use the archive).
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -115,6 +119,7 @@ impl Archiver {
                 id,
                 ownership: Ownership::Claimed,
             }) => id,
+            // The claim is complete, or this is a restored store, which must not claim the archive.
             Some(_) => return Ok(()),
             None => new_owner_id(),
         };
@@ -131,6 +136,7 @@ impl Archiver {
             )
             .await?;
         }
+        // Read the marker back, since another broker may have written its own first.
         self.check_owner().await?;
         self.write_owner(id, Ownership::Marked).await
     }
@@ -184,6 +190,7 @@ impl Archiver {
                     .writer()?
                     .write([Change::ArchiveOwner(restored)])?;
             }
+            // The journal's record must be on disk before the flag file is removed.
             self.store.log_store().flush()?;
         }
         std::fs::remove_file(&file).map_err(|error| StoreError::io(file, "remove", error))?;

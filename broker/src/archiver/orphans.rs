@@ -75,6 +75,8 @@ impl Archiver {
                         "orphan deleted from the archive on request"
                     ),
                     Err(refusal) => {
+                        // Reading the owner id probes the storage: stop if it is down or no longer ours, and otherwise
+                        // go on.
                         self.check_owner().await?;
                         outcome = Err(refusal);
                     }
@@ -88,6 +90,7 @@ impl Archiver {
         outcome.map(|()| report)
     }
 
+    /// The object names of the segments that the journal knows: those in use, and the retired ones that await deletion.
     fn known_names(&self) -> HashSet<String> {
         let mut known = HashSet::new();
         for topic in self.archived.topics() {
@@ -109,6 +112,8 @@ impl Archiver {
         }
         let (topic, segment) =
             Segment::of_object(object).ok_or_else(|| Refusal::error("no broker has written it"))?;
+        // Update a private copy of the topic's manifest (its metadata object), to learn below which log offset all
+        // messages are permanently removed.
         let manifest = &mut self.load_manifest(manifests, topic).await?.manifest;
         self.update_manifest(topic, manifest);
         if segment.to <= manifest.gone_below {
@@ -130,7 +135,8 @@ impl Archiver {
         Err(Refusal::error("it has messages that no listed segment has"))
     }
 
-    /// Whether the listed segments have every record of an unlisted one, from a log offset on.
+    /// Whether the listed segments have a byte-identical copy of every record of an unlisted one. Records below the log
+    /// offset `from` are ignored.
     async fn is_redundant(
         &self,
         reader: &Reader,

@@ -26,6 +26,8 @@ impl Archiver {
             else {
                 continue;
             };
+            // `from..to` is a segment's commit log range. The object must begin in a gap of the list and reach into the
+            // next listed segment, and that gap must not have expired.
             let begins_in_gap = object.from < next.from && next.from < object.to;
             if !begins_in_gap || next.from <= self.log.tables().low_watermarks.log_offset(topic) {
                 continue;
@@ -33,6 +35,7 @@ impl Archiver {
             let Some(prefix) = self.upload_prefix(topic, object, next.from).await? else {
                 continue;
             };
+            // List the copy if its queue offsets fit between its neighbours. Otherwise delete it again.
             let objects = [objects, &[prefix]].concat();
             let repair = self.plan_repair(topic, &objects).await?;
             if repair.found.contains(&prefix) {

@@ -1,5 +1,8 @@
 //! Implements `mqadmin archive recover`. Expired archive segments are kept for a grace period, hidden below their
 //! topic's low watermark. Lowering the watermark makes their messages readable again.
+//!
+//! A segment is an archive object with a topic's messages from the commit log offsets `from..to`. A low watermark
+//! consists of a log offset (`below`), a store time, and the first readable offset of each queue.
 
 use std::sync::Arc;
 
@@ -27,6 +30,7 @@ impl Archiver {
     ) -> Result<ArchiveRecovery, Refusal> {
         let _write_guard = self.write_lock.lock().await;
         let mut manifests = self.manifests.lock().await;
+        // Refuse if no archive is configured, or this broker is not the master.
         self.storage()?;
         self.confirm_leading().await?;
         let current = self.retention_hours(topic);
@@ -54,8 +58,9 @@ impl Archiver {
             let lowered = self
                 .lowest_watermark(topic, &entry, &watermark, since_ms)
                 .await?;
-            let lowest = self.lowest_watermark(topic, &entry, &watermark, 0).await?;
-            recovery.hours_for_all = (lowest.first_offsets != lowered.first_offsets)
+            // If a longer retention time would recover more, tell the operator which one.
+            let without_age_limit = self.lowest_watermark(topic, &entry, &watermark, 0).await?;
+            recovery.hours_for_all = (without_age_limit.first_offsets != lowered.first_offsets)
                 .then(|| self.hours_to_keep(oldest.first_ms));
             recovery.messages = lowered
                 .first_offsets
@@ -76,7 +81,8 @@ impl Archiver {
                 })
                 .await?;
                 self.save_manifest(topic, cached).await?;
-                // Messages that expired before their upload may lie between segments.
+                // Messages that expired before their upload leave gaps between segments. Upload those that the commit
+                // log still has.
                 self.refill(topic, &[]).await?;
                 tracing::warn!(
                     topic,
@@ -98,6 +104,7 @@ impl Archiver {
         current: &LowWatermark,
         since_ms: i64,
     ) -> Result<LowWatermark, Refusal> {
+        // Without a record of purges, everything that is hidden counts as purged.
         let purged = entry.purged.as_ref().unwrap_or(current);
         let reader = Reader::new(self.storage()?.clone(), CHECK_CACHE_BYTES);
         let candidates = entry
@@ -105,8 +112,10 @@ impl Archiver {
             .iter()
             .filter(|segment| segment.to > purged.below && segment.last_ms >= since_ms);
         let mut watermark = current.clone();
+        // The oldest readable candidate determines the new watermark.
         for segment in Vec::from_iter(candidates.take_while(|segment| segment.from < current.below))
         {
+            // A missing or corrupt segment has no queue ranges.
             if self.queues_of(name, segment).await?.is_empty() {
                 continue;
             }
@@ -132,6 +141,8 @@ impl Archiver {
         Ok(watermark)
     }
 
+    /// Writes the watermark `to` to the journal. Refuses if a purge or expiry has happened since `planned` and `from`
+    /// were read.
     fn lower_watermark(
         &self,
         topic: &str,
@@ -165,6 +176,7 @@ impl Archiver {
         let name = topic.to_owned();
         self.blocking(move |archiver| {
             archiver.write_topic(&name, hours, |existing| {
+                // `None` leaves the topic unchanged.
                 existing.filter(|_| archiver.retention_hours(&name) < hours)
             })
         })
@@ -193,6 +205,7 @@ impl Archiver {
             let attributes = settings.extras.attributes.get_or_insert_default();
             attributes.insert(RESERVE_TIME.key.to_owned(), hours.to_string());
         }
+        // 0 means that the topic is not archived.
         let archive_hours = if needs_archive { hours } else { 0 };
         writer.write([Change::Topic(
             topics.version().next(self.clock.now_ms()),

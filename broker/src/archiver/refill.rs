@@ -1,5 +1,7 @@
 //! Repairs the archive from the local commit log: rebuilds and uploads the segments that are missing or corrupt, as far
 //! as the log still has their messages.
+//!
+//! A segment is an archive object with a topic's messages from the commit log offsets `from..to`.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -23,16 +25,20 @@ impl Archiver {
     ) -> Result<(), Refusal> {
         let entry = self.entry(topic);
         let low_watermark = self.log.tables().low_watermarks.log_offset(topic);
+        // Only this part of the log can be uploaded: it is unexpired, still on disk, and after the range whose queue
+        // entries a restore from the archive has dropped.
         let restored_end = entry.restored.map_or(0, |log_range| log_range.end);
-        let local_range = low_watermark
+        let rebuildable = low_watermark
             .max(restored_end)
             .max(self.store.log().min_offset().get())..self.log.end();
-        let mut position = local_range.start;
+        let mut position = rebuildable.start;
+        // The segment just uploaded, if it directly precedes the current one.
         let mut previous = None;
         for segment in &entry.segments[entry
             .segments
-            .partition_point(|segment| segment.to <= local_range.start)..]
+            .partition_point(|segment| segment.to <= rebuildable.start)..]
         {
+            // Fill the gap before this segment, which may take several uploads.
             while position < segment.from
                 && let Some(added) = self
                     .upload_again(topic, position..segment.from, None)
@@ -56,8 +62,8 @@ impl Archiver {
             };
             let log_range = segment.from.max(low_watermark)..segment.to;
             if (is_stale || lost.contains(segment))
-                && local_range.start <= log_range.start
-                && log_range.end <= local_range.end
+                && rebuildable.start <= log_range.start
+                && log_range.end <= rebuildable.end
             {
                 previous = self.upload_again(topic, log_range, Some(*segment)).await?;
             }
@@ -90,6 +96,7 @@ impl Archiver {
         let Some(segment) = built.segment else {
             return Ok(None);
         };
+        // Check before and after the upload that the storage is still this broker's archive.
         self.check_owner().await?;
         self.store_object(&segment.name(topic), built.parts).await?;
         self.check_owner().await?;
@@ -97,11 +104,14 @@ impl Archiver {
         self.blocking(move |archiver| {
             let mut writer = archiver.log.writer()?;
             let store = &archiver.store;
+            // Give up if the topic or this part of the log was deleted meanwhile.
             if store.is_deleted(&topic, PhysicalOffset(segment.from))
                 || start < store.log().min_offset()
             {
                 return Ok(None);
             }
+            // List the new segment, retire the replaced one (schedule its deletion), and update the record of lost
+            // messages.
             let mut entry = archiver.entry(&topic);
             let regained = lost_among(&entry.losses, &built.queues);
             let total = entry.lost - count_offsets(&regained) + count_offsets(&built.corrupt);

@@ -1,6 +1,10 @@
 //! Reconciles a topic's segment list in the journal with the objects in the archive. Finds unlisted objects that fill
 //! gaps in the list, and listed segments whose objects are gone. Used by the periodic audit and by
 //! `mqadmin archive adopt`.
+//!
+//! A segment is an object with a topic's messages from the commit log offsets `from..to`. It is "listed" if the
+//! journal, the broker's replicated metadata log, has it in the topic's list, and "retired" if it was removed from
+//! there and awaits deletion.
 
 use std::collections::{BTreeMap, HashSet};
 use std::ops::Range;
@@ -129,6 +133,7 @@ impl Archiver {
             regained: Vec::new(),
             maybe_regained: 0,
         };
+        // Split the listed segments into those that still exist and those that are missing.
         let mut kept = Vec::new();
         for segment in entry.segments.iter() {
             // A storage listing can omit objects that are readable, so try to read the segment before calling it
@@ -147,9 +152,12 @@ impl Archiver {
                 && !entry.retired.contains_key(&object.upload_id)
                 && self.is_relist_candidate(topic, object, entry.end())
         });
+        // Try the unlisted objects from newest to oldest, the longest first among those with the same end. Each must
+        // fit before the ones already chosen.
         candidates.sort_by_key(|object| (-object.to, object.from));
         for chunk in candidates.chunks(MAX_CONCURRENT_DESCRIBES) {
             for candidate in self.describe_batch(topic, chunk).await? {
+                // The recorded losses lie below the log offset `skipped_to`.
                 let was_recorded_lost = candidate.segment.from < entry.skipped_to;
                 if self
                     .fits_into_list(&candidate, &kept, &repair, was_recorded_lost)
@@ -180,6 +188,7 @@ impl Archiver {
     ) -> Result<bool, Refusal> {
         let topic = candidate.topic.clone();
         let segment = candidate.segment;
+        // Reject an overlap with the candidate chosen last, which is the next one in the log.
         if repair
             .found
             .last()
@@ -189,6 +198,7 @@ impl Archiver {
         }
         let queues = nonempty_queues(candidate);
         let (before, after) = kept.split_at(kept.partition_point(|known| known.to <= segment.from));
+        // `later` collects each queue's offsets after the candidate.
         let mut later = repair.queues.clone();
         if let Some(next) = after.first() {
             widen_ranges(&mut later, self.queues_of(&topic, next).await?);
@@ -203,6 +213,9 @@ impl Archiver {
             .await?;
         widen_ranges(&mut later, local);
         let next_offset = |id| later.get(id).map(|later| later.start);
+        // Rule out a segment of an earlier topic with the same name. A candidate that would become the first segment
+        // must join the later offsets exactly. After a listed segment or within a recorded loss, its queues only have
+        // to continue later.
         let is_of_this_topic = if was_recorded_lost || !before.is_empty() {
             queues.keys().all(|id| next_offset(id).is_some())
         } else {
@@ -213,7 +226,8 @@ impl Archiver {
         Ok((is_of_this_topic || self.is_list_lost()) && precedes(&queues, &later))
     }
 
-    /// Whether the journal has no completed claim on the archive, and so cannot know its segments.
+    /// Whether the journal does not record that this broker set has written its owner id to the archive. The journal
+    /// then cannot know the archive's segments.
     pub(super) fn is_list_lost(&self) -> bool {
         self.archived
             .owner()
@@ -270,7 +284,8 @@ impl Archiver {
                 "topic {topic} has changed during the repair of its list: try again"
             )));
         }
-        // A queue of which the store knows nothing any more must not begin again at 0.
+        // Record the queues' end offsets, so that a queue of which the store knows nothing any more does not restart
+        // at 0.
         let ends = queue_ends(&topic, &queues, writer.max_queues_per_change());
         writer.write(ends)?;
         tracing::warn!(
@@ -281,7 +296,7 @@ impl Archiver {
         let (replaced, missing) = missing
             .into_iter()
             .partition(|segment| overlaps(&found, segment));
-        let total =
+        let still_lost =
             entry.lost - count_offsets(&regained) - maybe_regained.min(entry.unlocated_losses());
         widen_ranges(&mut queues, entry.queues);
         let added = [
@@ -289,7 +304,7 @@ impl Archiver {
             ArchiveEdit::Added(found),
             ArchiveEdit::Lost {
                 skipped_to: entry.skipped_to,
-                total: total.max(0),
+                total: still_lost.max(0),
             },
         ];
         write_edits(
@@ -308,6 +323,7 @@ impl Archiver {
 /// objects back.
 pub(super) fn unlist_edits(segments: Vec<Segment>) -> [ArchiveEdit; 2] {
     let upload_ids = segments.iter().map(|segment| segment.upload_id).collect();
+    // `Deleted` makes the journal forget the retired segments at once. It does not touch their objects.
     [
         ArchiveEdit::Retired(segments),
         ArchiveEdit::Deleted(upload_ids),
@@ -349,6 +365,7 @@ pub(super) fn precedes(queues: &QueueRanges, later: &QueueRanges) -> bool {
         .all(|(id, offsets)| later.get(id).is_none_or(|later| offsets.end <= later.start))
 }
 
+/// Extends each queue's range to cover its range in `more`, adding queues as needed.
 pub(super) fn widen_ranges(
     queues: &mut QueueRanges,
     more: impl IntoIterator<Item = (i32, Range<i64>)>,

@@ -74,6 +74,8 @@ impl Archiver {
         }
     }
 
+    /// Runs one round: clears outdated errors, establishes or checks the ownership of the archive, and on a master runs
+    /// the audit (which compares the recorded segments with the stored objects) and the uploads.
     async fn run_round(
         self: &Arc<Self>,
         uploads: &mut Uploads,
@@ -91,9 +93,11 @@ impl Archiver {
             self.audit_unused(audit).await;
             return Ok(());
         }
+        // For newly archived topics, record the point below which removed messages cannot be recovered.
         if self.is_leading() && !self.topics_without_purge_watermark().is_empty() {
             self.blocking(Self::init_purge_watermarks).await?;
         }
+        // The marker is not known to be written yet (`Claimed` means that only the id is chosen). The master writes it.
         if self
             .archived
             .owner()

@@ -67,6 +67,7 @@ impl Archiver {
         }
     }
 
+    /// Whether a topic is archived, or still has segments (objects with its messages) in the archive.
     pub(super) fn is_in_use(&self, topic: &str) -> bool {
         self.archived.look(topic, ArchivedTopic::is_in_use) == Some(true)
     }
@@ -136,6 +137,8 @@ impl Archiver {
         ))
     }
 
+    /// Why uploads are not keeping up: the archiver's last round or an upload has failed, or the log cleaner has been
+    /// blocked for too long.
     fn failure(&self) -> Option<String> {
         let state = self.state.lock();
         let upload_error = state

@@ -90,6 +90,8 @@ impl Archiver {
         let is_old = backlog
             .first_ms
             .is_none_or(|first_ms| age_ms(first_ms) >= delay_ms);
+        // This broker or a slave wants to delete the log beyond the backlog's start. `None` (nothing to delete)
+        // compares lowest.
         let blocks_cleaner = self
             .log
             .wants_to_delete()
@@ -103,6 +105,7 @@ impl Archiver {
             && (is_old || blocks_cleaner || is_full && is_unthrottled)
     }
 
+    /// Builds a topic's next segment, stores its object, and adds it to the segment list.
     async fn upload(self: &Arc<Self>, topic: &str, uploads: &mut Uploads) -> Result<(), Refusal> {
         let started = Instant::now();
         let end_before = self.log.end();
@@ -114,8 +117,10 @@ impl Archiver {
         let Some(mut built) = self.blocking(build).await? else {
             return Ok(());
         };
+        // If the log grew during the build, producers are sending, so delay the next upload.
         let throttled_until = (self.log.end() > end_before)
             .then(|| Instant::now() + started.elapsed() * THROTTLE_FACTOR);
+        // There is no object if all records were corrupt. Their loss is still committed below.
         if let Some(segment) = built.segment {
             uploads.unlisted = Some((topic.to_owned(), segment));
             self.store_object(&segment.name(topic), std::mem::take(&mut built.parts))
@@ -127,6 +132,7 @@ impl Archiver {
         let is_listed = self
             .blocking(move |archiver| archiver.commit_segment(&name, built))
             .await?;
+        // A listed segment needs no cleanup. Otherwise it stays in `unlisted`, and its object is deleted.
         if let Some((_, segment)) = uploads.unlisted.take_if(|_| is_listed) {
             let mut state = self.state.lock();
             state.uploaded_segments += 1;
@@ -174,8 +180,9 @@ impl Archiver {
         Ok(true)
     }
 
-    /// The low watermark to set when archiving of a topic resumes. While the topic was not archived, its messages were
-    /// deleted with the log. Following expired segments, their offsets would otherwise look like missing data.
+    /// The low watermark to set when archiving of a topic resumes, or `None` if none is needed. While the topic was not
+    /// archived, its messages were deleted with the log. The watermark moves past their offsets, which readers would
+    /// otherwise report as missing from the archive.
     fn watermark_after_pause(&self, topic: &str, built: &BuiltSegment) -> Option<LowWatermark> {
         let watermark = self.log.tables().low_watermarks.get(topic)?;
         let entry = self.entry(topic);
@@ -185,6 +192,8 @@ impl Archiver {
                 .iter()
                 .map(|(id, offsets)| (*id, offsets.start)),
         );
+        // Move only queues whose archived messages have all expired, and that have a gap before the new segment which
+        // is not recorded as lost.
         first_offsets.retain(|id, start| {
             let first = watermark.first_offset(*id);
             entry

@@ -36,6 +36,7 @@ impl Archiver {
         after: Option<&str>,
     ) -> Result<ArchiveCheck, Refusal> {
         self.storage()?;
+        // The topic and the commit log offset at which this page begins.
         let position = after.map_or(Ok(("", 0)), parse_position)?;
         let started = Instant::now();
         let mut report = ArchiveCheck::default();
@@ -49,6 +50,8 @@ impl Archiver {
             let (done, rest) = live.split_at(
                 live.partition_point(|segment| (topic.as_str(), segment.from) < position),
             );
+            // The queue offsets that the segments so far cover. A hole lies between their end and the next segment's
+            // start.
             let mut covered = self.archive_starts(&topic);
             if let Some(last) = done.last() {
                 advance_past(
@@ -69,6 +72,7 @@ impl Archiver {
                     .extend(self.first_hole(&topic, &covered, &queues).await);
                 advance_past(&mut covered, &queues);
             }
+            // Also check between the last segment and the messages in the local log.
             report.faults.extend(
                 self.first_hole(&topic, &covered, &self.local_ranges(&topic, &covered))
                     .await,
@@ -86,6 +90,7 @@ impl Archiver {
     ) -> Result<QueueRanges, Refusal> {
         let name = segment.name(topic);
         let mut queues = QueueRanges::new();
+        // The inner error is a missing or corrupt object. The outer one is any other failure, such as a timeout.
         match self
             .read_with_timeout(
                 LONG_TIMEOUT,
@@ -143,6 +148,7 @@ impl Archiver {
         if let Some((topic, hole)) = self.reads.holes().pop_first() {
             return Some(hole.explain(&topic));
         }
+        // Report the first corrupt segment that is still in use, and forget those that have expired or were replaced.
         loop {
             let (topic, segment) = self.state.lock().corrupt_segments.values().next()?.clone();
             let name = segment.name(&topic);

@@ -1,6 +1,10 @@
 //! The core of `mqbroker --restore-archive`: attaches an archive to a store that is empty or comes from an older
 //! backup. No message is copied. The journal gets each topic's settings and segment list, and the commit log and the
 //! queues are advanced so that new messages get offsets after the archived ones.
+//!
+//! A segment is an archive object with a topic's messages from the commit log offsets `from..to`, and a manifest is a
+//! topic's metadata object. The journal is the broker's metadata log. A "retired" segment has left the journal's list,
+//! and awaits deletion.
 
 mod inventory;
 mod plan;
@@ -76,9 +80,12 @@ impl Archiver {
         self.check_disk_space(log_end)?;
         let plans = self.plan_topics(inventory, report).await?;
 
+        // Changes begin here. The flag file keeps the broker from starting until they are complete.
         let file = unfinished_file(&self.config.get());
         let created = std::fs::File::create(&file).and_then(|file| file.sync_all());
         created.map_err(|error| StoreError::io(&file, "create", error))?;
+        // Take over the archive: consume a backup's restore flag (the offset matters only on a slave), and write the
+        // owner id to the archive's marker object and to the journal.
         self.record_restore(i64::MAX)?;
         self.read_marker().await?;
         self.write_owner(self.put_marker().await?, Ownership::Marked)
@@ -87,6 +94,7 @@ impl Archiver {
         for plan in &plans {
             self.restore_topic(plan).await?;
         }
+        // Pad the commit log up to the archive's end, so that no archived log offset is reused.
         while self.log.end() < log_end {
             report(format!(
                 "Extending the log by {} bytes",
@@ -94,6 +102,7 @@ impl Archiver {
             ));
             internal::pad_log(&self.store, log_end.min(self.log.end() + PADDING_STEP))?;
         }
+        // Make the store durable before updating the manifests in the archive.
         self.log.journal.snapshot()?;
         self.store.log_store().flush()?;
         for plan in &plans {
@@ -121,6 +130,8 @@ impl Archiver {
         )))
     }
 
+    /// Plans the restore of each topic, and reports the topics that are skipped. A manifest without settings marks a
+    /// deleted topic, and one with 0 hours a topic that is no longer archived.
     async fn plan_topics(
         self: &Arc<Self>,
         inventory: Inventory,
@@ -174,7 +185,8 @@ impl Archiver {
         };
         let retired = self.entry(topic).retired;
         let is_retired = |segment: &Segment| retired.contains_key(&segment.upload_id);
-        // The outage may have left uploads that were never listed.
+        // The newest segment must be retired. Other objects may instead just predate the topic's deletion, since the
+        // outage may have left uploads that were never listed.
         last.is_some_and(is_retired)
             && stored.objects.iter().all(|object| {
                 is_retired(object)
@@ -186,6 +198,8 @@ impl Archiver {
         self.restore_settings(plan)?;
         self.restore_segment_list(plan)?;
         self.store.log_store().flush()?;
+        // Listed segments that the plan does not cover have no usable object. Upload them again if the local log has
+        // their messages.
         let is_lost = |segment: &Segment| !overlaps(&plan.segments, segment);
         let lost = Vec::from_iter(
             self.archived
@@ -201,6 +215,8 @@ impl Archiver {
         Ok(())
     }
 
+    /// Saves a topic's manifest. The restored segments no longer count as abandoned by an earlier takeover, and the
+    /// grace periods before the deletion of expired segments restart.
     async fn restore_manifest(self: &Arc<Self>, plan: &RestorePlan) -> Result<(), Refusal> {
         let mut manifests = self.manifests.lock().await;
         let cached = self.load_manifest(&mut manifests, &plan.topic).await?;
@@ -211,8 +227,10 @@ impl Archiver {
         self.save_manifest(&plan.topic, cached).await
     }
 
+    /// Writes a topic's settings: the manifest's, else the store's, else defaults. All archived queues are made
+    /// readable.
     fn restore_settings(&self, plan: &RestorePlan) -> Result<(), Refusal> {
-        let queues = plan.queues.keys().last().map_or(1, |id| id + 1);
+        let queue_count = plan.queues.keys().last().map_or(1, |id| id + 1);
         self.write_topic(&plan.topic, plan.hours, |existing| {
             let mut settings = plan
                 .manifest
@@ -222,14 +240,14 @@ impl Archiver {
                 .unwrap_or_else(|| {
                     TopicConfig {
                         topic_name: plan.topic.clone(),
-                        read_queue_nums: queues,
-                        write_queue_nums: queues,
+                        read_queue_nums: queue_count,
+                        write_queue_nums: queue_count,
                         ..TopicConfig::default()
                     }
                     .into()
                 });
             let base = Arc::make_mut(&mut settings.base);
-            base.read_queue_nums = base.read_queue_nums.max(queues);
+            base.read_queue_nums = base.read_queue_nums.max(queue_count);
             Some(settings)
         })
     }
@@ -246,24 +264,27 @@ impl Archiver {
         let mut writer = self.log.writer()?;
         let max_queues = writer.max_queues_per_change();
         let mut entry = self.entry(topic);
+        // Remove the store's segments that the archive has deleted for good, or that restored segments replace.
         let mut outdated = entry.segments.to_vec();
         outdated.retain(|segment| segment.to <= manifest.gone_below || overlaps(segments, segment));
         widen_ranges(&mut entry.queues, plan.queues.clone());
+        // Merge the purge watermarks of the store and the archive, below which nothing can be recovered.
         let mut purged = entry
             .purged
             .or_else(|| self.log.tables().low_watermarks.get(topic))
             .unwrap_or_default();
         purged.raise(manifest.purged.clone());
         purged.below = purged.below.max(LowWatermark::LOWEST);
-        let mut lost = manifest.boundary_segments.clone();
-        lost.retain(|segment| {
+        // The manifest names the topic's first and last segment. List them even if their objects are missing.
+        let mut missing_boundaries = manifest.boundary_segments.clone();
+        missing_boundaries.retain(|segment| {
             !overlaps(segments, segment)
                 && !overlaps(&entry.segments, segment)
                 && !entry.retired.contains_key(&segment.upload_id)
         });
         let queues = ArchiveEdit::Queues(entry.queues.into_iter().collect());
         let edits = [
-            ArchiveEdit::Added(lost),
+            ArchiveEdit::Added(missing_boundaries),
             ArchiveEdit::Purged(purged),
             ArchiveEdit::Lost {
                 skipped_to: entry.skipped_to.max(manifest.skipped_to),
@@ -271,11 +292,12 @@ impl Archiver {
             },
         ];
         // Keep only the losses below each queue's archived end, since new messages will reuse the offsets beyond it.
-        let skipped = plan
+        let lost_offsets = plan
             .queues
             .iter()
             .flat_map(|(id, offsets)| manifest.losses.within(*id, 0..offsets.end));
-        // A segment that stays listed must never be marked for deletion, not even between two journal records.
+        // Exempt the segments that are restored unchanged from the removal. Removing retires a segment briefly, and one
+        // that stays listed must never be marked for deletion, not even between two journal records.
         outdated.retain(|old| {
             segments
                 .binary_search_by_key(&(old.from, old.upload_id), |new| (new.from, new.upload_id))
@@ -293,7 +315,7 @@ impl Archiver {
                         .map(|chunk| ArchiveEdit::Added(chunk.to_vec())),
                 )
                 .chain(edits)
-                .chain(skipped.map(ArchiveEdit::Skipped)),
+                .chain(lost_offsets.map(ArchiveEdit::Skipped)),
         )?;
         if manifest.low_watermark.below > 0 {
             let changes = Change::raise_low_watermark(
@@ -314,6 +336,8 @@ impl Archiver {
         let mut queues = plan.queues.clone();
         let local = internal::next_offsets(&self.store, topic).into_iter();
         widen_ranges(&mut queues, local.map(|(id, next)| (id, next..next)));
+        // Record the log range whose messages are now read from the archive. It begins where an earlier restore's range
+        // did, else at the topic's last deletion, else at 0.
         let mut deletions = self.store.queues().deleted_topics().into_iter();
         let deleted_below = deletions.find_map(|(name, below)| (*name == **topic).then_some(below));
         let start = self
@@ -327,6 +351,7 @@ impl Archiver {
             topic,
             [ArchiveEdit::Restored(start.unwrap_or(0)..below)],
         )?;
+        // Drop the local queue entries, and set the queues' next offsets.
         writer.write([Change::MessagesDeleted {
             topic: topic.clone(),
             below,

@@ -1,6 +1,9 @@
 //! Plans what `mqbroker --restore-archive` does with one topic: which stored segments form a consistent sequence, which
 //! retention time applies, and whether the local store agrees with the archive. Planning changes nothing, and keeps no
 //! segment index in memory.
+//!
+//! A segment is an archive object with a topic's messages from the commit log offsets `from..to`. The manifest is the
+//! topic's metadata object in the archive.
 
 use std::collections::HashSet;
 use std::ops::Range;
@@ -92,15 +95,15 @@ impl Archiver {
                  may be back".to_owned(),
             ),
         }
-        let objects = stored.objects.len();
+        let object_count = stored.objects.len();
         let candidates = self.candidates(&plan, stored.objects);
-        progress.advance(objects - candidates.len());
+        progress.advance(object_count - candidates.len());
         self.choose_segments(&mut plan, &candidates, progress)
             .await?;
-        if plan.segments.len() < objects {
+        if plan.segments.len() < object_count {
             plan.warnings.push(format!(
                 "{} of its objects are left out as purged, repeated, abandoned or damaged: see `mqadmin archive orphans`",
-                objects - plan.segments.len()
+                object_count - plan.segments.len()
             ));
         }
         plan.add_manifest_offsets();
@@ -114,6 +117,8 @@ impl Archiver {
         let manifest = &plan.manifest;
         let entry = self.entry(&plan.topic);
         objects.sort_unstable_by_key(|object| object.upload_id);
+        // The segments that the local store already lists, and whose objects exist. They win over objects that overlap
+        // them.
         let kept = Vec::from_iter(
             entry
                 .segments
@@ -138,6 +143,7 @@ impl Archiver {
                 .abandoned
                 .get(&object.upload_id)
                 .is_some_and(|fork| current_owner_end > Some(*fork));
+            // Also leave out objects that are removed for good, or retired (scheduled for deletion).
             object.to > manifest.gone_below
                 && !is_superseded
                 && !entry.retired.contains_key(&object.upload_id)
@@ -168,11 +174,13 @@ impl Archiver {
                     {
                         continue;
                     }
+                    // Count the offsets between this segment and the next as missing.
                     for (id, offsets) in &description.queues {
                         plan.missing_messages +=
                             plan.count_missing(*id, offsets.end..start(id).unwrap_or(0));
                     }
                 }
+                // Messages that were recorded as lost, but are in this segment, are no longer lost.
                 for range in regained_by(&plan.manifest.losses, &description) {
                     plan.manifest.lost -= range.count();
                     plan.manifest.losses.remove(&range);
@@ -183,6 +191,7 @@ impl Archiver {
             progress.advance(chunk.len());
         }
         plan.segments.reverse();
+        // If the newest object was unreadable and the manifest does not cover it, the queues' end offsets are unknown.
         let known_end = plan
             .segments
             .iter()
@@ -219,11 +228,13 @@ impl Archiver {
             .segments
             .iter()
             .find(|segment| segment.to > low_watermark.below);
+        // The store time of the oldest visible message. The low watermark may lie inside its segment.
         let oldest_ms = oldest.map(|segment| {
             segment
                 .first_ms
                 .max(low_watermark.before_ms.min(segment.last_ms))
         });
+        // Messages stored before this time would expire within an hour.
         let expiring_ms = self
             .clock
             .now_ms()
@@ -242,7 +253,7 @@ impl Archiver {
         }
     }
 
-    /// Refuses a store whose messages are not those of the archive.
+    /// Sets `plan.is_archive_ahead`, and refuses a store whose messages have diverged from the archive's.
     async fn compare_with_store(&self, plan: &mut RestorePlan) -> Result<(), Refusal> {
         let name = &plan.topic;
         let local_end = |id| {
@@ -267,8 +278,11 @@ impl Archiver {
         for queue in self.store.queues().of_topic(name) {
             let id = queue.queue_id();
             let archived_end = plan.queues.get(&id).map_or(0, |offsets| offsets.end);
+            // The two have diverged if each has messages beyond the other's end.
             let mut differs =
                 plan.is_archive_ahead && queue.max_offset() > archived_end.max(queue.min_offset());
+            // They have also diverged if, at the last queue offset that both have, the local message is newer than the
+            // archived one or has another log offset.
             let last_shared = queue.max_offset().min(archived_end) - 1;
             if let Some(stored_ms) =
                 TieredQueue::of(&self.store, name, id).local_time(last_shared)?
