@@ -74,6 +74,7 @@ impl Locking {
             at_ms,
         }))?;
         let granted = self.locks.renew(group, client, body.mq_set, at_ms);
+        // A queue that is still free here was left out because of the limit, and is not granted.
         let granted = granted.into_iter().filter(|(_, is_free)| !is_free);
         let granted: Vec<_> = granted.map(|(queue, _)| queue).collect();
         if let Some(refusal) = refusal {
@@ -111,6 +112,7 @@ impl Locking {
         let mut count = self.locks.count();
         let requested = queues.len();
         queues.retain(|queue| {
+            // Taking over an existing lock adds no entry.
             if self.locks.contains(group, queue) {
                 return true;
             }

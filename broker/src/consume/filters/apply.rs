@@ -63,6 +63,8 @@ fn deciding_topic<'m>(group: &str, message: &'m MessageView) -> Option<&'m str> 
     let failed_at = properties
         .get(FILTER_FAILED_AT)
         .and_then(|attempt| attempt.parse().ok());
+    // A replayed dead letter on which the filter failed has reached no handler as long as its attempt count is
+    // unchanged. Neither has a message of another group's retry topic.
     let is_undecided =
         failed_at == Some(message.reconsume_times()) || topic != name::retry_topic(group);
     is_undecided.then(|| original_topic(properties, topic))
@@ -83,8 +85,8 @@ fn count_kept(verdicts: &[bool]) -> usize {
 impl Filters {
     /// Whether messages of any topic must pass [`Filters::apply`] before the group gets them.
     pub(crate) fn applies_to_group(&self, group: &str) -> bool {
-        // Check `missing` first: an attachment is stored before it is removed from there, so this order cannot overlook
-        // it.
+        // `missing` has the attachments that other brokers have and this one lacks. Check it first: an attachment is
+        // stored before it is removed from there, so this order cannot overlook it.
         self.missing.affects_group(group) || self.deployed.has_attachment_for(group)
     }
 
@@ -140,6 +142,7 @@ impl Filters {
                 Some(error) if verdicts.is_empty() => return Err(error),
                 // Return the verdicts so far. The next request begins with the failed message, and gets the error.
                 Some(_) => break,
+                // The attachment has changed or has just become ready: try again.
                 None if verdicts.is_empty() => {}
                 None => deadline = deadline.min(started + FILL_TIMEOUT),
             }
@@ -175,6 +178,8 @@ impl Filters {
             .missing
             .explain(|missing| missing.group == group && missing.topic == topic);
         let Some(attached) = self.deployed.attached(group, topic) else {
+            // Without a filter all messages pass, unless other brokers have one that this broker lacks. Then the group
+            // gets an error.
             let passed = if missing.is_some() { 0 } else { count };
             return Some(CallOutcome {
                 verdicts: vec![true; passed],
@@ -195,12 +200,15 @@ impl Filters {
             };
             call.boxed()
         };
+        // A call that outlasts its request keeps running, and the next request for the same messages joins it.
         self.late_calls
             .join_or_start(id, &messages[first..first + count], deadline, start)
             .await
     }
 
-    /// Adds the verdicts of one call to a filter server. Adds none if the attachment has changed meanwhile.
+    /// Calls a filter server once, adds its verdicts, updates the statistics, and applies the error policy if the
+    /// filter failed on a message. Adds no verdict if it had to wait for the attachment to become ready, or the
+    /// attachment has changed meanwhile; the caller then tries again.
     async fn evaluate(
         &self,
         attached: &ActiveAttachment,
@@ -228,6 +236,7 @@ impl Filters {
             EvaluationError::NoServer(why) => NoVerdict::NoServer(refusal(&why)),
             EvaluationError::Refused(why) => NoVerdict::Refused(refusal(&why)),
         })?;
+        // The answer must cover at least one message, and no more than were sent.
         if !(1..=messages.len())
             .contains(&(answer.verdicts.len() + usize::from(answer.failure.is_some())))
         {
@@ -243,6 +252,7 @@ impl Filters {
         if let Some(batch) = &answer.mismatches {
             attached.mismatches.lock().add(batch);
         }
+        // A failure concerns the message after the last verdict.
         let failure = answer.failure.as_ref().map(|why| {
             let message = &messages[evaluated];
             (

@@ -77,6 +77,8 @@ impl LateCalls {
         if let Some((call, common_prefix)) = self.find(key, messages) {
             let mut outcome = timeout_at(deadline, call).await.ok()?;
             self.0.lock().remove(&key);
+            // Use only the verdicts of the shared messages. If all of those have one, any error concerns a message
+            // outside this request.
             if outcome.verdicts.len() >= common_prefix {
                 outcome.verdicts.truncate(common_prefix);
                 outcome.error = None;

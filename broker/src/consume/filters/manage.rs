@@ -50,6 +50,7 @@ fn module_conflict_message(name: &str, version: i32) -> String {
 fn check_expression(attachment: &FilterAttachment, expression: &str) -> Result<(), Refusal> {
     WhereExpression::parse(expression)
         .map_err(|error| Refusal::error(format!("the expression is invalid: {error}")))?;
+    // The expression itself is stored as the attachment's only parameter.
     refuse_if(
         attachment.version != 0 || !attachment.hash.is_empty() || attachment.parameters.len() > 1,
         || "an expression has no version, hash or parameters: leave them out".to_owned(),
@@ -275,6 +276,7 @@ impl Filters {
     ) -> Result<(), Refusal> {
         // A broker without the topic needs no filter server yet. It stores the attachment in case it later gets the
         // topic, or a retried message of it.
+        // `load_everywhere` returns false if no filter server has accepted the filter.
         if !self.runner.load_everywhere(Some(attachment), module)?
             && self.topics.get(&attachment.topic).is_some()
         {
@@ -290,18 +292,22 @@ impl Filters {
         mut attachment: FilterAttachment,
     ) -> Result<PendingChange, Refusal> {
         let durability = self.log.begin_change().synced();
+        // Fail early if this broker cannot write to the journal.
         drop(self.log.writer()?);
         let (version, module) = self.validate_attachment(&attachment)?;
         attachment.hash = version.hash;
+        // Ids below 2^53 are exact as JSON numbers.
         attachment.id = fastrand::i64(1..1 << 53);
         attachment.attached_timestamp = self.clock.now_ms();
         self.preload(&attachment, &module)?;
         let mut writer = self.log.writer()?;
+        // Validate again under the journal's lock: the version may have been deleted during the preload.
         self.validate_attachment(&attachment)?;
         let filter = attachment.filter();
         let group = attachment.group.clone();
         let topic = attachment.topic.clone();
         writer.write([Change::FilterAttached(attachment.into())])?;
+        // The group no longer has to wait for an attachment that only other brokers had.
         self.missing.forget(&group, &topic);
         tracing::info!(filter, group, topic, "filter attached");
         Ok(durability.until(writer.end()))

@@ -28,12 +28,14 @@ impl Positions {
     ) -> Result<PendingChange, Refusal> {
         let (group, topic, queue_id) = (header.consumer_group, header.topic, header.queue_id);
         let queue = GroupQueue::new(group, topic, queue_id);
-        // An offset from before the topic was deleted and recreated is replaced with 0.
+        // An offset from before the topic was deleted and recreated is replaced with 0. Pass at least 1, because
+        // `is_stale` takes 0 as proof that the consumer has restarted the queue.
         let is_stale = self
             .new_queues
             .is_stale(queue, connection, header.commit_offset.max(1));
         let offset = if is_stale { 0 } else { header.commit_offset };
         if is_oneway {
+            // Shortly after a failover that lost messages, limit the offset to where the queue ended then.
             let offset = self.rewinds.clamp_offset(queue, None, offset);
             if self.config.get().is_slave() {
                 self.commit_on_slave(group, topic, queue_id, offset);
@@ -66,12 +68,16 @@ impl Positions {
             if !self.topics.contains(&topic) {
                 continue;
             }
+            // Unless the request sets `offline`, skip topics to which the source group's running members do not
+            // subscribe.
             let subscribed = self.clients.subscribes(header.src_group, &topic);
             if !header.offline && subscribed == Some(false) {
                 continue;
             }
             let queues = self.offsets.queues(header.src_group, &topic);
             if let Some(last) = queues.keys().next_back() {
+                // The copies replace the destination's offsets. Check the limit as if the last of them were being
+                // added.
                 count = count.saturating_sub(self.offsets.queues(header.dest_group, &topic).len());
                 count += queues.len();
                 self.check_new_offset_at_count(count - 1, (header.dest_group, &topic, *last))?;
@@ -105,6 +111,7 @@ impl Positions {
         queue_id: i32,
         offset: i64,
     ) -> Result<(), Refusal> {
+        // `update` returns false if the group has no offset in this queue yet.
         if !self.offsets.update(group, topic, queue_id, offset) {
             self.check_commit(group, topic, queue_id)?;
             self.ignore_already_deleted(GroupQueue::new(group, topic, queue_id), offset);
@@ -122,8 +129,10 @@ impl Positions {
     ) -> Result<(), Refusal> {
         self.check_commit(group, topic, queue_id)?;
         let previous = self.offsets.get(group, topic, queue_id);
-        // The table may have this offset from a commit that is not written yet.
+        // Write buffered commits first: `previous` may come from one of them, and an unchanged offset is not written
+        // again below.
         writer.write_buffered()?;
+        // If the group starts or rewinds here, messages that are already deleted do not count as its loss.
         if previous.is_none_or(|previous| offset < previous) {
             self.ignore_already_deleted(GroupQueue::new(group, topic, queue_id), offset);
         }
@@ -142,8 +151,9 @@ impl Positions {
         *self.is_master_away.borrow()
     }
 
-    /// Whether the journal has an offset that the queue has not reached. The journal is never ahead of the log, so that offset is
-    /// wrong on the master too, and says nothing of what the group has read.
+    /// Whether the group's replicated offset lies beyond the end of the queue. The journal is part of the commit log,
+    /// so replication lag cannot explain that: the offset is wrong on the master too, and says nothing of what the
+    /// group has read.
     pub(crate) fn is_stored_beyond_end(&self, group: &str, topic: &str, queue_id: i32) -> bool {
         let stored = self.offsets.get(group, topic, queue_id);
         let end = self.store.log_store().next_queue_offset(topic, queue_id);

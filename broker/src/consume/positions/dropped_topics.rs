@@ -32,6 +32,8 @@ impl Positions {
         }
     }
 
+    /// The journal changes for the group's topics whose recorded state is outdated. An `offset_sum` of `None` marks a
+    /// topic as not dropped.
     fn changes_of_dropped_topics(&self, group: &str) -> Vec<Change> {
         let members = self.clients.members_of(group);
         let topics = members.iter().flat_map(|member| &*member.topics);

@@ -54,6 +54,7 @@ impl Positions {
             return vec![owner.to_owned()];
         }
         let mut groups = self.clients.groups_subscribing(topic);
+        // Leave out broadcasting groups, for which `topics_of` is empty.
         groups.retain(|group| {
             self.clients
                 .topics_of(group)

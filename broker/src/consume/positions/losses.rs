@@ -100,6 +100,7 @@ impl Positions {
         if self.config.get().is_slave() {
             return;
         }
+        // A group loses nothing in a topic that it has "dropped": it has offsets there, but no longer subscribes to it.
         for group in self.clients.consumer_groups() {
             self.record_dropped_topics(&group);
         }
@@ -146,7 +147,9 @@ impl Positions {
         }
         let stored = || self.offsets.get(group, topic, queue_id);
         if result.status == GetStatus::OffsetTooSmall {
-            // A broadcasting member keeps its offsets itself. With 0, it only asks for the oldest message.
+            // The read began below the queue's start. A running group without a stored offset is broadcasting, so count
+            // from the requested offset, unless that is 0, which only asks for the oldest message. Other groups are
+            // counted from their stored progress.
             if stored().is_none() && offset > 0 && self.clients.is_online(group) {
                 self.count_below(queue, next, std::slice::from_ref(&(offset..next)));
             } else {
@@ -177,6 +180,8 @@ impl Positions {
         }
     }
 
+    /// The offsets below `queue_start` that the group has not consumed. For a POP group these are its unacknowledged
+    /// messages and all from its cursor on. For a pulling group they begin at its next pull.
     fn unconsumed_below(&self, queue: GroupQueue<'_>, queue_start: i64) -> Vec<Range<i64>> {
         let GroupQueue {
             group,
@@ -209,6 +214,7 @@ impl Positions {
         })
     }
 
+    /// Counts the `unconsumed` offsets as lost, except those that an earlier call has covered.
     fn count_below(&self, queue: GroupQueue<'_>, queue_start: i64, unconsumed: &[Range<i64>]) {
         if unconsumed.iter().all(Range::is_empty) || !self.counts_losses_of(queue.group) {
             return;

@@ -54,6 +54,7 @@ impl NewQueues {
         let Some(stale) = topics.and_then(|topics| topics.get_mut(queue.topic)) else {
             return false;
         };
+        // A broadcasting member that connected after the deletion is not affected.
         if stale
             .broadcast
             .as_ref()
@@ -111,6 +112,7 @@ impl Positions {
             return;
         }
         let mut starts = self.new_queues.first_starts.lock();
+        // Prune only when the map would have to grow, which amortizes the scan.
         if starts.len() >= PRUNE_THRESHOLD && starts.len() == starts.capacity() {
             starts.retain(|_, (since, _)| since.elapsed() < FIRST_START_WINDOW);
         }
@@ -123,9 +125,12 @@ impl Positions {
     /// Whether a queue in which a group has no offset may have been added after the group began to read the topic.
     pub(crate) fn is_added_queue(&self, group: &str, topic: &str, queue_id: i32) -> bool {
         if !self.offsets.has_offsets(group, topic) {
+            // The group is new here, but may already read the topic on other brokers.
             return self.may_have_unknown_readers(topic);
         }
-        // The members of a new group do not store their first offsets at the same moment.
+        // The group has offsets in other queues, so this one counts as added. The exception is a queue that existed at
+        // the group's recent first start: the members of a new group do not store their first offsets at the same
+        // moment.
         let starts = self.new_queues.first_starts.lock();
         let start = starts.get(&(group.to_owned(), topic.to_owned()));
         start.is_none_or(|(since, queue_count)| {

@@ -85,6 +85,7 @@ impl Positions {
             return;
         }
         let unwritten = &self.new_sets.unwritten_starts;
+        // Keep one record for each known group and topic, and no more than `maxOffsets` in all.
         if self.late_start(group, topic).is_some()
             || !self.groups.contains(group)
             || self.log.tables().late_starts.len() + unwritten.len()
@@ -118,6 +119,8 @@ impl Positions {
     /// they read from that set later.
     pub(crate) fn confirm_starts(&self, topic: &str, set: &str) -> Result<(), Refusal> {
         let unwritten = &self.new_sets.unwritten_starts;
+        // The late starts that do not name `set` yet, with it added. They are computed once to avoid taking the
+        // journal's lock needlessly, and again under it.
         let confirmed = || {
             let mut starts = self.log.tables().late_starts.of_topic(topic);
             starts.extend(unwritten.of_topic(topic));
@@ -160,10 +163,12 @@ impl Positions {
     pub(crate) fn rewind_reader(&self, group: &str, topic: &str) -> Result<(), Refusal> {
         let mut writer = self.log.writer()?;
         self.mark_group_offsets_stale(group.to_owned(), topic);
+        // Write buffered commits first, so that they cannot overwrite the new offsets.
         writer.write_buffered()?;
         self.write_starts(&mut writer, group, topic, |queue_id| {
             self.first_offset(topic, queue_id)
         })?;
+        // A record without a time removes the late start.
         let undone = self.late_start(group, topic).map(|start| LateStart {
             at_ms: None,
             ..start
@@ -178,6 +183,8 @@ impl Positions {
         Ok(())
     }
 
+    /// Sets the group's offset in every queue of the topic to `start_of(queue_id)`, if the offset table has room for
+    /// all of them.
     fn write_starts(
         &self,
         writer: &mut Writer<'_, StoreLog>,

@@ -75,6 +75,7 @@ impl Positions {
             .low_watermarks
             .first_queue_offset(topic, queue_id)
         {
+            // The queue has no low watermark.
             0 => 0,
             // The last purged messages may not be dispatched to the consume queue yet.
             first => first.min(self.store.reader().min_offset(topic, queue_id).get()),
@@ -114,8 +115,11 @@ impl Positions {
                     let mut stats = ReceivedQueue::default();
                     stats.oldest_offset = queue.lowest().max(first);
                     stats.cursor = queue.cursor().max(first);
+                    // Pending messages are those before the cursor that are not acknowledged. The untried ones have had
+                    // no delivery attempt, and so count as waiting.
                     stats.in_flight = queue.pending() - queue.untried();
                     stats.waiting = queue.untried();
+                    // Subtract the pending messages that have been deleted.
                     for (offsets, run) in queue.pending_below(first) {
                         if run.attempts == 0 {
                             stats.waiting -= offsets.end - offsets.start;
@@ -135,9 +139,9 @@ impl Positions {
     pub(crate) fn start_offset(&self, group: &str, topic: &str, queue_id: i32) -> i64 {
         self.start_at_either_end(group, topic, queue_id)
             .unwrap_or_else(|| {
-                let boundary = TieredQueue::of(&self.store, topic, queue_id);
-                let found = boundary.nearest_local(self.clock.now_ms() - LOOK_BACK_MS);
-                found.unwrap_or_else(|_| boundary.local().start)
+                let tiers = TieredQueue::of(&self.store, topic, queue_id);
+                let found = tiers.nearest_local(self.clock.now_ms() - LOOK_BACK_MS);
+                found.unwrap_or_else(|_| tiers.local().start)
             })
     }
 
@@ -184,13 +188,15 @@ impl Positions {
     /// Whether the whole queue is still in memory. A new group then starts at its first message.
     pub(crate) fn is_fully_in_memory(&self, topic: &str, queue_id: i32) -> bool {
         let reader = self.store.reader();
-        let boundary = TieredQueue::of(&self.store, topic, queue_id);
-        // An archived queue may begin at 0 for years.
+        let tiers = TieredQueue::of(&self.store, topic, queue_id);
+        // A start at offset 0 does not show that a queue is young: the archive may keep its first message for years.
         let begins_in_archive =
-            || boundary.archived().is_some() && !matches!(boundary.local_time(0), Ok(Some(_)));
-        if boundary.local().start > 0 || begins_in_archive() {
+            || tiers.archived().is_some() && !matches!(tiers.local_time(0), Ok(Some(_)));
+        if tiers.local().start > 0 || begins_in_archive() {
             return false;
         }
+        // Probe the first message. The store suggests pulling from a slave if a message is too far behind the log's end
+        // to be in memory.
         let first = GetRequest {
             topic,
             queue_id,

@@ -57,6 +57,8 @@ impl Pulls {
         // the offset that they ask for.
         if commits || may_wait {
             let rewinds = &self.positions.rewinds;
+            // A consumer that does not commit keeps its own offsets, so it is tracked by connection rather than by
+            // group.
             let member = (!commits).then_some(plan.connection);
             plan.offset = rewinds.clamp_offset(queue, member, plan.offset);
             commit_offset = rewinds.clamp_offset(queue, member, commit_offset);
@@ -97,12 +99,15 @@ fn validate_and_plan(
             header.max_msg_nums
         ))
     })?;
+    // The filter comes from the request if that carries a subscription. Otherwise it comes from the group's heartbeat,
+    // or is an interim one until the first heartbeat.
     let has_subscription = pull_flag::has(header.sys_flag, pull_flag::SUBSCRIPTION);
     let interim_filter = if has_subscription {
         None
     } else {
         filter_before_heartbeat(pulls, config, header)
     };
+    // Set only for a filter from a heartbeat, which `revalidate` must look up again.
     let sub_version = (!has_subscription && interim_filter.is_none()).then_some(header.sub_version);
     let filter = if let Some(filter) = interim_filter {
         Arc::new(filter)
@@ -119,6 +124,7 @@ fn validate_and_plan(
     };
     Ok(PullPlan {
         group: group.into(),
+        // Only the filter servers' own group may pull on behalf of another group.
         for_group: (group == name::FILTERSRV_CONSUMER_GROUP)
             .then(|| request.for_group.map(Into::into))
             .flatten(),
@@ -148,6 +154,7 @@ fn validate_and_plan(
     })
 }
 
+/// The broker ids to suggest for the next pull: normally, and when the consumer is far behind.
 fn suggested_brokers(settings: &SubscriptionGroupConfig) -> (i64, i64) {
     (
         settings.broker_id,
@@ -167,11 +174,13 @@ fn filter_before_heartbeat(
     if pulls.clients.is_online(group) {
         return None;
     }
+    // Only a group with a committed offset qualifies.
     pulls.offsets.get(group, topic, header.queue_id)?;
     if header.expression_type != Some(TYPE_SQL92) {
         // Passing everything is safe: clients filter by tag again, because a broker compares only tag hashes.
         return Some(PullFilter::All);
     }
+    // Clients do not evaluate SQL, so use the group's saved filter, if it is as new as the client's.
     let is_current =
         pulls.registered_filters.get(topic, group)?.client_version >= header.sub_version;
     let selector = pulls.registered_filters.selector(topic, group)?;

@@ -53,6 +53,7 @@ impl Budget {
         let appended = log_end - std::mem::replace(&mut self.log_end, log_end);
         self.credit =
             (self.credit + CREDIT_PER_APPENDED_BYTE * appended.max(0)).min(MAX_CREDIT_BYTES);
+        // While there is credit, the delay does not apply.
         self.next_read_at.filter(|_| self.credit <= 0)
     }
 
@@ -63,6 +64,8 @@ impl Budget {
             self.credit -= bytes as i64;
             return;
         }
+        // Count from the read's scheduled start, so that a late timer costs no throughput, but from no more than
+        // `TIMER_SLACK` before its real start.
         let from = self.next_read_at.map_or(started, |next_read_at| {
             next_read_at.max(started - TIMER_SLACK)
         });
@@ -94,7 +97,8 @@ impl PullPlan {
         let read = if is_archived {
             self.read(&pulls, Blocking::Refused)
         } else {
-            // Even a read that does not wait makes the kernel find memory for reading ahead, which can take milliseconds.
+            // Read on a blocking thread. Even a read that does not wait for the disk makes the kernel find memory for
+            // reading ahead, which can take milliseconds.
             let plan = self.clone();
             let shared = pulls.clone();
             let reading =

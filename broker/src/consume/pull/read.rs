@@ -52,6 +52,8 @@ pub(crate) fn status_name(status: GetStatus) -> &'static str {
 }
 
 impl PullPlan {
+    /// Reads the messages that match the pull's tag or SQL filter. If the requested offset is beyond the queue's end,
+    /// the result has the offset at which to resume.
     pub(crate) fn read(&self, pulls: &Pulls, blocking: Blocking) -> Result<PullRead, ReadError> {
         let queue = GroupQueue::new(&self.group, &self.topic, self.queue_id);
         let new_queues = &pulls.positions.new_queues;
@@ -87,10 +89,13 @@ impl PullPlan {
             result =
                 matcher.read_until(deadline, &pulls.store, &request, blocking, &mut records)?;
         }
+        // Messages that the read skipped because they no longer exist count as the group's losses.
         pulls
             .positions
             .count_skipped(queue, request.offset.get(), &self.filter, &result);
-        // After a restart or a failover, only an offset beyond the end shows that it belongs to a deleted topic.
+        // An offset from a deleted topic of the same name restarts at the queue's beginning. `is_stale` does not
+        // survive a restart or a failover, so any offset beyond the end of a once-deleted topic is treated that way,
+        // except for admin tools.
         let was_deleted = || {
             *self.group != *name::TOOLS_CONSUMER_GROUP
                 && pulls
@@ -131,6 +136,7 @@ impl PullPlan {
         if self.offset <= next.get() || may_be_behind {
             return result.max_offset;
         }
+        // The offset is wrong. Resume at the committed offset, or at the queue's start if that is beyond the end too.
         match pulls
             .offsets
             .get(&self.group, &self.topic, self.queue_id)
@@ -146,6 +152,7 @@ impl PullPlan {
     pub(super) fn record_progress(&self, pulls: &Pulls, read: &PullRead) {
         let (progress, next) = (&self.stats.pulled, read.result.next_begin_offset.get());
         progress.record_read(self.offset..next);
+        // Every offset that was read yielded a message, so nothing was filtered out.
         if next.saturating_sub(self.offset) <= read.result.count as i64 {
             return;
         }
@@ -192,12 +199,15 @@ impl PullPlan {
             config.broker.slave_read_enable,
             result.suggest_pulling_from_slave,
         ) {
+            // Broker id 0 is the master.
             (false, _) => 0,
             (true, true) => slow,
             (true, false) => normal,
         };
         let mut code = self.response_code(result.status);
         let mut next_begin_offset = result.next_begin_offset.get();
+        // The offset is outside the queue. A slave may just differ from its master, so by default it only asks the
+        // consumer to retry.
         if code == response::PULL_OFFSET_MOVED {
             if config.is_slave() && !config.store.offset_check_in_slave {
                 code = response::PULL_RETRY_IMMEDIATELY;
@@ -211,7 +221,8 @@ impl PullPlan {
                     );
                 }
             } else if self.offset > result.max_offset.get() && pulls.log.awaits_messages() {
-                // The consumer keeps its offset, and tries again after a pause.
+                // This new master's queues still lack messages that the consumer may have read. The consumer keeps its
+                // offset, and tries again after a pause.
                 code = response::SERVICE_NOT_AVAILABLE;
             } else {
                 self.publish_offset_moved(pulls, result.next_begin_offset.get());
@@ -319,6 +330,8 @@ impl PullPlan {
         Ok(read)
     }
 
+    /// Answers with the result of a read. If the pull is over its quota, or a filter server must first evaluate the
+    /// group's deployed filter, a new task does that and answers.
     pub(crate) fn respond(mut self, pulls: &Arc<Pulls>, responder: Responder, read: PullRead) {
         if !self.claim_quota(pulls, &read) {
             spawn(self.respond_within_quota(pulls.clone(), responder.held(), read.result));

@@ -53,11 +53,13 @@ impl<'b> DeadLetterQueue<'b> {
         let stored = retries.offsets.look(HANDLED_GROUP, &topic, |stored| {
             last_handled(stored).zip(stored.get(&ANCHOR_KEY).copied())
         });
+        // Trust the stored ranges only if the last handled dead letter is still at the anchor's log offset.
         let last = match stored.flatten() {
             Some((last, anchor)) if !last.is_empty() => {
                 let is_same_letter = match log_offset(&retries.store, &topic, 0, last.end - 1)? {
                     Some(at) => at == anchor,
-                    // The archive has a hole where a dead letter was corrupt.
+                    // Without a log offset to compare, trust them if the queue still covers that letter: the archive
+                    // omits a letter that was corrupt.
                     None => readable.contains(&(last.end - 1)),
                 };
                 is_same_letter.then_some(last)
@@ -82,6 +84,7 @@ impl<'b> DeadLetterQueue<'b> {
             all.filter(|range| !range.is_empty()).collect()
         };
         let offsets = &self.retries.offsets;
+        // Without `last`, any stored ranges are stale, and are ignored.
         let near =
             (self.last.as_ref()).and_then(|_| offsets.look(HANDLED_GROUP, &self.topic, near));
         near.unwrap_or_default()
@@ -103,12 +106,15 @@ impl<'b> DeadLetterQueue<'b> {
     fn mark_handled(self, new: Vec<Range<i64>>) -> Result<i64, Refusal> {
         let retries = self.retries;
         let mut new = Ranges::from_iter(new);
+        // There is nothing to record.
         if new.end() == 0 {
             return Ok(retries.log.writer()?.end());
         }
         let end = new.end().max(self.last.as_ref().map_or(0, |last| last.end));
+        // -1 matches no log offset. It is stored if the last handled letter cannot be found.
         let anchor = log_offset(&retries.store, &self.topic, 0, end - 1)?.unwrap_or(-1);
-        // Compact the stored ranges when the last gap closes, which ends a bulk operation, or when some have expired.
+        // Compacting replaces all stored ranges with their merged, unexpired form. Do so if none is valid, if the gap
+        // before the last range closes (which ends a bulk operation), or if some have expired.
         let has_expired = |range: &Range<i64>| range.end <= self.readable.start;
         let should_compact = (self.last.as_ref()).is_none_or(|last| new.contains(last.start - 1))
             || self
@@ -120,6 +126,7 @@ impl<'b> DeadLetterQueue<'b> {
             all.filter(|range| !has_expired(range))
                 .for_each(|range| new.insert(range));
         }
+        // Without compaction, a range that directly follows a stored one extends that entry.
         let entry = |range: Range<i64>| {
             let before = self
                 .start_of_range_ending_at(range.start)
@@ -188,6 +195,7 @@ impl Retries {
             self.refuse_without_retry_queues(group)?;
         }
         self.send_back(&SendBack {
+            // A negative level means a dead letter.
             delay_level: -1,
             error: Some(why),
             attempts,
@@ -250,7 +258,7 @@ impl Retries {
         };
         // The SDKs' simple consumers register as pull consumers, but use POP. They come through a proxy, so their
         // address differs from the connection's peer.
-        let receives = || {
+        let uses_pop = || {
             let mut members = running.members.iter();
             members.any(|member| member.address != member.connection.peer())
                 || running
@@ -260,7 +268,7 @@ impl Retries {
         };
         let way = if running.model == Some(MessageModel::Broadcasting) {
             "each get all messages"
-        } else if running.consume_type == Some(ConsumeType::ConsumeActively) && !receives() {
+        } else if running.consume_type == Some(ConsumeType::ConsumeActively) && !uses_pop() {
             "pull by themselves"
         } else {
             return Ok(());
@@ -281,6 +289,7 @@ impl Retries {
         let durability = self.log.begin_change();
         let requested = ranges_of(header.offsets)
             .ok_or_else(|| Refusal::error("offsets must be ascending ranges, such as 0..5,7..8"))?;
+        // Fail early if this broker cannot write to the journal.
         drop(self.log.writer()?);
         let _guard = self.dead_letter_lock.lock();
         let letters = DeadLetterQueue::of(self, header.group)?;
@@ -290,6 +299,7 @@ impl Retries {
             .collect();
         let count = unhandled.iter().map(|range| range.end - range.start).sum();
         letters.check_capacity(&unhandled)?;
+        // Dead letters come from several topics, so check the caller's rights for each.
         if !rights.is_admin() {
             for offset in unhandled.iter().cloned().flatten() {
                 if let Some(letter) = message_in_queue(&self.store, &letters.topic, 0, offset)? {
@@ -308,6 +318,7 @@ impl Retries {
             for offset in unhandled.iter().cloned().flatten() {
                 let position = (&*letters.topic, 0, offset);
                 if let Err(refusal) = self.replay(header.group, position) {
+                    // Mark the letters replayed so far, so that repeating the request does not duplicate them.
                     let done = sent.len();
                     letters.mark_handled(sent)?;
                     if done == 0 {

@@ -120,6 +120,7 @@ impl LetterCache {
     fn catch_up(&mut self, retries: &Retries, topic: &str) -> Result<(), Refusal> {
         let store = &retries.store;
         let end = store.log_store().next_queue_offset(topic, 0).get();
+        // The queue has shrunk, so the cached entries are no longer valid.
         if end < self.next {
             *self = Self::default();
         }
@@ -143,6 +144,7 @@ impl LetterCache {
         }
         found.into_iter().rev().for_each(|entry| self.push(entry));
         let next = self.next.max(unread.end);
+        // The newest letters are not in the consume queue yet. Find them in the commit log.
         if next < end {
             scan(store, dispatched..retries.log.end(), |record| {
                 if record.topic() == topic && record.queue_offset() >= next {
@@ -186,6 +188,7 @@ impl Retries {
             id_hash: id_hash(properties),
             log_range: stored.physical_offset.get()..end,
         });
+        // Advance only if no other letter was stored in between. Otherwise `catch_up` must still read that one.
         recent.next += i64::from(stored.queue_offset.get() == recent.next);
         Ok(end)
     }
@@ -251,6 +254,8 @@ impl Retries {
         let offset = letter.queue_offset();
         // Hold the journal's lock, so that no update of the handled ranges is seen half applied.
         let _writer = self.log.writer()?;
+        // An undispatched letter cannot have been handled. A dispatched one must still be the letter at its queue
+        // offset, and be neither replayed nor discarded.
         Ok(at >= self.store.dispatcher().position().get()
             || local_log_offset(&self.store, letter.topic(), 0, offset)? == Some(at)
                 && is_unhandled(self, group, offset)?)

@@ -47,7 +47,9 @@ pub(crate) struct SendBack<'s> {
 /// How the copy's count of failed attempts follows from the original's.
 #[derive(Clone, Copy)]
 pub(crate) enum Attempts {
+    /// An operator replays a dead letter.
     Unchanged,
+    /// A consumer sends the message back, or an operator makes it a dead letter.
     OneMore,
     /// The group has received the message this many times without acknowledging it.
     Exhausted(i32),
@@ -71,6 +73,8 @@ impl Attempts {
 }
 
 impl Retries {
+    /// Checks the permissions, reads the original message, chooses between a retry and a dead letter, and appends the
+    /// copy. Returns the change whose durability to await.
     pub(crate) fn send_back(&self, request: &SendBack<'_>) -> Result<PendingChange, Refusal> {
         let attempts = request.attempts;
         let durability = match attempts {
@@ -101,8 +105,8 @@ impl Retries {
                 self.identity.store_host.ip()
             )));
         }
-        // A message that the broker has given up on is not dropped here: it stays pending until its dead letter is
-        // stored, which needs no retry queue.
+        // A group without retry queues discards its failed messages. That does not apply to a message that the broker
+        // has given up on: it stays pending until its dead letter is stored, which needs no retry queue.
         if settings.retry_queue_nums <= 0 && !attempts.is_given_up() {
             tracing::warn!(
                 group,
@@ -147,6 +151,8 @@ impl Retries {
         if !perm::is_writable(topic.perm) && !attempts.is_given_up() {
             return Err(forbidden(format!("topic[{retry_topic}]")));
         }
+        // The retry topic of a very long group name has a shortened name. Refuse a consumer's retry unless the members
+        // subscribe to that name, since they would never get it.
         if !is_last_attempt
             && name::group_of_retry_topic(&retry_topic) != Some(group)
             && matches!(attempts, Attempts::OneMore)
@@ -162,6 +168,7 @@ impl Retries {
             Destination::Retry {
                 queue_id: self.metadata.any_queue(&topic),
                 level: match request.delay_level {
+                    // As in RocketMQ, the first retry has level 3, and each further one the next level.
                     0 => message.reconsume_times().saturating_add(3),
                     level => level,
                 },
@@ -186,7 +193,8 @@ impl Retries {
         let (group, message, target) = (copy.request.group, copy.message, copy.target_topic());
         let append = || {
             // `maxMessageSize` may have been lowered since the message was accepted, so an oversized copy is appended
-            // as the broker's own write.
+            // as `Author::Timer`, which is exempt from that limit. That author also bypasses the disk limit, so use it
+            // only while ordinary messages are accepted.
             let is_oversized = message.body().len() as i64 > config.store.max_message_size;
             let author = if is_oversized && self.log.refuse_messages().is_ok() {
                 Author::Timer
@@ -222,6 +230,7 @@ impl Retries {
                         name::dlq_topic(group)
                     )));
                 }
+                // Make the archive keep the retry topic for as long as the original topic.
                 self.metadata.keep_retries_of(topic, &target)?;
                 append()?.end().get()
             }
@@ -347,6 +356,7 @@ impl Redelivery<'_> {
         if matches!(self.request.attempts, Attempts::FilterFailed) {
             added.push((FILTER_FAILED_AT, &attempts));
         }
+        // A delayed copy waits in an internal queue, so it must name its real destination.
         if self.destination.level() > NO_DELAY {
             added.push((property::REAL_TOPIC, &target));
             added.push((property::REAL_QID, &queue_id));
