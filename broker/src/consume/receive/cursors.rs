@@ -21,6 +21,8 @@ impl GroupWorker {
         let group = &*self.group;
         let topic = &*self.topic;
         let (ids, version) = receives.log.tables().in_flight.look(group, topic, |state| {
+            // `lowest`, the first unacknowledged offset, equals the committed offset unless something else has moved
+            // that, such as a pull or a reset.
             let is_new = |offsets: &QueueOffsets, id: &i32| {
                 state
                     .queues
@@ -91,6 +93,7 @@ impl GroupWorker {
     /// Where the group begins in a queue in which it has no offset.
     fn initial_offset(&self, id: QueueRef, start: &Start) -> Result<i64, Refusal> {
         let (topic, queue_id) = self.topic_and_queue_id(id);
+        // The request sets an upper bound. Within it, the broker's usual start for a new group applies.
         let latest = match start {
             Start::Beginning => 0,
             Start::End => i64::MAX,
@@ -143,7 +146,8 @@ impl GroupWorker {
         Some(first)
     }
 
-    /// Lets a queue begin again if the cursor is beyond its end. What is in flight then belongs to messages that are gone.
+    /// Resets a cursor that is beyond its queue's end to the first message. That also forgets the queue's pending
+    /// messages, which no longer exist.
     pub(super) fn correct_cursor(&self, id: QueueRef) -> Result<(), Refusal> {
         let cursor = self.with_queue(id, InFlightQueue::cursor);
         let Some(first) = cursor.and_then(|cursor| self.corrected_offset(id, cursor)) else {
@@ -161,6 +165,7 @@ impl GroupWorker {
     /// block later messages of an ordered group.
     pub(super) fn drop_expired_pending(&self, ids: &[QueueRef]) -> Result<(), Refusal> {
         let low_watermarks = &self.service.log.tables().low_watermarks;
+        // 0 means that nothing of the topic has expired or was purged.
         if low_watermarks.log_offset(&self.topic) == 0
             && low_watermarks.log_offset(&self.retry_topic) == 0
         {
@@ -185,7 +190,7 @@ impl GroupWorker {
             for offsets in expired {
                 steps.push(id, Step::End(offsets));
             }
-            // The topic may have been deleted meanwhile.
+            // Write only if the low watermark still holds, since the topic may have been deleted meanwhile.
             self.write(steps, || {
                 low_watermarks.first_queue_offset(topic, queue_id) >= low_watermark
             })?;

@@ -1,7 +1,7 @@
 //! The last phase of a POP receive: marks the messages that a search of the queues has selected as in flight, and
 //! builds the response. All state changes (`Step`s) go to the journal in one write, provided that the queue state that
-//! the search saw is unchanged. A `Run` is a range of consecutive pending (unacknowledged) messages with the same
-//! state.
+//! the search saw is unchanged. A `PendingRun` is a range of consecutive pending (unacknowledged) messages with the
+//! same state.
 
 use std::sync::LazyLock;
 
@@ -27,6 +27,7 @@ static HANDLE_FINDER: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(H
 pub(super) struct SelectedMessage {
     pub(super) queue: QueueRef,
     pub(super) message: MessageView,
+    /// The number of earlier, failed deliveries.
     pub(super) failures: u32,
     /// The hash of the message group for ordered delivery, or 0 without order.
     pub(super) key: u32,
@@ -84,6 +85,7 @@ impl GroupWorker {
             is_in_order,
             journal_end: 0,
         };
+        // The holder is the consumer for which the broker keeps extending the invisible time, or 0 for none.
         let holder = if request.auto_renew {
             Consumer::of(request).holder_id()
         } else {
@@ -114,7 +116,8 @@ impl GroupWorker {
         if steps.is_empty() {
             return Ok(Some(batch));
         }
-        steps.put_takes_first();
+        // Mark messages as pending before the cursor passes them, in case a crash splits the write.
+        steps.sort_add_pending_first();
         // Check the rights again, since the search may have waited for a filter server.
         request.rights.require(self.needed_rights())?;
         let is_still_valid = || {

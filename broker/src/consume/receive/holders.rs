@@ -85,6 +85,8 @@ impl GroupWorker {
             let mut steps = PlannedSteps::default();
             plan(&mut steps);
             let written = self.write(steps, || self.version() == version);
+            // `Ok(None)` means that nothing was written. With an unchanged version the cause is a deleted topic, and
+            // planning again would not help.
             if !matches!(written, Ok(None)) || self.version() == version {
                 return;
             }

@@ -24,6 +24,8 @@ impl GroupWorker {
         self.requeue(answer, answer.pop_ms);
     }
 
+    /// Requeues the answers whose proxy has hung, or was already disconnected at the previous check. The extra check
+    /// lets a last report of forwarding arrive. Also forgets the answers whose messages are all settled.
     pub(super) fn requeue_from_lost_proxies(&mut self) {
         let now_ms = self.service.clock.now_ms();
         let mut at_proxies = std::mem::take(&mut self.answers.at_proxies);
@@ -55,11 +57,14 @@ impl GroupWorker {
         answer.positions.iter().filter_map(move |&(id, offset)| {
             let run =
                 self.with_queue(QueueRef::from_wire(id), |queue| queue.pending_at(offset))??;
+            // The broker still renews the message for a consumer (holder 0 means none), or its original invisible time
+            // is unchanged. `pop_ms` identifies the delivery.
             let is_still_invisible = run.holder != 0 || Some(run.due_ms) == answer.due_ms;
             (run.delivered_ms == answer.pop_ms && is_still_invisible).then_some(((id, offset), run))
         })
     }
 
+    /// Makes an answer's unsettled messages due at `due_ms`, takes back their attempt, and ends their renewal.
     fn requeue(&self, answer: &Answer, due_ms: i64) {
         self.plan_and_write(|steps| {
             for ((id, offset), run) in self.unsettled_messages(answer) {

@@ -51,6 +51,7 @@ pub(crate) struct Waiter {
 }
 
 impl Waiter {
+    /// When the request times out. `has_more`: the queues still have unsearched messages.
     pub(super) fn deadline(&self, has_more: bool) -> Instant {
         if has_more {
             self.until.max(self.arrived + MIN_SEARCH_TIME)

@@ -17,7 +17,7 @@ use super::worker_state::GroupWorker;
 const LOOK_AHEAD: usize = 32;
 
 impl GroupWorker {
-    /// Puts the most urgent queue first. The topic has `count` queues.
+    /// Puts the most urgent queue first.
     pub(super) fn sort_by_priority(&self, ids: &mut [QueueRef], queue_count: i32) {
         let ascends = self.service.config.get().priority_order_asc;
         let urgency = |priority: i32| {
@@ -46,6 +46,8 @@ impl GroupWorker {
     /// The priorities of the next new and the next due messages in a queue of the retry topic.
     fn next_priorities(&self, id: QueueRef) -> Vec<i32> {
         let now_ms = self.service.clock.now_ms();
+        // The reads to make, as (offset, count): one for each message that is due again, and one for the new messages
+        // at the group's cursor.
         let ranges = self.with_queue(id, |queue| {
             let due = due_retries(queue, self.topic_hash, now_ms);
             let offsets = due.flat_map(|(start, run)| start..start + i64::from(run.len));
@@ -63,6 +65,7 @@ impl GroupWorker {
                     .ok()?
             })
             .flat_map(|read| read.messages)
+            // The group's topics share the retry topic, so leave out the retries of other topics.
             .filter(|message| self.park_target(id, message).is_none())
             .filter_map(|message| priority_of(message.properties().get(property::PRIORITY)?))
             .collect()

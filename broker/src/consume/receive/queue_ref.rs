@@ -58,7 +58,7 @@ impl PlannedSteps {
     /// Sorts each queue's `AddPending` steps, which mark messages as pending, before its other steps. The steps may span
     /// several journal records, and a snapshot or crash between two must not find the cursor past a message that is not
     /// pending yet.
-    pub(super) fn put_takes_first(&mut self) {
+    pub(super) fn sort_add_pending_first(&mut self) {
         for steps in [&mut self.topic, &mut self.retry] {
             steps.0.sort_by_key(|(id, step)| match step {
                 Step::AddPending(offset, _) => (*id, *offset),

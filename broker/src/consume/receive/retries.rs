@@ -31,6 +31,7 @@ pub(super) fn origin_of(message: &MessageView) -> Option<&str> {
 pub(crate) fn origin_in<'p>(topic: &str, properties: Properties<'p>) -> Option<&'p str> {
     let group = name::group_of_retry_topic(topic)?;
     let origin = properties.get(property::RETRY_TOPIC)?;
+    // The group's own retry or dead-letter topic does not count as an origin.
     let is_of_group = origin == topic || name::group_of_dlq_topic(origin) == Some(group);
     (!is_of_group).then_some(origin)
 }
@@ -89,6 +90,7 @@ impl ReceiveService {
             .in_flight
             .mode(group, topic)
             .unwrap_or_else(by_default);
+        // A retry topic is always assigned for pulling.
         mode.filter(|_| !topic.starts_with(name::RETRY_PREFIX))
     }
 

@@ -45,6 +45,7 @@ impl GroupWorker {
                 )
             };
             let outcomes: Vec<_> = jobs.iter().map(&mut plan).collect();
+            // `write` returns the journal's end offset, or `None` if the state has changed since `version`.
             if let Some(end) = self.write(steps, || self.version() == version).transpose() {
                 break (end, outcomes);
             }
@@ -71,20 +72,21 @@ impl GroupWorker {
         let mut settled = SettleResult::default();
         for same_queue in handles.chunk_by(|a, b| a.queue_id == b.queue_id) {
             let id = QueueRef::from_wire(same_queue[0].queue_id);
-            let claims = self.with_queue(id, |queue| {
+            // `None` if the group has no in-flight state for this queue.
+            let statuses = self.with_queue(id, |queue| {
                 same_queue
                     .iter()
                     .map(|handle| queue.receipt_status(handle.offset, handle.pop_ms))
                     .collect::<Vec<_>>()
             });
-            for (handle, claim) in same_queue
+            for (handle, status) in same_queue
                 .iter()
-                .zip(claims.unwrap_or_else(|| vec![ReceiptStatus::Unknown; same_queue.len()]))
+                .zip(statuses.unwrap_or_else(|| vec![ReceiptStatus::Unknown; same_queue.len()]))
             {
                 let is_finished = finished
                     .as_ref()
                     .is_some_and(|finished| finished.contains(&(id, handle.offset)));
-                match claim {
+                match status {
                     ReceiptStatus::Current(run) if !is_finished => {
                         let step = self.settlement_step(*handle, run, settlement, &mut settled)?;
                         if let (Step::End(_), Some(finished)) = (&step, &mut finished) {
@@ -111,6 +113,8 @@ impl GroupWorker {
         settled: &mut SettleResult,
     ) -> Result<Step, Refusal> {
         let offsets = handle.offset..handle.offset + 1;
+        // An acknowledgement or a dead letter ends the message. The other cases yield a delay and the new attempt
+        // count.
         let (ms, attempts) = match settlement {
             Settlement::Acknowledge => return Ok(Step::End(offsets)),
             Settlement::Delay {
@@ -144,6 +148,7 @@ impl GroupWorker {
                 )
             }
         };
+        // The clock may have gone back since the delivery.
         let now_ms = self.service.clock.now_ms().max(run.delivered_ms);
         let due_ms = now_ms.saturating_add(ms);
         settled.renewed = RenewedTimes {
@@ -154,6 +159,7 @@ impl GroupWorker {
             offsets,
             due_ms,
             attempts,
+            // No holder: the broker stops renewing the invisible time automatically.
             holder: 0,
         })
     }

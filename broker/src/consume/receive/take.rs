@@ -60,6 +60,8 @@ impl GroupWorker {
         })
     }
 
+    /// Searches the queues once for a request, and marks the messages found as in flight. `grant` is the reserved
+    /// quota, if one applies.
     pub(super) async fn take(
         &mut self,
         request: &ReceiveRequest,
@@ -89,6 +91,7 @@ impl GroupWorker {
         let is_stuck = resume_at.is_some() && delivery.steps.is_empty();
         let is_full = delivery.newly_pending >= limits.pending_capacity;
         let Some(batch) = self.deliver(delivery, request)? else {
+            // The queues' state changed during the search, so search again.
             return Ok(TakeOutcome::Paused);
         };
         if !batch.records.is_empty() {
@@ -97,6 +100,8 @@ impl GroupWorker {
             }
             return Ok(TakeOutcome::Messages(batch));
         }
+        // Nothing was delivered. An error is normally reported only once the search is complete, since other queues may
+        // still have messages.
         match (error, retry_error) {
             (Some(NoVerdict::NoServer(refusal)), _) => {
                 // Refuse all waiting requests, or each would wait for the missing filter server in turn.
@@ -142,6 +147,7 @@ impl GroupWorker {
             ));
         }
         let requested_queue = request.queue_id.map(QueueRef::Topic);
+        // Skip the initialization only if this round has done it, and the request names a queue that has its state.
         if !round.queues_initialized
             || requested_queue.is_none_or(|id| self.with_queue(id, |_| ()).is_none())
         {

@@ -167,6 +167,8 @@ impl GroupWorker {
         }
     }
 
+    /// The event loop. Each pass handles the posted jobs, checks for dead consumers, serves the waiting requests,
+    /// answers those that have timed out, and sleeps until there is more to do.
     async fn run(mut self) {
         let stopping = self.service.stopping.clone();
         let mut last_poll = Instant::now();
@@ -217,12 +219,15 @@ impl GroupWorker {
                 no_timeouts_before =
                     now + Duration::from_millis((self.waiters.len() / WAITERS_PER_MS) as u64);
             }
+            // Exit if a whole sleep has passed without work. `submit` posts under the same lock, so no job is lost.
             if is_stopping || is_idle {
                 let mut mailboxes = self.service.workers.mailboxes.lock();
                 if self.mailbox.jobs.lock().is_empty() {
                     return self.unregister(&mut mailboxes);
                 }
             }
+            // The worker is needed while requests wait, while it renews the invisible times of consumers (`holders`),
+            // or while an answer may still turn out to be lost.
             is_idle =
                 self.waiters.is_empty() && self.holders.is_empty() && self.answers.are_all_sent();
             if has_more && !self.waiters.is_empty() {
@@ -230,6 +235,8 @@ impl GroupWorker {
                 tokio::task::yield_now().await;
                 continue;
             }
+            // Sleep until a notification or the next poll. If requests are waiting, also wake when a message becomes
+            // due, a request times out, or a quota allows more.
             let mut due_ms = None;
             self.for_each_queue(|_, queue| {
                 due_ms = due_ms.into_iter().chain(queue.next_due_ms(now_ms)).min();
@@ -325,6 +332,7 @@ impl GroupWorker {
             let durability = self.service.log.begin_change().allow_without_slave();
             let round = Round {
                 deadline,
+                // An entry in `empty_queues` shows that an earlier search of this round has initialized them.
                 queues_initialized: !empty_queues.is_empty(),
             };
             let taken = self.take(&waiter.request, grant, round).await;
@@ -337,6 +345,7 @@ impl GroupWorker {
                     index += 1;
                 }
                 Ok(TakeOutcome::Messages(batch)) => {
+                    // Remember the answer, so that its messages can be requeued if it never reaches the consumer.
                     self.answers.add(&waiter.request, &batch);
                     if waiter.request.auto_renew {
                         self.add_holder(
@@ -359,6 +368,8 @@ impl GroupWorker {
         has_more
     }
 
+    /// Sends an ordered delivery from another task once its journal record is durable. Until then its messages cannot
+    /// become due. On failure the consumer gets a refusal, and the worker requeues them.
     fn answer_when_durable(
         &mut self,
         waiter: Waiter,
@@ -378,7 +389,8 @@ impl GroupWorker {
             } else {
                 durable.await
             };
-            // While this master's disk hung, a successor may have delivered later messages.
+            // Check that this broker is still master: while its disk hung, a successor may have delivered later
+            // messages.
             let outcome = outcome.and_then(|()| service.log.refuse_changes());
             let answer = Answer::new(&waiter.request, &batch);
             let job = match outcome {
@@ -401,12 +413,13 @@ impl GroupWorker {
         removed
     }
 
+    /// Refuses the waiting requests of a consumer that has left, and releases its messages for redelivery.
     fn remove_consumer(&mut self, consumer: u32) {
         for waiter in
             self.remove_waiters(|waiter| Consumer::of(&waiter.request).holder_id() == consumer)
         {
-            // The client may have left through another proxy. On a timeout code, the proxy of this request would poll
-            // again.
+            // A proxy's request must not get the timeout code, on which the proxy would poll again: the client may have
+            // left through another proxy.
             let code = match waiter.request.sdk_client {
                 Some(_) => response::CONSUMER_NOT_ONLINE,
                 None => POLLING_TIMEOUT,

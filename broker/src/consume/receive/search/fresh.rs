@@ -38,6 +38,8 @@ struct QueueScan {
 }
 
 impl Search<'_> {
+    /// Reads batches from a queue's cursor on, until the queue ends, the answer is full, a limit on pending
+    /// (unacknowledged) messages is reached, or the time slice is over.
     pub(super) async fn find_fresh(&mut self, id: QueueRef) -> Result<(), NoVerdict> {
         let scan = self.worker.with_queue(id, |queue| QueueScan {
             id,
@@ -54,6 +56,7 @@ impl Search<'_> {
         if scan.cursor >= end {
             return Ok(());
         }
+        // The result is valid only if the cursor has not moved by the time it is written.
         self.outcome
             .delivery
             .preconditions
@@ -73,7 +76,10 @@ impl Search<'_> {
             }
             scan.cursor = next;
             let last = self.outcome.delivery.selected.last();
+            // An ordered search stops as soon as it has something to deliver.
             let is_enough = self.limits.is_in_order && last.is_some();
+            // Delivering a message moves the cursor past it. An explicit step is needed only if the batch does not end
+            // with a selected message.
             if last.is_none_or(|last| last.queue != id || last.message.queue_offset() != next - 1) {
                 self.plan_step(id, Step::Advance(next));
             }
@@ -86,10 +92,12 @@ impl Search<'_> {
         Ok(())
     }
 
+    /// How many more messages may become pending under the in-flight limits.
     fn remaining_capacity(&self) -> i64 {
         self.limits.pending_capacity - self.outcome.delivery.newly_pending
     }
 
+    /// How many messages of a queue may be pending without a delivery attempt, because they are blocked or parked.
     fn max_untried(&self, id: QueueRef) -> i64 {
         let max = if self.limits.is_in_order {
             MAX_BLOCKED_MESSAGES
@@ -122,6 +130,7 @@ impl Search<'_> {
         };
         let count = count.min(self.remaining_capacity() as usize);
         let (topic, _) = worker.topic_and_queue_id(scan.id);
+        // Read more than `count` if the group's deployed filter usually drops some.
         let to_read = worker
             .service
             .filters
@@ -134,6 +143,7 @@ impl Search<'_> {
         let offsets: Vec<_> = messages.iter().map(MessageView::queue_offset).collect();
         self.truncate_to_authorized(scan.id, &mut messages)?;
         let filtered = self.apply_filter(scan.id, messages, count).await?;
+        // If only a prefix got verdicts, continue at the first message without one.
         let next = offsets.get(filtered.len()).copied().unwrap_or(next);
         self.outcome
             .delivery
@@ -152,6 +162,8 @@ impl Search<'_> {
         } else {
             0
         };
+        // In ordered delivery, a message waits if its message group has an earlier pending message, from this search or
+        // a previous one, or if the answer is full.
         let mut must_wait = || {
             !scan.keys.insert(key)
                 || self.remaining_count() == 0
@@ -160,6 +172,7 @@ impl Search<'_> {
                     .with_queue(scan.id, |queue| queue.has_pending_in_group(key))
                     == Some(true)
         };
+        // `None` means that the message is delivered now.
         let due = match verdict {
             Verdict::Dropped => return,
             Verdict::Parked(topic) => Some(Due::Parked(topic)),

@@ -109,6 +109,7 @@ impl<'w> Search<'w> {
             }
             if self.is_out_of_time {
                 self.outcome.has_more = true;
+                // Resume at the next queue, unless the deadline came before this one yielded anything.
                 self.outcome.resume_at = Some(index + usize::from(self.made_progress));
                 break;
             }
@@ -120,6 +121,7 @@ impl<'w> Search<'w> {
     /// still be found.
     async fn search_queue(&mut self, id: QueueRef) -> Result<(), NoVerdict> {
         self.made_progress = false;
+        // Choose the order at random, so that neither redeliveries nor new messages starve.
         let is_due_first = fastrand::bool();
         for is_due in [is_due_first, !is_due_first] {
             let result = if is_due {
@@ -149,7 +151,8 @@ impl<'w> Search<'w> {
         }
     }
 
-    /// Adds a message to the answer. `attempts` is the number of its earlier deliveries from this queue.
+    /// Adds a message to the answer. `attempts` is the number of its earlier deliveries from this queue. `key` is the
+    /// hash of its message group for ordered delivery, or else 0.
     fn select(&mut self, queue: QueueRef, message: MessageView, attempts: u32, key: u32) {
         self.made_progress = true;
         self.bytes += message.size();
@@ -210,6 +213,7 @@ impl<'w> Search<'w> {
     ) -> Result<Vec<(MessageView, Verdict)>, NoVerdict> {
         let worker = self.worker;
         let filters = &worker.service.filters;
+        // Without a deployed filter, the first `max_kept` messages are kept.
         let mut kept = vec![true; max_kept];
         if filters.applies_to_group(&worker.group) {
             let own_messages = messages
@@ -217,7 +221,9 @@ impl<'w> Search<'w> {
                 .filter(|message| worker.park_target(id, message).is_none());
             let own_messages = Arc::new(Vec::from_iter(own_messages.cloned()));
             let call = filters.apply(&worker.group, &own_messages, max_kept, self.limits.deadline);
+            // The worker processes acknowledgements while it waits for the filter server.
             kept = worker.settle_during(call).await?;
+            // No verdict at all means that the deadline has passed.
             self.is_out_of_time |= kept.is_empty() && !own_messages.is_empty();
         }
         Ok(self.with_verdicts(id, messages, kept))

@@ -1,7 +1,7 @@
 //! The part of a POP search that handles pending (unacknowledged) messages that are due. Each is renewed for its live
 //! consumer, redelivered, dead-lettered or dropped. A message in the retry topic that belongs to another topic is
-//! "parked" for that topic's worker. Pending messages are tracked as `Run`s, ranges of consecutive offsets with the
-//! same state.
+//! "parked" for that topic's worker. Pending messages are tracked as `PendingRun`s, ranges of consecutive offsets with
+//! the same state.
 
 use std::ops::Range;
 
@@ -34,6 +34,7 @@ impl Search<'_> {
                 run,
             });
             let offsets = start..start + i64::from(run.len);
+            // `holders` has the live consumers that asked for automatic renewal of their invisible times.
             if self.worker.holders.contains_key(&run.holder)
                 && now_ms - run.delivered_ms < MAX_RENEWAL_AGE_MS
             {
@@ -42,6 +43,7 @@ impl Search<'_> {
                 self.redeliver(id, offsets, run).await?;
             }
         }
+        // More runs may be due. Ask for another search only after progress, to avoid a busy loop.
         self.outcome.has_more |= is_truncated && self.made_progress;
         Ok(())
     }
@@ -50,14 +52,15 @@ impl Search<'_> {
     /// messages.
     fn due_runs(&self, id: QueueRef, now_ms: i64) -> Vec<(i64, PendingRun)> {
         let own_topic = self.worker.topic_hash;
-        let queue_start = id
+        let retry_queue_start = id
             .is_retry()
             .then(|| self.worker.readable_offsets(id).start);
+        // Skip messages whose last delivery still waits to become durable: no consumer has them yet.
         let unconfirmed = &self.worker.answers.unconfirmed;
         let is_confirmed =
             |(start, _): &(i64, PendingRun)| !unconfirmed.contains(&(id.to_wire(), *start));
         let due = self.worker.with_queue(id, |queue| {
-            let Some(queue_start) = queue_start else {
+            let Some(queue_start) = retry_queue_start else {
                 return queue
                     .due(now_ms)
                     .filter(is_confirmed)
@@ -77,6 +80,7 @@ impl Search<'_> {
         due.unwrap_or_default()
     }
 
+    /// Reads the messages of a due run, and selects, dead-letters, drops or parks each.
     async fn redeliver(
         &mut self,
         id: QueueRef,
@@ -91,6 +95,7 @@ impl Search<'_> {
         };
         messages.retain(|message| offsets.contains(&message.queue_offset()));
         let found: Vec<_> = messages.iter().map(MessageView::queue_offset).collect();
+        // End the pending offsets that the read passed without finding a message: those were deleted or are corrupt.
         for offset in
             (offsets.start..next.min(offsets.end)).filter(|offset| !found.contains(offset))
         {
@@ -100,7 +105,8 @@ impl Search<'_> {
         if i64::from(run.attempts) >= self.limits.max_attempts.max(1) {
             self.make_dead_letters(id, &mut messages, run);
         }
-        // A handler may have done half of its work on a message, so a newer filter must not drop it.
+        // Filter only messages that were never delivered (`delivered_ms` is 0). A handler may have done half of its
+        // work on the others, so a newer filter must not drop them.
         let was_delivered = run.delivered_ms != 0;
         let verdicts = if was_delivered {
             self.with_verdicts(id, messages, vec![true; count])
@@ -117,6 +123,7 @@ impl Search<'_> {
                 }
             }
         }
+        // The read advanced, but covered only part of the run.
         self.outcome.has_more |= offsets.start < next && next < offsets.end;
         Ok(())
     }
