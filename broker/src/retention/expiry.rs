@@ -74,7 +74,7 @@ impl Retention {
                     self.rounds.lock().clear();
                 } else if self.is_round_due(tier) {
                     let retention = self.clone();
-                    // It fails only if the runtime ends.
+                    // `in_thread` fails only if the runtime is shutting down.
                     let _ = in_thread(move || retention.expire(tier)).await;
                 }
                 tokio::time::sleep(POLL_INTERVAL).await;
@@ -157,6 +157,8 @@ impl Retention {
         if !self.log.catch_up.is_current() {
             return;
         }
+        // `ages` has the current time and the corrections for known clock jumps. It is unavailable while expiry is
+        // suspended.
         let Ok(ages) = self.log.expiry_clock.ages() else {
             return;
         };
@@ -171,6 +173,7 @@ impl Retention {
             .reserve_times()
             .filter(|(topic, _)| self.tier_of(topic) == tier)
             .filter(|(topic, _)| {
+                // A restored store expires only topics that are not archived, whose recorded retention is 0.
                 !is_restored || self.log.tables().recorded_retention_hours(topic) == 0
             })
         {
@@ -178,6 +181,7 @@ impl Retention {
                 return;
             }
             let cutoff_ms = oldest_kept_ms(&ages, hours);
+            // Skip the topic until its cutoff enters another period, by the passing of time or a changed retention.
             if let Some(&previous_cutoff_ms) = last.cutoffs_ms.get(&topic)
                 && is_same_period(tier.period_ms(), previous_cutoff_ms, cutoff_ms)
             {
@@ -207,6 +211,7 @@ impl Retention {
         self.rounds.lock().insert(tier, round);
     }
 
+    /// `Archive` if any queue's readable messages begin before its local ones.
     fn tier_of(&self, topic: &str) -> Tier {
         let queues = self.store.queues().of_topic(topic);
         if queues
@@ -227,6 +232,7 @@ impl Retention {
         topics.retain(|topic| {
             !self.topics.contains(topic) && self.low_watermarks.log_offset(topic) <= log_start
         });
+        // Writing the default watermark removes the topic's entry.
         writer.write(
             topics
                 .into_iter()

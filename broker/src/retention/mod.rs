@@ -51,6 +51,9 @@ impl Retention {
             return Err(Refusal::no_topic(topic));
         }
         let (_, count) = self.remove(topic, before_ms, &Corrections::default())?;
+        // Make the purge final in the archive, where expired messages stay recoverable for a while. If nothing was
+        // removed, expiry may have moved the watermark past `before_ms`, so only the messages before that time are
+        // purged.
         let change = self
             .log
             .record_purge(topic, before_ms.filter(|_| count == 0))?;

@@ -13,8 +13,8 @@ use crate::state::{Corrections, LowWatermark};
 
 use super::Retention;
 
-/// `first_unexpired` skips one message per step for every this many that it has passed. Reading every message would
-/// cost as much as a consumer.
+/// The stride of `first_unexpired` grows by one message for every this many that it has passed. Reading every message
+/// would cost as much as a consumer.
 const PASSED_PER_SKIPPED: i64 = 8;
 
 impl Retention {
@@ -45,12 +45,16 @@ impl Retention {
         // also look for times in this range.
         let unexpired = time_ms..=self.clock.now_ms();
         let mut expired_ranges = Vec::new();
+        // Phase 1: find each queue's expired prefix, and lower the log offset `below` to the earliest message that any
+        // queue keeps.
         for queue in self.store.queues().of_topic(topic) {
             let id = queue.queue_id();
             let start = self.queue_start(topic, id);
             let mut end = start;
             let mut first = self.message_from(topic, id, start)?;
             if first.as_ref().is_some_and(is_old) {
+                // Binary-search by time. Then move the end back if an unexpired local message, or one that is not old
+                // by its corrected time, lies before it.
                 end = self.positions.first_since(topic, id, time_ms)?;
                 let local = start.max(queue.min_offset())..end;
                 end = self.first_unexpired(topic, id, local, &unexpired)?;
@@ -62,6 +66,7 @@ impl Retention {
             expired_ranges.push((id, start..end));
             below = first.map_or(below, |kept| below.min(kept.physical_offset()));
         }
+        // Also keep any archive segment (covering the log offsets `from..to`) whose newest message has not expired.
         if let Some(unexpired_segment) = segments
             .iter()
             .find(|segment| segment.to <= below && unexpired.contains(&segment.last_ms))
@@ -75,6 +80,8 @@ impl Retention {
         let are_deleted_expired = log_begins_ms
             .is_some_and(|begins_ms| is_old_at(log_start, begins_ms))
             && log_start <= below;
+        // Phase 2: convert `below` into each queue's first kept offset. Name only the queues in which that hides
+        // messages, here or on a slave.
         let mut first_offsets = BTreeMap::new();
         for (id, offsets) in expired_ranges {
             let first = self.partition_point(topic, id, offsets.clone(), |message| {
@@ -109,6 +116,7 @@ impl Retention {
             let probe = (offsets.start + passed / PASSED_PER_SKIPPED).min(offsets.end - 1);
             let stored_ms = reader.store_time(topic, queue_id, QueueOffset(probe))?;
             if stored_ms.is_some_and(|stored_ms| unexpired.contains(&stored_ms)) {
+                // The answer is at or before the probe. Walk the skipped offsets again, in small steps.
                 offsets.end = probe;
                 passed = 0;
             } else {

@@ -38,11 +38,13 @@ const ENTRY_BYTES: usize = 1 << 10;
 struct Registered {
     data: ConsumerFilterData,
     selector: Arc<Selector>,
+    /// The bloom bits that are set for a message that this filter matches.
     positions: Arc<[u32]>,
     /// Bits of messages stored later than this were computed for this filter and no other.
     bits_after_ms: i64,
     /// Distinguishes this filter from earlier filters of the same group.
     generation: i64,
+    /// Counts this filter's memory in `RegisteredFilters::bytes` until it is dropped.
     _charge: Charge,
 }
 
@@ -112,6 +114,7 @@ impl RegisteredFilters {
                     );
                     return Ok(this);
                 }
+                // No consumer is connected yet, so every filter is dead until a heartbeat names it.
                 if !data.is_dead() {
                     data.dead_time = data.born_time.max(now_ms - DEAD_BEFORE_START_MS);
                 }
@@ -127,6 +130,8 @@ impl RegisteredFilters {
                         continue;
                     }
                 };
+                // After an unclean shutdown, the bits of existing messages may belong to another filter, so do not use
+                // them.
                 if !before.file_is_newer {
                     registered.bits_after_ms = registered.data.born_time.max(before.newest_ms);
                 }
@@ -251,7 +256,8 @@ impl RegisteredFilters {
     pub(crate) fn adopt(&self, group: &str, subscription: &SubscriptionData) {
         let mut topics = self.topics.write();
         if version_of(&topics, group, subscription) < Some(subscription.sub_version) {
-            // The bits computed so far do not include this filter.
+            // Date the filter from the newest message, since the bits computed so far do not include it. Use at least
+            // 1, because a `dead_time` of 0 means alive.
             let newest_ms = self.newest_ms.load(Ordering::SeqCst).max(1);
             self.register(&mut topics, group, subscription, newest_ms);
             if let Some(registered) = topics
@@ -295,6 +301,7 @@ impl RegisteredFilters {
                 changed.push(subscription);
             }
         }
+        // The group's filters on topics that this heartbeat no longer names become dead.
         let subscribed: HashSet<&String> = subscriptions
             .map(|subscription| &subscription.topic)
             .collect();
@@ -315,6 +322,8 @@ impl RegisteredFilters {
         after <= before || self.bytes.get() + after - before <= MAX_TOTAL_BYTES
     }
 
+    /// Adds a group's filter, or updates it from a newer subscription version. The same version only revives a dead
+    /// filter, and an older one is ignored. A new expression that does not compile leaves the group without a filter.
     fn register(
         &self,
         topics: &mut Topics,

@@ -36,8 +36,9 @@ pub(crate) fn copy_fits(
     properties_len: usize,
     store: &Store,
 ) -> bool {
-    let rest = record.size() - record.topic().len() - record.stored_properties().len();
-    let len = rest + topic.len() + properties_len + BLANK_LEN;
+    let other_bytes = record.size() - record.topic().len() - record.stored_properties().len();
+    // The record must fit into one log file, together with the end-of-file marker (`BLANK_LEN`).
+    let len = other_bytes + topic.len() + properties_len + BLANK_LEN;
     properties_len <= MAX_PROPERTIES_LEN && len as i64 <= store.log().file_size()
 }
 
@@ -68,6 +69,7 @@ impl Waiting {
         if level.is_none() {
             dequeued.push(property::TIMER_DEQUEUE_MS, &now_ms.to_string());
         }
+        // Read the records before taking the lock of the journal, which records the finished messages.
         let mut pending = Vec::with_capacity(timers.len());
         let mut dropped = Vec::new();
         for (timer, message) in timers.iter().zip(queue.messages(timers)?) {
@@ -75,6 +77,7 @@ impl Waiting {
                 dropped.push(timer);
                 continue;
             };
+            // Recreate the destination topic if a failover has lost it.
             self.metadata.keep_topic_of_lost_master(
                 &message.record,
                 &message.topic,
@@ -104,6 +107,7 @@ impl Waiting {
         let copies: Vec<_> = pending
             .iter()
             .map(|copy| AppendMessage {
+                // This header field is reused to name the original.
                 prepared_transaction_offset: origin(level, copy.timer).encode(),
                 ..match &copy.moved_properties {
                     Some(moved) => self.copy_at_end(level, &copy.message.record, moved),
@@ -111,6 +115,8 @@ impl Waiting {
                 }
             })
             .collect();
+        // The newest original decides whether the batch may use the disk space reserved for freeing the oldest log
+        // file.
         let newest = timers
             .iter()
             .map(|timer| timer.log_offset)
@@ -119,6 +125,7 @@ impl Waiting {
         let outcomes =
             self.log
                 .append_copies_as(self.room_for_copy(newest), &mut writer, &copies)?;
+        // Drop a message that the store rejects as illegal. After any other error it keeps waiting.
         let mut failure = None;
         for (PendingCopy { timer, .. }, outcome) in pending.iter().zip(&outcomes) {
             match outcome
@@ -138,6 +145,7 @@ impl Waiting {
                 Err(refusal) => failure = Some(refusal),
             }
         }
+        // A dropped message has no copy that marks it as finished, so record that explicitly.
         writer.record_progress(
             dropped
                 .iter()
@@ -164,6 +172,7 @@ impl Waiting {
         } = message;
         let original = record.properties().as_bytes();
         let added = added.as_str().as_bytes();
+        // One more byte is for a separator.
         let has_room = copy_fits(record, topic, original.len() + 1 + added.len(), &self.store);
         AppendMessage {
             appended_properties: if has_room { added } else { &[] },
@@ -190,6 +199,7 @@ impl Waiting {
             return copy_of(record, TIMER_TOPIC, 0, moved);
         }
         match level {
+            // Levels begin at 1, and their queue ids at 0.
             Some(level) => copy_of(record, SCHEDULE_TOPIC, level - 1, original),
             None => copy_of(record, TIMER_TOPIC, 0, original),
         }
@@ -210,6 +220,7 @@ fn origin(level: Option<i32>, &Timer { offset, .. }: &Timer) -> Origin {
     }
 }
 
+/// Whether a message no longer waits: its level's progress has passed it, or it is in the table of finished timers.
 fn is_done(level: Option<i32>, timer: &Timer, tables: &Tables) -> bool {
     match level {
         Some(level) => tables.delay.offset(level) > Some(timer.offset),
@@ -217,7 +228,8 @@ fn is_done(level: Option<i32>, timer: &Timer, tables: &Tables) -> bool {
     }
 }
 
-/// The properties of a message that is moved.
+/// The properties of a message that is moved to the end of the log. A delayed message gets its due time, and so becomes
+/// a timed one. A timed message counts one more move.
 fn properties_for_move(level: Option<i32>, timer: &Timer, record: &MessageView) -> PropertiesBuf {
     let properties = record.properties();
     if level.is_some() {

@@ -55,8 +55,9 @@ impl Waiting {
         max: usize,
     ) -> Result<WaitingMessageList, Refusal> {
         let finished = &self.log.tables().timers;
-        // Reuse the cached matches only if they exceed a page, which shows that another page follows, and none on this
-        // page is finished. A finished timer may have been moved, and wait at another offset.
+        // Reuse the matches cached by the previous page only on two conditions. They must exceed a page, since the
+        // cache may be truncated and so cannot show that the listing ends. And none on this page may be finished, since
+        // such a timer may have been moved, and now wait at another offset.
         let fills_page = |remaining: &BTreeSet<Timer>| {
             remaining.len() > max
                 && !remaining
@@ -83,6 +84,7 @@ impl Waiting {
         Ok(page(messages, Some(after)))
     }
 
+    /// The topic's earliest waiting timers after the cursor that have `key` as their id or as one of their keys.
     fn find_with_key(&self, key: &str, cursor: &PageCursor) -> Result<BTreeSet<Timer>, Refusal> {
         let finished = &self.log.tables().timers;
         let mut matches = BTreeSet::new();
@@ -94,6 +96,7 @@ impl Waiting {
                 continue;
             };
             let message = self.describe(&waiting);
+            // The key index compares only hashes, so check the key itself.
             if (message.id == key
                 || message
                     .keys
@@ -132,6 +135,7 @@ impl Waiting {
                 .walk(cursor, full_schedule, queue, finished, |timer| {
                     messages.extend(self.read_if_for_topic(queue, timer, &topic)?);
                     read += 1;
+                    // True ends the page.
                     Ok(messages.len() == max || read == MAX_RECORDS_READ)
                 })?;
         Ok(page(messages, last))
@@ -184,6 +188,7 @@ fn sort_key(message: &WaitingMessage) -> (i64, i64) {
     (message.due_timestamp, message.timer_offset)
 }
 
+/// Builds a response. `last` is the due time and offset after which the next page begins, or `None` on the last page.
 fn page(messages: Vec<WaitingMessage>, last: Option<(i64, i64)>) -> WaitingMessageList {
     WaitingMessageList {
         last_offset: last.map(|(_, offset)| offset),

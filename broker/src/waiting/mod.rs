@@ -2,8 +2,7 @@
 //! with a delay level, and the half messages of open transactions. These rules hold for all of them:
 //!
 //! * A waiting message outlives retention and the cleaning of a full disk. Master and slaves keep its log file, and the
-//!   master moves
-//!   the message to the end of the log when that file is to be deleted. Disk space is reserved for that.
+//!   master moves the message to the end of the log when that file is to be deleted. Disk space is reserved for that.
 //! * A message is never delivered early, whatever clock stored it.
 //! * A message is dropped if its topic is deleted, and never reaches a later topic of that name.
 //!

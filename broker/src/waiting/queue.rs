@@ -84,7 +84,8 @@ impl<'s> WaitQueue<'s> {
         first.unwrap_or(start).max(start)..end
     }
 
-    /// The log offset of a message. `None` if it is lost.
+    /// The log offset of the message at a queue offset. `None` if its record is lost, so that its entry is only a
+    /// placeholder (a filler).
     pub(super) fn log_offset(&self, offset: i64) -> Result<Option<i64>, StoreError> {
         let entry = self.store.reader().checked_entry(&self.queue, offset)?;
         Ok((!entry.is_filler()).then_some(entry.physical_offset))
@@ -106,6 +107,7 @@ impl<'s> WaitQueue<'s> {
         &self,
         timers: &[Timer],
     ) -> Result<Vec<Option<WaitingRecord>>, StoreError> {
+        // A size of 0 marks a lost record. It is not read, and so has no item in `records`.
         let locations = timers.iter().filter(|timer| timer.size > 0);
         let locations: Vec<_> = locations
             .map(|timer| (PhysicalOffset(timer.log_offset), timer.size as usize))
@@ -131,7 +133,8 @@ impl<'s> WaitQueue<'s> {
         let Some(record) = reader.checked_record(&self.queue, timer.offset, found)? else {
             return Ok(None);
         };
-        // A timer gets the time 0 if its record cannot be read.
+        // Verify the entry if the due time does not fit the record, or is 0, which means that the record could not be
+        // read earlier.
         let is_doubtful = timer.due_ms == 0 || !reader.may_be_due_at(&record, timer.due_ms);
         if self.kind != WaitKind::HalfMessages && is_doubtful {
             let entry = reader.checked_entry(&self.queue, timer.offset)?;
@@ -166,6 +169,7 @@ impl<'s> WaitQueue<'s> {
     }
 
     fn due_ms(&self, entry: &QueueEntry) -> Result<i64, ReadError> {
+        // The tag code may point into the queue's extension file, which then holds the real value.
         let unit = self.queue.ext_unit(entry.tags_code, Blocking::Allowed)?;
         let code = unit.map_or(entry.tags_code, |unit| unit.tags_code);
         // RocketMQ 4.9.8 puts the tag's 32-bit hash into a timer's entry instead of the due time. The time must then be
@@ -186,6 +190,8 @@ impl TimerEntries for WaitQueue<'_> {
         self.queue.min_offset()..self.queue.max_offset()
     }
 
+    /// Reads the timers that `bits` selects from a block of consecutive queue offsets: bit `i` stands for the block's
+    /// `i`-th offset. One read covers the lowest to the highest set bit.
     fn read(&self, block: i64, bits: u128) -> Result<Vec<Timer>, StoreError> {
         let start = block * TIMERS_PER_BLOCK;
         let offsets = start + i64::from(bits.trailing_zeros())

@@ -49,6 +49,7 @@ impl Waiting {
             let remark = "recall failed, operation is forbidden (recallMessageEnable=false)";
             return Err(Refusal::new(response::NO_PERMISSION, remark));
         }
+        // Fail early if this broker cannot write to the journal.
         drop(self.log.writer()?);
         if !self.topics.contains(header.topic) {
             let remark = format!("recall failed, the topic[{}] not exist", header.topic);
@@ -69,8 +70,9 @@ impl Waiting {
                 .collect()
         };
         let mut previous_states = finished_states(&self.find_copies(&handle)?);
-        // For each copy that finished before the search, the index shows whether it was delivered or moved. If another
-        // copy finishes meanwhile, the search is repeated.
+        // Search without the journal's lock for a delivery of any copy. Then take the lock, and repeat the search if a
+        // copy has appeared or finished meanwhile, since it may have been delivered. The loop yields the lock and the
+        // queue offsets of the copies that still wait.
         let (mut writer, waiting) = loop {
             if self.clock.now_ms() > handle.due_ms {
                 return Err(recall_refusal(
@@ -78,14 +80,15 @@ impl Waiting {
                 ));
             }
             let copies = self.find_copies(&handle)?;
-            // A master with a faster clock may have delivered the message, and retention may have deleted every trace
-            // of that.
+            // Finding no copy proves nothing once retention has deleted part of the log: a master with a faster clock
+            // may have delivered the message, and every trace of that may be gone.
             let may_have_been_due = handle.due_ms - self.clock.now_ms() < MAX_CLOCK_SKEW_MS;
             if copies.is_empty() && may_have_been_due && self.store.log().min_offset().get() > 0 {
                 return Err(recall_refusal(
                     "the message does not wait at this broker, and retention has deleted the part of the log that tells whether it was delivered",
                 ));
             }
+            // A delivered message names, as its origin, the offset in the timer queue from which it was copied.
             let is_delivery_of_copy = |message: &MessageView| match Origin::of(message) {
                 Some(Origin::Timed(origin)) => {
                     let properties = message.properties();
@@ -119,6 +122,7 @@ impl Waiting {
         self.timers
             .recalled
             .fetch_add(waiting.len() as u64, Ordering::Relaxed);
+        // Remove the copies from the in-memory schedule, unless it is busy. They are skipped when due in any case.
         if let (Some(queue), Some(mut schedule)) = (
             WaitQueue::timers(&self.store),
             self.timers.schedule.try_lock(),
@@ -136,6 +140,7 @@ impl Waiting {
         let (Some(id), Some(_)) = (timer.unique_key(), self.store.indexer()) else {
             return Ok(false);
         };
+        // Finds the record in `topic` that was copied from this offset of the timer queue.
         let copy_in = |topic: &str, offset: i64| -> Result<Option<MessageView>, Refusal> {
             for record in self.records_by_key(topic, id)? {
                 let record = record?;
@@ -146,6 +151,8 @@ impl Waiting {
             Ok(None)
         };
         let mut offset = timer.queue_offset();
+        // Follow the timer's moves for as long as it is finished (in `timers`). If the last copy was neither moved nor
+        // delivered, it was recalled.
         while self.log.tables().timers.contains(offset) {
             match copy_in(TIMER_TOPIC, offset)? {
                 Some(moved) if moved.queue_offset() > offset => offset = moved.queue_offset(),
@@ -163,6 +170,7 @@ impl Waiting {
             has(property::UNIQ_KEY, &handle.id) && has(property::REAL_TOPIC, &handle.topic)
         };
         let records = self.records_by_key(TIMER_TOPIC, &handle.id)?;
+        // Keep read errors, so that `collect` returns them.
         let matching = records.filter(|record| record.as_ref().map_or(true, matches_handle));
         let mut all: Vec<_> = matching.take(MAX_COPIES).collect::<Result<_, _>>()?;
         let is_complete = all.len() < MAX_COPIES;
@@ -180,6 +188,8 @@ impl Waiting {
                 )))
             };
         };
+        // Keep the records with the handle's due time, and retried sends: those have the same body and timer property,
+        // but a relative delay gives them a slightly different due time.
         all.retain(|record| {
             let is_repeated = || {
                 due(record).is_some_and(|due| due.abs_diff(handle.due_ms) <= SEND_RETRY_WINDOW_MS)

@@ -25,6 +25,8 @@ impl Waiting {
     pub(crate) fn deliver_delayed(&self) {
         let mut timers_busy_since = None;
         while !self.stopping.is_cancelled() {
+            // A new timer signals an arrival only if it is due before `wakes_at`. During a round, every new timer must
+            // do so.
             self.timers.wakes_at.store(i64::MAX, Ordering::SeqCst);
             let seen_arrivals = self.delay.arrivals();
             let started_ms = self.clock.now_ms();
@@ -56,6 +58,7 @@ impl Waiting {
         if !self.log.catch_up.serves() {
             return now_ms + BACKOFF_MS;
         }
+        // Only a master can write to the journal, the broker's metadata log.
         if self.log.journal.writer().is_ok() {
             return latest_ms.min(self.serve_queues(now_ms, timers_busy_since));
         }
@@ -88,6 +91,7 @@ impl Waiting {
             .collect();
         let failure = levels.iter().find_map(|served| served.as_ref().err());
         self.state.report(Work::Levels, failure);
+        // The transaction checker moves the half messages of open transactions, so wake it.
         if self.half_messages_block_cleanup() {
             self.state.half_messages_block_cleanup.notify_one();
         } else {

@@ -116,6 +116,7 @@ impl Schedule {
             finished.waiting(block, &(entries.offsets().start..self.loaded_to)),
         )?;
         let first = self.remove(block).map(|(first, _)| first);
+        // Timers before the block's recorded earliest one were already taken, even if they are not finished yet.
         timers.retain(|timer| first.is_some_and(|first| *timer >= first));
         Ok(timers)
     }
@@ -151,8 +152,11 @@ impl Schedule {
             let mut timers = match self.take_block(first.block(), entries, finished) {
                 Ok(timers) => timers,
                 Err(error) if due.is_empty() => return Err(error),
+                // Return the timers already removed. The next call retries this block.
                 Err(_) => break,
             };
+            // To keep the order across blocks, take only the timers before the earliest one of any other block, and put
+            // the rest back.
             let next = self.earliest.first();
             let taken = due.len();
             due.extend(timers.extract_if(.., |timer| {

@@ -65,8 +65,10 @@ impl Waiting {
         let due = schedule.take_due(now_ms, MAX_BATCH_SIZE, &queue, finished)?;
         let delivered = self.copy_timers(&queue, &due, CopyTarget::Topic);
         if delivered.is_err() {
+            // Put the timers back for the next attempt, one by one since `add` takes timers of a single block.
             due.chunks(1).for_each(|timer| schedule.add(timer));
         }
+        // Next, move the timers that keep the oldest log file from being deleted, if that frees enough.
         let log = self.store.log();
         let log_bytes = log.max_offset().get() - log.min_offset().get();
         // If deliveries fail for lack of disk space, only deleting the oldest file helps, so move timers however little
@@ -80,6 +82,8 @@ impl Waiting {
                     || schedule.bytes() * 2 <= self.log.end() - first.log_offset
             };
             if let Some(block) = old.first().filter(is_worth_moving).map(Timer::block) {
+                // Due timers of that file whose delivery just failed are delivered rather than moved. In a batch of
+                // their own, they may use the disk space reserved for freeing the oldest file.
                 let is_refused = |timer: &mut Timer| delivered.is_err() && timer.due_ms < now_ms;
                 let mut refused: Vec<_> = old.extract_if(.., is_refused).collect();
                 refused.sort_unstable();
@@ -133,6 +137,7 @@ impl Waiting {
         Ok(old)
     }
 
+    /// Copies timers in batches within `MAX_BATCH_SIZE` and `MAX_BATCH_BYTES`. A larger timer forms its own batch.
     fn copy_timers(
         &self,
         queue: &WaitQueue<'_>,
@@ -140,12 +145,13 @@ impl Waiting {
         target: CopyTarget,
     ) -> Result<(), Refusal> {
         while !timers.is_empty() {
-            let ends = timers.iter().take(MAX_BATCH_SIZE).scan(0, |bytes, timer| {
+            let cumulative_bytes = timers.iter().take(MAX_BATCH_SIZE).scan(0, |bytes, timer| {
                 *bytes += timer.size;
                 Some(*bytes)
             });
             let (batch, rest) = timers.split_at(
-                ends.take_while(|end| *end <= MAX_BATCH_BYTES)
+                cumulative_bytes
+                    .take_while(|end| *end <= MAX_BATCH_BYTES)
                     .count()
                     .max(1),
             );
