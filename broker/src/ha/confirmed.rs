@@ -22,7 +22,7 @@ use super::frame::MasterLog;
 /// What a slave may truncate to follow one master. The default is for a RocketMQ master, which confirms nothing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct TruncationPolicy {
-    /// The slave keeps its log below this offset.
+    /// The slave keeps its log below this offset. 0 protects nothing, and `i64::MAX` the whole log.
     protected_end: i64,
     /// Messages below this offset may have been acknowledged, so their loss raises an alarm.
     acknowledged_end: i64,
@@ -31,6 +31,7 @@ pub(super) struct TruncationPolicy {
 /// What the policy needs to know about the slave.
 #[derive(Clone, Copy, Debug)]
 struct SlaveState {
+    /// The log offset up to which the slave knows its records to be confirmed.
     confirmed: i64,
     /// The newest epoch of the slave's log. `None` if the slave has never copied a master, or has lost its epochs.
     epoch: Option<i64>,
@@ -43,31 +44,35 @@ struct SlaveState {
 
 impl TruncationPolicy {
     fn new(slave: SlaveState, master_role: Option<BrokerRole>, master_epoch: i64) -> Self {
-        let is_overridden = slave
+        // An epoch numbers a master's term. It jumps to a new generation when an operator accepts a loss of messages,
+        // by a promotion or a forced or unclean election.
+        let operator_accepted_loss = slave
             .epoch
             .is_some_and(|slave_epoch| generation(master_epoch) > generation(slave_epoch));
         let guarantees_replication =
             slave.uses_elections || master_role == Some(BrokerRole::SyncMaster);
-        // A master that reuses an epoch has forgotten it, so records may be confirmed although the slave has not learnt
-        // that yet.
+        // A master whose epoch is not above the slave's has forgotten what it wrote in that epoch. Protect the whole
+        // log then: records may be confirmed although the slave has not learnt that yet.
         let reuses_epoch = slave
             .epoch
             .is_some_and(|slave_epoch| slave_epoch >= master_epoch);
-        let protected_end = if is_overridden || !guarantees_replication {
+        let protected_end = if operator_accepted_loss || !guarantees_replication {
             0
         } else if reuses_epoch {
             i64::MAX
         } else {
             slave.confirmed
         };
-        let may_lose_unconfirmed = match master_role {
+        // Whether producers may have got a success for records beyond the slave's confirmed offset. `None` is a master
+        // of an earlier release, which does not send its role.
+        let unconfirmed_may_be_acknowledged = match master_role {
             Some(BrokerRole::AsyncMaster) => true,
-            Some(_) => slave.master_may_continue_alone && !is_overridden,
+            Some(_) => slave.master_may_continue_alone && !operator_accepted_loss,
             None => false,
         };
         Self {
             protected_end,
-            acknowledged_end: if may_lose_unconfirmed {
+            acknowledged_end: if unconfirmed_may_be_acknowledged {
                 i64::MAX
             } else {
                 slave.confirmed
@@ -79,8 +84,8 @@ impl TruncationPolicy {
         offset < self.protected_end
     }
 
-    /// How the records truncated from `offset` on are quarantined: with a health alarm if they may have been
-    /// acknowledged.
+    /// How the records truncated from `offset` on are quarantined (saved in a separate file). `Stranded` raises a
+    /// health alarm, since they may have been acknowledged; `Plain` does not.
     pub(super) fn quarantine_kind(self, offset: i64) -> QuarantineKind {
         if offset < self.acknowledged_end {
             QuarantineKind::Stranded
@@ -117,6 +122,8 @@ impl Replication {
         let Ok(_one_at_a_time) = self.restore_offers.restoring.try_lock() else {
             return;
         };
+        // Cancelling `start_again` restarts the broker. Ignore the report if that is in progress, or if the offset is
+        // invalid.
         if self.start_again.is_cancelled() || at > self.log.end() {
             return;
         }

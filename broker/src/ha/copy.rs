@@ -100,8 +100,8 @@ impl CopyError {
 enum Protocol {
     /// A RocketMQ 4.9.8 master sends blocks.
     Blocks(BlockDecoder),
-    /// A mini-MQ master sends frames. `confirmed` is the offset up to which consumers may read the log. `time` is the
-    /// master's timestamp in the last data frame, which acknowledgements echo.
+    /// A mini-MQ master sends frames. `confirmed` is the offset up to which consumers may read the log, or `i64::MAX`
+    /// for no limit. `time` is the master's timestamp in the last data frame, which acknowledgements echo.
     Frames { confirmed: i64, time: i64 },
 }
 
@@ -196,6 +196,8 @@ struct CorruptRange {
 /// The state of copying the log over one connection.
 pub(super) struct CopySession<'b> {
     ha: &'b Replication,
+    /// The first log offset that is requested (`from`), and the bounds of the local log when the session began
+    /// (`local`).
     start: CopyStart,
     /// Where the master's log ended when the slave connected.
     master_end: i64,
@@ -208,7 +210,7 @@ pub(super) struct CopySession<'b> {
     /// Offset of the next byte that the master sends.
     next_offset: i64,
     /// Received bytes after the end of the slave's log that do not form a whole record yet.
-    partial: BytesMut,
+    unappended: BytesMut,
     last_received: Instant,
     /// Nothing has arrived since the last acknowledgement.
     acked_since_last_read: bool,
@@ -259,7 +261,7 @@ impl<'b> CopySession<'b> {
             epochs: log.map_or_else(Default::default, |log| (log.newest_epoch, log.epochs)),
             users: UserReceiver::new(ha),
             next_offset: start.from,
-            partial: BytesMut::from(start.first_bytes()),
+            unappended: BytesMut::from(start.first_bytes()),
             last_received: now,
             acked_since_last_read: false,
             heartbeats: 0,
@@ -277,6 +279,8 @@ impl<'b> CopySession<'b> {
         self.is_compared
     }
 
+    /// Copies the log until the connection fails or ends. Each round reads from the socket, compares what both logs
+    /// have, appends the new records, and acknowledges them.
     pub(super) async fn run(&mut self, mut stream: LogStream) -> Result<Infallible, CopyError> {
         let mut received = BytesMut::new();
         let from = self.start.from;
@@ -295,11 +299,13 @@ impl<'b> CopySession<'b> {
                     Err(error) => break Err(error),
                 }
             };
+            // Wait for the first frame that shows whether this master sends its ACL users.
             if self.users.is_undecided() {
                 decoded?;
                 continue;
             }
-            // A master whose log does not match must not replace this slave's ACL users.
+            // The logs match once the comparison has reached the local end. Only then may the master's ACL users
+            // replace this slave's.
             let logs_match = self.next_offset >= self.start.local.end;
             if logs_match {
                 self.users.store().await?;
@@ -326,13 +332,13 @@ impl<'b> CopySession<'b> {
             }
             decoded?;
             // Bound the wait for the fsync, so that a slow disk does not let the master's lease expire.
-            let renewal = self.lease / RENEWALS_PER_LEASE;
-            let end = self.durable_end(renewal).await;
+            let renewal_interval = self.lease / RENEWALS_PER_LEASE;
+            let end = self.durable_end(renewal_interval).await;
             // Nothing is acknowledged before the comparison: the slave's log may be a different one. A mini-MQ master expects
             // an acknowledgement for each heartbeat, unless one is about to follow a sync.
-            let is_expected = matches!(self.protocol, Protocol::Frames { .. })
-                && (self.pending_fsync.is_none() || self.last_ack.1.elapsed() >= renewal);
-            let is_due = end > self.last_ack.0 || is_expected;
+            let master_expects_ack = matches!(self.protocol, Protocol::Frames { .. })
+                && (self.pending_fsync.is_none() || self.last_ack.1.elapsed() >= renewal_interval);
+            let is_due = end > self.last_ack.0 || master_expects_ack;
             if self.is_compared && is_due {
                 self.acknowledge(&mut stream, end).await?;
             }
@@ -341,6 +347,7 @@ impl<'b> CopySession<'b> {
                 self.log_progress(end);
             }
             if was_behind && self.has_caught_up {
+                // Persist that the log no longer lacks anything that a power cut may have removed.
                 let store = self.ha.store.clone();
                 blocking(move || store.log_store().note_intact()).await?;
             }
@@ -452,6 +459,7 @@ impl<'b> CopySession<'b> {
         let LogChunk { at, mut bytes } = part;
         self.users.on_log_data();
         let local_end = self.start.local.end;
+        // An empty slave that requested offset 0 has left the choice of the first offset to the master.
         if self.start.from == 0 && self.next_offset == 0 && local_end == 0 {
             self.next_offset = at;
         }
@@ -463,7 +471,8 @@ impl<'b> CopySession<'b> {
         self.record_backlog(at, bytes.len() as i64);
         if bytes.is_empty() {
             self.heartbeats += 1;
-            // The master may have sent the first heartbeat before it got the slave's request.
+            // An empty chunk is a heartbeat. Fail if the master sends only heartbeats although it has more log. One is
+            // tolerated, since the master may have sent it before it got the request.
             return if self.heartbeats > 1 && self.next_offset < self.master_end {
                 Err(CopyError::NothingSent(at))
             } else {
@@ -481,7 +490,8 @@ impl<'b> CopySession<'b> {
                 .start
                 .compare(self.next_offset, &local_bytes, &master_bytes)
             {
-                // Each broker checks and repairs its own log, so intact local bytes are never overwritten here.
+                // The epochs show that these bytes were once equal, so one copy is corrupt. Verify the local one and
+                // continue: each broker repairs its own log.
                 Err(LogMismatch::Corrupt(at)) => {
                     let store = self.ha.store.clone();
                     blocking(move || internal::find_damage(&store, at..local_end)).await?;
@@ -491,7 +501,7 @@ impl<'b> CopySession<'b> {
             self.next_offset += local_bytes.len() as i64;
         }
         self.next_offset += bytes.len() as i64;
-        self.partial.extend_from_slice(&bytes);
+        self.unappended.extend_from_slice(&bytes);
         Ok(())
     }
 
@@ -507,15 +517,17 @@ impl<'b> CopySession<'b> {
     }
 
     /// The log offset of the first received byte that is not appended yet.
-    fn partial_at(&self) -> i64 {
-        self.next_offset - self.partial.len() as i64
+    fn unappended_offset(&self) -> i64 {
+        self.next_offset - self.unappended.len() as i64
     }
 
     /// Appends the whole records among the received bytes, and any corrupt ranges of the master's log between them.
     async fn append(&mut self) -> Result<(), CopyError> {
         let log = self.ha.store.log();
-        while !self.partial.is_empty() {
-            let at = PhysicalOffset(self.partial_at());
+        while !self.unappended.is_empty() {
+            let at = PhysicalOffset(self.unappended_offset());
+            // Inside a known corrupt range: append the bytes unchecked, one file at a time, and save the store's list
+            // of corrupt ranges.
             if let Some(corrupt_range) = self
                 .corrupt_range
                 .filter(|corrupt_range| at.get() < corrupt_range.end)
@@ -529,7 +541,8 @@ impl<'b> CopySession<'b> {
                 blocking(move || store.log_store().damage().save()).await?;
                 continue;
             }
-            let fault = match whole_len(&self.partial) {
+            // The normal case: append the complete records and return. Only invalid bytes yield a `fault`.
+            let fault = match whole_len(&self.unappended) {
                 0 if self.may_complete_record() => break,
                 0 => ReplicaError::CutShort { at },
                 whole => match self.append_until(at.get() + whole as i64, None).await {
@@ -541,7 +554,9 @@ impl<'b> CopySession<'b> {
                     appended => return appended,
                 },
             };
-            match internal::intact_len(&self.partial, at.get(), log.file_size()) {
+            // Append the intact records before the fault. Once the fault comes first, find out how far the corruption
+            // extends.
+            match internal::intact_len(&self.unappended, at.get(), log.file_size()) {
                 0 => self.corrupt_range = Some(self.corrupt_range_at(at.get(), fault).await?),
                 intact_len => {
                     self.append_until(at.get() + intact_len as i64, None)
@@ -553,9 +568,9 @@ impl<'b> CopySession<'b> {
     }
 
     /// Whether more bytes may still complete the partial record. A corrupt size field can announce bytes that never
-    /// come.
+    /// come; two heartbeats in a row show that the master has nothing more to send.
     fn may_complete_record(&self) -> bool {
-        self.partial.len() <= LONGEST_RECORD && self.heartbeats <= 1
+        self.unappended.len() <= LONGEST_RECORD && self.heartbeats <= 1
     }
 
     /// Returns the corrupt range at `at` if the corruption is permanent. Otherwise fails: the slave then reconnects,
@@ -565,6 +580,7 @@ impl<'b> CopySession<'b> {
         at: i64,
         fault: ReplicaError,
     ) -> Result<CorruptRange, CopyError> {
+        // Ask a mini-MQ master for the corrupt ranges that it has given up repairing.
         let given_up = match (&self.protocol, self.ha.master.places()) {
             (Protocol::Frames { .. }, Some(master)) => {
                 let answer = self
@@ -608,9 +624,9 @@ impl<'b> CopySession<'b> {
         let _append_guard = self.ha.master.append_lock.lock().await;
         let store = &self.ha.store;
         let log = store.log();
-        while self.partial_at() < end {
-            let at = PhysicalOffset(self.partial_at());
-            let bytes = &self.partial[..(end - at.get()) as usize];
+        while self.unappended_offset() < end {
+            let at = PhysicalOffset(self.unappended_offset());
+            let bytes = &self.unappended[..(end - at.get()) as usize];
             let appended = match corrupt_range {
                 Some(corrupt_range) => internal::append_hole(store, at, bytes, corrupt_range.state),
                 None => store.log_store().append_records(at, bytes),
@@ -627,7 +643,7 @@ impl<'b> CopySession<'b> {
                 }
                 Err(error) => return Err(error.into()),
             }
-            self.partial
+            self.unappended
                 .advance((log.max_offset().get() - at.get()) as usize);
         }
         Ok(())

@@ -148,7 +148,8 @@ impl Replication {
             ended = self.serve_slave(stream, peer, eviction) => ended,
         };
         if self.role.quick_failover {
-            // Sends still wait for this slave until the name servers have removed it.
+            // Have the name servers remove this slave from the in-sync set at once, because sends wait for it until
+            // then.
             self.slaves.mark_leaving(peer);
             self.report_in_sync_change();
         }
@@ -161,7 +162,8 @@ impl Replication {
                     );
                 }
             }
-            // A broker that was elected takes a moment to become master. Its slaves try again.
+            // With elections a refusal is not logged as an error: an elected broker refuses slaves until it has become
+            // master, and they retry.
             Err(error) if error.needs_operator() && !self.role.uses_elections() => {
                 if self.slaves.should_log_refusal(peer) {
                     tracing::error!("the slave at {peer} is refused: {error}");
@@ -179,13 +181,16 @@ impl Replication {
         }
     }
 
+    /// Performs the handshake in the slave's protocol, then sends the log and reads acknowledgements concurrently.
+    /// Returns only with the reason why the connection ended.
     async fn serve_slave(
         &self,
         stream: impl Future<Output = Result<LogStream, FeedError>>,
         peer: SocketAddr,
         eviction: EvictionToken,
     ) -> Result<Infallible, FeedError> {
-        // Take the token before the role is checked, so that it fires for every connection that a master has admitted.
+        // This token fires when the master steps down. Take it before the handshake checks the role, so that no
+        // admitted connection misses a step-down.
         let step_down_token = self.slaves.step_down_token();
         let mut stream = stream.await?;
         let (mut reader, mut writer) = tokio::io::split(&mut stream);
@@ -199,6 +204,8 @@ impl Replication {
             Some(frames) => {
                 let connection = (&mut reader, &mut writer);
                 match self.admit(peer, connection, frames).await {
+                    // This master lost the end of its log in a power cut, and uses the connection to copy it back from
+                    // the slave.
                     Err(restores @ JoinError::MasterRestores) => {
                         drop(eviction);
                         if let Err(error) = self.restore(stream).await {
@@ -221,6 +228,7 @@ impl Replication {
                 (at, None)
             }
         };
+        // The peer is admitted, so newer unidentified connections may no longer evict it.
         drop(eviction);
         self.repair_for_slave(at).await;
         let behind = self.store.log().max_offset().get() - at;
@@ -230,6 +238,8 @@ impl Replication {
         let leave_requested = CancellationToken::new();
         let read_acks = async {
             loop {
+                // `end` is the acknowledged log offset. `time` echoes the master's timestamp in the acknowledged frame;
+                // a RocketMQ slave sends none.
                 let (end, time) = match &mut frames {
                     Some(frames) => match frames.next(&mut reader, self.receive_timeout()).await? {
                         Frame::Ack {
@@ -255,6 +265,7 @@ impl Replication {
                 }
             }
         };
+        // A slave that announces its shutdown stays connected until sends no longer wait for it.
         let has_left = async {
             leave_requested.cancelled().await;
             while self.slaves.is_waited_for(peer) {
@@ -316,7 +327,7 @@ impl Replication {
         step_down_token: &CancellationToken,
     ) -> Result<Infallible, FeedError> {
         let log = self.store.log();
-        // The confirmed offset that the slave knows.
+        // The confirmed offset that was last sent to the slave. `i64::MAX` means no limit.
         let mut confirmed = i64::MAX;
         users.send_if_changed(&mut writer).await?;
         if framed {
@@ -328,6 +339,8 @@ impl Replication {
         let mut is_catching_up = true;
         loop {
             if log.max_offset().get() > at {
+                // A mini-MQ slave validates records, so it can be sent zeros for unreadable bytes, and will notice the
+                // corruption.
                 let read = match framed {
                     true => read_log_or_zeros(log, at, CHUNK_LEN).await?,
                     false => read_log(log, at, CHUNK_LEN).await?,
@@ -337,8 +350,8 @@ impl Replication {
                     let first = log.min_offset().get();
                     return Err(BadOffset::Deleted { requested, first }.into());
                 };
-                // Send the ACL users after reading the log: these bytes may hold the marker record of a user change,
-                // and the slave must have the change first.
+                // Send changed ACL users between reading and sending these bytes. A user change counts as replicated
+                // once a record appended after it is acknowledged, so the slave must get the change first.
                 users.send_if_changed(&mut writer).await?;
                 let end = at + bytes.len() as i64;
                 // Record the offset before the write, since the acknowledgement may arrive before the write returns.
@@ -348,6 +361,7 @@ impl Replication {
                 last_write = Instant::now();
                 continue;
             }
+            // The slave was sent everything. Send heartbeats until the log grows.
             if std::mem::take(&mut is_catching_up) {
                 tracing::info!("the slave at {peer} was sent the whole log, up to {at}");
             }
@@ -377,6 +391,8 @@ impl Replication {
         let max_lag = Duration::from_millis(config.store.ha_max_time_slave_not_catchup);
         match (framed, all_confirmed) {
             (false, _) => interval,
+            // Send several heartbeats within the allowed lag, and within each lease (the time for which an
+            // acknowledgement keeps the slave from becoming master).
             (true, true) if self.role.quick_failover => interval
                 .min(max_lag / 4)
                 .min(SHORT_LEASE / RENEWALS_PER_LEASE),

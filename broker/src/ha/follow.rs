@@ -46,22 +46,24 @@ pub(super) fn record_start(store: &Store, at: i64) -> Result<i64, CopyError> {
         .iter()
         .map(|range| range.to.get())
         .rfind(|end| *end <= at);
+    // Scan forward from the nearest known record boundary: the start of the file, or the end of a corrupt range.
     let file_start = at - at.rem_euclid(log.file_size());
     let mut scanner = LogScanner::over(log.clone(), file_start.max(after_corruption.unwrap_or(0)));
     loop {
-        let next = match scanner.step(at)? {
+        let corrupt_len = match scanner.step(at)? {
             Step::Record(_) | Step::EndOfFile => continue,
             Step::Damaged { size, .. } => size as i64,
             Step::CaughtUp | Step::Nothing { .. } => break,
         };
-        scanner.seek(scanner.position() + next);
+        scanner.seek(scanner.position() + corrupt_len);
     }
     Ok(scanner.position().min(at))
 }
 
 impl Replication {
-    /// Truncates the log at the record that contains offset `at`. Refuses to remove the whole log, more than `max_len`
-    /// bytes, or what `policy` protects.
+    /// Schedules the truncation of the log at the record that contains offset `at`, for the next start. The removed
+    /// records are quarantined in a separate file. Refuses to remove the whole log, more than `max_len` bytes, or what
+    /// `policy` protects.
     fn truncate_diverged_records(
         &self,
         at: i64,
@@ -157,7 +159,7 @@ impl Replication {
             {
                 return addresses;
             }
-            // The answer to a registration contains the master's addresses.
+            // Trigger a registration at the name servers, whose answer contains the master's addresses.
             self.registration.changed();
             interval = LOOKUP_INTERVAL.min(interval * 2);
         }
@@ -208,6 +210,8 @@ struct Follower<'b> {
 }
 
 impl Follower<'_> {
+    /// Copies the master, and after each failure widens the comparison, truncates the log or reconnects after a
+    /// backoff.
     async fn run(&mut self) -> Infallible {
         loop {
             let master = self.ha.wait_for_master_addresses().await;
@@ -238,11 +242,14 @@ impl Follower<'_> {
                     continue;
                 }
                 CopyError::Mismatch(mismatch) => match self.truncate_and_restart(mismatch).await {
+                    // The broker is restarting.
                     Ok(()) => return std::future::pending().await,
                     Err(ended) => ended,
                 },
                 ended => ended,
             };
+            // The master has handed over. Fetch its final metadata tables unless they are in the log, and end this
+            // slave's promise not to become master (the lease).
             if matches!(ended, CopyError::SteppedDown) {
                 if !self.ha.master.writes_journal() {
                     self.ha.copy_last_tables(&master.clients).await;
@@ -254,6 +261,7 @@ impl Follower<'_> {
             }
             let problem = format!("cannot copy the master at {}: {ended}", master.log);
             self.report_error(problem, ended.needs_operator());
+            // The master may have moved: register again to get its current addresses.
             if self
                 .last_lookup
                 .is_none_or(|last| last.elapsed() >= LOOKUP_INTERVAL)
@@ -277,7 +285,8 @@ impl Follower<'_> {
         }
     }
 
-    /// Whether the master may be one that is just taking over.
+    /// Whether the master may be just taking over: always with elections, and otherwise shortly after a command has
+    /// made this broker a slave.
     fn may_be_failing_over(&self) -> bool {
         self.ha.role.uses_elections()
             || self.started.elapsed() < ELECTION_GRACE && self.ha.role.files.assigned().is_some()
@@ -306,6 +315,7 @@ impl Follower<'_> {
         }
     }
 
+    /// Makes one attempt: connects, performs the handshake, chooses the start offset, and copies until an error occurs.
     async fn follow(&mut self, master: &MasterAddresses) -> Result<Infallible, CopyError> {
         if master.log == self.ha.identity.ha_address {
             return Err(CopyError::OwnAddress);
@@ -315,14 +325,18 @@ impl Follower<'_> {
             .await
             .map_err(|_| CopyError::ConnectTimeout)?;
         let mut stream = stream.map_err(ConnectionError::from)?;
-        // The handshake asks for a snapshot if the journal has a gap by then.
+        // A gap is a metadata record in the log that cannot be applied. The handshake requests a metadata snapshot for
+        // existing gaps; a later gap ends the connection, so that the next handshake does.
         let new_gap = next_gap(self.ha.log.journal.watch_gap());
         let joined = self.ha.join(&mut stream).await;
         if matches!(joined, Err(JoinError::MasterRestores)) {
+            // The master has lost the end of its log in a power cut, and wants it back from this slave.
             self.ha.offer_log(&mut stream).await?;
         }
         let master_log = joined?;
         let local_range = LogBounds::of(self.ha.store.log());
+        // Choose the start offset: by epochs for a mini-MQ master, by log range for a RocketMQ master (`None`).
+        // `lost_from` is the offset from which the master lacks this slave's records.
         let mut lost_from = None;
         let (start, master_end) = match &master_log {
             Some(master_log) => {
@@ -331,12 +345,14 @@ impl Follower<'_> {
                 let epochs = epoch_state.map_or_else(Vec::new, |epoch_state| epoch_state.epochs);
                 let start =
                     CopyStart::by_epochs(local_range, &epochs, master_log, self.compare_len);
+                // The store belongs to this master's broker set. Persist that, so that no other set uses it.
                 if local_range.is_empty() || range::share_an_epoch(&epochs, master_log) {
                     self.ha.role.files.save_set_name(&self.ha.identity.name);
                 }
                 lost_from = match start {
                     Err(LogMismatch::Lost(at)) => Some(at),
-                    // The master could not copy across the gap between the logs, but another member can be elected.
+                    // The master's log ends before this slave's begins, so it cannot copy the records back. Report the
+                    // loss only if another member can be elected instead.
                     Err(LogMismatch::Emptied { .. }) if self.ha.role.uses_elections() => {
                         range::divergence(local_range, &epochs, master_log)
                     }
@@ -355,7 +371,8 @@ impl Follower<'_> {
         };
         self.ha.master.progress.record_connect(master_end);
         self.has_connected = true;
-        // An elected master would be elected again and again if only a member that cannot lead had the records.
+        // Notify the master if it lacks confirmed records, which makes it restart. With elections, only an electable
+        // slave does so: otherwise the same master would be elected again and again.
         let can_restore = !self.ha.role.uses_elections() || self.ha.role.files.is_electable();
         if let Some(at) = lost_from
             && self.truncation_policy.forbids_truncation_at(at)
@@ -418,6 +435,8 @@ impl Follower<'_> {
     async fn truncate_and_restart(&self, mismatch: LogMismatch) -> Result<(), CopyError> {
         let (ha, policy) = (self.ha.clone(), self.truncation_policy);
         let truncate = move || match mismatch {
+            // A difference found by comparing bytes may cost at most one file's length. A loss that the epochs prove
+            // has no limit.
             LogMismatch::Differs(at) => {
                 ha.truncate_diverged_records(at, ha.store.log().file_size(), policy)
             }
@@ -435,6 +454,7 @@ impl Follower<'_> {
         let truncation = self.ha.master.copy_tasks.spawn(in_thread(truncate));
         truncation
             .await
+            // The outer two errors mean that the task or its thread did not finish.
             .flatten()
             .unwrap_or(Err(CopyError::Closed))?;
         self.ha.start_again.cancel();

@@ -98,6 +98,8 @@ pub(super) struct Join {
 pub(super) struct MasterLog {
     pub(super) first: i64,
     pub(super) end: i64,
+    /// The highest epoch that the master has seen. An epoch is the numbered term of one master, with the log offset at
+    /// which it began.
     pub(super) newest_epoch: i64,
     pub(super) epochs: Vec<Epoch>,
     /// The master's `brokerRole`, if it writes its metadata changes to the log (the journal).
@@ -244,8 +246,11 @@ impl Frame {
                 for epoch in &log.epochs {
                     payload.put_i64(epoch.number);
                     payload.put_i64(epoch.start.get());
+                    // `mark` is a random nonce that distinguishes epochs with the same number.
                     payload.put_u64(epoch.mark);
                 }
+                // Number c has the role in its two lowest bits (0: no journal, 1: `ASYNC_MASTER`, 2: `SYNC_MASTER`),
+                // and the feature flags above them.
                 let role = log
                     .journaling_role
                     .map_or(0, |role| 1 + i64::from(role == BrokerRole::SyncMaster));

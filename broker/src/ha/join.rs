@@ -60,6 +60,7 @@ impl Replication {
         self: &Arc<Self>,
         stream: &mut LogStream,
     ) -> Result<Option<MasterLog>, JoinError> {
+        // The invalid offset −1 asks for a greeting, which only a mini-MQ master sends.
         send_offset(stream, -1).await?;
         let mut greeting = [0; Greeting::LEN];
         let received_len =
@@ -77,6 +78,8 @@ impl Replication {
             .map_err(|_| ConnectionError::Silent(self.timings.handshake_step))??;
         let greeting =
             Greeting::decode(&greeting).ok_or(ConnectionError::Unexpected("a greeting"))?;
+        // `take_part` returns the store's id and its epochs (the numbered terms of masters), and creates them on first
+        // use. A non-empty log without a snapshot of the metadata tables needs a new snapshot from the master.
         let ha = self.clone();
         let (epoch_state, needs_snapshot) = blocking(move || {
             let epoch_state = ha.store.log_store().take_part(StoreRole::Slave)?;
@@ -129,6 +132,8 @@ impl Replication {
         admitted
     }
 
+    /// Authenticates the slave, checks that this master may serve it, describes the log, and registers the slave at the
+    /// offset that it requests.
     async fn shake_hands(
         &self,
         peer: SocketAddr,
@@ -156,26 +161,29 @@ impl Replication {
             .map_err(JoinError::Refused)?;
         let store = self.store.clone();
         let epoch_state = blocking(move || store.log_store().take_part(StoreRole::Master)).await?;
-        let is_outdated = if self.role.uses_elections() {
+        // Refuse a slave that knows a later master. With configured roles each restart raises the epoch, so only the
+        // jump that a promotion causes counts.
+        let master_is_outdated = if self.role.uses_elections() {
             join.newest_epoch > epoch_state.newest_seen
         } else {
             epoch_state.is_outdated_by(join.newest_epoch)
         };
-        if is_outdated && self.role.uses_elections() {
+        if master_is_outdated && self.role.uses_elections() {
             return Err(JoinError::Refused(format!(
                 "the slave knows epoch {}, and the master's is {}: it had a configured role before, or belongs to another set. If its \
                  messages are of this set, run `mqadmin broker elect {}`: the next epoch is above both",
                 join.newest_epoch, epoch_state.newest_seen, self.identity.name
             )));
         }
-        if is_outdated {
+        if master_is_outdated {
             return Err(JoinError::Refused(format!(
                 "a slave was promoted to master after {}, whose epoch is {}; this slave knows epoch {}. Stop the old master, and \
                  start it with brokerRole=SLAVE and a brokerId of its own",
                 self.identity.address, epoch_state.newest_seen, join.newest_epoch
             )));
         }
-        // After a power cut, this master first copies the end of its log back from a slave.
+        // After a power cut, this master first copies the end of its log back from a slave. If it cannot work without
+        // slaves anyway, it insists on one from its last saved in-sync set.
         if self.log.must_restore() {
             let is_joining_slave = |member: &Member| member.store_id == join.member.store_id;
             let restores_from_any_slave = epoch_state.in_sync.is_empty()
@@ -195,6 +203,7 @@ impl Replication {
         }
         let log = self.store.log();
         let mut master_log = self.describe_log(StoreRole::Master).await?;
+        // Only a slave that is recent enough to send its file size understands the feature flags.
         if join.log_file_size.is_some() {
             master_log.features.checks_forwarded = true;
             master_log.features.has_short_lease = self.role.quick_failover;
@@ -236,6 +245,7 @@ impl Replication {
             newest_epoch: epoch_state.newest_seen,
             epochs: epoch_state.epochs,
             features: Default::default(),
+            // A slave also describes its log, when its master restores from it. Only a master sends its role.
             journaling_role: Some(self.config.get().store.broker_role)
                 .filter(|_| role == StoreRole::Master),
         })

@@ -143,8 +143,10 @@ impl Master {
         self.set_addresses(&MasterAddresses { log, clients });
     }
 
+    /// Recomputes `is_unreachable`: true while replication fails or the master's addresses are unknown.
     fn update_reachability(&self) {
         self.is_unreachable.send_modify(|is_unreachable| {
+            // Update the time only while the master was reachable, so that it keeps the start of an outage.
             if !*is_unreachable {
                 *self.unreachable_since.lock() = boot_time();
             }

@@ -84,6 +84,7 @@ fn first_offset_to_request(
     // A RocketMQ master answers 0 with its last file only. So a new slave requests offset 1, and adds the first byte itself:
     // it is 0 in every log.
     let lowest = local.first.max(master.first).max(1);
+    // An empty slave has nothing to compare, and requests the master's whole log.
     if local.end == 0 {
         return Ok(if master.end > 0 {
             master.first.max(1)
@@ -136,7 +137,8 @@ impl CopyStart {
         compare_len: i64,
     ) -> Result<Self, LogMismatch> {
         let from = first_offset_to_request(local, master, compare_len)?;
-        // A log begins with a record. Anywhere else, the equal bytes may be a part of two similar bodies.
+        // At the start of the master's log, one equal record header (`HEAD_LEN`) is proof enough. Elsewhere more is
+        // required, since equal bytes may be a part of two similar bodies.
         let min_match_len = if from == master.first {
             HEAD_LEN
         } else {
@@ -160,7 +162,7 @@ impl CopyStart {
         let first = master.first;
         let end = master.end;
         // If the logs do not overlap, only the epochs distinguish a slave that was offline for long from a slave of
-        // another broker set.
+        // another broker set. A full list of `MOST_EPOCHS` proves nothing, since it may have dropped the common epoch.
         let epochs_are_conclusive = !epochs.is_empty() && master.epochs.len() < MOST_EPOCHS;
         if !local.is_empty()
             && local.end <= first
@@ -176,6 +178,7 @@ impl CopyStart {
                 is_same_log: true,
                 ..start
             }),
+            // Without a common epoch, only the comparison of bytes decides.
             None => Ok(start),
         }
     }
@@ -196,7 +199,8 @@ impl CopyStart {
         }
         let equal = local.iter().zip(master).take_while(|(a, b)| a == b).count();
         let at = at + equal as i64;
-        // A few equal bytes may be chance: the logs may differ before the compared part too.
+        // A few equal bytes may be chance: the logs may differ before the compared part too, unless that part begins at
+        // the lowest offset that can be requested.
         let may_differ_earlier =
             at - self.from < self.min_match_len && self.from > self.local.first.max(1);
         if self.is_same_log {

@@ -47,12 +47,14 @@ impl Replication {
     /// Verifies the log from a connecting slave's start offset on, and waits briefly for any repair. A slave that
     /// receives a corrupt record triggers this by reconnecting from a little before that record.
     pub(super) async fn repair_for_slave(&self, from: i64) {
+        // Recent bytes are sent from memory, so corruption on the disk cannot affect them.
         if self.store.log().is_hot(PhysicalOffset(from)) {
             return;
         }
         let store = self.store.clone();
         // If this fails, the slave reports the corruption.
         let _ = blocking(move || internal::find_damage(&store, from..from + VERIFY_LEN)).await;
+        // Wait until each corrupt ("damaged") part that the slave will read is decided: repaired or given up.
         let is_ahead = |part: &DamagedPart| part.log_range().end > from;
         let decided = async {
             while self
@@ -74,6 +76,7 @@ impl Replication {
         let corruption = self.store.log_store().damage();
         // Forget corruption in files that retention has deleted.
         corruption.remove(&(0..self.store.log().min_offset().get()));
+        // Verify the offsets at which readers have reported an invalid record.
         if corruption.has_reports() {
             let store = self.store.clone();
             blocking(move || internal::check_reports(&store)).await?;
@@ -99,6 +102,8 @@ impl Replication {
                 RepairAction::Copy(copy) => {
                     may_block(|| internal::repair(&self.store, &part, &copy.patch))?;
                     tracing::warn!("{copy}");
+                    // A `Waiting` part was found at run time, and the consume queues have its messages. Any other was
+                    // found by recovery, which built the queues without it.
                     if part.state != DamageState::Waiting {
                         tracing::warn!(
                             "this broker starts again to add the repaired messages to its queues"

@@ -67,6 +67,7 @@ impl std::fmt::Display for IntactCopy {
 /// The result of asking all members for a copy of a corrupt part.
 struct SearchResult {
     best: Option<IntactCopy>,
+    /// The addresses of the members that answered, but have no usable copy.
     without_copy: BTreeSet<String>,
 }
 
@@ -103,7 +104,8 @@ fn configured_members(
         // The name servers may still list this master from before its start.
         routes.remove(&MASTER_ID);
         let in_sync = store.log_store().epochs()?.in_sync;
-        // A former master has another id in the routes.
+        // A former master was saved with id 0, but has an unknown other id in the routes. Only the count below can
+        // check for it.
         let is_listed = |id: i64| id == MASTER_ID || routes.contains_key(&id);
         routes.len() >= in_sync.len().max(1)
             && in_sync.iter().all(|member| is_listed(member.broker_id))
@@ -131,7 +133,7 @@ impl<'a> RepairSources<'a> {
             };
         }
         let routes = members_of_set(peers, config).await;
-        let all = if config.store.enable_controller_mode {
+        let all_members = if config.store.enable_controller_mode {
             elected_members(config, peers).await
         } else {
             configured_members(config, store, routes.clone())
@@ -140,13 +142,13 @@ impl<'a> RepairSources<'a> {
         let addresses = routes
             .into_values()
             .chain(last_master)
-            .chain(all.iter().flatten().cloned());
+            .chain(all_members.iter().flatten().cloned());
         Self {
             config,
             peers,
             store,
             addresses: addresses.filter(is_other).collect(),
-            required_members: all.map(|all| all.into_iter().filter(is_other).collect()),
+            required_members: all_members.map(|all| all.into_iter().filter(is_other).collect()),
         }
     }
 
@@ -161,6 +163,8 @@ impl<'a> RepairSources<'a> {
         self.addresses = answers.into_iter().flatten().collect();
     }
 
+    /// Returns a copy of `part` if the local log or a member has one. Otherwise gives up once all members have said
+    /// that they have none, or if `skipDamagedRecords` is set; until then, waits.
     pub(crate) async fn decide(&mut self, part: &DamagedPart) -> RepairAction {
         let corrupt_range = part.log_range();
         // Try the local log first: a read error may have been transient, or the broker wrote a repaired copy before it
@@ -169,7 +173,8 @@ impl<'a> RepairSources<'a> {
             return RepairAction::Copy(local);
         }
         let requested = match part.state {
-            // Recovery has not seen where the corruption ends, so a member may have more.
+            // Recovery has truncated the log at this part, without seeing where the corruption ends. So request as much
+            // as possible.
             DamageState::LostEnd => corrupt_range.start..corrupt_range.start + MAX_REPAIR_LEN,
             _ => corrupt_range.clone(),
         };
@@ -187,6 +192,8 @@ impl<'a> RepairSources<'a> {
         {
             return RepairAction::Wait(awaiting_repair_message(&corrupt_range));
         }
+        // No member has a copy. Keep waiting only for a part found at run time (`Waiting`) that fails with an I/O
+        // error, since the disk may recover.
         match may_block(|| read_local(self.store, first_chunk(&corrupt_range))) {
             Err(error) if part.state == DamageState::Waiting => RepairAction::Wait(format!(
                 "the log cannot be read from offset {} to {} ({error}), and no other broker has a copy. Check the disk. If the \
@@ -203,6 +210,7 @@ impl<'a> RepairSources<'a> {
         self.search(part).await.best
     }
 
+    /// Asks one member after the other for `part`, and keeps the longest copy. Stops at a complete copy.
     async fn search(&mut self, part: &Range<i64>) -> SearchResult {
         let mut best: Option<IntactCopy> = None;
         let mut without_copy = BTreeSet::new();

@@ -38,10 +38,12 @@ pub(crate) struct RestoreOffers {
     best: Mutex<Option<(MasterLog, LogStream)>>,
     /// Held by the task that collects offers and then copies, or that prepares a restart in order to restore.
     pub(super) restoring: tokio::sync::Mutex<()>,
+    /// When the wait for the first offer began.
     awaited_since: OnceLock<Instant>,
 }
 
-/// Ranks a slave's log; `None` if it does not continue the master's. A longer log of an older epoch ends with messages that
+/// Ranks a slave's log by its last epoch (master term) and its end offset; `None` unless the master's log is a proper
+/// prefix of it. `local` has the master's epochs and log end. A longer log of an older epoch ends with messages that
 /// were never acknowledged, so the epoch counts first.
 fn rank(local: (&[Epoch], PhysicalOffset), slave_log: &MasterLog) -> Option<(i64, i64)> {
     let end = PhysicalOffset(slave_log.end);
@@ -67,6 +69,7 @@ impl Replication {
             tracing::warn!(
                 "no slave has offered its log after the power cut: this master goes on with what it has"
             );
+            // Marking the log as intact makes `must_restore` false.
             self.store.log_store().note_intact()?;
         }
         Ok(())
@@ -82,7 +85,8 @@ impl Replication {
         log_store.note_intact()?;
         let mut members = self.slaves.in_sync_members();
         members.sort_by_key(|member| member.broker_id);
-        // A master without slaves acknowledges nothing, so the last saved in-sync set still has everything.
+        // Do not save an empty or unchanged set. A master without slaves acknowledges nothing, so the last saved set
+        // still has everything.
         if members.is_empty()
             || log_store
                 .epochs()
@@ -112,6 +116,7 @@ impl Replication {
                 *best = Some((slave_log, stream));
             }
         }
+        // If another task holds the lock, that task considers this offer.
         let Ok(_restore_guard) = offers.restoring.try_lock() else {
             return Ok(());
         };
@@ -132,6 +137,7 @@ impl Replication {
         Ok(())
     }
 
+    /// Appends what the slave has beyond the local log, with the copy loop that slaves normally run.
     async fn copy_back(&self, slave_log: MasterLog, stream: LogStream) -> Result<(), CopyError> {
         let MasterLog {
             first, end, epochs, ..
@@ -151,6 +157,7 @@ impl Replication {
         blocking(move || store.log_store().begin_epoch(Beginning::Start)).await?;
         let new_end = self.store.log().max_offset().get();
         self.slaves.set_end_at_start(new_end);
+        // The copy loop always ends with an error. `SteppedDown` means success here: the slave has sent its whole log.
         let CopyError::SteppedDown = ended else {
             return Err(ended);
         };
@@ -181,6 +188,7 @@ impl Replication {
                 let len = bytes.len() as i64;
                 write(Frame::Data(Data {
                     at,
+                    // A slave confirms nothing and needs no timestamp echoed.
                     confirmed: 0,
                     time: 0,
                     bytes,

@@ -73,6 +73,8 @@ impl Replication {
         let end_at_connect = state.end_at_connect.filter(|_| config.is_slave())?;
         let end = self.store.log().max_offset().get();
         let missing = state.master_end - end;
+        // The slave lags if it is still in its initial catch-up, is too many bytes behind, or (below) has had a backlog
+        // for too long.
         if end < end_at_connect || missing > config.store.ha_slave_fallbehind_max {
             return Some(format!(
                 "this slave is behind its master: it has yet to copy {missing} bytes of the log"
@@ -139,6 +141,7 @@ impl Replication {
                 HaConnectionRuntimeInfo {
                     addr: addr.to_string(),
                     diff,
+                    // A RocketMQ slave has no `member` id and is never in the in-sync set, so its lag decides.
                     in_sync: slave.in_sync || slave.member.is_none() && diff < max_lag_bytes,
                     slave_ack_offset: slave.acknowledged,
                     transfer_from_where: slave.sent,

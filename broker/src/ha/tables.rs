@@ -72,6 +72,8 @@ impl Replication {
                 _ => {}
             }
             failed = copied.is_err();
+            // Wait for the next regular copy. Copy sooner after a failure, when a new topic has messages, or when the
+            // log reaches the offset that the postponed offsets need.
             let unreached_end = copied.ok().flatten();
             // A message of a new topic cannot be consumed here before the topic is copied.
             let topics = self.store.queues().topic_count();
@@ -129,8 +131,8 @@ impl Replication {
     /// Resets consumer offsets that lie beyond the ends of their queues. A group with such an offset would skip the
     /// next messages.
     pub(super) fn lower_offsets_beyond_ends(&self) {
-        // Polled tables may be ahead of the log. The journal never is, so with a journal the queue's numbering has
-        // restarted, and all its messages are new.
+        // Tables polled from a master may be ahead of the log: reset to the queue's end. Tables from the journal never
+        // are, so there the queue's numbering has restarted: reset to its first message.
         let numbering_restarted = self.log.journal.is_source_of_tables();
         let log_store = self.store.log_store();
         let reader = self.store.reader();
@@ -151,6 +153,7 @@ impl Replication {
         if self.master.writes_journal() {
             return Ok(());
         }
+        // The log lacks the new content, so the next start has to load the tables from their JSON files.
         Ok(self.log.journal.replace_tables(|| {
             may_block(|| self.log.journal.log().exports.mark_for_import()).map(|()| replace())
         })?)
@@ -180,9 +183,9 @@ impl Replication {
         // Delay and transaction offsets advance past a message once the master has appended its deliverable copy. A
         // slave that applied them without that part of the log, and became master, would never deliver the message.
         let unreached_end = self.wait_for_master_end(&master).await;
-        let has_log = unreached_end.is_none();
-        let offsets = offsets.and_then(|answer| self.apply_offsets(&answer, has_log));
-        let delays = delays.and_then(|answer| self.apply_delay_offsets(&answer, has_log));
+        let has_master_log = unreached_end.is_none();
+        let offsets = offsets.and_then(|answer| self.apply_offsets(&answer, has_master_log));
+        let delays = delays.and_then(|answer| self.apply_delay_offsets(&answer, has_master_log));
         // A table that fails does not keep the others from being copied.
         let copied = [
             ("end of the log", end),
@@ -246,7 +249,8 @@ impl Replication {
         Ok(end.and_then(|end| end.parse().ok()))
     }
 
-    /// Waits briefly until this slave has all that the master's log holds now. If it does not, returns the end of that log.
+    /// Waits briefly until this slave has all that the master's log holds now. If it does not, returns the end of that
+    /// log, or `i64::MAX` if the request for it failed.
     async fn wait_for_master_end(&self, master: &str) -> Option<i64> {
         let Ok(end) = self.log_end_of(master).await else {
             return Some(i64::MAX);
@@ -259,7 +263,8 @@ impl Replication {
         unreached_end()
     }
 
-    /// Asks where the master's log ends, which `haStatus` compares with the slave's.
+    /// Records where the master's log ends, for `haStatus`. Fails with `Emptied` if it ends before this slave's
+    /// non-empty log begins.
     async fn copy_log_end(&self, master: &str) -> Result<(), TableError> {
         // Read the local range before the request, because new messages may overtake the answer.
         let log = self.store.log();
@@ -279,13 +284,14 @@ impl Replication {
         let end = self.store.log().max_offset().get();
         let answer = self.fetch_table(master, MasterTable::Topics).await?;
         let (version, topics) = TopicConfig::read(&answer)?;
-        let (before, known) = self.topics.snapshot();
-        if version == before {
+        let (local_version, local_topics) = self.topics.snapshot();
+        if version == local_version {
             return Ok(());
         }
-        // The version counter of a master that lost its table starts again: its missing topics were not deleted.
-        if version.counter > before.counter {
-            let deleted = known.iter().map(|topic| &topic.topic_name);
+        // Delete the queues of topics that the master no longer lists, but only if its version has risen. A master that
+        // lost its table counts from 0 again, and has not deleted the missing topics.
+        if version.counter > local_version.counter {
+            let deleted = local_topics.iter().map(|topic| &topic.topic_name);
             // No master deletes a system topic, but some do not list them all: RocketMQ leaves out that of half messages.
             let deleted = deleted
                 .filter(|topic| !topics.contains_key(*topic) && !name::is_system_topic(topic));
@@ -330,11 +336,11 @@ impl Replication {
         Ok(())
     }
 
-    /// Applies the master's consumer offsets. Without the master's whole log (`has_log`), the transaction checker keeps
+    /// Applies the master's consumer offsets. Without the master's whole log (`has_master_log`), the transaction checker keeps
     /// its local offsets.
-    fn apply_offsets(&self, answer: &[u8], has_log: bool) -> Result<(), TableError> {
+    fn apply_offsets(&self, answer: &[u8], has_master_log: bool) -> Result<(), TableError> {
         let mut table = ConsumerOffsetWrapper::from_json(answer)?;
-        if !has_log {
+        if !has_master_log {
             let suffix = format!("@{}", name::TRANS_CONSUMER_GROUP);
             let mut local = self.offsets.to_wrapper().offset_table;
             local.retain(|key, _| key.ends_with(&suffix));
@@ -347,10 +353,10 @@ impl Replication {
     fn apply_delay_offsets(
         self: &Arc<Self>,
         answer: &[u8],
-        has_log: bool,
+        has_master_log: bool,
     ) -> Result<(), TableError> {
         let table = DelayOffsetWrapper::from_json(answer)?;
-        if has_log {
+        if has_master_log {
             self.replace_tables(|| self.delay.replace(table))?;
         }
         Ok(())
