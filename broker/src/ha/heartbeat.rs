@@ -26,6 +26,7 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 const FAST_INTERVAL: Duration = Duration::from_millis(100);
 /// With `quickFailover`, a master is replaced after this number of missed heartbeats.
 const MAX_MISSED_HEARTBEATS: u64 = 6;
+/// The lower bound for the time that those missed heartbeats take.
 const MIN_SILENCE_MS: u64 = 1_500;
 /// A larger clock skew is logged. `mqadmin clusterDiagnose` has the same limit.
 const MAX_CLOCK_SKEW_MS: u64 = 5_000;
@@ -36,6 +37,7 @@ struct HeartbeatOutcome {
     /// The epoch that the heartbeat carried.
     epoch: i64,
     sent_ms: i64,
+    /// `Ok(None)`: the name server accepted the heartbeat, but sent no state.
     answer: Result<Option<ReportAnswer>, PeerError>,
 }
 
@@ -75,9 +77,12 @@ struct LoggedProblems {
 impl LoggedProblems {
     /// Logs clock skew once for each name server. `server_ms` is its time; `asked` and `answered` are local times.
     fn compare_clocks(&mut self, server: &str, server_ms: i64, (asked, answered): (i64, i64)) {
+        // The server read its clock between request and answer. Take the closest local time in that span, so that
+        // latency does not count as skew.
         let local_ms = server_ms.max(asked).min(answered);
         let skew_ms = local_ms.abs_diff(server_ms);
         let warned = &mut self.skewed_servers;
+        // Reset the warning only at half the limit, so that a skew near the limit is not logged repeatedly.
         if skew_ms <= MAX_CLOCK_SKEW_MS / 2 {
             warned.remove(server);
         } else if skew_ms > MAX_CLOCK_SKEW_MS && warned.insert(server.to_owned()) {
@@ -118,7 +123,7 @@ impl Replication {
         let mut calls = FuturesUnordered::new();
         // A name server that has vanished must not delay the heartbeats to the others.
         let mut in_flight = BTreeSet::new();
-        let mut sent = None::<Instant>;
+        let mut last_sent = None::<Instant>;
         let heartbeat_loop = async {
             loop {
                 let interval = self.config.get().store.broker_heartbeat_interval;
@@ -127,7 +132,7 @@ impl Replication {
                 } else {
                     Duration::from_millis(interval)
                 };
-                let due = sent.map_or_else(Instant::now, |sent| sent + pause);
+                let due = last_sent.map_or_else(Instant::now, |sent| sent + pause);
                 tokio::select! {
                     biased;
                     Some(outcome) = calls.next() => {
@@ -139,7 +144,7 @@ impl Replication {
                     () = tokio::time::sleep_until(due) => {}
                     () = self.role.heartbeat_now.notified() => {}
                 }
-                sent = Some(Instant::now());
+                last_sent = Some(Instant::now());
                 let mut servers = name_servers_of(&self.config.get());
                 logged.replies.retain(|server, _| servers.contains(server));
                 servers.retain(|server| !in_flight.contains(server));
@@ -166,7 +171,8 @@ impl Replication {
         }
     }
 
-    /// Whether the in-sync set or the master is likely to change.
+    /// Whether the in-sync set or the master is likely to change: a slave has a replication error or no master yet, or
+    /// a master has an uncommitted proposal.
     fn changes_soon(&self) -> bool {
         if self.config.get().is_slave() {
             self.master.trouble().is_some() || !self.role.is_known()
@@ -185,6 +191,7 @@ impl Replication {
         } = outcome;
         let reply = match answer {
             Ok(Some(ReportAnswer { header, verdict })) => {
+                // The verdict lists the members that the name servers find slow or unreachable.
                 if let Some(verdict) = verdict {
                     self.machine_health.set_verdict(verdict);
                 }
@@ -194,6 +201,7 @@ impl Replication {
                 if header.step_down {
                     self.role.post(Event::StepDown { epoch });
                 }
+                // Ignore a state that elects this broker although it lacks the ACL users of its set.
                 if let Some(committed) = parse_committed_state(header)
                     && self.check_users_for(&committed)
                 {
@@ -219,6 +227,8 @@ impl Replication {
         self.update_election_problem(logged);
     }
 
+    /// Derives from the latest replies why this broker cannot take part in elections, if so, and publishes and logs
+    /// that.
     fn update_election_problem(&self, logged: &mut LoggedProblems) {
         let is_silent = |server: &String| logged.replies.get(server) == Some(&Reply::NoAnswer);
         let problem = if name_servers_of(&self.config.get()).iter().all(is_silent) {
@@ -241,13 +251,16 @@ impl Replication {
         }
     }
 
-    /// Sends a heartbeat to each of `servers`. Returns a future for each outcome.
+    /// Sends a heartbeat to each of `servers`. `leaving` announces that this broker stops. Returns a future for each
+    /// outcome.
     async fn send_heartbeats(
         &self,
         servers: &[String],
         leaving: bool,
     ) -> Result<Vec<impl Future<Output = HeartbeatOutcome> + use<>>, StoreError> {
         let store = self.store.clone();
+        // Load the store's id and epochs, creating them on first use. `Slave` is passed even on a master, so that the
+        // call begins no epoch.
         let epoch_state = blocking(move || store.log_store().take_part(StoreRole::Slave)).await?;
         let end = self.store.log().max_offset();
         let (epoch, phase, declines_election) = {
@@ -260,6 +273,7 @@ impl Replication {
         };
         let leads = phase == Phase::Leading && !self.config.get().is_slave();
         self.slaves.set_slow(self.machine_health.slow_members());
+        // A master proposes an in-sync set: its own id and those of its slaves, with the version of the set to replace.
         let proposal = leads.then(|| self.slaves.proposal()).flatten();
         let in_sync = proposal.as_ref().map(|(_, in_sync)| {
             let local_id = std::iter::once(self.identity.id);
@@ -275,10 +289,12 @@ impl Replication {
             store_id: &format!("{:032x}", epoch_state.store_id),
             broker_addr: &self.identity.address,
             ha_server_addr: &self.identity.ha_address,
+            // Three epochs: that of the current role, the highest ever seen, and that of the log's last record.
             epoch,
             newest_epoch: epoch_state.newest_seen,
             log_epoch: epoch_state.last_epoch(end),
             log_end: end.get(),
+            // False if a power cut may have removed the end of the log.
             intact: epoch_state.intact,
             electable: self.role.files.is_electable()
                 && !self.role.is_stopping.load(Ordering::Relaxed)

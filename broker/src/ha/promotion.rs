@@ -69,6 +69,8 @@ struct PeerState {
 }
 
 impl Replication {
+    /// Promotes this slave: checks that it is fit, takes over from the old master if that is reachable, and switches
+    /// the role. Does nothing on a master. `force` accepts the loss of messages or ACL users.
     pub(crate) async fn become_master(
         self: &Arc<Self>,
         force: bool,
@@ -104,6 +106,8 @@ impl Replication {
         }
         let elected_at_ms = self.election_time();
         let local_id = self.config.get().broker.broker_id;
+        // Find the old master: the current one, or else the one saved on disk. An address that is this broker's own is
+        // ignored.
         let master = self.master.places().map(|addresses| addresses.clients);
         let master = master.or_else(|| self.role.files.last_master());
         if master.is_none() && !force {
@@ -135,6 +139,7 @@ impl Replication {
                     }
                 }
             }
+            // No master is reachable. Unless forced, require a log that is intact and the most complete of the set.
             _ if force => {}
             _ if self
                 .store
@@ -150,6 +155,8 @@ impl Replication {
             _ => self.refuse_if_another_has_more().await?,
         }
         let role = self.role.files.role_as_master();
+        // An old master that has not handed over is saved, to be notified later. It gets this broker's id, and this
+        // broker the master id 0.
         let replaced = master.clone().filter(|_| !handed_over);
         let assigned = AssignedRole {
             elected_at_ms,
@@ -218,7 +225,8 @@ impl Replication {
         let call = async |step: &str| self.hand_over(master, step, local_id, elected_at_ms).await;
         let end = call("pause").await.map_err(|error| error.to_string())?;
         let started = Instant::now();
-        // The length alone is not enough: a diverged log may be just as long.
+        // Wait until the log is long enough and replication reports no error. The length alone is not enough: a
+        // diverged log may be just as long.
         while self.log.end() < end || self.master.trouble().is_some() {
             if started.elapsed() >= CATCH_UP {
                 // If this request is lost, the master resumes when its pause expires.
@@ -232,7 +240,8 @@ impl Replication {
             }
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
-        // Copy the latest consumer offsets, so that groups do not get messages twice.
+        // If the master does not replicate metadata through the log, copy its latest consumer offsets, so that groups
+        // do not get messages twice.
         if !self.master.writes_journal()
             && let Err(error) = self.copy_tables_once().await
         {
@@ -299,6 +308,7 @@ impl Replication {
         if self.config.get().is_slave() {
             return None;
         }
+        // The master is registered with `brokerId` 0.
         let other = self.other_members().await.remove(&0)?;
         self.fetch_peer_state(&other)
             .await
@@ -333,7 +343,8 @@ impl Replication {
             let end = self.store.log().max_offset();
             let epoch_state = self.store.log_store().epochs();
             let epoch = epoch_state.map_or(0, |epoch_state| epoch_state.last_epoch(end));
-            // An older version does not report its epoch.
+            // Compare by epoch (master term), then by length. If either epoch is unknown (0), as with an older release,
+            // compare only the lengths.
             let has_more = match other.epoch.min(epoch) {
                 0 => other.log_end > end.get(),
                 _ => (other.epoch, other.log_end) > (epoch, end.get()),
@@ -384,7 +395,7 @@ impl Replication {
             }
         }
         tracing::info!("the broker at {address}, master before this one, follows it now");
-        // The old master may have registered as master meanwhile.
+        // Register again, because the old master may have overwritten this broker's entry at the name servers.
         self.registration.changed();
         if let Err(error) = self
             .role

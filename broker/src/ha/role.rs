@@ -177,8 +177,8 @@ impl RoleMachine {
         Self {
             uses_elections: true,
             newest_epoch,
-            // An acknowledgement may have been sent right before the last stop, and for the longest lease.
-            // A store that has seen no epoch has never acknowledged anything.
+            // Assume that a full lease was granted right before the last stop. A store that has seen no epoch has never
+            // acknowledged anything, and so granted none.
             lease_ends: (newest_epoch > 0).then_some(now + lease),
             ..Self::configured(id, false, 0)
         }
@@ -264,6 +264,8 @@ impl RoleMachine {
             .is_some_and(|(id, _)| *id == self.id)
     }
 
+    /// Whether `committed` is newer than the applied state, and does not elect this broker in an epoch that it has
+    /// already used.
     fn should_apply(&self, committed: &CommittedSetState) -> bool {
         // The state only goes forward, but name servers may answer with an older one.
         let is_newer =
@@ -289,6 +291,8 @@ impl RoleMachine {
         } else {
             self.step_configured(event, now)?
         };
+        // Check the invariants: `Lead` is emitted exactly when the broker becomes master, and `Demote` whenever it
+        // stops being master.
         assert!(self.newest_epoch >= newest_epoch, "no epoch is forgotten");
         let has = |predicate: fn(&Action) -> bool| actions.iter().any(predicate);
         assert_eq!(
@@ -364,10 +368,14 @@ impl RoleMachine {
     /// Whether the election may rest on a heartbeat from before a power cut. Name servers that know of the power cut
     /// elect this broker only as the last choice, and with no other broker in sync.
     fn is_elected_on_stale_heartbeat(&self, committed: &CommittedSetState) -> bool {
+        // The first state after a start may predate that start. Epoch 1 is exempt, since nothing was acknowledged
+        // before it.
         let is_first_since_start = self.committed.epoch == 0 && committed.epoch > 1;
         !self.is_intact && (is_first_since_start || committed.in_sync.len() > 1)
     }
 
+    /// Adopts a newer state from the name servers. If it elects this broker, prepares to lead; otherwise steps down if
+    /// necessary, and follows the elected master.
     fn apply_committed(&mut self, committed: CommittedSetState) -> Vec<Action> {
         let elects_this_broker = self.elects_this_broker(&committed);
         if elects_this_broker
@@ -396,7 +404,9 @@ impl RoleMachine {
                 slaves,
             });
             if self.phase == Phase::Following {
-                // A broker that is elected without having been in sync begins alone.
+                // The election is clean, and loses no acknowledged message, if it is the set's first, if the new
+                // in-sync set has other members (a broker that was not in sync begins alone), or if this broker was in
+                // the previous set and has lost nothing.
                 let is_clean = committed.epoch == 1
                     || committed.in_sync.len() > 1
                     || self.is_intact && self.committed.in_sync.contains(&self.id);

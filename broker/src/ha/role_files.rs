@@ -233,6 +233,7 @@ impl RoleFiles {
                     role.path.display()
                 );
             }
+            // Saving the role again caches it, and removes the file if the configuration now matches.
             role.assign(assigned)?;
         }
         Ok(role)
@@ -274,11 +275,13 @@ impl RoleFiles {
         }
     }
 
+    /// Writes the role file, or removes it if it is not needed, and updates `current`.
     fn save(
         &self,
         current: &mut Option<AssignedRole>,
         mut assigned: AssignedRole,
     ) -> Result<(), RoleError> {
+        // A configured `SYNC_MASTER` or `ASYNC_MASTER` takes precedence over the assigned kind of master.
         if assigned.role != BrokerRole::Slave {
             assigned.role = self.master_role_or(Some(assigned.role));
         }
@@ -344,7 +347,8 @@ impl RoleFiles {
         LastMaster::read(&root.join(MASTER_FILE)).address
     }
 
-    /// The `brokerRole` after a promotion: the configured one, or else that of the last master.
+    /// The `brokerRole` after a promotion: the first master role among the configured role, the assigned role and that
+    /// of the last master.
     pub(super) fn role_as_master(&self) -> BrokerRole {
         let assigned = self
             .assigned()
@@ -353,6 +357,7 @@ impl RoleFiles {
         self.master_role_or(assigned.or(self.last_master.lock().role))
     }
 
+    /// The configured role if it is a master role, else `fallback` if it is one, else `ASYNC_MASTER`.
     fn master_role_or(&self, fallback: Option<BrokerRole>) -> BrokerRole {
         let candidates = [Some(self.configured.0), fallback];
         let mut candidates = candidates.into_iter().flatten();

@@ -39,6 +39,7 @@ struct Node {
     log: Vec<u8>,
     /// Length of the log that survives a power cut.
     flushed: usize,
+    /// The persisted replication state: the epochs (master terms), and `shown`, the high watermark saved at a restart.
     epochs: EpochsContent,
     is_up: bool,
     /// The broker has not caught up since a power cut took some of its log, or since the last election.
@@ -74,7 +75,9 @@ struct Link {
 struct CopyState {
     start: CopyStart,
     master_log: MasterLog,
+    /// The log offset of the next byte from the master.
     at: i64,
+    /// Received bytes that are not appended yet.
     partial: Vec<u8>,
     is_compared: bool,
 }
@@ -141,7 +144,7 @@ impl World {
         world
     }
 
-    fn now(&self) -> SyncInputs {
+    fn sync_inputs(&self) -> SyncInputs {
         SyncInputs {
             end: self.brokers[self.master].end(),
             time: self.time,
@@ -150,6 +153,8 @@ impl World {
         }
     }
 
+    /// Performs one random action, then completes sends and checks the invariants. The width of each range is the
+    /// weight of its action.
     fn step(&mut self) {
         let broker = self.rng.usize(0..BROKERS);
         match self.rng.u8(..200) {
@@ -166,7 +171,7 @@ impl World {
             192..197 => self.start(broker),
             _ => self.elect(broker),
         }
-        let now = self.now();
+        let now = self.sync_inputs();
         let master = &mut self.brokers[self.master];
         if master.is_up {
             master.in_sync.update(&now);
@@ -175,13 +180,13 @@ impl World {
         self.check();
     }
 
-    fn has_all(&self, number: usize) -> bool {
+    fn has_acknowledged_and_seen(&self, number: usize) -> bool {
         let log = &self.brokers[number].log;
         log.starts_with(&self.acknowledged) && log.starts_with(&self.seen)
     }
 
     fn append(&mut self) {
-        // The first byte of a log is 0.
+        // The big-endian number makes the log's first byte 0, as the replication protocol assumes.
         self.records += 1;
         let log = &mut self.brokers[self.master].log;
         log.extend(self.records.to_be_bytes());
@@ -192,6 +197,7 @@ impl World {
         if !master.is_up || master.in_sync.broker_count() < self.min_in_sync {
             return;
         }
+        // A send to a master without slaves is not tracked as acknowledged, since a failover may lose it.
         let is_waited_for = !master.in_sync.is_alone();
         self.append();
         if is_waited_for {
@@ -216,6 +222,7 @@ impl World {
             .in_sync
             .confirmed_limit(self.min_in_sync)
             .unwrap_or(master.end());
+        // The saved high watermark is obsolete once everything from before the restart is confirmed.
         if master.high_watermark >= master.end_at_start {
             master.epochs.shown = None;
         }
@@ -276,7 +283,7 @@ impl World {
 
     /// The master gets the next frame of a slave.
     fn master_receives(&mut self, slave: usize) {
-        let now = self.now();
+        let now = self.sync_inputs();
         let link = &mut self.links[slave];
         let master = &mut self.brokers[self.master];
         let Some(mut bytes) = link.to_master.pop_front() else {
@@ -310,7 +317,7 @@ impl World {
                     store_id: slave as u128,
                 };
                 master.in_sync.record_ack(member, end, &now);
-                self.brokers[slave].lacks_records &= !self.has_all(slave);
+                self.brokers[slave].lacks_records &= !self.has_acknowledged_and_seen(slave);
             }
             frame => panic!("seed {}: {frame:?}", self.seed),
         }
@@ -327,7 +334,7 @@ impl World {
             first: 0,
             end: broker.end(),
         };
-        let done = match Frame::decode(&mut bytes).unwrap().unwrap() {
+        let outcome = match Frame::decode(&mut bytes).unwrap().unwrap() {
             Frame::MasterLog(master_log) => {
                 let start = CopyStart::by_epochs(
                     local,
@@ -354,7 +361,7 @@ impl World {
                 .compare_and_append(broker, &data),
             frame => panic!("seed {}: {frame:?}", self.seed),
         };
-        match done {
+        match outcome {
             Ok(()) if link.copy.as_ref().is_some_and(|copy| copy.is_compared) => {
                 link.to_master.push_back(bytes_of(&Frame::Ack {
                     end: broker.end(),
@@ -368,6 +375,7 @@ impl World {
                 self.close(slave);
             }
             Err(LogMismatch::Lost(at) | LogMismatch::Differs(at)) => {
+                // Truncate at the record boundary and restart, as a real slave does.
                 let point = at as usize - at as usize % RECORD_LEN;
                 broker.log.truncate(point);
                 broker.flushed = broker.flushed.min(point);
@@ -398,13 +406,16 @@ impl World {
         self.close(number);
     }
 
+    /// Starts a stopped broker. A master begins a new epoch, and the invariants no longer cover what it lost in a power
+    /// cut.
     fn start(&mut self, number: usize) {
         let broker = &mut self.brokers[number];
         if std::mem::replace(&mut broker.is_up, true) {
             return;
         }
         let end = PhysicalOffset(broker.end());
-        // The last consume queue entries may have been in memory only.
+        // Recover a high watermark that may be slightly too low, since the last consume queue entries may have been in
+        // memory only.
         let visible = PhysicalOffset(
             broker.high_watermark.min(end.get()) - self.rng.i64(0..=RECORD_LEN as i64),
         );
@@ -426,7 +437,7 @@ impl World {
 
     /// Resets the in-sync set of a broker that starts as master.
     fn lead(&mut self) {
-        let now = self.now();
+        let now = self.sync_inputs();
         let master = &mut self.brokers[self.master];
         master.in_sync = InSync::default();
         master.in_sync.resume(master.high_watermark, &now);
@@ -449,6 +460,8 @@ impl World {
         {
             return;
         }
+        // If a slave had not caught up, the election may lose messages: the expectations are then reduced to the new
+        // master's log.
         let is_loss_allowed =
             (0..BROKERS).any(|slave| slave != old_master && self.brokers[slave].lacks_records);
         self.close(number);
@@ -471,10 +484,13 @@ impl World {
         let visible = &broker.log[..broker.high_watermark as usize];
         let new = visible.get(self.seen.len()..).unwrap_or_default();
         self.seen.extend_from_slice(new);
-        (0..BROKERS).for_each(|slave| self.brokers[slave].lacks_records = !self.has_all(slave));
+        (0..BROKERS).for_each(|slave| {
+            self.brokers[slave].lacks_records = !self.has_acknowledged_and_seen(slave)
+        });
         self.lead();
     }
 
+    /// Asserts the invariants, and extends `seen` by what consumers can read now.
     fn check(&mut self) {
         let seed = self.seed;
         let master = &self.brokers[self.master];

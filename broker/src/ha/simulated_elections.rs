@@ -72,6 +72,7 @@ struct Node {
 
 impl Node {
     fn start(id: usize, disk: Disk, now: Duration) -> Self {
+        // `limit` is the log length at which appends fail: 0 blocks writes, and `usize::MAX` allows them.
         disk.log.0.borrow_mut().limit = 0;
         Self {
             is_up: true,
@@ -108,6 +109,7 @@ impl Node {
 /// How many entries two logs have in common.
 fn common_prefix_len(left: &[Entry], right: &[Entry]) -> usize {
     let last = left
+        // Two logs are equal up to the last position at which their epochs are equal.
         .iter()
         .zip(right)
         .rposition(|(a, b)| a.epoch == b.epoch);
@@ -126,7 +128,9 @@ struct World {
     time: Duration,
     brokers: Vec<Node>,
     servers: Vec<NameServer>,
+    /// The index of the name server that is Raft leader.
     leader: usize,
+    /// The state that the name servers have committed.
     sets: Sets,
     /// The set after each command.
     history: Vec<BrokerSet>,
@@ -137,6 +141,7 @@ struct World {
     /// `minInSyncReplicas`.
     min_in_sync: usize,
     acknowledged: Vec<Entry>,
+    /// The master of each epoch.
     masters: BTreeMap<i64, usize>,
     clients: Clients,
 }
@@ -168,6 +173,8 @@ impl World {
         }
     }
 
+    /// Performs one random action, advances the time, and checks that at most one master takes requests. The width of
+    /// each range is the weight of its action.
     fn step(&mut self, has_faults: bool) {
         let target = self.rng.usize(0..MEMBERS);
         let other = self.rng.usize(0..MEMBERS);
@@ -239,7 +246,7 @@ impl World {
         !self.partitions.contains(&(from.min(to), from.max(to)))
     }
 
-    fn now(&self, id: usize) -> SyncInputs {
+    fn sync_inputs(&self, id: usize) -> SyncInputs {
         SyncInputs {
             end: self.brokers[id].end() as i64,
             time: self.time,
@@ -268,11 +275,13 @@ impl World {
         let Ok(actions) = broker.machine.step(event, self.time) else {
             return false;
         };
-        actions.into_iter().for_each(|action| self.act(id, action));
+        actions
+            .into_iter()
+            .for_each(|action| self.execute_action(id, action));
         true
     }
 
-    fn act(&mut self, id: usize, action: Action) {
+    fn execute_action(&mut self, id: usize, action: Action) {
         let broker = &mut self.brokers[id];
         match action {
             Action::BlockWrites(_) => {
@@ -298,6 +307,7 @@ impl World {
                     id: id as i64,
                     master: addresses_of(id as i64),
                 };
+                // If the old master is reachable and accepts its replacement, its lease ends early.
                 if broker.master.take().is_some_and(|before| {
                     self.can_reach(id, before) && self.event(before, replaced)
                 }) {
@@ -328,6 +338,7 @@ impl World {
         broker.master = None;
         broker.leases.clear();
         broker.waiting.clear();
+        // Connected slaves get the step-down notice and end their leases. One notice in ten is lost.
         for slave in 0..MEMBERS {
             let sees_step_down = epoch.is_some()
                 && self.brokers[slave].admitted == epoch
@@ -350,7 +361,7 @@ impl World {
     }
 
     fn begin_as_master(&mut self, id: usize) {
-        let now = self.now(id);
+        let now = self.sync_inputs(id);
         let now_ms = self.time_ms();
         let all_lost = self.all_in_sync_lost_messages_before(self.brokers[id].epoch());
         let broker = &mut self.brokers[id];
@@ -373,6 +384,7 @@ impl World {
         self.clients.check_acknowledged(broker.journal.tables());
     }
 
+    /// Sends a random client request to the broker, if it accepts requests. The answer normally waits for replication.
     fn request(&mut self, id: usize) {
         let now_ms = self.time_ms();
         let master = &mut self.brokers[id];
@@ -381,6 +393,7 @@ impl World {
             && master.in_sync.broker_count() >= self.min_in_sync
         {
             let request = self.clients.request(&master.journal, &mut self.rng, now_ms);
+            // A master without slaves grants a lock at once.
             if let Some(request @ Request::Lock { .. }) =
                 request.clone().filter(|_| master.in_sync.is_alone())
             {
@@ -394,7 +407,7 @@ impl World {
 
     /// Answers the requests whose records are on all brokers in sync.
     fn answer(&mut self, id: usize) {
-        let now = self.now(id);
+        let now = self.sync_inputs(id);
         let now_ms = self.time_ms();
         let master = &mut self.brokers[id];
         if !master.is_up || !master.is_master {
@@ -441,6 +454,7 @@ impl World {
             return;
         };
         let master = &self.brokers[master_id];
+        // As in the real handshake, a master refuses a new slave that knows a later epoch.
         let is_admitted = slave.admitted == Some(master.epoch())
             || slave.disk.newest_seen <= master.disk.newest_seen;
         if !master.is_up || !master.is_master || !is_admitted {
@@ -451,21 +465,23 @@ impl World {
         let slave_log = slave.disk.log.clone();
         let source = &source.0.borrow().entries;
         let confirmed = master.in_sync.confirmed_limit(self.min_in_sync);
-        let equal = common_prefix_len(source, &slave_log.0.borrow().entries);
-        if equal < slave.end() {
-            slave_log.0.borrow_mut().entries.truncate(equal);
-            self.brokers[id].disk.flushed = self.brokers[id].disk.flushed.min(equal);
+        let common_len = common_prefix_len(source, &slave_log.0.borrow().entries);
+        // A diverged slave truncates its log and restarts.
+        if common_len < slave.end() {
+            slave_log.0.borrow_mut().entries.truncate(common_len);
+            self.brokers[id].disk.flushed = self.brokers[id].disk.flushed.min(common_len);
             return self.start(id);
         }
-        let end = equal + self.rng.usize(..=(source.len() - equal).min(20));
+        let end = common_len + self.rng.usize(..=(source.len() - common_len).min(20));
         slave_log
             .0
             .borrow_mut()
             .entries
-            .extend_from_slice(&source[equal..end]);
+            .extend_from_slice(&source[common_len..end]);
         slave_log.0.borrow_mut().confirmed = confirmed.map(|confirmed| confirmed as usize);
         let slave = &mut self.brokers[id];
         slave.admitted = Some(epoch);
+        // A slave that has caught up has recovered from its power cut.
         slave.disk.lost &= end < source.len();
         slave.machine.grant_lease(self.time + LEASE);
         self.brokers[master_id]
@@ -475,9 +491,10 @@ impl World {
 
     /// Delivers some of the acknowledgements that are in flight to a master.
     fn deliver_acks(&mut self, id: usize) {
-        let now = self.now(id);
+        let now = self.sync_inputs(id);
         let master = &mut self.brokers[id];
         let count = self.rng.usize(..=master.acks.len());
+        // Acknowledgements count only if this broker is still master in their epoch.
         let epoch = Some(master.epoch()).filter(|_| master.is_master);
         for (slave, _, end, sent) in master
             .acks
@@ -560,6 +577,7 @@ impl World {
         self.pending.extend(commands);
     }
 
+    /// Commits a random pending command, or with a chance of one in ten drops it.
     fn commit_command(&mut self) {
         if self.pending.is_empty() {
             return;

@@ -79,6 +79,8 @@ impl Role {
 
     /// Sets the configuration keys whose defaults depend on the failover mode.
     pub(crate) fn derive_defaults(config: &Config<BrokerConfig>, quick_failover: bool) {
+        // `WhenAlone::Succeeds` is the elected set without a configured `brokerRole`, whose master accepts sends
+        // without a slave.
         if !config.is_given("haMaxTimeSlaveNotCatchup")
             && (quick_failover || WhenAlone::of(config) == WhenAlone::Succeeds)
         {
@@ -261,6 +263,7 @@ impl Replication {
             if let Some(replacement) = replacement {
                 self.apply_event(replacement).await?;
             }
+            // Prepare the state machine: set whether the log is complete, and persist a new epoch before acting on it.
             let epochs = self.store.log_store().epochs();
             let is_intact = epochs.is_none_or(|epoch_state| epoch_state.intact)
                 && self.log.unrepaired_corruption().is_none();
@@ -277,6 +280,8 @@ impl Replication {
         self.apply_event(event).await
     }
 
+    /// Steps the state machine and executes its actions. A finished `Drain` is fed back as `Drained`. A failed action
+    /// restarts the broker.
     async fn apply_event(self: &Arc<Self>, event: Event) -> Result<(), Refusal> {
         let mut next = Some(event);
         while let Some(event) = next.take() {
@@ -307,6 +312,7 @@ impl Replication {
             Action::BlockWrites(successor) => self.block_writes(successor),
             Action::UnblockWrites => {
                 self.forwarding.end();
+                // Reopen the store's write gate, which `block_writes` has closed.
                 self.store.log_store().gate().set_slave(None);
                 tracing::warn!(
                     "no other broker has taken the place of this master: it takes messages again"
@@ -316,6 +322,7 @@ impl Replication {
                 tracing::info!(
                     "this master hands over: it stops, it cannot write, its disk is slow, or an administrator wants another one"
                 );
+                // Writes are blocked, so this end of the log is final.
                 let end = self.store.log_store().settled_end();
                 // Wait for the fsync too: pending sends need it first, and can be confirmed only while this broker is
                 // master.
@@ -345,6 +352,7 @@ impl Replication {
         Ok(())
     }
 
+    /// Starts forwarding requests, writes the buffered metadata changes, and closes the store's write gate.
     fn block_writes(&self, successor: Option<String>) {
         // From here on, offset commits are forwarded to the successor. Earlier commits are written to the log that it
         // copies.
@@ -365,6 +373,7 @@ impl Replication {
         }));
     }
 
+    /// Switches all services to the slave role. Copying begins once the new master's addresses are known.
     async fn demote(self: &Arc<Self>) {
         self.role.is_known.send_replace(false);
         if !self.config.get().is_slave() {
@@ -381,6 +390,7 @@ impl Replication {
         self.role.heartbeat_now.notify_one();
     }
 
+    /// Sets the master to copy and this slave's `brokerId`, and registers again if either has changed.
     fn follow(&self, master: &MasterAddresses, id: i64) {
         let is_new = self.master.set_addresses(master) | (self.config.get().broker.broker_id != id);
         if is_new {
@@ -395,6 +405,8 @@ impl Replication {
         self.role.is_known.send_replace(true);
     }
 
+    /// Notifies the old master of the election while its lease still runs. If it confirms that it has stopped, this
+    /// broker need not wait for the lease to expire.
     async fn notify_predecessor(&self, epoch: i64) {
         tracing::info!(
             "this broker was elected master of {} in epoch {epoch}",
@@ -413,6 +425,8 @@ impl Replication {
         }
     }
 
+    /// Makes this broker master: takes over the metadata tables, switches the services, opens the store for writes, and
+    /// registers at the name servers. `is_clean`: this broker has all that the old master had.
     async fn lead(self: &Arc<Self>, is_clean: bool) -> Result<(), Refusal> {
         let ha = self.clone();
         let log_end = self.log.end();
@@ -421,7 +435,10 @@ impl Replication {
         self.forwarding.end();
         self.slaves.lead(role, log_end);
         self.log.expiry_clock.on_promotion();
+        // A master always has `brokerId` 0.
         apply_role(&self.config, role, 0);
+        // Only after a clean handover by command may the master serve without first catching up with the cluster-wide
+        // settings (the catalog).
         self.log
             .catch_up
             .lead(is_clean && !self.role.uses_elections());
@@ -429,7 +446,8 @@ impl Replication {
         self.store.reconfigure(&self.config.get().store_config());
         self.store.log_store().gate().set_slave(None);
         let ha = self.clone();
-        // What cannot be written now is reported, and tried again, by the journal's next tick.
+        // Write the new master's first metadata changes. Errors are ignored here: the journal's periodic maintenance
+        // reports them and retries.
         let _ = in_thread(move || {
             ha.metadata
                 .register_topics_anew()
@@ -454,9 +472,11 @@ impl Replication {
             self.role.files.save_set_name(&self.identity.name);
         }
         if !is_clean {
+            // Record the queue ends, since consumers may have read messages that this broker lacks.
             self.positions.rewinds.record_failover(log_store);
         }
         self.log.journal.catch_up()?;
+        // The old master wrote no journal, so the tables did not come from the log, and must be reconciled with it.
         if !self.log.journal.is_source_of_tables()
             && self.log.end() > 0
             && !self.master.writes_journal()
@@ -467,6 +487,7 @@ impl Replication {
             self.complete_copied_tables();
         }
         self.lead_journal()?;
+        // Keep the offsets that consumers committed here while the master was unreachable.
         self.positions.adopt_commits_of_slave();
         Ok(())
     }
@@ -493,9 +514,11 @@ impl Replication {
         }
     }
 
+    /// Makes the journal writable, and reconciles delay and consumer offsets with the queues in the local log.
     fn lead_journal(&self) -> Result<(), StoreError> {
-        let has_copied_tables = !self.log.journal.is_source_of_tables();
-        if has_copied_tables {
+        // External tables came from JSON files or from polling a master, and may be ahead of the log.
+        let has_external_tables = !self.log.journal.is_source_of_tables();
+        if has_external_tables {
             self.delay.lower_to_ends(|queue_id| {
                 self.store
                     .log_store()
@@ -503,12 +526,13 @@ impl Replication {
                     .get()
             });
         }
-        // The tables may have been replaced since this broker was last master.
+        // Drop the cached timers, since the tables may have been replaced since this broker was last master.
         self.waiting.forget_timers();
         let is_empty = self.log.end() == 0;
         let exports = &self.log.journal.log().exports;
+        // A foreign file is one that this broker did not export itself.
         let has_offsets_from_file =
-            is_empty || has_copied_tables && exports.is_foreign(OFFSETS).unwrap_or(true);
+            is_empty || has_external_tables && exports.is_foreign(OFFSETS).unwrap_or(true);
         self.log
             .journal
             .lead(self.log.expiry_clock.last_lock_renewal_ms())?;
@@ -522,6 +546,7 @@ impl Replication {
             // In an empty log, new dead letters reuse the offsets of old ones, and must not count as handled.
             self.offsets.remove(HANDLED_GROUP, None);
         }
+        // Have the next maintenance create the system topics and groups, and wake the delivery of delayed messages.
         self.metadata
             .lacks_system_items
             .store(true, Ordering::Release);
@@ -554,6 +579,7 @@ impl Replication {
             let idle_ms = self.clock.now_ms() - self.store.log().last_store_timestamp();
             // A failure is logged, and the stop goes on.
             let _ = self.change_role(Event::StepDown { epoch }).await;
+            // Count the last stored message as client activity, so that a recently used master waits below.
             self.forwarding
                 .record_use(Duration::from_millis(idle_ms.max(0).unsigned_abs()));
         }

@@ -76,13 +76,14 @@ impl Clients {
         let number = self.requests;
         let name = NAMES[rng.usize(..2)];
         let tables = journal.tables();
-        let topics = tables.topics.version().next(now_ms);
-        let groups = tables.groups.version().next(now_ms);
+        let topics_version = tables.topics.version().next(now_ms);
+        let groups_version = tables.groups.version().next(now_ms);
         let write = |change| journal.writer().unwrap().write([change]).unwrap();
+        // A change stores its request number in a numeric setting, from which `Key::value` reads it back.
         let key = match rng.u8(..12) {
             0 => {
                 write(Change::Topic(
-                    topics,
+                    topics_version,
                     TopicConfig {
                         read_queue_nums: number as i32,
                         ..TopicConfig::new(name)
@@ -92,7 +93,7 @@ impl Clients {
                 Key::Topic(name)
             }
             1 => {
-                write(Change::TopicDeleted(topics, name.into()));
+                write(Change::TopicDeleted(topics_version, name.into()));
                 self.deleted.insert(Key::Topic(name), number);
                 Key::Topic(name)
             }
@@ -101,11 +102,13 @@ impl Clients {
                     retry_max_times: number as i32,
                     ..SubscriptionGroupConfig::new(name)
                 };
-                write(Change::Group(groups, group.into()));
+                write(Change::Group(groups_version, group.into()));
                 Key::Group(name)
             }
             kind @ 3..6 => {
                 tables.offsets.commit(name, TOPIC, 0, number.into());
+                // One commit in three is written to the journal and awaits an answer. The others stay buffered, and
+                // return `None`.
                 (kind == 3).then(|| journal.writer().unwrap().write_buffered().unwrap())?;
                 Key::Offset(name)
             }
@@ -119,6 +122,8 @@ impl Clients {
         Some(Request::Change(key, number))
     }
 
+    /// Locks, renews or unlocks the only queue for `client`. Returns a request to acknowledge only if the lock is
+    /// granted.
     fn lock(
         &mut self,
         journal: &Journal<MemoryLog>,
@@ -155,10 +160,12 @@ impl Clients {
         })
     }
 
+    /// Records that a request has succeeded. For a lock, asserts that no other client still relies on it.
     pub(super) fn acknowledged(&mut self, request: Request, now_ms: i64) {
         match request {
             Request::Message => {}
             Request::Change(key, number) => _ = self.last_acknowledged.insert(key, number),
+            // A client relies on a grant only if it has not unlocked since the request, and the lease has not expired.
             Request::Lock { client, sent_ms }
                 if self.unlocked.get(client) < Some(&sent_ms)
                     && now_ms < sent_ms + LOCK_LEASE_MS =>
@@ -193,6 +200,7 @@ impl Clients {
     /// Asserts that all brokers have the same tables after applying the same record.
     pub(super) fn compare_tables(&mut self, journal: &Journal<MemoryLog>) {
         let tables = journal.tables();
+        // Skip tables that do not reflect exactly the log, as with buffered offset commits.
         let Some(at) = journal
             .last_record()
             .filter(|_| journal.is_source_of_tables() && !tables.offsets.has_unwritten())

@@ -20,8 +20,11 @@ impl ReplicatedUsers {
     /// catalog. Blocks on disk I/O.
     pub(crate) fn apply_catalog(&self, catalog: &Content) -> Result<(), String> {
         let mut state = self.state.lock();
+        // Reload `users.json` if it was edited.
         self.control.poll();
         let local = self.active();
+        // The catalog revision that the local users came from. `None`, which sorts lowest, if they are not from this
+        // catalog.
         let revision = local.revision_in(&catalog.version.id);
         if let Some(revision) = revision.filter(|revision| *revision > catalog.version.revision) {
             return Err(format!(
@@ -39,6 +42,8 @@ impl ReplicatedUsers {
         users.take_edited_passwords(&local, catalog);
         let has_edits = users.are_edited();
         let is_file_invalid = self.control.trouble().is_some();
+        // Rewrite the file if it is outdated or invalid, or differs in its users or in whether they count as edited.
+        // Local changes are first saved in a copy (quarantined).
         if catalog_is_newer
             || is_file_invalid
             || !local.has_same_users(&users)
@@ -58,6 +63,7 @@ impl ReplicatedUsers {
             self.was_lost.store(false, Ordering::Relaxed);
         }
         let active = self.active();
+        // Remember an exact match with the catalog, so that the next call can return early.
         if decode_error.is_none() && !has_edits && active.has_same_users(&users) {
             state.applied_from_catalog = Arc::downgrade(&active);
         }
@@ -67,7 +73,8 @@ impl ReplicatedUsers {
         decode_error.map_or(Ok(()), Err)
     }
 
-    /// Whether `users.json`, whose users are `local`, may have changes that the catalog never had.
+    /// Whether `users.json`, whose users are `local`, may have changes that the catalog never had: it is invalid, was
+    /// edited, or is not from this catalog and has operator-created users that `new` lacks.
     fn may_have_local_changes(&self, local: &Users, new: &Users, catalog: &Content) -> bool {
         let is_foreign = local.revision_in(&catalog.version.id).is_none();
         self.control.trouble().is_some()

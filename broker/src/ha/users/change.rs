@@ -29,6 +29,7 @@ pub(crate) struct RequestHash(pub(crate) i64);
 
 pub(super) struct LastChange {
     request: RequestHash,
+    /// The users after the change. Compared by pointer with the active users, to detect any later change.
     result: Weak<Users>,
     /// When the change was made, on the [`boot_time`] clock.
     time: Duration,
@@ -92,8 +93,8 @@ impl Replication {
         let durability = self.log.begin_change();
         let stepped_down = self.slaves.step_down_token();
         self.change_local_users(request, |users| {
-            // Do not refuse for lack of in-sync slaves: a revocation must apply at once, and the slaves may be waiting
-            // for their account.
+            // Refuse only on a slave or during a handover. A lack of in-sync slaves is no reason: a revocation must
+            // apply at once, and the slaves may be waiting for their account.
             let hands_over = matches!(self.store.log_store().gate().shut(), Some((Shut::Slave, _)));
             if hands_over || self.config.get().is_slave() {
                 return Err(not_master());
@@ -105,6 +106,7 @@ impl Replication {
             if stepped_down.is_cancelled() {
                 return Err(not_master());
             }
+            // The marker sets the topic table's version to its current value, and so changes nothing.
             writer.write([Change::TopicsVersion(self.topics.version())])?;
             Ok(durability.until(writer.end()))
         });
@@ -129,6 +131,7 @@ impl Replication {
             return Err(Refusal::error(reason));
         }
         let _state = replicated.state.lock();
+        // Reload `users.json` if it was edited.
         replicated.control.poll();
         let before = replicated.active();
         if replicated.is_repeat(request) {

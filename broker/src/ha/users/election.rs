@@ -28,12 +28,14 @@ impl Replication {
             .as_ref()
             .is_some_and(|(id, _)| *id == self.identity.id);
         if committed.epoch == FIRST_EPOCH && committed.in_sync.iter().eq([&self.identity.id]) {
-            // The users of the first master are those of the set, even if it restarts with an empty log.
+            // This broker is the set's first master, so its users are those of the set. `snapshot` saves a revision for
+            // them, so that it no longer counts as new, even if it restarts with an empty log.
             may_block(|| users.snapshot());
         } else if committed.epoch >= FIRST_EPOCH
             && !users.set_had_master.swap(true, Ordering::Relaxed)
             && let Some(reason) = self.promotion_blocker()
         {
+            // Logged once, on first learning that the set has had a master.
             tracing::info!("{reason}");
         }
         !is_elected || self.election_blocker().is_none()

@@ -87,7 +87,8 @@ impl ReplicatedUsers {
         config: &BrokerConfig,
     ) -> Option<Arc<Self>> {
         let control = control.filter(|control| control.users().is_ok())?.clone();
-        // Masters with configured roles may share a file: see `folder_lock`.
+        // Declare that no other broker writes `users.json`, so that any outside change is an operator's. Only masters
+        // with configured roles may share the file, outside their stores.
         if config.is_slave()
             || config
                 .users_file()
@@ -143,7 +144,8 @@ impl Replication {
     pub(crate) fn missing_users_problem(&self) -> Option<String> {
         self.users.as_ref()?.missing_file_problem().or_else(|| {
             if !self.role.is_known() {
-                // For any other broker without a role, the election's own problem report is more useful.
+                // No role is assigned yet. Report only missing users that block an election; other causes are reported
+                // as election problems.
                 return self.election_blocker();
             }
             self.is_new_slave().then(|| {
@@ -191,6 +193,7 @@ impl Replication {
     fn local_admin_account(&self) -> Option<&str> {
         let account = self.account.as_ref()?;
         let name = account.access_key();
+        // Sign an empty challenge, and verify the signature against the local users.
         self.access
             .as_ref()?
             .is_proved_admin(name, b"", &account.prove(b""))

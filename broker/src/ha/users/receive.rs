@@ -137,6 +137,7 @@ impl<'b> UserReceiver<'b> {
         match std::mem::replace(&mut self.phase, Phase::Idle) {
             Phase::MustFetch => {
                 if let Some(master_users) = self.fetch().await? {
+                    // Users that had to be requested have no revision, so they get 0.
                     may_block(|| users.adopt(master_users, 0, self.ha.is_new_slave()))?;
                 }
             }
@@ -209,35 +210,41 @@ impl ReplicatedUsers {
         is_new_member: bool,
     ) -> Result<(), UserError> {
         let mut state = self.state.lock();
+        // Reload `users.json` if it was edited.
         self.control.poll();
         let local = self.active();
         let local_digest = local.digest();
+        // The catalog is the cluster-wide metadata at the name servers. Check whether both sides have their users from
+        // it, with no local edit on this side.
         let is_of_same_catalog = master_users
             .catalog_version()
             .is_some_and(|version| local.revision_in(&version.id).is_some() && !local.are_edited());
-        let revision = |users: &Users| Some(users.catalog_version()?.revision);
-        // A master that lags behind the cluster's catalog must not bring back a deleted user. Its operator can still
-        // revoke a permission by editing the file.
+        let catalog_revision = |users: &Users| Some(users.catalog_version()?.revision);
+        // Keep the local users if they are newer: a master that lags behind the catalog must not bring back a deleted
+        // user. An edited file on the master still wins, so that its operator can revoke a permission.
         if is_of_same_catalog
-            && revision(&local) > revision(&master_users)
+            && catalog_revision(&local) > catalog_revision(&master_users)
             && !master_users.are_edited()
         {
             master_users = Users::clone(&local);
         }
         let digest = master_users.digest();
-        let is_only_behind = match &state.revision {
+        // No backup copy (quarantine) is needed if the local users came from the catalog, are an unchanged earlier
+        // revision from a master, or are a new member's initial users.
+        let has_no_local_changes = match &state.revision {
             _ if is_of_same_catalog => true,
             Some(last) => last.digest == local_digest && last.number < number,
             None => is_new_member && local.are_all_initial(),
         };
         let is_file_invalid = self.control.trouble().is_some();
-        if is_file_invalid || local_digest != digest && !is_only_behind {
+        if is_file_invalid || local_digest != digest && !has_no_local_changes {
             self.files
                 .quarantine(&master_users)
                 .map_err(|error| format!("its own cannot be kept aside: {error}"))?;
         }
         replace_users(&self.control, master_users).inspect_err(|_| {
-            // The active users now come from the master, so the next attempt need not quarantine them.
+            // The write has failed, but the active users now come from the master. Record them as the preceding
+            // revision, so that the next attempt does not quarantine them.
             state.revision = Some(Revision {
                 number: number.saturating_sub(1),
                 digest: self.active().digest(),

@@ -44,6 +44,8 @@ impl ReplicatedUsers {
         let number = match &state.revision {
             None => 1,
             Some(last) if last.digest == digest => last.number,
+            // A new revision is at least the log's end offset. So a slave that truncates its log can tell whether its
+            // users were sent in the removed part.
             Some(last) => self.log.end().max(last.number.saturating_add(1)),
         };
         self.files
@@ -95,6 +97,7 @@ impl UserSender {
         accounts.retain(|account| account.strong_count() > 0);
         accounts.push(Arc::downgrade(account));
         let mut changes = users.control.changes();
+        // Make the first `send_if_changed` send the users.
         changes.mark_changed();
         Self(account.wants_users.then(|| Subscription {
             users: users.clone(),
@@ -110,6 +113,7 @@ impl UserSender {
         };
         // The subscription keeps the sender alive, so this cannot fail.
         let _ = changes.changed().await;
+        // Waiting has cleared the flag, which `send_if_changed` has yet to see.
         changes.mark_changed();
     }
 
