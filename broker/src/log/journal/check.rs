@@ -55,6 +55,8 @@ impl JournalCheck {
                 .gaps
                 .push(Gap::of_record(&range, GapCause::LaterRelease));
         };
+        // Each header points to the previous journal record, which reveals a missed one, and to the newest snapshot (-1
+        // for none).
         self.gaps
             .extend(last.and_then(|last| header.gap_after(last)));
         self.snapshot_offset = Some(header.snapshot).filter(|start| *start >= 0);
@@ -75,7 +77,8 @@ impl JournalCheck {
             .snapshot_offset
             .filter(|start| *start < log_start)
             .map(|_| Gap::of_deleted_snapshot(log_start));
-        let dropped = self
+        // A last record that recovery has truncated is a gap, unless the journal has continued since.
+        let truncated = self
             .gap_file
             .lost_tail()
             .filter(|range| self.last_record_offset < Some(range.start))
@@ -89,7 +92,7 @@ impl JournalCheck {
                 "{gap}: a start copies it from another member, or asks for `mqbroker --repair-journal`"
             ),
         };
-        let all = deleted.iter().chain(&self.gaps).chain(&dropped);
+        let all = deleted.iter().chain(&self.gaps).chain(&truncated);
         all.map(finding).collect()
     }
 }

@@ -30,7 +30,8 @@ use super::{Gap, Origin, first_half_offset};
 
 /// Maximum body length of a record with more than one change.
 const MAX_BODY_LEN: usize = 256 << 10;
-/// Upper bound for the bytes that a record takes besides its body, including the end-of-file marker.
+/// Upper bound for the bytes that a record takes besides its body, including the end-of-file marker and the checksum
+/// (`SEAL_LEN`).
 pub(super) const RECORD_OVERHEAD: usize = 128 + SEAL_LEN;
 /// Number of log bytes that a new master scans for copies. A master journals their progress within a tick, so more can
 /// only follow if a broker without a journal continued the log.
@@ -164,11 +165,13 @@ impl StoreLog {
     pub(crate) fn corrupt_range(&self, gap: &Gap) -> Option<Range<i64>> {
         let corrupt = self.store.log_store().damage().ranges();
         let mut known = corrupt.iter().map(|range| range.from.get()..range.to.get());
+        // A record begins with its size in four bytes.
         let stated_end = || {
             let size = read_bytes(&self.store, gap.at..gap.at + 4).ok()??;
             Some(gap.at + i64::from(u32::from_be_bytes(*size.first_chunk()?)))
         };
-        // Recovery may have truncated more than this record.
+        // Prefer a corrupt range that the store knows. Otherwise use the record's own range, extended back to the end
+        // of the log if recovery has truncated more than this record.
         known
             .find(|part| part.contains(&gap.at))
             .or_else(|| Some(gap.at.min(self.end())..gap.end.or_else(stated_end)?))
@@ -223,8 +226,8 @@ impl StoreLog {
         else {
             return Ok(ranges);
         };
-        for number in (queue.min_offset()..queue.max_offset()).rev() {
-            let entry = self.store.reader().checked_entry(&queue, number)?;
+        for queue_offset in (queue.min_offset()..queue.max_offset()).rev() {
+            let entry = self.store.reader().checked_entry(&queue, queue_offset)?;
             let (start, Some(end)) = (entry.physical_offset, entry.physical_end()) else {
                 continue;
             };
@@ -236,8 +239,8 @@ impl StoreLog {
         Ok(ranges)
     }
 
-    /// The origin of the message that commits a transaction. The transaction's op message says the same, but may not
-    /// have reached this log.
+    /// If `record` commits a transaction, identifies that transaction through the half message that the record points
+    /// to. The transaction's op message says the same, but may not have reached this log.
     fn commit_origin(&self, record: &RecordRef<'_>) -> Option<Origin> {
         let at = record.prepared_transaction_offset();
         if at <= 0 || transaction(record.sys_flag()) != TRANSACTION_COMMIT {
@@ -297,6 +300,7 @@ impl JournalLog for StoreLog {
         let dispatched = self.store.dispatcher().position().get();
         let mut ranges = self.ranges_from_queue(from..i64::MAX, usize::MAX)?;
         ranges.reverse();
+        // The consume queue lists only dispatched records. Scan the rest of the log for the others.
         if limit == ReadLimit::End {
             let from = ranges.last().map_or(from, |last| last.end).max(dispatched);
             scan(&self.store, from..self.end(), |record| {
@@ -325,7 +329,8 @@ impl JournalLog for StoreLog {
         let Some(record) = parse_intact_record(&self.store, range.start, bytes) else {
             return Ok(RecordBody::Corrupt);
         };
-        // In a producer's message, this field is 0 or the offset of its half message.
+        // The broker tags its journal records with a negative value in this field, which `Origin::of` decodes. A
+        // producer's message has 0 or the offset of its earlier half message. Any other value is corruption.
         let is_foreign = (0..=range.start).contains(&record.prepared_transaction_offset());
         Ok(match Origin::of(&record) {
             Some(Origin::Journal) => RecordBody::Intact(record.body_bytes()),
@@ -389,7 +394,8 @@ impl JournalLog for StoreLog {
             return Ok(());
         }
         may_block(|| {
-            // A power cut must not remove the snapshot that replaces the files.
+            // Fsync first: a power cut must not remove the snapshot that replaces the files. That snapshot also
+            // supersedes the recorded gaps.
             self.store.log_store().flush()?;
             self.gap_file.lock().clear()?;
             Ok(self.exports.mark_covered_by_journal()?)

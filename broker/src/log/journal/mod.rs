@@ -95,7 +95,8 @@ struct State {
     locks_end: i64,
     /// The records since the snapshot's start that could not be applied.
     gaps: Vec<Gap>,
-    /// A record of the newest snapshot that has the ends of queues. Releases up to `5dcdc27` write none.
+    /// The log offset of a snapshot record that lists the next offsets of the consume queues. Releases up to `5dcdc27`
+    /// write none.
     queue_ends_at: Option<i64>,
     /// The tables have progress that this broker could not write before it stopped being master.
     is_ahead_of_log: bool,
@@ -106,6 +107,7 @@ struct State {
 }
 
 impl State {
+    /// The log offset up to which journal records were read or written.
     fn read_to(&self) -> i64 {
         self.last.as_ref().map_or(0, |last| last.end)
     }
@@ -183,6 +185,7 @@ impl<L: JournalLog> Journal<L> {
         replace()
     }
 
+    /// Sets the source of the tables, and publishes the first gap if they are incomplete.
     fn set_source(&self, state: &mut State, source: TableSource) {
         state.source = source;
         let gap = state
@@ -223,6 +226,8 @@ impl<L: JournalLog> Journal<L> {
         (self.log.max_body_len() / 2).max(1)
     }
 
+    /// Applies one change of the record at `range` to `tables`. Also applies its effects on the journal's `state` and
+    /// on the store: queue offsets, low watermarks and deleted messages.
     fn apply(
         &self,
         tables: &Tables,
@@ -230,6 +235,7 @@ impl<L: JournalLog> Journal<L> {
         change: Change,
         range: &Range<i64>,
     ) -> Result<(), StoreError> {
+        // The topic whose messages are to be deleted, and the log offset below which they are.
         let deleted = match &change {
             Change::TopicDeleted(_, topic) => Some((topic.clone(), range.end)),
             Change::MessagesDeleted { topic, below } => Some((topic.clone(), *below)),
@@ -272,7 +278,8 @@ impl<L: JournalLog> Journal<L> {
         Ok(())
     }
 
-    /// Called when this broker becomes master: applies the whole log, and accepts changes from now on.
+    /// Called when this broker becomes master: applies the whole log, and accepts changes from now on. Renewals of
+    /// queue locks are not journaled, so all locks count as renewed at `locks_renewed_ms`.
     pub(crate) fn lead(&self, locks_renewed_ms: i64) -> Result<(), StoreError> {
         let state = &mut *self.lock();
         if state.is_leading {
@@ -286,6 +293,8 @@ impl<L: JournalLog> Journal<L> {
                 std::io::Error::other(gap.operator_message()),
             ));
         }
+        // The previous master may have delivered delayed or transactional messages without journaling that. Recover the
+        // progress from the delivered copies, so that none is delivered twice.
         if let Some(from) = state.copies_from {
             let end = self.log.end().min(from + self.log.copy_scan_len());
             self.log.scan_progress(from..end, &mut |change| {

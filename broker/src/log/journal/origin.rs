@@ -29,7 +29,8 @@ pub(crate) enum Origin {
 }
 
 impl Origin {
-    /// The value of `preparedTransactionOffset`.
+    /// The value of `preparedTransactionOffset`: the kind in the two lowest bits and the value above them, all inverted
+    /// to make the number negative.
     pub(crate) fn encode(self) -> i64 {
         let (kind, value) = match self {
             Self::Journal => (0, 0),
@@ -48,6 +49,7 @@ impl Origin {
         Self::decode(record.prepared_transaction_offset())
     }
 
+    /// Reverses `encode`. `None` for a non-negative number, which is an ordinary message's.
     pub(crate) fn decode(encoded: i64) -> Option<Self> {
         let bits = !encoded;
         let value = bits >> 2;

@@ -18,16 +18,20 @@ impl<L: JournalLog> Journal<L> {
     /// snapshot nor a gap.
     pub(crate) fn reload(&self) -> Result<(), StoreError> {
         let state = &mut *self.lock();
+        // A former master has to reload if its tables hold progress that it could not write (`is_ahead_of_log`).
         if state.source == TableSource::Log && (state.is_leading || !state.is_ahead_of_log) {
             return Ok(());
         }
+        // Find the newest snapshot through the header of the last readable record. If there is none (-1) or it is
+        // deleted, replay from that record, only to find gaps.
         let end = self.log.last_below(i64::MAX)?.map_or(0, |last| last.end);
         let newest = self.last_header_below(end)?;
-        let snapshot = newest
+        let snapshot_start = newest
             .map(|(_, head)| head.snapshot)
             .filter(|start| *start >= self.log.start().max(0));
-        let from = snapshot.or(newest.map(|(at, _)| at)).unwrap_or(0);
+        let from = snapshot_start.or(newest.map(|(at, _)| at)).unwrap_or(0);
         let (tables, mut loaded) = self.replay(from..end)?;
+        // A last record that recovery has truncated is a gap too, unless the journal has continued since.
         let lost_tail = self
             .log
             .lost_tail()
@@ -35,12 +39,13 @@ impl<L: JournalLog> Journal<L> {
         loaded
             .gaps
             .extend(lost_tail.map(|lost| Gap::of_record(&lost, GapCause::Corrupt)));
-        if snapshot.is_none() && loaded.gaps.is_empty() {
+        if snapshot_start.is_none() && loaded.gaps.is_empty() {
             state.last = loaded.last;
             return Ok(());
         }
-        // The end of the snapshot may be one of the gaps.
-        loaded.snapshot = snapshot.map(|start| loaded.snapshot.take().unwrap_or(start..start));
+        // If the snapshot's end record is one of the gaps, an empty range keeps at least its start.
+        loaded.snapshot =
+            snapshot_start.map(|start| loaded.snapshot.take().unwrap_or(start..start));
         self.install(state, &tables, loaded)
     }
 
@@ -81,6 +86,8 @@ impl<L: JournalLog> Journal<L> {
             else {
                 continue;
             };
+            // Apply ordinary changes and the parts of the first snapshot, but not those of later snapshots. The header
+            // of a part still points to the previous complete snapshot.
             let is_of_first_snapshot = state.snapshot.is_none() && header.snapshot < range.start;
             if header.kind == RecordKind::Changes || is_of_first_snapshot {
                 for change in changes {
@@ -89,10 +96,12 @@ impl<L: JournalLog> Journal<L> {
             }
             state.advance_past(record_range, &header);
         }
+        // Remove the pretended record if no real one was read.
         state.last.take_if(|last| *last == before);
         Ok((tables, State { gaps, ..state }))
     }
 
+    /// Replaces the live tables and state by the result of a replay.
     fn install(&self, state: &mut State, tables: &Tables, loaded: State) -> Result<(), StoreError> {
         self.apply_low_watermarks(tables)?;
         // Publish the gap first, so that no consumer is served from incomplete tables.
@@ -110,7 +119,8 @@ impl<L: JournalLog> Journal<L> {
         Ok(())
     }
 
-    /// Reads the next record. Adds a gap if that record cannot be applied, or if its predecessor was missed.
+    /// Reads the next record. Adds a gap if that record cannot be applied, or if its predecessor was missed. Returns
+    /// `None` for an unusable record, and for one that is deleted or not the journal's (`Foreign`).
     fn next_record(
         &self,
         state: &mut State,
@@ -139,6 +149,9 @@ impl<L: JournalLog> Journal<L> {
         self.apply_new_records(state, ReadLimit::Confirmed)
     }
 
+    /// Reads the records after the last one that was read. Tables that come from the log (`TableSource::Log`) are
+    /// updated change by change. Tables that are imported (`External`) or have gaps (`Incomplete`) wait for the next
+    /// complete snapshot, which replaces them.
     pub(super) fn apply_new_records(
         &self,
         state: &mut State,
@@ -158,19 +171,23 @@ impl<L: JournalLog> Journal<L> {
                     }
                 }
                 (RecordKind::SnapshotPart, TableSource::Log) => {
-                    // The tables have the rest of a snapshot already.
+                    // Apply only the queue ends, which go to the store. The tables have the rest of a snapshot already.
                     let is_new = |change: &Change| matches!(change, Change::QueueEnds { .. });
                     for change in changes.into_iter().filter(is_new) {
                         self.apply(&self.tables, state, change, &record_range)?;
                     }
                 }
                 (RecordKind::Changes | RecordKind::SnapshotPart, _) => {}
+                // Trim the set of ended transactions, as the master did for this snapshot.
                 (RecordKind::SnapshotEnd, TableSource::Log) => self
                     .tables
                     .ended_transactions
                     .forget_below(self.log.min_half_offset()),
-                // A new slave may have begun to copy in the middle of an old snapshot.
+                // Skip a snapshot whose start is not in this log: a new slave may have begun to copy in the middle of
+                // it.
                 (_, TableSource::External) if header.snapshot < self.log.start() => continue,
+                // Load the snapshot. A replacing snapshot has content that earlier records lack, so even up-to-date
+                // tables need it.
                 (RecordKind::SnapshotEnd | RecordKind::ReplacingSnapshotEnd, _) => {
                     let (tables, loaded) = self.replay(header.snapshot..record_range.end)?;
                     if loaded.gaps.is_empty() {

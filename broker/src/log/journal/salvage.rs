@@ -24,11 +24,14 @@ impl Journal<StoreLog> {
         let gaps = state.gaps.clone();
         debug_assert!(gaps.iter().all(|gap| gap.cause != GapCause::LaterRelease));
         let snapshot = state.snapshot.clone();
+        // If the snapshot is missing, or its end is unknown (an empty range), any gap may be a part of it.
         let is_in_snapshot = |gap: &Gap| {
             snapshot
                 .as_ref()
                 .is_none_or(|snapshot| snapshot.is_empty() || gap.at < snapshot.end)
         };
+        // Choose the best base. If the newest snapshot has a gap, try the one before it. Without any snapshot, replay
+        // all that is left of the log.
         let is_snapshot_incomplete =
             gaps.iter().any(is_in_snapshot) && !self.load_older_snapshot(state)?;
         if state.snapshot.is_none() {
@@ -37,7 +40,7 @@ impl Journal<StoreLog> {
         }
         self.apply_low_watermarks(&self.tables)?;
         // Recover delivery progress from the delivered copies of delayed and transactional messages, so that none is
-        // delivered again.
+        // delivered again. Scan from the snapshot if it is complete, and otherwise the whole log.
         let snapshot_start = state
             .snapshot
             .as_ref()
@@ -47,11 +50,13 @@ impl Journal<StoreLog> {
             .scan_progress(snapshot_start.unwrap_or(0)..self.log.end(), &mut |change| {
                 self.tables.apply(change)
             })?;
+        // Describe each gap, and find out whether it may have recorded POP deliveries (messages in flight).
         let mut lines = Vec::new();
         let mut may_lack_in_flight_state = false;
         for gap in &gaps {
             let guess = self.decode_unchecked(gap);
-            // The record's kind alone proves nothing, since that byte may be the corrupt one.
+            // A lost snapshot part is harmless if the older snapshot was loaded. Check its position as well as its
+            // kind, since the kind may be the corrupt byte.
             if !is_snapshot_incomplete
                 && is_in_snapshot(gap)
                 && guess
@@ -69,7 +74,8 @@ impl Journal<StoreLog> {
                 guess.is_none_or(|record| record.changes.iter().any(is_receipt));
         }
         if may_lack_in_flight_state {
-            // Otherwise a group's cursor could be past messages that are no longer known to be in flight.
+            // Forget the POP state of all groups and topics. Otherwise a group's cursor could be past messages that are
+            // no longer known to be in flight.
             self.tables.in_flight.forget(None, None);
             lines.push("groups that receive go on at their oldest unacknowledged message, so they may get later ones again".to_owned());
         }
@@ -83,6 +89,7 @@ impl Journal<StoreLog> {
         let Some(newest) = &state.snapshot else {
             return Ok(false);
         };
+        // Only an ordinary snapshot equals the result of the earlier records; one of imported tables does not.
         let follows_from_older = self
             .last_header_below(newest.end)?
             .is_some_and(|(_, end)| end.kind == RecordKind::SnapshotEnd);

@@ -65,7 +65,8 @@ impl<L: JournalLog> Journal<L> {
             len += bytes.len();
             bytes.clear();
         }
-        // The tables, the ends of queues and the end of the snapshot each begin a record.
+        // Estimate with half-full records, plus three: the tables, the queue ends and the end of the snapshot each
+        // begin a record.
         let records = 2 * len / self.log.max_body_len() + 3;
         let needed = (len + records * (RECORD_OVERHEAD + HEADER_LEN)) as i64;
         if needed <= room {
@@ -77,6 +78,7 @@ impl<L: JournalLog> Journal<L> {
         Err(Refusal::error(remark).with_kind(RefusalKind::DiskFull))
     }
 
+    /// The snapshot items for all tables and deleted topics. An item is a list of changes that must stay in one batch.
     fn table_items(&self) -> impl Iterator<Item = Vec<Change>> {
         let version = Change::TopicsVersion(self.tables.topics.version());
         let deleted = self.log.deleted_messages().into_iter();
@@ -103,6 +105,8 @@ impl<L: JournalLog> Journal<L> {
                 .map(change)
                 .collect()
         });
+        // Queue ends are encoded as the offsets of a reserved group. Earlier releases take them for real offsets, so
+        // this last change deletes them there.
         ends.chain([vec![Change::OffsetsDeleted {
             group: QUEUE_ENDS_GROUP.to_owned(),
             topic: None,
@@ -120,6 +124,8 @@ impl<L: JournalLog> Writer<'_, L> {
         let len = snapshot.end - snapshot.start;
         let end = self.journal.log.end();
         let is_in_old_file = snapshot.end / file_size < end / file_size;
+        // The three lines match the three reasons above. Queue ends matter only once the start of the log is deleted;
+        // `None` compares below any offset.
         self.state.bytes_since_snapshot > len.max(MIN_CHANGE_BYTES)
             || is_in_old_file && (blocks_retention || end - snapshot.end > len * LOG_PER_SNAPSHOT)
             || self.journal.log.start() > 0 && self.state.queue_ends_at < Some(snapshot.start)
@@ -141,6 +147,7 @@ impl<L: JournalLog> Writer<'_, L> {
         &mut self,
         mut pause: impl FnMut(&mut Self),
     ) -> Result<(), Refusal> {
+        // Tables that did not come from the log get their first snapshot without pauses.
         if self.state.source != TableSource::Log {
             return self.ensure_initial_snapshot();
         }
@@ -148,7 +155,8 @@ impl<L: JournalLog> Writer<'_, L> {
             return Ok(());
         }
         self.write_buffered()?;
-        // A broker that loads the snapshot does not see the records before it.
+        // Close an open `CopiesFollow` marker, which makes a new master scan for delivered delayed and transactional
+        // messages. A broker that loads the snapshot would not see that earlier marker.
         if self.state.copies_from.is_some() {
             self.write([Change::CopiesRecorded])?;
         }
@@ -156,36 +164,42 @@ impl<L: JournalLog> Writer<'_, L> {
         self.state.snapshot_started_at = Some(started_at);
         let written = self.append_snapshot(RecordKind::SnapshotEnd, |writer| {
             pause(writer);
+            // A demotion during the pause has cleared the field.
             if writer.state.snapshot_started_at != Some(started_at) {
                 return Err(not_master());
             }
             writer.write_buffered()
         });
+        // Clear the field unless it belongs to a newer snapshot by now.
         self.state
             .snapshot_started_at
             .take_if(|at| *at == started_at);
         written
     }
 
+    /// Appends the tables, the queue ends, and a final record of kind `end_kind` that points to the snapshot's first
+    /// record.
     pub(super) fn append_snapshot(
         &mut self,
-        end: RecordKind,
+        end_kind: RecordKind,
         mut between_batches: impl FnMut(&mut Self) -> Result<(), Refusal>,
     ) -> Result<(), Refusal> {
         let journal = self.journal;
+        // Trim the ended transactions whose half messages are deleted, to keep the snapshot small.
         journal
             .tables
             .ended_transactions
             .forget_below(journal.log.min_half_offset());
-        let first = self.append_parts(journal.table_items(), &mut between_batches)?;
-        // Read after the first part is appended, so that a log with that part also has every message beyond these ends.
+        let snapshot_start = self.append_parts(journal.table_items(), &mut between_batches)?;
+        // Read the queue ends only after the first part is appended, so that a log with that part also has every
+        // message beyond these ends.
         let queue_ends_at = self.append_parts(journal.queue_end_items(), &mut between_batches)?;
-        self.append(end, first, &[], None)?;
+        self.append(end_kind, snapshot_start, &[], None)?;
         self.state.queue_ends_at = queue_ends_at;
         Ok(())
     }
 
-    /// Appends items in batches. Returns the offset of the first record.
+    /// Appends items in batches, without applying them to the tables. Returns the offset of the first record.
     fn append_parts(
         &mut self,
         items: impl Iterator<Item = Vec<Change>>,
@@ -207,10 +221,11 @@ impl<L: JournalLog> Writer<'_, L> {
     }
 }
 
+/// Estimates the size of a change, in units of one queue offset.
 fn cost_of(change: &Change) -> usize {
     match change {
         Change::Offsets { queues, .. } | Change::QueueEnds { ends: queues, .. } => queues.len() + 4,
-        Change::LowWatermarkRaised(_, floor) => floor.first_offsets.len() + 4,
+        Change::LowWatermarkRaised(_, watermark) => watermark.first_offsets.len() + 4,
         Change::Received { steps, .. } => steps.len() * 4,
         _ => ITEM_COST,
     }

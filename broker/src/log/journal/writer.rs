@@ -14,6 +14,7 @@ use super::{Journal, JournalLog, State, TableSource};
 /// Progress of delayed messages, timers and transactions that is in the tables, but in no record yet.
 #[derive(Debug, Default)]
 pub(super) struct BufferedProgress {
+    /// The next queue offset to deliver, by delay level.
     levels: BTreeMap<i32, i64>,
     ended: EndedTransactions,
     timers: FinishedTimers,
@@ -97,11 +98,13 @@ impl<L: JournalLog> Writer<'_, L> {
             self.state.copies_from = None;
             self.state.buffered = BufferedProgress::default();
         }
+        // The journal now has all that the JSON files in `config/` have, so the next start need not import them.
         self.journal.log.mark_exports_covered()
     }
 
-    /// Writes the `CopiesFollow` marker if needed. Call this before appending copies of delayed or transactional
-    /// messages, and `record_progress` afterwards.
+    /// Call this before appending the copies that deliver or move delayed or transactional messages, and
+    /// `record_progress` afterwards. Writes a `CopiesFollow` marker if needed: after a crash, the next master scans the
+    /// log from there (`copies_from`) to recover the buffered progress.
     pub(crate) fn before_copies(&mut self) -> Result<(), Refusal> {
         self.ensure_initial_snapshot()?;
         // Reuse only a recent marker: a new master scans for copies only near it, and a failed append leaves a marker
@@ -114,6 +117,7 @@ impl<L: JournalLog> Writer<'_, L> {
         {
             return Ok(());
         }
+        // The new marker moves the start of that scan, so earlier progress has to be written first.
         if !self.state.buffered.is_empty() {
             self.write_buffered()?;
         }
@@ -139,6 +143,7 @@ impl<L: JournalLog> Writer<'_, L> {
         self.ensure_initial_snapshot()?;
         let mut progress = self.state.buffered.changes();
         let has_progress = !progress.is_empty();
+        // `CopiesRecorded` cancels the `CopiesFollow` marker: no scan is needed any more.
         progress.extend(has_progress.then_some(Change::CopiesRecorded));
         let commits = offsets.take_unwritten();
         let changes = commits
@@ -166,7 +171,8 @@ impl<L: JournalLog> Writer<'_, L> {
         self.journal.max_module_part_len()
     }
 
-    /// Appends changes in as few records as possible. Returns the offset of the first record.
+    /// Appends changes in as few records as possible, and applies them to the tables if `should_apply`. Returns the
+    /// offset of the first record, or `None` without changes.
     pub(super) fn pack(
         &mut self,
         kind: RecordKind,
@@ -175,22 +181,23 @@ impl<L: JournalLog> Writer<'_, L> {
     ) -> Result<Option<i64>, Refusal> {
         let max_len = self.journal.log.max_body_len().saturating_sub(HEADER_LEN);
         let mut bytes = Vec::new();
-        let mut packed = Vec::new();
+        let mut to_apply = Vec::new();
         let mut first = None;
         let mut changes = changes.peekable();
         while let Some(change) = changes.next() {
-            let before = bytes.len();
+            let previous_len = bytes.len();
             change.encode(&mut bytes);
             // A topic deletion takes effect at the end of its record, so it gets a record of its own.
-            let deletes = matches!(change, Change::TopicDeleted(..));
-            if before > 0 && (deletes || bytes.len() > max_len) {
-                let start = self.append_packed(kind, &bytes[..before], &mut packed)?;
+            let deletes_topic = matches!(change, Change::TopicDeleted(..));
+            if previous_len > 0 && (deletes_topic || bytes.len() > max_len) {
+                // Write the earlier changes. The current change begins the next record.
+                let start = self.append_packed(kind, &bytes[..previous_len], &mut to_apply)?;
                 first.get_or_insert(start);
-                bytes.drain(..before);
+                bytes.drain(..previous_len);
             }
-            packed.extend(should_apply.then_some(change));
-            if deletes || changes.peek().is_none() {
-                let start = self.append_packed(kind, &bytes, &mut packed)?;
+            to_apply.extend(should_apply.then_some(change));
+            if deletes_topic || changes.peek().is_none() {
+                let start = self.append_packed(kind, &bytes, &mut to_apply)?;
                 first.get_or_insert(start);
                 bytes.clear();
             }
@@ -198,6 +205,7 @@ impl<L: JournalLog> Writer<'_, L> {
         Ok(first)
     }
 
+    /// Appends `bytes` as one record, then applies and drains `changes`. Returns the record's offset.
     fn append_packed(
         &mut self,
         kind: RecordKind,
@@ -229,6 +237,7 @@ impl<L: JournalLog> Writer<'_, L> {
         changes: &[u8],
         deletes: Option<&str>,
     ) -> Result<Range<i64>, Refusal> {
+        // The header points to the newest snapshot and to the previous record; -1 stands for none.
         let start = |range: &Option<Range<i64>>| range.as_ref().map_or(-1, |range| range.start);
         let header = RecordHeader {
             kind,
