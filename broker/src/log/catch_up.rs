@@ -55,7 +55,7 @@ pub(crate) struct CatalogCatchUp {
 }
 
 impl Log {
-    /// The topics for which clients may be sent to this broker.
+    /// The topics to register at the name servers, and so to appear in clients' routes.
     pub(crate) fn routed_topics(&self) -> FullTopicTable {
         let mut body = self.tables().topics.to_body();
         let topics = &mut body.topic_config_table;
@@ -126,12 +126,14 @@ impl CatalogCatchUp {
     /// Records whether a name server has a catalog. A broker that was already serving when the catalog appeared keeps
     /// serving.
     pub(crate) fn on_name_server_answer(&self, has_catalog: bool) {
-        let is_start = !self.has_name_server_answer.swap(true, Ordering::AcqRel);
+        let is_first_answer = !self.has_name_server_answer.swap(true, Ordering::AcqRel);
+        // Begin a term on the first news of a catalog that this set has not joined. Requests wait only if the news
+        // comes at startup.
         if has_catalog
             && !self.is_announced.swap(true, Ordering::AcqRel)
             && self.catalog_copy.version().is_none()
         {
-            self.begin_term(is_start);
+            self.begin_term(is_first_answer);
         }
     }
 
@@ -145,6 +147,7 @@ impl CatalogCatchUp {
     pub(crate) fn lead(&self, is_handover: bool) {
         self.was_current_slave
             .store(self.is_current(), Ordering::Release);
+        // After a failover, wait if the set has joined a catalog, or this broker was still catching up.
         self.begin_term(
             !is_handover && (self.catalog_copy.version().is_some() || !self.is_current()),
         );
@@ -155,6 +158,8 @@ impl CatalogCatchUp {
         self.begin_term(false);
     }
 
+    /// Begins a new term, which makes `advance` ignore work from the previous one. If `waits`, requests wait until the
+    /// broker has caught up; otherwise the phase stays.
     fn begin_term(&self, waits: bool) {
         self.change(|state| {
             state.term += 1;

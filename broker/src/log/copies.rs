@@ -46,6 +46,7 @@ impl Log {
         copies: &[AppendMessage<'_>],
     ) -> Result<Vec<AppendOutcome>, Refusal> {
         writer.before_copies()?;
+        // The store chooses the disk limit by the author. `Timer` may exceed the limit for producers.
         let author = match allowance {
             DiskAllowance::AsForSends => Author::Producer,
             DiskAllowance::AboveLimit | DiskAllowance::Reserve => Author::Timer,

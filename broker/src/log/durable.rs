@@ -53,6 +53,7 @@ impl Log {
         let timeout = Duration::from_millis(store_config.slave_timeout.max(0) as u64);
         DurabilityWait {
             needs_fsync: store_config.flush_disk_type == FlushDiskType::SyncFlush,
+            // A replaced master gets a deadline that has already passed.
             slave_deadline: has_slave
                 .then(|| started + timeout)
                 .or(is_replaced.then_some(started)),
@@ -69,12 +70,13 @@ impl Log {
         on_done: impl FnOnce(&Self, WaitOutcome) + Send + 'static,
     ) {
         let log = self.clone();
+        // The waits are chained: first the fsync, then this closure.
         let wait_for_slaves = move |result: WaitOutcome| match (result, required.slave_deadline) {
             (Ok(code), Some(deadline)) => {
-                let waiter = log.clone();
+                let log_for_callback = log.clone();
                 let waiter = move |in_time| {
                     on_done(
-                        &waiter,
+                        &log_for_callback,
                         Ok(if in_time {
                             code
                         } else {
@@ -108,6 +110,8 @@ impl Log {
     pub(crate) fn for_producer(&self, result: WaitOutcome) -> WaitOutcome {
         let code = result?;
         let store_config = &self.config.get().store;
+        // A failover may lose the message if it needed more than one replica, or if this broker can no longer write as
+        // master.
         let may_be_lost =
             || store_config.min_in_sync_replicas > 1 || self.refuse_changes().is_err();
         if code == response::FLUSH_SLAVE_TIMEOUT
@@ -177,6 +181,7 @@ impl Durability {
         let required = log.required_wait(&self.config, Instant::now());
         DurabilityWait {
             needs_fsync: required.needs_fsync || self.forces_fsync,
+            // `allow_without_slave` does not apply if this broker has been demoted meanwhile.
             lacks_slave: required.lacks_slave && (self.needs_slave || log.config.get().is_slave()),
             ..required
         }
@@ -184,6 +189,7 @@ impl Durability {
 
     /// Returns when the log is durable up to `end`, or with the reason why that is not known.
     pub(crate) async fn wait(&self, log: &Arc<Log>, end: i64) -> Result<(), Refusal> {
+        // The captured configuration is a slave's, so it does not say what a master has to wait for.
         if self.config.is_slave() {
             let reason = "This broker became master while it made the change: try again";
             return Err(Refusal::unavailable(RefusalKind::Unconfirmed, reason));
@@ -220,6 +226,7 @@ impl PendingChange {
     }
 }
 
+/// Turns the response code of a finished wait into a refusal, unless the change is as durable as `required`.
 fn code_to_result(code: i32, required: DurabilityWait) -> Result<(), Refusal> {
     let (code, kind, reason) = match code {
         response::SUCCESS if !required.lacks_slave => return Ok(()),

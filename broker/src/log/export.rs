@@ -76,6 +76,7 @@ impl Log {
         if self.next_export(file) > started {
             return;
         }
+        // The offset tables have no version. A change counter, and the sum of the delay offsets, stand in for one.
         let version_from_counter = |counter| DataVersion {
             counter,
             timestamp: 0,

@@ -33,7 +33,8 @@ pub(crate) fn import_files(
 ) -> Result<(), AtomicFileError> {
     let exports = &journal.log().exports;
     let tables = journal.tables();
-    // The files of an earlier release lag behind the log if it was the slave of a master with a journal.
+    // Import nothing on the first start after an upgrade (no checksum file yet) if the log's last master wrote a
+    // journal. The earlier release was then that master's slave, and its files lag behind the log.
     if !exports.has_checksum_file()
         && journal
             .last_record()
@@ -43,6 +44,7 @@ pub(crate) fn import_files(
     }
     let has_journal = journal.is_source_of_tables();
     for name in [TOPICS, GROUPS, OFFSETS, DELAYS] {
+        // A file is foreign if its checksum is not that of an export by this broker.
         if has_journal && !exports.is_foreign(name)? {
             continue;
         }
@@ -131,8 +133,8 @@ fn replaces_table(name: &str, path: &Path, log: &StoreLog, config: &BrokerConfig
 /// Why this broker accepts no edited file, if so.
 fn edit_refusal(log: &StoreLog, config: &BrokerConfig) -> Option<&'static str> {
     if config.store.enable_controller_mode {
-        // Corruption looks like an edit, and would replace the intact tables of all replicas if this broker were
-        // elected.
+        // Refuse edits once the store is replicated (has epochs) and has exported its files. Corruption looks like an
+        // edit, and would replace the intact tables of all replicas if this broker were elected.
         (log.has_epochs() && log.exports.has_checksums()).then_some(
             "it is damaged or was edited, and a set with elections takes changes only from requests such as those of mqadmin",
         )
@@ -164,6 +166,8 @@ fn validation_error(name: &str, path: &Path) -> Option<String> {
         .or_else(|| lacks_table().then(|| format!("it has no {table}")))
 }
 
+/// Replaces `table` by the `built_in` items, overlaid with the file and then with any change logs that releases up to
+/// 0.1.1 left beside it.
 fn import_table<V: Item>(
     exports: &Exports,
     name: &str,
@@ -178,11 +182,11 @@ fn import_table<V: Item>(
         items.extend(saved);
         version
     });
-    let first = DataVersion {
+    let initial_version = DataVersion {
         counter: 0,
         timestamp: now_ms,
     };
-    let version = legacy::replay::<V>(&path, version, &mut items)?.unwrap_or(first);
+    let version = legacy::replay::<V>(&path, version, &mut items)?.unwrap_or(initial_version);
     for (name, entry) in &mut items {
         for reason in V::remove_unsupported(&mut entry.extras) {
             tracing::warn!(path = %path.display(), "{name} loses an attribute: {reason}");

@@ -60,10 +60,12 @@ impl Log {
         self.journal.try_with_retention_needs(|needs| {
             let durable_end = log.flushed_offset().min(log.dispatch_limit()).get();
             let snapshot_from = match needs.snapshot {
-                // A power cut or a failover may still remove a new snapshot, and then the one before it is needed.
+                // Leave the retention limit unchanged: a power cut or a failover may still remove a new snapshot, and
+                // then the one before it is needed.
                 Some(snapshot) if snapshot.end > durable_end => None,
                 Some(snapshot) => Some(snapshot.start),
-                // The first snapshot may arrive before the next tick.
+                // No snapshot yet. Keep what is not dispatched, since the first snapshot may arrive there before the
+                // next tick.
                 None => Some(self.store.dispatcher().position().get()),
             };
             if let Some(len) = needs.next_snapshot_len {
@@ -83,6 +85,8 @@ impl Log {
         if self.tick_error.lock().is_some() {
             return true;
         }
+        // Once the tables come from the log, a tick has to mark the JSON files in `config/` as mere exports, so that no
+        // start imports them.
         let exports_need_marking = !self.journal.log().exports.is_covered_by_journal();
         match self.journal.activity() {
             Activity::Busy => true,
@@ -95,6 +99,8 @@ impl Log {
                 read_to,
                 is_from_log,
             } => {
+                // There is also work if a master's journal is not writable yet, or if the journal's queue has unread
+                // records.
                 let queue = self.store.queues().get(JOURNAL_TOPIC, 0);
                 is_from_log && exports_need_marking
                     || !self.config.get().is_slave()
@@ -105,7 +111,8 @@ impl Log {
 
     fn is_snapshot_due(&self, writer: &Writer<'_, StoreLog>) -> bool {
         if !writer.is_from_log() {
-            // A broker that was never used writes nothing, so that it can still become the slave of any master.
+            // The first snapshot is due once there is a message or any metadata. A broker that was never used writes
+            // nothing, so that it can still become the slave of any master.
             let tables = self.tables();
             let counters = (
                 tables.topics.version().counter,
@@ -113,8 +120,8 @@ impl Log {
             );
             return self.end() > 0 || counters != (0, 0) || !tables.offsets.is_empty();
         }
-        // Check that it is the snapshot that blocks retention. If the archive or a delayed message does, more snapshots
-        // would only use up disk space.
+        // The snapshot blocks retention if it lies below the offset up to which this broker or a slave wants to delete
+        // its log. If only the archive or a delayed message does, more snapshots would just use up disk space.
         let blocks_retention = self
             .wants_to_delete()
             .max(self.slave_wants_to_delete())
@@ -142,6 +149,7 @@ impl Log {
             .writer()
             .map(|writer| self.is_snapshot_due(&writer))
         else {
+            // Only a master gets a writer. A slave applies the new records.
             return self.journal.catch_up_and_mark_exports();
         };
         // Offsets are written even if the snapshot has no room.
@@ -152,6 +160,7 @@ impl Log {
         };
         let mut writer = self.journal.writer()?;
         if writer.is_from_log() {
+            // The snapshot exists, so this call only marks the JSON files as exports.
             writer.ensure_initial_snapshot()?;
         }
         write_more(&mut writer)?;

@@ -86,6 +86,8 @@ impl Log {
         slaves: Arc<Slaves>,
         journal: Journal<StoreLog>,
     ) -> Self {
+        // If the archive is in use, keep the whole log until the archiver reports its position. `i64::MAX` keeps
+        // nothing.
         let archive_from = if journal.tables().archived.is_unused() {
             i64::MAX
         } else {
@@ -141,6 +143,8 @@ impl Log {
     /// Fails if a metadata change could not become durable. A full disk does not count, since space is reserved for the
     /// journal.
     pub(crate) fn refuse_changes(&self) -> Result<(), Refusal> {
+        // `shut` says why the store refuses writes. `Slave`: this broker is a slave or hands over. `FewCopies`: the
+        // state of its replicas does not allow writes.
         match self.store.log_store().gate().shut() {
             Some((Shut::Slave | Shut::FewCopies, why)) => Err(Refusal::from_append_error(
                 &self.store,

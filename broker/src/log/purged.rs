@@ -54,6 +54,7 @@ impl Log {
     pub(crate) fn is_wait_over(&self, message: &MessageView) -> Option<bool> {
         let (tables, offset) = (self.tables(), message.queue_offset());
         Some(match message.topic() {
+            // A delay level is its queue id plus 1, and its offset is the next one to deliver.
             name::SCHEDULE_TOPIC => {
                 tables.delay.offset(message.queue_id().saturating_add(1)) > Some(offset)
             }

@@ -63,6 +63,8 @@ impl Scrub {
         }
     }
 
+    /// Checks the whole store once, in steps, and sleeps after each step to keep to `rate` (bytes per second; 0 pauses
+    /// the pass).
     async fn run_pass(
         &self,
         store: &Arc<Store>,
@@ -72,34 +74,36 @@ impl Scrub {
         let (findings_before, mut last_error) = (findings(store), None);
         let shared = store.clone();
         let mut pass = in_thread(move || ScrubPass::begin(&shared)).await?;
-        // Bytes that were read ahead of the rate.
-        let mut ahead = 0;
+        // Bytes that were checked, and for which the rate limit still requires a sleep.
+        let mut debt_bytes = 0;
         while !pass.is_finished() && !stopping.is_cancelled() {
             let rate = rate();
             if rate == 0 {
                 stopping.run_until_cancelled(sleep(IDLE_INTERVAL)).await;
-            } else if ahead > 0 {
+            } else if debt_bytes > 0 {
                 // At most a second, so that a new rate applies soon.
                 stopping
-                    .run_until_cancelled(sleep(time_for(rate.min(ahead), rate)))
+                    .run_until_cancelled(sleep(time_for(rate.min(debt_bytes), rate)))
                     .await;
-                ahead -= rate.min(ahead);
+                debt_bytes -= rate.min(debt_bytes);
             } else {
                 let (store, bytes) = (store.clone(), rate.min(STEP_BYTES));
                 let outcome;
                 (outcome, pass) = in_thread(move || (pass.advance(&store, bytes), pass)).await?;
                 self.remaining_bytes
                     .store(pass.remaining_bytes(), Ordering::Relaxed);
-                ahead = outcome.unwrap_or_else(|error| {
+                debt_bytes = outcome.unwrap_or_else(|error| {
                     tracing::error!(%error, "the scrub cannot check or correct a part of the store");
                     last_error = Some(error.to_string());
                     self.error.lock().clone_from(&last_error);
+                    // Charge one second's worth of bytes, as a backoff.
                     rate
                 });
             }
         }
         *self.error.lock() = last_error;
-        // Keep the warning after the first pass, which may end before anybody has seen the findings from startup.
+        // A pass without new findings clears the warning. The first pass does not, since it may end before anybody has
+        // seen the findings from startup.
         let passes = check_counters(store).scrub_passes.load(Ordering::Relaxed);
         if findings(store) == findings_before && passes > 1 {
             self.past_findings.store(findings_before, Ordering::Relaxed);

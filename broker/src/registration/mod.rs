@@ -136,10 +136,11 @@ impl Registrar {
         calls.shutdown().await;
     }
 
-    /// Starts calls until the broker stops. Each name server gets its next registration when it has answered the previous
-    /// one. The start counts as the first change.
+    /// Sends registrations until the broker stops. Changes of the topics are numbered, and the start counts as the
+    /// first. Each name server gets the changes that it lacks when it has answered its previous call.
     async fn register_changes(self: &Arc<Self>, calls: &mut JoinSet<(String, CallOutcome)>) {
         let mut servers = NameServers::default();
+        // The name servers for which a task in `reconnects` watches the connection.
         let mut watched = BTreeSet::new();
         let mut reconnects = JoinSet::new();
         let mut last_period = Instant::now();
@@ -158,6 +159,8 @@ impl Registrar {
             let now = Instant::now();
             let full_body = Arc::new(OnceCell::new());
             for (server, missing_changes) in servers.start_due_calls(recent.changes, now) {
+                // Send only the changed topics if the server accepts that and they are still known. An empty list
+                // stands for the whole table.
                 let topics = missing_changes.and_then(|count| recent.last(count));
                 calls.spawn(self.clone().send_registrations(
                     server,
@@ -165,6 +168,7 @@ impl Registrar {
                     full_body.clone(),
                 ));
             }
+            // Publish the last change that all responsive servers were sent, which wakes the requests that wait for it.
             let sent_up_to = servers.sent_to_all(recent.changes, now);
             self.registration
                 .registered
@@ -189,8 +193,8 @@ impl Registrar {
                 () = self.settings_changed.notified() => servers.set(name_servers_of(&self.config.get())),
                 () = tokio::time::sleep_until(next_period) => {
                     last_period = Instant::now();
-                    // Suspended expiry needs the time of a name server, which only the answer to a registration
-                    // carries.
+                    // `changed` forces a full registration. That is also needed while message expiry is suspended over
+                    // a doubtful clock, since only its answer carries the name server's time.
                     if self.config.get().broker.force_register || self.log.expiry_clock.suspension_reason().is_some() {
                         self.registration.changed();
                     } else {
@@ -306,6 +310,8 @@ impl Registrar {
         if answer.refusal.is_some() && topic.is_some() {
             return CallOutcome::SingleTopicRefused;
         }
+        // The answer also says whether the cluster has a catalog (cluster-wide settings), and gives the name server's
+        // time.
         let refusal = answer.refusal.as_ref().map(|(_, remark)| remark.clone());
         if refusal.is_none() {
             self.log.catch_up.on_name_server_answer(answer.has_catalog);
@@ -318,6 +324,7 @@ impl Registrar {
         self.registration.record_result(server, refusal);
         let registrar = self.clone();
         let replaced = answer.replaced_master.clone();
+        // With configured roles, a full registration may have displaced another running master of the same name.
         if topic.is_none() && !self.role.uses_elections() {
             self.tasks.spawn(async move {
                 registrar
@@ -366,6 +373,7 @@ impl Registrar {
         }
         let written = self.log.writer().and_then(|mut writer| {
             let version = self.topics.version().next(self.clock.now_ms());
+            // Read the topics again under the writer's lock, since they may have changed.
             let current = topics
                 .iter()
                 .filter_map(|topic| self.topics.get(&topic.topic_name))
@@ -383,6 +391,8 @@ impl Registrar {
         }
     }
 
+    /// Builds a registration's body. Restricts the topics by `brokerPermission`, and further if the broker set is being
+    /// taken out of service. Compresses the body if that is configured or it is too long.
     fn encode(&self, mut topics: FullTopicTable) -> Body {
         let config = self.config.to_arc();
         // A single topic is not compressed.
@@ -477,7 +487,8 @@ impl Registrar {
     }
 }
 
-/// Removes the permissions that the broker itself lacks from each topic.
+/// If `brokerPermission` lacks read or write access, registers each topic with that permission instead of its own, and
+/// with default flags.
 fn mask_permissions(topics: &mut BTreeMap<String, FullTopic>, config: &BrokerConfig) {
     let permission = config.broker.broker_permission;
     if perm::is_readable(permission) && perm::is_writable(permission) {

@@ -33,7 +33,7 @@ pub(super) struct RetentionOrigin {
 
 impl RetentionOrigin {
     /// The periods that apply to a master, given the `recorded` periods, its `fileReservedTime` (`hours`) and the range
-    /// of its log.
+    /// of its log. A period covers the log below the offset `below`; the last period is open-ended (`OPEN`).
     pub(super) fn periods_for_master(
         &self,
         recorded: &[RetentionPeriod],
@@ -44,6 +44,7 @@ impl RetentionOrigin {
             hours,
             ..IMPLIED_RETENTION
         };
+        // An admin request (`is_requested`) sets the retention for the whole log.
         if self.overrides(recorded) {
             return vec![RetentionPeriod {
                 is_requested: true,
@@ -60,12 +61,15 @@ impl RetentionOrigin {
             Predecessor::Unknown => recorded.is_empty(),
             Predecessor::OtherBroker => false,
         };
+        // The setting has changed. Close the old period at the end of the log, so that existing messages keep it,
+        // unless it merely came from this broker's own previous configuration.
         if last.is_requested || !was_set_by_this_broker {
             periods.push(RetentionPeriod {
                 below: log.end,
                 ..last
             });
         }
+        // Keep only the periods that are longer than the new setting, and still cover some of the log.
         periods.retain(|period| period.hours > hours && period.below > log.start);
         periods.push(configured);
         periods

@@ -73,7 +73,8 @@ impl ExpiryClock {
         let has_name_servers = is_system_clock(&clock) && !name_servers_of(&settings).is_empty();
         let expiry_state = journal.tables().expiry.clone();
         let hours = settings.store.file_reserved_time;
-        // Set the retention now, because the first journal snapshot may come before the first tick.
+        // If the journal has no snapshot yet, put a non-default retention into the table now, because the first
+        // snapshot may come before the first tick.
         if !journal.is_source_of_tables()
             && hours != IMPLIED_RETENTION.hours
             && expiry_state.retention_periods().is_empty()
@@ -83,6 +84,7 @@ impl ExpiryClock {
                 ..IMPLIED_RETENTION
             }]));
         }
+        // A restore from a backup leaves the marker file `RESTORED`.
         let is_restored = settings.store.store_path_root_dir.join(RESTORED).exists();
         let predecessor = match history.as_ref().and_then(|history| history.retention_hours) {
             Some(hours) => Predecessor::LastRun { hours },
@@ -130,11 +132,12 @@ impl ExpiryClock {
     }
 
     /// Returns the time for computing message ages, or why expiry is suspended. The returned clock reading is the one
-    /// that was checked, so no step can come between the check and its use.
+    /// that was checked, so no clock jump can come between the check and its use.
     pub(crate) fn ages(&self) -> Result<AgeCalculator, Suspension> {
         let recorded = self.expiry_state.corrections();
         let mut monitor = self.monitor.lock();
         let mut ages = monitor.observe(sample(&self.clock, &self.store))?;
+        // Add the corrections that other brokers have journaled. The monitor has this broker's own.
         for (member, corrections) in recorded {
             if Some(member) != monitor.history.member_id {
                 ages.include(corrections);
@@ -159,8 +162,9 @@ impl ExpiryClock {
         let log = self.store.log();
         let offsets = log.min_offset().get()..log.max_offset().get();
         let mut origin = self.retention_origin.lock();
-        // Drop the override once the journal has changed: the same periods may be requested again later.
-        origin.overridden.take_if(|times| *times != recorded);
+        // `overridden` holds the recorded periods that an admin request has replaced. Drop it once the journal has
+        // changed: the same periods may be requested again later.
+        origin.overridden.take_if(|periods| *periods != recorded);
         if !config.is_slave() {
             origin.periods_for_master(&recorded, config.store.file_reserved_time, offsets)
         } else if config.store.enable_controller_mode {
@@ -172,18 +176,19 @@ impl ExpiryClock {
 
     /// For how long the log at an offset is kept, if that is above `fileReservedTime`.
     fn extended_retention_hours(&self, offset: i64) -> Option<i64> {
-        let times = self
+        let periods = self
             .retention_periods()
             .into_iter()
-            .filter(|time| offset < time.below);
-        let hours = times.map(|time| time.hours).max()?;
+            .filter(|period| offset < period.below);
+        let hours = periods.map(|period| period.hours).max()?;
         (hours > self.config.get().store.file_reserved_time).then_some(hours)
     }
 
     /// For a new master: the latest time at which a holder may have renewed its queue lock. The journal has no renewals.
     pub(crate) fn last_lock_renewal_ms(&self) -> i64 {
         let now_ms = self.clock.now_ms();
-        // With replication, another broker may have been master until now.
+        // The saved time is valid only for a store that was never replicated, and so has no epochs. Otherwise another
+        // broker may have been master until now.
         let is_alone = self.store.log_store().epochs().is_none() && !self.config.get().is_slave();
         match self.locks_renewed_ms {
             Some(renewed_ms) if is_alone => renewed_ms.min(now_ms),
@@ -203,6 +208,8 @@ impl ExpiryClock {
         Some(self.ages().err()?.to_string())
     }
 
+    /// Passes a name server's time to the monitor. Only a server on another machine has an independent clock, and can
+    /// confirm that the broker's apparent downtime was real.
     pub(crate) fn record_name_server_time(
         &self,
         server: &str,
@@ -269,6 +276,8 @@ fn as_if_stored_now(clock: &Clock, store: &Store) -> Correction {
     let now_ms = clock.now_ms();
     Correction {
         offsets: store.log().min_offset().get().max(0)..store.log().max_offset().get(),
+        // A corrected timestamp is `stored + behind_ms`, capped at `latest_ms`. So these values move every timestamp to
+        // now.
         behind_ms: now_ms,
         latest_ms: now_ms,
     }

@@ -54,17 +54,18 @@ impl Log {
         former.filter(|_| topic_hours.is_none()).unwrap_or(0)
     }
 
+    /// The edits that bring the journal up to date with this master's retention periods and corrections.
     fn pending_expiry_edits(&self) -> Vec<ExpiryEdit> {
         if self.config.get().is_slave() {
             return Vec::new();
         }
         let recorded = &self.tables().expiry;
-        let times = self.expiry_clock.retention_periods();
-        let times =
-            (times != recorded.retention_periods()).then_some(ExpiryEdit::RetentionPeriods(times));
+        let periods = self.expiry_clock.retention_periods();
+        let periods = (periods != recorded.retention_periods())
+            .then_some(ExpiryEdit::RetentionPeriods(periods));
         let corrections = recorded.corrections();
         let corrections = self.expiry_clock.monitor.lock().pending_edit(corrections);
-        times.into_iter().chain(corrections).collect()
+        periods.into_iter().chain(corrections).collect()
     }
 
     /// Writes the pending edits to the journal. Blocks on disk I/O.
@@ -79,10 +80,11 @@ impl Log {
             writer.write([Change::Expiry(edit.clone())])?;
             match edit {
                 ExpiryEdit::Corrections { .. } => {
+                    // Let the monitor recognise this record, so that the record itself does not trigger another edit.
                     self.expiry_clock.monitor.lock().recorded_end = writer.end()
                 }
-                ExpiryEdit::RetentionPeriods(times) if times.len() > 1 => tracing::warn!(
-                    hours = times[0].hours,
+                ExpiryEdit::RetentionPeriods(periods) if periods.len() > 1 => tracing::warn!(
+                    hours = periods[0].hours,
                     "older messages keep the longer fileReservedTime that they had: to end that, set the key with `mqadmin broker alter`"
                 ),
                 ExpiryEdit::RetentionPeriods(_) => {}

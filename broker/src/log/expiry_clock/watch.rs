@@ -100,6 +100,7 @@ impl ClockMonitor {
         let downtime_ms = history
             .as_ref()
             .map(|history| now.clock.wall_ms.saturating_sub(history.last_seen_ms));
+        // Without a saved history, estimate the downtime from the last record's timestamp.
         let unwatched_ms = downtime_ms.unwrap_or(now.clock.wall_ms - now.stored_ms);
         let mut monitor = Self {
             history: history.unwrap_or_else(|| ClockHistory {
@@ -124,12 +125,17 @@ impl ClockMonitor {
         monitor
     }
 
+    /// Classifies the wall-clock time that has passed since the last run: as a step, as real downtime, or as
+    /// unconfirmed downtime, which does not age messages until a name server confirms it.
     fn record_downtime(&mut self, downtime_ms: i64, now: Sample) {
-        // A clock that was in doubt may have been corrected during the stop.
+        // Count the downtime as a step if it is implausible, or if a step was still unresolved: the clock may have been
+        // set right during the stop.
         if self.history.step.is_some() || !(-TOLERANCE_MS..=MAX_DOWNTIME_MS).contains(&downtime_ms)
         {
             self.record_step(downtime_ms, now.clock);
         } else if let Some(boot) = self.same_boot() {
+            // The machine has not rebooted, so a step shows as a shift of the wall time at which the monotonic clock
+            // was 0.
             let step_ms = (now.clock.wall_ms - now.clock.monotonic_ms).saturating_sub(boot.wall_ms);
             if step_ms > TOLERANCE_MS {
                 self.record_step(step_ms, now.clock);
@@ -171,6 +177,7 @@ impl ClockMonitor {
             .filter(|boot| Some(boot.id) == self.boot_id)
     }
 
+    /// Saves the wall time at which the monotonic clock was 0, with which a restart within this boot can detect a step.
     fn record_boot(&mut self, now: ClockReading) {
         let wall_ms = self.latest_ms(now).saturating_sub(now.monotonic_ms);
         // Ignore a small drift, because each change rewrites the history file.
@@ -212,6 +219,8 @@ impl ClockMonitor {
         })
     }
 
+    /// Processes a new sample: detects and resolves steps, and updates the history. Returns the calculator for message
+    /// ages, or why expiry is suspended.
     pub(super) fn observe(&mut self, now: Sample) -> Result<AgeCalculator, Suspension> {
         let step_ms = ahead_ms(now.clock, self.last.clock);
         if step_ms.abs() > TOLERANCE_MS {
@@ -221,7 +230,9 @@ impl ClockMonitor {
         self.resolve_step(now);
         self.last = now;
         let suspension = self.suspension();
-        // A restart must not make a doubtful time the trusted one.
+        // Choose how often `last_seen_ms` is refreshed. During a step it is refreshed often, since a restart adds the
+        // time since then to the step. During other suspensions it is frozen, so that a restart does not trust a
+        // doubtful time.
         let save_period_ms = match (self.history.step, suspension) {
             (Some(_), _) => Some(MINUTE_MS),
             (None, Some(_)) => None,
@@ -269,6 +280,7 @@ impl ClockMonitor {
             (Some(step), _) => Some(Suspension::Stepped {
                 by_ms: step.total_ms,
             }),
+            // Only a clock that is ahead would expire messages early.
             (None, Some(by_ms @ 1..)) => Some(Suspension::AheadOfNameServers { by_ms }),
             _ => self
                 .awaits_name_server
@@ -290,6 +302,8 @@ impl ClockMonitor {
             .filter(|skew_ms| skew_ms.saturating_abs() > TOLERANCE_MS)
     }
 
+    /// Adds a jump to the unresolved step, and restarts its probation. A jump that brings the clock into agreement with
+    /// the name servers needs no probation.
     fn record_step(&mut self, by_ms: i64, clock: ClockReading) {
         let step = self.history.step.get_or_insert(ClockStep {
             log_offset: self.last.log_end,
@@ -315,9 +329,12 @@ impl ClockMonitor {
         };
         let latest_ms = now.clock.wall_ms;
         let corrections = &mut self.history.corrections;
+        // No message was stored later than the time that is now trusted.
         for earlier in &mut corrections.0 {
             earlier.latest_ms = earlier.latest_ms.min(latest_ms);
         }
+        // Records from before the first jump seem too old by the sum of all jumps. Later records do so at most by the
+        // clock's rise from its lowest point.
         for (offsets, behind_ms) in [
             (0..step.log_offset, step.total_ms),
             (
@@ -348,6 +365,7 @@ impl ClockMonitor {
         let is_backdated = now.stored_ms < self.highest_stored_ms - TOLERANCE_MS;
         let corrections = &mut self.history.corrections;
         match corrections.0.last_mut() {
+            // The previous sample was backdated: extend its correction over the new records.
             Some(open) if self.is_backdated => {
                 open.offsets.end = now.log_end;
                 open.behind_ms = open.behind_ms.max(behind_ms);

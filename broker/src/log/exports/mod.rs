@@ -122,6 +122,7 @@ impl Exports {
                 self.checksum_of(name)?.into_iter().collect::<Vec<_>>(),
             );
         }
+        // Rewrite the checksum file only if it lacks the current checksum of some file.
         let is_listed = |(name, checksum): (&&str, &Vec<u32>)| {
             let known = checksums.as_ref().and_then(|checksums| checksums.get(name));
             known.is_some_and(|known| checksum.iter().all(|checksum| known.contains(checksum)))
@@ -130,6 +131,7 @@ impl Exports {
             self.write_checksum_file(&current)?;
         }
         *checksums = Some(current);
+        // Remove the change logs that releases up to 0.1.1 kept beside these files.
         for name in [TOPICS, GROUPS] {
             legacy::remove(&self.path(name))?;
         }
@@ -141,6 +143,7 @@ impl Exports {
     pub(crate) fn mark_for_import(&self) -> Result<(), AtomicFileError> {
         let mut checksums = self.checksums.lock();
         self.is_covered_by_journal.store(false, Ordering::Release);
+        // An empty checksum file makes every file foreign.
         if checksums
             .as_ref()
             .is_none_or(|checksums| !checksums.is_empty())
@@ -165,6 +168,8 @@ impl Exports {
         if old == Some(new) {
             return Ok(());
         }
+        // List the new content only if the journal has it too. Otherwise the file must look foreign, so that the next
+        // start imports it.
         if let Some(checksums) = checksums.as_mut().filter(|_| self.is_covered_by_journal()) {
             checksums.insert(name, old.into_iter().chain([new]).collect());
             self.write_checksum_file(checksums)?;

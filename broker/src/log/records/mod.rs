@@ -184,6 +184,7 @@ pub(crate) fn append_and_dispatch(
     message: AppendMessage<'_>,
 ) -> AppendOutcome {
     let mut outcomes = Vec::with_capacity(1);
+    // If the log has no room yet, fall back to the blocking append.
     if let Appended::Waiting(_) =
         append_without_notify(store, author, std::slice::from_ref(&message), &mut outcomes)
     {
@@ -287,6 +288,7 @@ pub(crate) fn local_log_offset(
         .reader()
         .checked_entry(&queue, offset)
         .map_err(|error| Refusal::error(format!("{topic} cannot be read: {error}")))?;
+    // A filler is a placeholder entry that points to no message.
     Ok((!entry.is_filler()).then_some(entry.physical_offset))
 }
 

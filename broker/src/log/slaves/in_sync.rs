@@ -72,6 +72,7 @@ struct CommittedSet {
 }
 
 impl CommittedSet {
+    /// Whether the slave is in the committed set, or in the proposal, which may be committed at any moment.
     fn has(&self, id: i64) -> bool {
         self.slaves.contains(&id)
             || self
@@ -197,18 +198,20 @@ impl InSync {
         self.slow = slow;
     }
 
-    /// The slaves that this master wants in the in-sync set, and the version that they are to replace.
+    /// The version of the committed set, and the slaves that this master wants in the next version. `None` without
+    /// elections.
     pub(crate) fn propose(&mut self, min_in_sync: usize) -> Option<(i64, BTreeSet<i64>)> {
-        // A slave that lacks confirmed messages must not be elected.
-        let has_all = |slave: &&SlaveProgress| {
+        // Add a new slave only if it has all confirmed messages, since any member may be elected.
+        let may_be_member = |slave: &&SlaveProgress| {
             let is_in =
                 |committed: &CommittedSet| committed.slaves.contains(&slave.member.broker_id);
             slave.end >= self.confirmed || self.committed.as_ref().is_some_and(is_in)
         };
         let desired = self.slaves.iter().filter(|slave| slave.is_eligible);
-        let desired = desired.filter(has_all);
+        let desired = desired.filter(may_be_member);
         let mut desired: BTreeSet<i64> = desired.map(|slave| slave.member.broker_id).collect();
         let committed = self.committed.as_mut()?;
+        // A new master keeps the committed slaves until they have had time to connect, unless they are shutting down.
         if !self.is_connect_grace_over {
             let leaves = |id: &&i64| {
                 self.slaves
@@ -217,8 +220,8 @@ impl InSync {
             };
             desired.extend(committed.slaves.iter().filter(|id| !leaves(id)));
         }
-        // With too few in sync nothing is acknowledged, so the absent slaves still have every acknowledged message.
-        // Removing them would gain nothing, and leave nobody to elect if this master is lost.
+        // Remove nobody if too few would remain (the 1 is the master). Nothing is acknowledged then, so the absent
+        // slaves still have every acknowledged message, and can be elected if this master is lost.
         if desired.len() + 1 < min_in_sync {
             desired.extend(&committed.slaves);
         }
@@ -255,6 +258,7 @@ impl InSync {
 
     /// Updates the set and the confirmed offset for the current time.
     pub(crate) fn update(&mut self, now: &SyncInputs) {
+        // Without a limit, consumers may have read the whole log. Confirm it before a slave starts to count.
         if self.confirmed_limit(now.min_in_sync).is_none() {
             self.confirm(now.end);
         }
@@ -264,6 +268,8 @@ impl InSync {
         self.awaiting_slaves_since = self
             .awaiting_slaves_since
             .filter(|since| is_awaited(*since));
+        // Advance to the lowest offset of the counting slaves, unless replicas are too few or a slave is still
+        // expected.
         let has_enough = self.counting().count() + 1 >= now.min_in_sync;
         if has_enough && self.awaiting_slaves_since.is_none() && !self.has_missing_slave() {
             let min_acked = self.counting().map(|slave| slave.end).min();
@@ -278,7 +284,7 @@ impl InSync {
                 .last_caught_up
                 .is_some_and(|then| now.is_within(then, limit))
         };
-        let answers = |slave: &SlaveProgress| {
+        let is_responsive = |slave: &SlaveProgress| {
             !slave.is_leaving && now.is_within(slave.last_ack_time, now.max_lag)
         };
         let committed = self.committed.as_ref();
@@ -286,20 +292,23 @@ impl InSync {
             Some(_) => now.max_lag.max(MAX_LAG_OF_ONE_SYNC),
             None => now.max_lag,
         };
+        // Forget silent slaves, unless they may still be elected.
         self.slaves.retain(|slave| {
             now.is_within(slave.last_ack_time, now.max_lag) || slave.may_take_over(committed)
         });
         for slave in &mut self.slaves {
+            // Hysteresis: joining requires a much smaller lag than staying.
             let limit = if slave.keeps_up {
                 max_lag
             } else {
                 now.max_lag / JOIN_LAG_DIVISOR
             };
-            slave.keeps_up = answers(slave) && lags_at_most(slave, limit);
+            slave.keeps_up = is_responsive(slave) && lags_at_most(slave, limit);
         }
 
-        // If all disks stall, the slaves reach the lag limit, and recover, at slightly different times. Neither must
-        // remove one of them from the set.
+        // Detect a common stall: too few slaves are within 80% of the lag limit. If all disks stall, the slaves reach
+        // the limit, and recover, at slightly different times. So responsive members stay in the set until `max_lag`
+        // after the stall.
         let are_far_from_limit = |slave: &&SlaveProgress| lags_at_most(slave, max_lag * 4 / 5);
         if self.slaves.iter().filter(are_far_from_limit).count() + 1 < now.min_in_sync {
             self.common_stall = Some(now.time);
@@ -316,7 +325,7 @@ impl InSync {
         for slave in &mut self.slaves {
             slave.is_eligible = is_fast(slave)
                 || needs_slow && slave.keeps_up
-                || all_stall && answers(slave) && slave.may_take_over(committed);
+                || all_stall && is_responsive(slave) && slave.may_take_over(committed);
         }
     }
 
@@ -358,7 +367,8 @@ impl InSync {
         self.counting().next().is_none() && !self.has_missing_slave()
     }
 
-    /// The offset up to which sends are complete, because enough in-sync slaves have their messages.
+    /// The offset up to which sends are complete. 0, which completes none, unless `min_in_sync` brokers and at least
+    /// one slave are in sync.
     pub(crate) fn replicated_offset(&self, min_in_sync: usize) -> i64 {
         if self.broker_count() >= min_in_sync.max(2) {
             self.confirmed

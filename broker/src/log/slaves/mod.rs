@@ -61,8 +61,8 @@ struct State {
     connected: HashMap<SocketAddr, Slave>,
     addresses: HashMap<IpAddr, AddressHistory>,
     /// Some slave of RocketMQ 4.9.8 has all of the log below this.
-    acknowledged: i64,
-    /// The mini-MQ slaves that are in sync.
+    rocketmq_acknowledged: i64,
+    /// Tracks which mini-MQ slaves are in sync, and limits the store's reads and writes accordingly.
     gate: ReplicationGate,
     waiting: WaitingSends,
 }
@@ -72,7 +72,7 @@ impl std::fmt::Debug for State {
         formatter
             .debug_struct("State")
             .field("connected", &self.connected)
-            .field("acknowledged", &self.acknowledged)
+            .field("acknowledged", &self.rocketmq_acknowledged)
             .field("set", &self.gate)
             .field("waiting", &self.waiting.len())
             .finish_non_exhaustive()
@@ -142,9 +142,11 @@ impl Slaves {
     /// Called when this broker is no longer master: fails the waiting sends, releases the slaves from their leases, and
     /// forgets them.
     pub(crate) async fn step_down(&self) {
-        // Do this before the leases end, so that no late acknowledgement confirms anything.
+        // Switch to the slave role before the leases end, so that no late acknowledgement confirms anything.
         self.state.lock().gate.follow();
         self.fail_waiting();
+        // Make each connection announce the step-down, and leave a fresh token for the next term. Then wait briefly for
+        // the mini-MQ slaves to disconnect.
         std::mem::take(&mut *self.step_down_token.lock()).cancel();
         let started = Instant::now();
         while started.elapsed() < STEP_DOWN_TIMEOUT
@@ -157,7 +159,7 @@ impl Slaves {
         }
         let mut state = self.state.lock();
         state.connected.clear();
-        state.acknowledged = 0;
+        state.rocketmq_acknowledged = 0;
     }
 
     /// On a slave: sets the offset up to which consumers may read; `None`: all of the log.
@@ -187,11 +189,13 @@ impl Slaves {
         let was_waited_for = state.gate.is_waited_for();
         change(&mut state);
         state.gate.update(None);
-        let done = state.take_replicated();
-        let is_alone = was_waited_for && !state.gate.is_waited_for() && !state.has_rocketmq_slave();
+        let replicated = state.take_replicated();
+        // If the last slave has gone, nothing can complete the remaining sends, so they fail at once.
+        let lost_last_slave =
+            was_waited_for && !state.gate.is_waited_for() && !state.has_rocketmq_slave();
         drop(state);
-        done.notify(true);
-        if is_alone {
+        replicated.notify(true);
+        if lost_last_slave {
             self.fail_waiting();
         }
     }
@@ -243,6 +247,7 @@ impl Slaves {
         state.connected.insert(peer, slave);
         drop(state);
         if member.is_none() {
+            // A RocketMQ slave's first offset is also an acknowledgement. It grants no lease, so the time is unused.
             self.record_ack(peer, slave_end, 0);
         }
         Ok(())
@@ -333,11 +338,11 @@ impl Slaves {
                 state.gate.renew_lease(member, time);
                 state.gate.update(Some((member, end)));
             }
-            None => state.acknowledged = state.acknowledged.max(end),
+            None => state.rocketmq_acknowledged = state.rocketmq_acknowledged.max(end),
         }
-        let done = state.take_replicated();
+        let replicated = state.take_replicated();
         drop(state);
-        done.notify(true);
+        replicated.notify(true);
         true
     }
 
@@ -429,7 +434,7 @@ impl Slaves {
     pub(crate) fn can_replicate(&self, end: i64, max_lag_bytes: i64) -> bool {
         let state = self.state.lock();
         state.gate.is_waited_for()
-            || state.has_rocketmq_slave() && end - state.acknowledged < max_lag_bytes
+            || state.has_rocketmq_slave() && end - state.rocketmq_acknowledged < max_lag_bytes
     }
 
     /// Calls `waiter` when slaves have the log up to `end`, or at the deadline.
@@ -472,6 +477,7 @@ impl State {
         self.connected.values().any(|slave| slave.member.is_none())
     }
 
+    /// The history of the peer's IP address, created on first use. `None` if the table is full.
     fn address(&mut self, peer: SocketAddr) -> Option<&mut AddressHistory> {
         if self.addresses.len() >= MAX_KNOWN_ADDRESSES && !self.addresses.contains_key(&peer.ip()) {
             return None;
@@ -484,7 +490,7 @@ impl State {
         if self.gate.is_waited_for() {
             self.gate.replicated_offset()
         } else {
-            self.acknowledged
+            self.rocketmq_acknowledged
         }
     }
 

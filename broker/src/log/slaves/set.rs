@@ -37,6 +37,7 @@ pub(crate) struct ReplicationGate {
     role: Option<BrokerRole>,
     /// Whether name servers elect the master.
     uses_elections: bool,
+    /// What happens to a send while this master has no slave.
     when_alone: WhenAlone,
     must_restore: bool,
     /// `storePathRootDir`.
@@ -73,7 +74,8 @@ impl ReplicationGate {
             ..Self::default()
         };
         gate.configure(config);
-        // Messages that consumers could not see before the restart are not confirmed yet.
+        // The dispatch cap is the log offset beyond which messages are hidden from consumers. Restore it from the saved
+        // high watermark (`shown`): messages that were hidden before the restart are not confirmed yet.
         store
             .log()
             .set_dispatch_cap(store.log_store().epochs().and_then(|epochs| epochs.shown));
@@ -123,10 +125,11 @@ impl ReplicationGate {
         if self.hides_unconfirmed() {
             self.in_sync.resume(high_watermark, &now);
         }
+        // Keep a limit only if there are unconfirmed messages to hide. `update` sets one when a slave joins.
         self.confirmed_limit = Some(high_watermark)
             .filter(|high_watermark| self.hides_unconfirmed() && *high_watermark < now.end);
         if self.confirmed_limit.is_none() {
-            // The cap from the time as a slave would hide all new messages.
+            // Remove the cap from the time as a slave, which would hide all new messages.
             store.log().set_dispatch_cap(None);
         }
     }
@@ -150,7 +153,8 @@ impl ReplicationGate {
 
     /// The version of the committed in-sync set, and the slaves that this master wants in it.
     pub(crate) fn propose(&mut self) -> Option<(i64, BTreeSet<i64>)> {
-        // A broker that is elected but waits for the end of its lease has no slaves yet, and would propose to remove them all.
+        // Propose nothing before becoming master. An elected broker that waits for a lease to end has no slaves yet,
+        // and would propose to remove them all.
         self.role?;
         self.in_sync.propose(self.min_in_sync())
     }
@@ -180,13 +184,15 @@ impl ReplicationGate {
             }
             _ => self.in_sync.update(&now),
         }
+        // Apply the confirmed offset as the limit for consumers.
         let mut limit = self
             .in_sync
             .confirmed_limit(self.min_in_sync())
             .filter(|_| self.hides_unconfirmed());
         if let (None, Some(confirmed)) = (self.confirmed_limit, limit) {
             log.set_dispatch_cap(Some(PhysicalOffset(confirmed)));
-            // There was no limit until now, so consumers may have read up to the end of the log.
+            // There was no limit until now, so consumers may have read up to the end of the log. Confirm that end,
+            // reading it only after the cap is set, so that no later message becomes visible.
             self.in_sync.confirm(log.max_offset().get());
             limit = self.in_sync.confirmed_limit(self.min_in_sync());
         }
@@ -195,8 +201,10 @@ impl ReplicationGate {
             self.confirmed_limit = limit;
         }
         if self.role.is_some() {
+            // Pass the confirmed offset to the store's checkpoint.
             minimq_store::internal::raise_confirmed(&store, limit.unwrap_or(now.end));
         }
+        // Close or reopen the store for sends when a reason to refuse them appears or disappears.
         let reason = self.refusal_reason();
         if self.refusing_sends_since.is_some() != reason.is_some() {
             self.refusing_sends_since = reason.is_some().then(Instant::now);
@@ -235,6 +243,7 @@ impl ReplicationGate {
 
     /// Renews the lease from a slave that has acknowledged the frame sent at `time` (ms since this machine booted).
     pub(crate) fn renew_lease(&mut self, member: Member, time: i64) {
+        // `usable_lease` subtracts a margin for clocks that differ in speed.
         let sent = Duration::from_millis(u64::try_from(time).unwrap_or(0));
         self.leases
             .insert(member.broker_id, sent + usable_lease(self.lease));
@@ -250,6 +259,7 @@ impl ReplicationGate {
             .min()
     }
 
+    /// Whether this master needs a slave, and has a running lease from none.
     pub(super) fn is_isolated(&self) -> bool {
         self.min_in_sync() > 1 && self.lease_left().is_none()
     }
@@ -272,6 +282,7 @@ impl ReplicationGate {
     /// The offset up to which enough members have the log.
     pub(crate) fn replicated_offset(&self) -> i64 {
         if self.needs_no_slave() {
+            // Without a limit the master is alone, and every send is complete at once.
             return self
                 .in_sync
                 .confirmed_limit(self.min_in_sync())
