@@ -52,17 +52,15 @@ pub(crate) enum ArchiveEdit {
     RetentionHours(i64),
     /// Sets the archived offsets of some queues.
     Queues(Vec<(i32, Range<i64>)>),
+    /// These segments are uploaded, and can be read.
     Added(Vec<Segment>),
     /// These segments are no longer read, and their objects are to be deleted.
     Retired(Vec<Segment>),
     /// The objects of the retired segments with these upload ids are deleted.
     Deleted(Vec<u64>),
     /// Messages below the log offset `skipped_to` will not be uploaded. `total` counts all lost messages.
-    Lost {
-        skipped_to: i64,
-        total: i64,
-    },
-    /// The messages at these queue offsets are lost, so readers skip them.
+    Lost { skipped_to: i64, total: i64 },
+    /// Locates messages that `Lost` only counts: readers skip these queue offsets.
     Skipped(QueueRange),
     /// The archive has these previously lost messages again.
     Regained(QueueRange),
@@ -79,6 +77,7 @@ impl ArchiveEdit {
         edits: impl IntoIterator<Item = Self>,
         max_queues: usize,
     ) -> impl Iterator<Item = Change> {
+        // Allow half as many items, since they are larger than queue offsets.
         let parts = edits
             .into_iter()
             .flat_map(move |edit| edit.split(max_queues.div_ceil(2)));
@@ -120,6 +119,7 @@ impl ArchiveEdit {
 
     pub(super) fn encode<'r, 'o>(&self, out: &'r mut Encoder<'o>) -> &'r mut Encoder<'o> {
         match self {
+            // `Change::encode` has already converted these to older kinds of change, which earlier releases can read.
             Self::Purged(_) | Self::Skipped(_) | Self::Regained(_) => {
                 unreachable!("it is stored in disguise")
             }

@@ -24,7 +24,8 @@ pub(crate) struct ArchivedTopic {
     /// The topic's retention in the archive; 0 if it is not archived. This value stays in effect if the topic attribute
     /// or the broker setting gets lost, as under RocketMQ 4.9.8 or on a replica with another configuration.
     pub(crate) hours: i64,
-    /// In log order, without overlaps. Expired segments stay listed, below the low watermark, for `archiveGraceMillis`.
+    /// In log order, without overlaps; a segment's `from..to` are commit log offsets. Expired segments stay listed,
+    /// below the low watermark, for `archiveGraceMillis`.
     pub(crate) segments: Arc<Vec<Segment>>,
     /// The first and the next archived offset of each queue. The low watermark may be above the first.
     pub(crate) queues: BTreeMap<i32, Range<i64>>,
@@ -70,13 +71,14 @@ impl ArchivedTopic {
         self.hours > 0 || !self.segments.is_empty()
     }
 
-    /// The edit that records a purge up to `watermark`. A purge of only the expired messages before `before_ms` covers
-    /// whole segments.
+    /// The edit that makes the removal of the messages below `watermark` irreversible. With `before_ms`, it extends at
+    /// most to the end of the last segment that begins before that time. `None` if there is nothing to record.
     pub(crate) fn purge(
         &self,
         mut watermark: LowWatermark,
         before_ms: Option<i64>,
     ) -> Option<ArchiveEdit> {
+        // Without `purged`, the low watermark cannot be lowered anyway.
         self.purged.as_ref()?;
         if let Some(before_ms) = before_ms {
             let last = self
@@ -97,6 +99,7 @@ impl ArchivedTopic {
 
     fn apply(&mut self, edit: ArchiveEdit) {
         match edit {
+            // `below` is the watermark's log offset, and 0 removes the watermark.
             ArchiveEdit::Purged(watermark) if watermark.below == 0 => self.purged = None,
             ArchiveEdit::Purged(watermark) => self.purged.get_or_insert_default().raise(watermark),
             ArchiveEdit::Restored(log) => self.restored = Some(log),
@@ -128,6 +131,7 @@ impl ArchivedTopic {
         }
     }
 
+    /// Moves segments from the readable list to those whose objects await deletion.
     fn retire(&mut self, retired: &[Segment]) {
         self.retired
             .extend(retired.iter().map(|segment| (segment.upload_id, *segment)));
@@ -224,6 +228,7 @@ impl ArchiveTable {
         });
     }
 
+    /// Edits a topic's entry, creating it if necessary, and removes an entry that ends up empty.
     fn change(&self, topic: &str, change: impl FnOnce(&mut ArchivedTopic)) {
         let Content {
             topics, revision, ..

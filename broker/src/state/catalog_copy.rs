@@ -73,11 +73,12 @@ struct Stored {
 
 impl Stored {
     fn insert(&mut self, entry: Entry) {
-        self.index(&entry.key, Some(&entry.value));
+        self.update_caches(&entry.key, Some(&entry.value));
         self.entries.insert(entry.key.clone(), entry);
     }
 
-    fn index(&mut self, key: &str, value: Option<&Opaque>) {
+    /// Updates the decoded caches for one key. `value` is `None` if the key is removed.
+    fn update_caches(&mut self, key: &str, value: Option<&Opaque>) {
         match Kind::split(key) {
             Some((Kind::Set, name)) => match value.and_then(|value| SetEntry::decode(value).ok()) {
                 Some(set) => _ = self.sets.insert(name.to_owned(), set),
@@ -90,7 +91,8 @@ impl Stored {
                 }
             }
             Some((Kind::Topic, name)) => {
-                // The substring search avoids decoding every topic at startup.
+                // Only a topic that is being resized can be paused. The substring search avoids decoding every topic at
+                // startup.
                 let resized = value.filter(|value| value.0.contains("\"resize\""));
                 if resized.is_some_and(|value| {
                     TopicEntry::decode(value).is_ok_and(|topic| topic.is_paused())
@@ -170,11 +172,12 @@ impl CatalogCopy {
         match edit {
             CatalogCopyEdit::Store(entry) => stored.insert(entry),
             CatalogCopyEdit::Remove(key) => {
-                stored.index(&key, None);
+                stored.update_caches(&key, None);
                 stored.entries.remove(&key);
             }
             CatalogCopyEdit::Complete(version) => stored.version = Some(version),
             CatalogCopyEdit::Clear => {
+                // Empty the copy, and put the broker configuration keys back without a catalog revision (`ABSENT`).
                 for (name, entry) in std::mem::take(stored).broker_keys {
                     stored.insert(Entry::new(
                         Kind::BrokerKey.key(&name),

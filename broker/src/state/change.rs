@@ -30,6 +30,7 @@ pub(crate) enum Change {
     /// Raises a topic's low watermark, below which its messages are expired or purged. The log offset 0 removes the
     /// watermark of a deleted topic.
     LowWatermarkRaised(String, LowWatermark),
+    /// Changes the retention periods, or the corrections for a wrong clock, by which messages expire.
     Expiry(ExpiryEdit),
     /// Brings expired messages back: sets the low watermark of a topic, and of the listed queues, to these values.
     LowWatermarkLowered(String, LowWatermark),
@@ -109,6 +110,7 @@ pub(crate) enum Change {
     },
     /// The preceding `ModulePart`s form this version of a filter.
     FilterDeployed(FilterVersion),
+    /// Deletes the filter with this name and version.
     FilterDeleted(String, i32),
     FilterAttached(Box<FilterAttachment>),
     FilterDetached {
@@ -154,6 +156,8 @@ impl Change {
 
     /// Appends the change's bytes.
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
+        // Some newer changes are stored "in disguise": as an older kind under a reserved name, which earlier releases
+        // apply harmlessly. `decode` converts them back.
         if let Some(stored) = to_compat_form(self) {
             return stored.encode(out);
         }
@@ -300,6 +304,7 @@ impl Change {
                 let is_valid = 0 <= blocks.start
                     && blocks.start < blocks.end
                     && blocks.end < i64::MAX / TIMERS_PER_BLOCK;
+                // Only completely finished blocks may be stored as a range of several.
                 let is_valid = is_valid && (bits == u128::MAX || blocks.end == blocks.start + 1);
                 is_valid.then_some(Self::TimersDone { blocks, bits })?
             }
@@ -322,6 +327,7 @@ impl Change {
             22 => Self::Mode {
                 group: read.text()?.into(),
                 topic: read.text()?.into(),
+                // 0 stands for `None`, and n + 1 for `Some(n)`.
                 share: read
                     .number()?
                     .checked_sub(1)
@@ -368,6 +374,7 @@ impl Encoder<'_> {
             self.0.put_u8(rest as u8 | 0x80);
             rest >>= 7;
         }
+        // The last byte has no continuation bit. `kind` just writes one byte.
         self.kind(rest as u8)
     }
 
@@ -413,6 +420,8 @@ impl Encoder<'_> {
         })
     }
 
+    /// Writes one change of a queue's POP state. The consumer that holds a message (`holder`) is not stored, and is
+    /// decoded as 0.
     fn step(&mut self, step: &Step) -> &mut Self {
         match step {
             Step::Reset(offset) => self.kind(0).number(*offset),
@@ -484,6 +493,7 @@ impl<'b> Decoder<'_, 'b> {
         (0..self.number()?).map(|_| item(self)).collect()
     }
 
+    /// Reads an optional string. The outer `None` means invalid input.
     fn optional(&mut self) -> Option<Option<String>> {
         match self.number()? {
             0 => Some(None),
@@ -501,6 +511,7 @@ impl<'b> Decoder<'_, 'b> {
 
     fn step(&mut self) -> Option<Step> {
         let kind = self.0.try_get_u8().ok()?;
+        // Bound the queue offset, so that adding a length cannot overflow.
         let start = self.number().filter(|start| (0..1 << 62).contains(start))?;
         let mut count = || u32::try_from(self.number()?).ok();
         Some(match kind {
@@ -512,6 +523,7 @@ impl<'b> Decoder<'_, 'b> {
                 let key = count()?;
                 let delivered_ms = self.number()?;
                 let due_ms = delivered_ms.wrapping_add(self.number()?);
+                // A run is never empty, and a run with an ordering key has exactly one message.
                 (len == 1 || len > 1 && key == 0).then_some(Step::AddPending(
                     start,
                     PendingRun {

@@ -29,6 +29,7 @@ pub(crate) struct ActiveAttachment {
     pub(crate) module: Bytes,
     /// Runtime stats. The fields `attachment` and `mismatches` stay empty here; `to_body` fills them in.
     pub(crate) stats: Mutex<AttachedFilter>,
+    /// Counts the messages that lack a property of the expression, or have it with the wrong type.
     pub(crate) mismatches: Mutex<Mismatches>,
     /// Messages read for each message that the filter kept, in its last batch. At least 1.
     pub(crate) read_per_kept: AtomicUsize,
@@ -93,6 +94,8 @@ impl DeployedFilterTable {
             .store(!content.attached.is_empty(), Ordering::SeqCst);
     }
 
+    /// Adds the bytes at offset `at` of the module being deployed. Offset 0 discards the rest of an unfinished
+    /// deployment.
     pub(crate) fn add_part(&self, at: usize, bytes: &[u8]) {
         self.change(|content| {
             content.pending_module.truncate(at);
@@ -100,13 +103,15 @@ impl DeployedFilterTable {
         });
     }
 
+    /// Stores the parts received so far as the module of `version`, and activates the attachments that were waiting for
+    /// it.
     pub(crate) fn deploy(&self, version: FilterVersion) {
         let mut waiting = self.all_attached();
         waiting
             .retain(|attached| attached.lacks_module() && attached.attachment.hash == version.hash);
         self.change(|content| {
             let module = std::mem::take(&mut content.pending_module).into_boxed_slice();
-            // A part is missing if its record is corrupt. The journal reports that.
+            // Discard an incomplete module. A part is missing if its record is corrupt, which the journal reports.
             if module.len() as i64 == version.size {
                 let key = (version.name.clone(), version.version);
                 content.versions.insert(key, (version, module.into()));

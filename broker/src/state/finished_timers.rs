@@ -14,13 +14,13 @@ pub(crate) const TIMERS_PER_BLOCK: i64 = u128::BITS as i64;
 
 /// The mask of the bits in `block` that belong to `offsets`.
 pub(crate) fn block_mask(block: i64, offsets: &Range<i64>) -> u128 {
-    let from = |offset: i64| {
+    let bits_from = |offset: i64| {
         let bit = offset
             .saturating_sub(block * TIMERS_PER_BLOCK)
             .clamp(0, TIMERS_PER_BLOCK);
         u128::MAX.checked_shl(bit as u32).unwrap_or(0)
     };
-    from(offsets.start) & !from(offsets.end)
+    bits_from(offsets.start) & !bits_from(offsets.end)
 }
 
 /// The set of finished timers. Only a block in which some timers are done and others wait needs a bitmap.
@@ -29,7 +29,9 @@ pub(crate) struct FinishedTimers(Mutex<Blocks>);
 
 #[derive(Debug, Default)]
 struct Blocks {
+    /// The numbers of the blocks whose timers are all done.
     full: Ranges,
+    /// The bitmap of each partly finished block. A set bit means done.
     partial: BTreeMap<i64, u128>,
 }
 
@@ -79,6 +81,8 @@ impl FinishedTimers {
         loop {
             let block = from / TIMERS_PER_BLOCK;
             from = match block_mask(block, &(from..i64::MAX)) & !all.bits(block) {
+                // No timer waits in the rest of this block: skip it, or the whole run of full blocks that it belongs
+                // to.
                 0 => all.full.end_of(block).unwrap_or(block + 1) * TIMERS_PER_BLOCK,
                 waiting => return block * TIMERS_PER_BLOCK + i64::from(waiting.trailing_zeros()),
             };

@@ -88,12 +88,14 @@ impl InFlightTable {
             let before = queue.pending();
             queue.apply(step);
             added += queue.pending() - before;
+            // Of consecutive steps for one queue, keep only the last resulting offset.
             lowest.pop_if(|(last, _)| *last == queue_id);
             lowest.push((queue_id, queue.lowest()));
         }
         entry.version = fastrand::u64(1..);
         content.pending.add(&group, added);
-        // Do this under the lock: a reader treats a queue as outdated if it disagrees with the consumer offset.
+        // Set the offsets while still holding the lock: a reader treats a queue as outdated if it disagrees with the
+        // consumer offset.
         offsets.set(&group, &topic, &lowest);
     }
 
@@ -219,7 +221,7 @@ fn forget<T>(
     mut removed: impl FnMut(&str, T),
 ) {
     // Returns whether other topics are left.
-    let mut forget = |group: &str, topics: &mut HashMap<Arc<str>, T>| {
+    let mut forget_in_group = |group: &str, topics: &mut HashMap<Arc<str>, T>| {
         match topic {
             Some(topic) => topics
                 .remove(topic)
@@ -233,12 +235,12 @@ fn forget<T>(
         Some(group) => {
             let has_others = all
                 .get_mut(group)
-                .is_some_and(|topics| forget(group, topics));
+                .is_some_and(|topics| forget_in_group(group, topics));
             if !has_others {
                 all.remove(group);
             }
         }
-        None => all.retain(|group, topics| forget(group, topics)),
+        None => all.retain(|group, topics| forget_in_group(group, topics)),
     }
 }
 

@@ -135,6 +135,7 @@ impl InFlightQueue {
     /// When the next run is due that is not due now.
     pub(crate) fn next_due_ms(&self, now_ms: i64) -> Option<i64> {
         let (due_ms, _) = self.due.range((now_ms, i64::MIN)..).next()?;
+        // A run becomes deliverable strictly after its due time.
         Some(due_ms.saturating_add(1))
     }
 
@@ -156,6 +157,7 @@ impl InFlightQueue {
         (offset < start + i64::from(run.len)).then_some(*run)
     }
 
+    /// Classifies a receipt handle, which names a message by its `offset` and a delivery by its time, `pop_ms`.
     pub(crate) fn receipt_status(&self, offset: i64, pop_ms: i64) -> ReceiptStatus {
         match self.pending_at(offset) {
             Some(run) if run.delivered_ms == 0 => ReceiptStatus::Unknown,
@@ -214,6 +216,7 @@ impl InFlightQueue {
     /// Removes the pending messages among these offsets, and returns them.
     fn remove_range(&mut self, offsets: Range<i64>) -> Vec<(i64, PendingRun)> {
         let mut removed = Vec::new();
+        // Remove each overlapping run, from the last to the first, and reinsert its parts outside `offsets`.
         while let Some((&start, &run)) = self.runs.range(..offsets.end).next_back() {
             let end = start + i64::from(run.len);
             if end <= offsets.start || offsets.is_empty() {
@@ -243,6 +246,7 @@ impl InFlightQueue {
     /// Returns `None` unless the run at `start` is the first pending message of its message group. Otherwise returns
     /// the `due` entry for the group's next message, if any.
     fn successor_if_first(&self, start: i64, key: u32) -> Option<Option<(i64, i64)>> {
+        // An unordered run is always first, and holds back no other.
         if key == 0 {
             return Some(None);
         }
@@ -260,6 +264,7 @@ impl InFlightQueue {
 
     fn insert(&mut self, start: i64, run: PendingRun) {
         debug_assert!(run.len == 1 || run.len > 1 && run.key == 0);
+        // Only the first message of a message group is in `due`, so a new first one displaces the previous one.
         if let Some(next) = self.successor_if_first(start, run.key) {
             self.due.insert((run.due_ms, start));
             next.map(|next| self.due.remove(&next));
@@ -271,6 +276,7 @@ impl InFlightQueue {
     }
 
     fn remove(&mut self, start: i64, run: PendingRun) {
+        // Removing the first message of a message group makes the next one deliverable.
         if let Some(next) = self.successor_if_first(start, run.key) {
             self.due.remove(&(run.due_ms, start));
             self.due.extend(next);
@@ -298,6 +304,7 @@ impl Steps {
             (Some(Step::End(last)), Step::End(next)) if last.end == next.start => {
                 last.end = next.end
             }
+            // Merge adjacent unordered runs that differ only in their length.
             (Some(Step::AddPending(start, last)), Step::AddPending(at, next))
                 if *start + i64::from(last.len) == *at
                     && last.key == 0

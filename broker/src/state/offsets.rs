@@ -249,7 +249,8 @@ impl OffsetTable {
             content.all.remove_topic(topic);
             content.unwritten.remove_topic(topic);
         });
-        // A slave applies the last records of a lost master only when it takes over, and has served the old topic until then.
+        // Clear the commits received as a slave too. A slave may apply a lost master's deletion only when it takes
+        // over, and has accepted commits for the old topic until then.
         self.slave_commits.lock().offsets.remove_topic(topic);
     }
 
