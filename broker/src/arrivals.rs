@@ -59,6 +59,7 @@ impl DispatchListener for ArrivalListener {
     }
 
     fn timed_messages(&self, due_ms: i64) {
+        // Wake the delivery thread only if the new timer is due before the thread would wake by itself.
         if let Some(broker) = self.broker.upgrade()
             && due_ms
                 < broker
@@ -75,6 +76,7 @@ impl DispatchListener for ArrivalListener {
         let Some(broker) = self.broker.upgrade() else {
             return;
         };
+        // Collect wake-ups for receive mode. `origin_in` finds a retry's original topic.
         if broker.receives.workers.has_waiters() && message.topic != name::JOURNAL_TOPIC {
             let mut wakeups = self.wakeups.lock();
             if let Some(origin) =
@@ -87,6 +89,7 @@ impl DispatchListener for ArrivalListener {
                 wakeups.topics.insert(message.topic.into());
             }
         }
+        // Collect wake-ups for long polls. SQL filters are evaluated later, off the dispatching thread.
         if broker.held.is_empty() {
             return;
         }

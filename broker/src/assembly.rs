@@ -78,6 +78,8 @@ macro_rules! service {
     };
 }
 
+/// Builds all services. In this function, `keys` is a snapshot of the configuration, and `key_overlay` applies the
+/// cluster-wide settings on top of the local ones.
 pub(crate) fn assemble(parts: Parts, overrides: RemoteOverrides) -> Arc<Broker> {
     let Parts {
         config,
@@ -112,6 +114,7 @@ pub(crate) fn assemble(parts: Parts, overrides: RemoteOverrides) -> Arc<Broker> 
         started_ms,
     ));
 
+    // The replication role and the log, through which every change goes.
     let newest_epoch = store
         .log_store()
         .epochs()
@@ -143,6 +146,7 @@ pub(crate) fn assemble(parts: Parts, overrides: RemoteOverrides) -> Arc<Broker> 
         archived,
         ..
     } = tables;
+    // In-memory state that several services share.
     let forwarding = Arc::new(Forwarding::default());
     let registration = Arc::new(Registration::default());
     let clients = Arc::new(ClientRegistry::default());
@@ -153,6 +157,7 @@ pub(crate) fn assemble(parts: Parts, overrides: RemoteOverrides) -> Arc<Broker> 
     let pending_requests = Arc::new(PendingRequests::default());
     let old_reads = Arc::new(OldReads::default());
 
+    // Interfaces to other processes.
     let peers = overrides
         .peers
         .unwrap_or_else(|| Arc::new(RemotePeers(client.clone())));
@@ -167,6 +172,7 @@ pub(crate) fn assemble(parts: Parts, overrides: RemoteOverrides) -> Arc<Broker> 
         })
     });
 
+    // Services that store and deliver messages.
     let archive_reads = Arc::new(ArchiveReads::new(
         archive_storage.clone(),
         &keys,
@@ -240,6 +246,7 @@ pub(crate) fn assemble(parts: Parts, overrides: RemoteOverrides) -> Arc<Broker> 
         storage: archive_storage,
         reads: archive_reads.clone(),
     });
+    // Services that coordinate with other brokers and with the name servers.
     let replication = service!(Replication {
         uses [config, identity, clock, store, log, topics, groups, offsets, delay, slaves, master,
             role, forwarding, registration, metadata, waiting, positions, peers, account, access,

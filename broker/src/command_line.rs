@@ -105,6 +105,7 @@ pub fn run_with_proxy(
     proxy: Option<StartProxy>,
 ) -> ExitCode {
     let mut words: Vec<OsString> = arguments.into_iter().collect();
+    // Rewrite the short options of RocketMQ's proxy, such as `-pc`, as long options.
     if words.iter().any(|word| word == "--enable-proxy") {
         words = with_long_options(words);
     }
@@ -114,6 +115,7 @@ pub fn run_with_proxy(
     })
 }
 
+/// Validates the proxy's options. Without `-c`, takes the broker's configuration file from them.
 fn apply_proxy_options(arguments: &mut Arguments, proxy: Option<StartProxy>) -> Result<(), String> {
     let ProxyOptions { json_file, mode } = &arguments.proxy;
     if !arguments.enable_proxy && (json_file.is_some() || mode.is_some()) {
@@ -148,6 +150,8 @@ fn load(options: &program::Options, access: StoreAccess) -> Result<Config<Broker
     Ok(config)
 }
 
+/// Performs the one-off action that the options ask for (print, test, repair or restore), or else runs the broker until
+/// shutdown.
 fn start(arguments: &Arguments, proxy: Option<StartProxy>) -> Result<(), String> {
     if arguments.help_keys {
         print!("{}", help::list());
@@ -224,6 +228,8 @@ fn start(arguments: &Arguments, proxy: Option<StartProxy>) -> Result<(), String>
             None => (None, shutdown),
         };
         let mut port = serve(config, started, 0, &local, (&shutdown, &proxy_monitor)).await?;
+        // Without a shutdown, `serve` has returned because the broker asked for a restart, for example to truncate a
+        // slave's log.
         while !shutdown.is_requested() {
             let config = load(&arguments.options, StoreAccess::Read)?;
             port = serve(

@@ -48,15 +48,15 @@ impl Broker {
 
         let is_healthy = problems.problems.is_empty();
         self.has_worked.fetch_or(is_healthy, Ordering::Relaxed);
-        // A broker that waits for the other members to start must stay ready, even if their absence causes further
-        // problems.
+        // If there is a problem but the broker is still ready, it is waiting for the other members to start: see
+        // `impact_of_absent_members`. Their absence can cause further problems, which must not make it unready either.
         let waits_for_others = !is_healthy && problems.is_ready();
         self.check_essential_parts(
             &mut problems,
             if waits_for_others { Degraded } else { NotReady },
         );
-        let sickness = self.replication.machine_fault();
-        problems.extend(sickness.map(|sickness| self.replication.describe_fault(sickness)));
+        let fault = self.replication.machine_fault();
+        problems.extend(fault.map(|fault| self.replication.describe_fault(fault)));
         if let Some(node_problems) = self.node_problems.get() {
             problems.extend(node_problems.borrow().problems.clone());
         }
@@ -77,6 +77,7 @@ impl Broker {
         fields
     }
 
+    /// Checks the components that all clients need, and adds their problems with `impact`.
     fn check_essential_parts(&self, problems: &mut ProblemList, impact: Impact) {
         let config = self.config.to_arc();
         let duplicate_broker = self
@@ -106,6 +107,7 @@ impl Broker {
 
     /// Checks the components whose failure affects only some clients.
     fn check_nonessential_parts(&self, problems: &mut ProblemList) {
+        // Warnings about records that recovery found missing at the start or the end of the log.
         let losses = log_losses(&self.store);
         let unreadable_part = self.replication.repair_problem.lock().clone();
         for (kind, reason) in [
@@ -138,6 +140,7 @@ impl Broker {
         }
     }
 
+    /// Adds warnings about conditions that do not stop the broker from serving.
     fn check_risks(&self, problems: &mut ProblemList) {
         for warning in self.filters.mismatch_warnings() {
             problems.add(Warning, Kind::Filters, Some(warning));
@@ -152,6 +155,7 @@ impl Broker {
     /// Why this broker cannot store messages: from producers or, on a slave, from its master. `None` if it can.
     pub(crate) fn write_problem(&self) -> Option<Problem> {
         let config = self.config.get();
+        // The store's write gate refuses appends while it is closed. `shut()` returns the cause.
         let gate = self.store.log_store().gate();
         let effect = if config.is_slave() {
             "copying has stopped"
@@ -174,6 +178,7 @@ impl Broker {
         }
         if let Err(error) = gate.check() {
             return match gate.shut() {
+                // Too few replicas are in sync.
                 Some((Shut::FewCopies, why)) => refused(self.impact_of_absent_members(), &why),
                 Some((_, why)) => refused(NotReady, &why),
                 None => refused(NotReady, &error),
@@ -205,7 +210,8 @@ impl Broker {
         if let Some(reason) = self.role.election_problem.lock().clone() {
             return Some(Problem::new(NotReady, Kind::Elections, reason));
         }
-        // The first election of a new set needs only broker 0, so absent members are no excuse.
+        // A new set (no epoch yet) needs only broker 0 for its first election. So a missing role there is a real
+        // failure, and not a wait for other members.
         let epochs = self.store.log_store().epochs();
         let is_new = epochs.is_none_or(|part| part.newest_seen == 0);
         let impact = if is_new {

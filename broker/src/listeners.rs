@@ -63,6 +63,7 @@ impl Listeners {
         config.addrs = self.addrs;
         let defaults = Limits::default();
         config.limits = Limits {
+            // Cap incomplete incoming frames and unsent answers at a quarter of the available memory each.
             begun_bytes_all: memory::at_most(defaults.begun_bytes_all, 4),
             outbox_bytes_all: memory::at_most(defaults.outbox_bytes_all, 4),
             connections: keys.max_connections,
@@ -99,7 +100,9 @@ pub(crate) async fn identity(
             "brokerIP1: the host \"{host}\" has no address; set it to one that clients reach"
         ))
     })?;
-    // Clients on other machines connect to the address in a message's id.
+    // Choose the IP address for message ids, to which clients on other machines connect. If the host is a name that
+    // resolves to loopback only on this machine, use the bound address, or else the interface that leads to the name
+    // servers.
     let store_ip = match keys.bind_ip() {
         _ if !resolved.ip().is_loopback() || !is_loopback_alias(&address).await => resolved.ip(),
         Ok(ip) if !ip.is_unspecified() => ip,

@@ -84,6 +84,7 @@ fn register_ports(running: &Running) -> Vec<Arc<LocalServer>> {
 /// `trustedProxies` treats an in-process proxy like a separate one.
 fn source_ip(advertised: IpAddr) -> IpAddr {
     let is_ipv4_loopback = advertised.is_ipv4() && advertised.is_loopback();
+    // Binding a socket succeeds only if the advertised address belongs to this machine.
     if !is_ipv4_loopback && reserve(SocketAddr::new(advertised, 0)).is_ok() {
         advertised
     } else {

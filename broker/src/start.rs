@@ -93,6 +93,8 @@ impl Broker {
         Box::pin(Self::open(config, port, environment, progress))
     }
 
+    /// The startup sequence: validates the configuration, recovers the store, builds the services, starts to serve, and
+    /// registers with the name servers.
     async fn open(
         config: Config<BrokerConfig>,
         port: u16,
@@ -110,6 +112,7 @@ impl Broker {
         let keys = config.to_arc();
         let delay_levels = DelayLevels::parse(&keys.store.message_delay_level)
             .map_err(|error| StartError::Setting(format!("messageDelayLevel: {error}")))?;
+        // Serve metrics first, so that the progress of a long recovery is visible.
         let starting = Arc::new(Starting::default());
         let monitoring = metrics::monitor(&keys, starting.clone())
             .map_err(|error| StartError::Setting(error.to_string()))?;
@@ -121,6 +124,7 @@ impl Broker {
         let timings = environment.timings;
         let node_problems = environment.node_problems.clone();
         let now_ms = clock.now_ms();
+        // Recover the store and rebuild the metadata tables.
         let opener_keys = keys.clone();
         let opened = tokio::task::spawn_blocking(move || {
             let mut opener = Opener {
@@ -139,8 +143,9 @@ impl Broker {
         let users_lock = ha::UsersFolderLock::acquire(&keys)?;
         let access = access::open(&keys, clock.clone())?;
 
+        // Choose the addresses and build the services.
         let listeners = Listeners::bind(&keys, port)?;
-        let (ha_port, slaves_port) = ha::port::listen(&keys, listeners.port);
+        let (ha_port, replication_listener) = ha::port::listen(&keys, listeners.port);
         let identity = identity(&keys, listeners.port, ha_port).await?;
         let parts = Parts {
             client: client_of(&keys)?,
@@ -165,17 +170,23 @@ impl Broker {
         let latencies = monitoring.is_some().then(Arc::<Latencies>::default);
         let peers = RemotePeers(broker.client.clone());
         let mut attachment_check = AttachmentCheck::new(broker.filters.clone(), peers);
+        // Before serving, find out whether the cluster has a catalog, whether other masters apply consumer filters that
+        // this broker lacks, and whether another broker has replaced this master.
         let ((), _, other_master) = tokio::join!(
             broker.catalog.probe(),
             attachment_check.compare(),
             broker.replication.other_master()
         );
+        // Another broker on this machine may hold one of these ports as its replication port. Ask it to release the
+        // port.
         for addr in &listeners.addrs {
             ha::port::request_release(*addr).await;
         }
-        let starting = broker.clone();
+        let journal_broker = broker.clone();
         // Write the pending metadata before serving. On failure, the periodic journal task reports and retries it.
-        let _ = tokio::task::spawn_blocking(move || starting.replication.maintain_journal()).await;
+        let _ = tokio::task::spawn_blocking(move || journal_broker.replication.maintain_journal())
+            .await;
+        // Accept clients, and start replication and the background tasks.
         let server = listeners.serve(&broker, &keys, latencies.clone())?;
         let stop_on_drop = StopOnDrop(broker.clone());
         if broker.config.get().is_slave() {
@@ -184,12 +195,13 @@ impl Broker {
         broker
             .tasks
             .spawn(broker.replication.clone().run_role_loop());
+        // A replaced master refuses sends while it waits for its successor to make it a slave.
         if let Some(other) = other_master {
             broker.replication.wait_for_demotion(&other).await;
         }
         broker.registration.changed();
         broker.start_tasks(attachment_check);
-        match slaves_port {
+        match replication_listener {
             Ok(listener) => {
                 _ = broker
                     .tasks
@@ -210,6 +222,7 @@ impl Broker {
             .wait_for_discovery(registered)
             .await;
         if let (Some(monitoring), Some(latencies)) = (&monitoring, latencies) {
+            // Switch the monitoring endpoint from the startup progress to the running broker.
             monitoring.show(Served::new(&broker, latencies));
         }
         Ok(Running {
@@ -246,12 +259,16 @@ impl Running {
     /// Unregisters, stops accepting, finishes what is in flight, flushes and saves.
     pub async fn stop(self) -> Result<(), StoreError> {
         let broker = self.broker;
+        // An elected master first hands over, and serves its clients until they have the new route. An internal restart
+        // skips this.
         if !broker.start_again.is_cancelled() {
             broker.replication.drain_clients().await;
         }
+        // A slave notifies its master, so that sends stop waiting for it.
         broker.replication.leave_master().await;
         broker.stopping.cancel();
         broker.waiting.stop_delivery();
+        // Withdraw from elections and routes, answer the long polls, and drain the connections.
         broker.replication.leave_set().await;
         broker.registrar.unregister().await;
         broker.pulls.release_pulls();
@@ -265,13 +282,16 @@ impl Running {
                 "connections were closed before all their requests were answered; producers may send stored messages again"
             );
         }
-        let last = broker.clone();
+        let journal_broker = broker.clone();
         // Persist the last offset commits. If this fails, consumers get their last messages again.
-        let _ =
-            tokio::task::spawn_blocking(move || last.log.journal.writer()?.write_buffered()).await;
+        let _ = tokio::task::spawn_blocking(move || {
+            journal_broker.log.journal.writer()?.write_buffered()
+        })
+        .await;
         broker.slaves.finish(broker.log.end()).await;
         broker.tasks.close();
         broker.tasks.wait().await;
+        // Write the metadata tables to their files, and close the store.
         let root = broker.config.get().store.store_path_root_dir.clone();
         let closed = tokio::task::spawn_blocking(move || {
             let _ = broker.replication.maintain_journal();

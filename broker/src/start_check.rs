@@ -37,10 +37,12 @@ pub(crate) async fn check(config: &Config<BrokerConfig>) -> Result<(), StartErro
     refuse_dledger(&keys)?;
     let mut logs = store.commit_log_paths();
     logs.extend(store.read_only_commit_log_store_paths.clone());
+    // Consume queues without any commit log file mean that the log is lost, or its path is wrong.
     if has_file(&root.join("consumequeue")) && !logs.iter().any(|folder| has_file(folder)) {
         return Err(StoreError::missing_log(logs.first().unwrap_or(root)).into());
     }
     check_tables(&root.join("config"))?;
+    // With access control on and no ACL file, the broker must be able to create that file.
     if let (true, false, Some(folder)) = (
         keys.broker.acl_enable,
         keys.acl_file.exists(),

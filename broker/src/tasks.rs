@@ -97,6 +97,7 @@ impl Broker {
 
 /// Periodically advances the offset up to which the log may be deleted, and does the journal's pending work.
 async fn maintain_journal(broker: Arc<Broker>) {
+    // Keeps log files from being deleted until their messages are in the archive (tiered storage).
     let mut archive_hold = RetentionHold::new(broker.archiver.clone());
     let mut ticks = tokio::time::interval(JOURNAL_TICK);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -109,9 +110,11 @@ async fn maintain_journal(broker: Arc<Broker>) {
         // A slave gets the cluster-wide settings through the journal. Refresh them first, since they determine what
         // retention may delete.
         broker.catalog.keys.refresh();
+        // The argument says whether this broker expects its metadata tables from a master's journal.
         archive_hold
             .advance(broker.config.get().is_slave() && broker.master.writes_journal())
             .await;
+        // Pending delayed, timed and uncommitted messages hold log files back too.
         broker.waiting.advance_retention();
         if broker.has_journal_work() {
             let replication = broker.replication.clone();
@@ -206,6 +209,7 @@ async fn watch_slaves(broker: Arc<Broker>) {
     let mut hides_messages = broker.store.hides_messages();
     loop {
         let max_lag = broker.config.get().store.ha_max_time_slave_not_catchup;
+        // Check several times within the allowed lag, and no later than when the master's lease expires.
         let period = Duration::from_millis((max_lag / 8).min(500));
         tokio::select! {
             biased;
@@ -215,6 +219,7 @@ async fn watch_slaves(broker: Arc<Broker>) {
         broker.slaves.refresh(&broker.config.get());
         broker.replication.report_in_sync_change();
         broker.update_has_worked();
+        // The hidden messages have just become visible.
         if std::mem::replace(&mut hides_messages, broker.store.hides_messages()) && !hides_messages
         {
             broker.pulls.release_pulls();
@@ -223,6 +228,7 @@ async fn watch_slaves(broker: Arc<Broker>) {
         // If this fails, the next round tries again.
         let _ = in_thread(move || {
             if !hides_messages {
+                // Clear the persisted high watermark, so that the next start does not hide these messages again.
                 broker.store.log_store().forget_shown()?;
             }
             broker.replication.check_restore_timeout()?;

@@ -162,6 +162,7 @@ pub(crate) trait Peers: Send + Sync {
         is_first_contact: bool,
     ) -> Call<TopicReaders>;
 
+    /// A group's consumed offsets in a topic at another broker.
     fn progress(&self, broker: Target<'_>, reader: &TopicReader) -> Call<ConsumeStats>;
 
     fn has_topic(&self, broker: Target<'_>, topic: &str) -> Call<bool>;
@@ -227,17 +228,20 @@ pub(crate) struct ReportExtras {
 /// A name server's answer to a heartbeat.
 pub(crate) struct ReportAnswer {
     pub(crate) header: ReportMemberResponse<'static>,
-    /// Present only if the name server is the Raft leader.
+    /// The members of the set that the name server finds unhealthy. Present only if it is the Raft leader.
     pub(crate) verdict: Option<UnhealthyMembers>,
 }
 
 /// The optional fields of a registration.
 #[derive(Clone, Copy)]
 pub(crate) struct RegistrationExtras<'a> {
+    /// A hash that identifies this broker's machine and store folder.
     pub(crate) fingerprint: &'a str,
     /// The epoch in which this broker was elected master.
     pub(crate) master_epoch: Option<i64>,
+    /// `masterAddress`: a load balancer that always leads to the elected master.
     pub(crate) master_address: Option<&'a str>,
     pub(crate) allows_anonymous: bool,
+    /// `remotingAccessAddr`: where remoting clients reach this set's proxies.
     pub(crate) access_address: Option<&'a str>,
 }

@@ -55,6 +55,7 @@ impl SetLookup<'_> {
                 return Some(sets);
             }
         }
+        // A broker without name servers is standalone, so there are no other sets.
         servers.is_empty().then(Sets::new)
     }
 

@@ -67,11 +67,13 @@ impl FilterServerRegistry {
     /// fails.
     pub(crate) fn runner(&self, affinity: usize) -> Option<Connection> {
         let entries = self.entries.lock();
+        // Rotate the list so that it starts at `affinity`.
         let (before, from) = entries.split_at(affinity.checked_rem(entries.len())?);
         let runners = from
             .iter()
             .chain(before)
             .filter(|entry| entry.runs_deployed);
+        // `None` sorts first, so this takes the first runner without a recent failure, or else the oldest failure.
         let best = runners.min_by_key(|entry| {
             entry
                 .last_failure

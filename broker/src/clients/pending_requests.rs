@@ -61,9 +61,10 @@ impl PendingRequests {
             return Ok(Admission(Some(shared)));
         }
         let admission = self.admit(selector.bytes, config)?;
+        // Before the map grows, remove the selectors that no request uses any more.
         if selectors.len() == selectors.capacity() {
             selectors.retain(|_, charge| charge.strong_count() > 0);
-            // Otherwise the next new selector might have to clean up again.
+            // Leave as many free slots as used ones, so that this sweep stays rare.
             let in_use = selectors.len();
             selectors.reserve(in_use);
         }

@@ -136,7 +136,7 @@ struct Tables {
     /// because a client may send a request before its first heartbeat.
     requesters: HashMap<Arc<str>, Connection>,
     requester_by_connection: HashMap<u64, Arc<str>>,
-    /// Connection → its groups.
+    /// Connection → its groups. Each `Charge` counts the membership's memory in `bytes` until it is dropped.
     groups_of: HashMap<u64, HashMap<String, Charge>>,
     /// The memory in use, limited by `maxSubscriptionBytes`.
     bytes: ByteCount,
@@ -182,11 +182,13 @@ impl ClientRegistry {
         let is_new = |group: &&String| {
             !group.is_empty() && joined.is_none_or(|joined| !joined.contains_key(*group))
         };
+        // Count the memory of new group memberships.
         let mut added: usize = producers
             .chain(consumers)
             .filter(is_new)
             .map(|group| member_bytes(group))
             .sum();
+        // Add the growth of each topic list and subscription. Only a higher `sub_version` replaces a subscription.
         for consumer in &data.consumer_data_set {
             let group = tables.consumers.get(&consumer.group_name);
             let listed = group.and_then(|group| group.topic_lists.get(&connection));
@@ -220,6 +222,7 @@ impl ClientRegistry {
         group.consume_type = data.consume_type;
         group.model = data.message_model;
         group.from_where = data.consume_from_where;
+        // Clients behind proxies are exempt, since one client may be connected through several proxies.
         changed.duplicate_id = !group.members.contains_key(&id)
             && !member.is_behind_proxy()
             && group.members.values().any(|other| {
@@ -235,6 +238,7 @@ impl ClientRegistry {
             .topic_lists
             .insert(id, bytes.charge(topic_list_bytes(data)));
 
+        // Add new subscriptions, and replace those for which the heartbeat has a higher version.
         let topics: HashSet<&String> = data
             .subscription_data_set
             .iter()
@@ -262,6 +266,7 @@ impl ClientRegistry {
                 }
             }
         }
+        // The latest heartbeat defines the group's topics, so drop those that it does not list.
         let before = group.subscriptions.len();
         group
             .subscriptions
@@ -279,19 +284,22 @@ impl ClientRegistry {
         let mut tables = self.tables.write();
         let id = member.connection.id();
         let client = member.client_id.clone();
-        let is_taken = tables.producer_clients.get(&client).is_some_and(|known| {
+        let is_held_by_other_account = tables.producer_clients.get(&client).is_some_and(|known| {
             !known.rights.is_same_account(&member.rights) && !known.connection.is_closed()
         });
-        let is_free = !tables.producer_clients.contains_key(&client);
+        let is_id_unclaimed = !tables.producer_clients.contains_key(&client);
         let members = tables.producers.entry(group.to_owned()).or_default();
-        let before = members
+        let previous_id = members
             .insert(id, member.clone())
             .map(|before| before.client_id);
-        let is_new = before.as_ref() != Some(&client);
-        if let Some(before) = before.filter(|_| is_new) {
-            tables.forget_producer_client(&before, id);
+        let is_new_id = previous_id.as_ref() != Some(&client);
+        // If the connection has changed its client id, release the previous id.
+        if let Some(previous_id) = previous_id.filter(|_| is_new_id) {
+            tables.forget_producer_client(&previous_id, id);
         }
-        if is_free || is_new && !is_taken {
+        // Route replies for this client id to this connection. A new member takes the id over, except from an open
+        // connection of another account.
+        if is_id_unclaimed || is_new_id && !is_held_by_other_account {
             tables.producer_clients.insert(client, member);
         }
         tables.join(group, id);
@@ -362,7 +370,7 @@ impl ClientRegistry {
         })
     }
 
-    /// Model and subscription of a topic, of a group that is online.
+    /// A group's message model and its subscription to `topic`, if it has one. `None` if the group is offline.
     pub fn subscription(
         &self,
         group: &str,
@@ -504,6 +512,7 @@ impl ClientRegistry {
     pub(crate) fn mismatch(&self, group: &str, topic: &str) -> Option<Mismatch> {
         let tables = self.tables.read();
         let members = tables.consumers.get(group)?.members.values();
+        // The distinct filters of the members. `None` stands for members that do not subscribe to the topic.
         let filters = BTreeSet::from_iter(members.map(|member| member.topic(topic)));
         if filters.iter().flatten().count() > 1 {
             Some(Mismatch::Filters)

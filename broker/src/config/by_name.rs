@@ -65,8 +65,10 @@ impl BrokerConfig {
         }
     }
 
+    /// The value of a key as text. `None` if the key is unknown or unset.
     pub(crate) fn value_of(&self, name: &str) -> Option<String> {
         let mut found = None;
+        // `show` visits every key with its value.
         self.show(&mut |key, value| {
             if key.name == name {
                 found = value;

@@ -13,12 +13,14 @@ pub(crate) fn list() -> String {
     let home = std::env::var("HOME").ok().filter(|home| home.len() > 1);
     let host = default_broker_name();
     let mut config = BrokerConfig::default();
+    // Compute the defaults that depend on other keys, with no key counting as set by the user.
     config.derive(&|_| false);
     let mut used =
         String::from("| key | default | at run time | what it does |\n|---|---|---|---|\n");
     let mut ignored =
         String::from("| key | what it does in RocketMQ | why it has no effect |\n|---|---|---|\n");
     let mut seen = HashSet::new();
+    // `show` visits every key with its value.
     config.show(&mut |key, value| {
         if !seen.insert(key.name) {
             return;

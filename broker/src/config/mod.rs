@@ -154,6 +154,8 @@ pub(crate) enum WhenAlone {
 }
 
 impl WhenAlone {
+    /// `Succeeds` if the broker is a `SYNC_MASTER` only by default: masters are elected, and the operator has not set
+    /// `brokerRole`.
     pub(crate) fn of(config: &Config<BrokerConfig>) -> Self {
         if config.get().store.enable_controller_mode && !config.is_given("brokerRole") {
             Self::Succeeds

@@ -25,7 +25,7 @@ minimq_common::config! {
 }
 
 impl BrokerConfig {
-    /// Refuses a key that asks for more copies than this broker would wait for.
+    /// Validates `masterAddress`, and refuses a key that asks for more copies than this broker would wait for.
     pub(crate) fn check_replica_keys(&self) -> Result<(), String> {
         if let Some(address) = &self.store.master_address {
             if !self.store.enable_controller_mode {
@@ -56,6 +56,7 @@ impl BrokerConfig {
         } else {
             keys.in_sync_replicas
         };
+        // Each key that is set needs a `SYNC_MASTER` whose `minInSyncReplicas` is at least `min_replicas`.
         for (key, is_set, min_replicas) in [
             ("allAckInSyncStateSet", keys.all_ack, 1),
             ("lockInStrictMode", keys.strict_locks, 1),

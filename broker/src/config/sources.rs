@@ -81,6 +81,7 @@ impl BrokerSources<'_> {
     /// A file cannot be read, or a value is wrong.
     pub fn load(&self, access: StoreAccess) -> Result<Config<BrokerConfig>, ConfigError> {
         let mut warnings = Vec::new();
+        // Read the sources outside the store first, since they say where the store is.
         let mut assignments = self.assignments(&mut warnings)?;
         let root = self.baseline(&assignments)?.store.store_path_root_dir;
         let mut ignored = IgnoredKeys::default();
@@ -90,6 +91,7 @@ impl BrokerSources<'_> {
         }
         assignments.sort_by_key(|assignment| assignment.layer);
 
+        // Drop the assignments that must not take effect.
         let baseline = self.baseline(&assignments)?;
         let mut rejected = Vec::new();
         assignments.retain(|assignment| {
@@ -99,6 +101,7 @@ impl BrokerSources<'_> {
         });
         rejected.extend(conflicts_with_altered_keys(&assignments));
 
+        // Merge the rest. Warn about each dropped or overridden value, unless the key ends up with that value anyway.
         let mut config = resolve(&self.user, assignments.iter(), warnings)?;
         for (RawSetting { key, value, origin }, reason) in rejected {
             if !config.get().has_value(&key, &value) {
@@ -109,10 +112,12 @@ impl BrokerSources<'_> {
                 });
             }
         }
+        // Choose the file in which run-time changes are saved.
         config.store_in(
             self.writable_file()
                 .unwrap_or_else(|| root.join(ALTERED_FILE)),
         );
+        // The list of ignored values is created only once, so do not derive it from an invalid configuration.
         if access == StoreAccess::Write && config.get().check().is_ok() {
             ignored.save_if_new(&root);
         }
@@ -179,6 +184,7 @@ impl BrokerSources<'_> {
     fn is_read_by_all_releases(&self, Assignment { layer, given }: &Assignment) -> bool {
         match layer {
             Layer::Preset | Layer::CommandLine | Layer::Fixed => true,
+            // In those releases, a preset overrides the file.
             Layer::File => self.presets.iter().all(|(key, _)| *key != given.key),
             Layer::FormerlyAltered | Layer::Altered => self.program == Program::Node,
             Layer::Environment => self.program == Program::Broker,
@@ -204,17 +210,21 @@ impl BrokerSources<'_> {
     ) -> Option<&'static str> {
         let RawSetting { key, value, .. } = &assignment.given;
         let is_altered = matches!(assignment.layer, Layer::Altered | Layer::FormerlyAltered);
-        // In a container, the advertised port is the host's, and the broker has to go on listening on its own.
+        // Never take these two keys from the store's file. A run-time `listenPort` is only the advertised port, such as
+        // a container's mapped port, and not the port to bind.
         if is_altered && ["listenPort", "storePathRootDir"].contains(&key.as_str()) {
             return Some("it has no effect in this file: give it at the start, or remove the line");
         }
         if self.is_read_by_all_releases(assignment) {
-            // A store that `minimq` created, with its list of ignored values, may now be run by `minimq node`.
+            // Apply it, unless it is an altered value that is already listed as ignored. That happens if `minimq` wrote
+            // the list and `minimq node` now runs the store.
             return (is_altered && ignored.contains(key, value)).then_some(upgrade::REASON);
         }
         if let Some(objection) = (self.objection)(key, value) {
             return Some(objection);
         }
+        // On the first start after an upgrade, list values that could lose messages, and altered keys that are specific
+        // to one machine, such as `brokerIP1`.
         if ignored.is_upgrade()
             && (upgrade::endangers_messages(baseline, key, value)
                 || is_altered && is_local_key(key))
@@ -226,6 +236,7 @@ impl BrokerSources<'_> {
 }
 
 impl Assignment {
+    /// Replaces an alias of the key by its declared name, so that assignments can be compared by key.
     fn new(layer: Layer, mut given: RawSetting) -> Self {
         if let Some(declared) = find_key::<BrokerConfig>(&given.key) {
             declared.name.clone_into(&mut given.key);

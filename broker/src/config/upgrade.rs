@@ -40,7 +40,7 @@ const LAYOUT_KEYS: [&str; 14] = [
 /// Whether setting `key` to `value` would change the store's layout, or reduce retention or durability, compared with
 /// `old`.
 pub(super) fn endangers_messages(old: &BrokerConfig, key: &str, value: &str) -> bool {
-    // An invalid value is not listed: startup fails with an error that names it.
+    // An unchanged value is harmless. So is an invalid one: startup fails with an error that names it.
     let Some(new) = old
         .with_value(key, value)
         .filter(|_| !old.has_value(key, value))
@@ -128,6 +128,7 @@ impl IgnoredKeys {
         let root = &config.store.store_path_root_dir;
         let mut ignored = Self::open(root).map_err(|error| error.to_string())?;
         let listed = ignored.pairs.len();
+        // Remove a pair if the request names its key and the configuration now has its value.
         ignored
             .pairs
             .retain(|(key, value)| requested.get(key).is_none() || !config.has_value(key, value));

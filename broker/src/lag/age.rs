@@ -28,17 +28,18 @@ pub(crate) fn read_ages(broker: &Broker, measurements: &mut [Measurement<'_>]) {
     let mut lagging = Vec::from_iter(measurements.iter_mut().filter(|lag| lag.messages > 0));
     lagging.sort_by_key(|lag| Reverse(lag.messages));
     let queues: usize = lagging.iter().map(|lag| lag.backlogs.len()).sum();
-    let share = MAX_QUEUES_READ.div_ceil(lagging.len().max(1));
+    let queues_per_lag = MAX_QUEUES_READ.div_ceil(lagging.len().max(1));
     for lag in lagging {
         if queues > MAX_QUEUES_READ {
             lag.backlogs
                 .sort_by_key(|backlog| Reverse(backlog.messages));
-            lag.backlogs.truncate(share);
+            lag.backlogs.truncate(queues_per_lag);
         }
         lag.age_ms = age_ms(broker, lag, deadline);
     }
 }
 
+/// The age of the oldest waiting message in any of the measurement's queues. `None` if it is unknown.
 fn age_ms(broker: &Broker, lag: &Measurement<'_>, deadline: Instant) -> Option<i64> {
     let ages = Vec::from_iter(lag.backlogs.iter().map(|backlog| {
         let offset =
@@ -47,6 +48,7 @@ fn age_ms(broker: &Broker, lag: &Measurement<'_>, deadline: Instant) -> Option<i
             return Some(0);
         }
         let stored_ms = store_time(broker, &lag.topic, backlog.queue_id, offset)?;
+        // At least 1, since 0 is reserved for "no message".
         Some(broker.clock.now_ms().saturating_sub(stored_ms).max(1))
     }));
     // An age of 0 means that no message is waiting. Report it only if every queue could be read.
@@ -66,11 +68,12 @@ fn first_matching_offset(broker: &Broker, lag: &Measurement<'_>, backlog: &Backl
     let Some(filter @ (PullFilter::Tags(_) | PullFilter::Sql(_))) = lag.filter.as_deref() else {
         return offset;
     };
-    let local = TieredQueue::of(&broker.store, topic, queue_id)
+    // Scan only the offsets that are on the local disk, not those in the archive (tiered storage).
+    let local_offsets = TieredQueue::of(&broker.store, topic, queue_id)
         .local()
         .start..backlog.end;
     let deadline = Instant::now() + SCAN_TIMEOUT;
-    while local.contains(&offset) && Instant::now() < deadline {
+    while local_offsets.contains(&offset) && Instant::now() < deadline {
         let request = GetRequest {
             topic,
             queue_id,
@@ -104,6 +107,7 @@ fn store_time(broker: &Broker, topic: &str, queue_id: i32, offset: i64) -> Optio
     let queue = store.queues().get(topic, queue_id);
     queue
         .and_then(|queue| queue.entry(offset).ok()?)
+        // A filler entry stands in for a message that the store does not have.
         .filter(|entry| !entry.is_filler())
         .and_then(|entry| store_time_at(store, entry.physical_offset))
         .or_else(|| {

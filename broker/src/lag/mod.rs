@@ -68,6 +68,7 @@ impl<'g> Measurement<'g> {
         backlogs.retain(|backlog| backlog.messages > 0);
         let online = broker.clients.subscription(group, &topic);
         let (flow, filter) = broker.lag_history.update(group, &topic, |series| {
+            // The history remembers the filter, so that it is still known while the group is offline.
             if let Some((_, subscription)) = &online {
                 series.filter = subscription.as_ref().and_then(|known| known.filter.clone());
             }

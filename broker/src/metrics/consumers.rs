@@ -33,11 +33,12 @@ struct QueueProgress {
 
 impl QueueProgress {
     fn lag(&self) -> i64 {
-        let pulled = (self.max - self.consumed).max(0);
+        let pull_mode_lag = (self.max - self.consumed).max(0);
         self.received
-            .map_or(pulled, |(in_flight, waiting)| in_flight + waiting)
+            .map_or(pull_mode_lag, |(in_flight, waiting)| in_flight + waiting)
     }
 
+    /// The number of messages that have not been handed to a consumer yet.
     fn ready(&self) -> i64 {
         self.received
             .map_or((self.max - self.pulled).max(0), |(_, waiting)| waiting)
@@ -171,7 +172,8 @@ fn losses(losses: &Losses, series: &mut Series<'_>) -> fmt::Result {
 }
 
 pub(super) fn write_metrics(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
-    // The master reports the same lag, and dashboards add up the series of all brokers.
+    // A slave reports nothing while it replicates: its master reports the same lag, and dashboards add up the series of
+    // all brokers.
     if broker.config.get().is_slave() && broker.write_problem().is_none() {
         return Ok(());
     }

@@ -117,6 +117,7 @@ fn write_delivered(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
                 family.add(labels_of(&key), sum)?;
             }
         }
+        // As in RocketMQ 5.x, delivered delayed messages count as consumed by a pseudo group.
         let delivered: u64 = broker.stats.sums(by_level).iter().map(|(_, sum)| sum).sum();
         if delivered > 0 {
             let key = format!("{}@{SCHEDULE_GROUP}", name::SCHEDULE_TOPIC);

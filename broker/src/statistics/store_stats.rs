@@ -105,12 +105,15 @@ fn local_day(now_ms: i64) -> i64 {
     (now_ms / 1000 + i64::from(offset)).div_euclid(86_400)
 }
 
+/// The fine bucket of a latency. Values below `STEPS` have a bucket each. Above that, each power of two is split into
+/// `STEPS` equal buckets.
 fn fine_bucket(micros: u64) -> usize {
     if micros < STEPS {
         return micros as usize;
     }
     let exponent = u64::from(micros.ilog2());
     let step = ((micros - (1 << exponent)) * STEPS) >> exponent;
+    // The smallest exponent here is 3, and its buckets start at index `STEPS`: hence the `- 2`.
     (((exponent - 2) * STEPS + step) as usize).min(FINE_BUCKETS - 1)
 }
 
@@ -171,7 +174,7 @@ impl StoreFigures {
         update_max(&self.get_longest_ms, time.as_millis() as i64);
     }
 
-    /// Takes a sample; called once a second.
+    /// Takes a sample; called once a second. `put` is the total number of messages stored so far.
     pub(super) fn tick(&self, now_ms: i64, put: u64) {
         let delivered = self.delivered.load(Ordering::Relaxed);
         let mut history = self.history.lock();
@@ -201,7 +204,8 @@ impl StoreFigures {
         }
     }
 
-    /// A rate over the last 10, 60 and 600 s; a window that is not full yet is empty.
+    /// The rates per second over the last 10, 60 and 600 s, separated by spaces. A window without enough samples yields
+    /// an empty string.
     pub fn rates(&self, rate: Rate) -> String {
         let count = |second: &Sample| match rate {
             Rate::Put => second.put,
