@@ -58,6 +58,7 @@ enum Blocked {
     WindowLoading(usize),
     /// Hash matches that must be verified against the log, as (message index, log offset).
     HashMatches(Vec<(usize, i64)>),
+    /// The commit log has no room yet. The ticket is for waiting until it has.
     NoRoom(RoomTicket),
 }
 
@@ -97,6 +98,7 @@ impl Dedup {
                     if appending.ignore_removed_window(index) {
                         continue;
                     }
+                    // Wake the background task that loads windows.
                     self.rebuild.round_requested.notify_one();
                     appending.refuse_loading_topics();
                 }
@@ -116,6 +118,7 @@ impl Dedup {
         appending.skipped
     }
 
+    /// Hashes each message, and links it to an earlier duplicate within `messages`, if there is one.
     fn candidates<'m>(
         &self,
         messages: &[AppendMessage<'m>],
@@ -129,6 +132,7 @@ impl Dedup {
                 let hash = identity.hash(&self.hasher);
                 let same_hash = last_with_hash.insert(hash, candidates.len());
                 let earlier = |index: &usize| candidates[*index].as_ref();
+                // Walk back through the earlier messages with this hash.
                 let original = std::iter::successors(same_hash, |index| earlier(index)?.same_hash)
                     .take(MAX_COMPARED)
                     .find(|index| {
@@ -157,7 +161,8 @@ impl Dedup {
             .map_err(|error| Refusal::from_append_error(&self.store, &error))
     }
 
-    /// A topic's window, if it has all messages that this master found in its log.
+    /// A topic's window, if it is loaded and indexes the log up to where it ended when this broker became master. Later
+    /// messages are indexed as they are appended.
     pub(super) fn complete_window<'w>(
         &self,
         windows: &'w Windows,
@@ -192,11 +197,14 @@ impl Appending<'_, '_> {
         let mut windows = dedup.windows.lock();
         if let Err(refusal) = dedup.check_is_master() {
             self.refuse(&refusal, |_| true);
+            // Fill in placeholder outcomes. The real reason is in `skipped`.
             self.outcomes
                 .resize(self.messages.len(), Err(AppendError::BatchRefused));
             return Ok(());
         }
         self.look_up(&windows, run.clone())?;
+        // Collect the new messages. `joins_previous` ties a batch together, and is recomputed because the batch's first
+        // message may have been skipped.
         let mut new = Vec::with_capacity(run.len());
         for send in send_ranges(self.messages, run.clone()) {
             let indexes = send.filter(|index| self.is_new(*index));
@@ -206,6 +214,7 @@ impl Appending<'_, '_> {
             }));
         }
         let mut stored = Vec::with_capacity(new.len());
+        // Append without waking the dispatch and flush threads. The caller does that later.
         let appended = dedup.store.log_store().append_untold(&new, &mut stored);
         self.record_outcomes(&mut windows, run, stored);
         match appended {
@@ -241,7 +250,8 @@ impl Appending<'_, '_> {
         rest.start..repeating.map_or(rest.end, |send| send.start)
     }
 
-    /// Succeeds if nothing in the windows remains to be compared.
+    /// Looks up the hash of each new message in its window. Succeeds only if no match is left to verify against the
+    /// log.
     fn look_up(&self, windows: &Windows, run: Range<usize>) -> Result<(), Blocked> {
         let mut searches = Vec::with_capacity(run.len());
         for index in run.filter(|index| self.is_new(*index)) {
@@ -318,10 +328,12 @@ impl Appending<'_, '_> {
     ) {
         let mut stored = stored.into_iter();
         for send in send_ranges(self.messages, run) {
+            // The store stopped before this send, for lack of room. The next step retries it.
             if stored.len() == 0 && send.clone().any(|index| self.is_new(index)) {
                 return;
             }
             for index in send.clone() {
+                // A duplicate within one batch shares the result of its original.
                 let original = self.candidates[index]
                     .as_ref()
                     .and_then(|candidate| candidate.duplicate_of);
@@ -333,8 +345,10 @@ impl Appending<'_, '_> {
                 let outcome = match (skip, original) {
                     (Some(Skip::Repeat(first)), _) => Ok(first.position),
                     (None, None) => stored.next().unwrap_or(Err(AppendError::Closed)),
+                    // The message was refused, or its original in the batch has failed.
                     _ => Err(AppendError::BatchRefused),
                 };
+                // Index a newly stored message, or count a duplicate.
                 if let (Ok(position), Some(candidate)) = (&outcome, &self.candidates[index]) {
                     let topic = candidate.identity.topic;
                     if skip.is_none() {

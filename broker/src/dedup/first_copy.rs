@@ -29,12 +29,14 @@ pub(crate) struct FirstCopy {
 }
 
 impl Dedup {
+    /// Builds the `FirstCopy` of a message that is stored at `position`.
     pub(super) fn first_copy(
         &self,
         message: &AppendMessage<'_>,
         position: AppendResult,
     ) -> FirstCopy {
         let properties = Properties::from_bytes(message.properties);
+        // A delayed, timed or half message is stored in a system topic. Its sender is told the destination queue.
         let destination =
             real_queue(properties).filter(|_| WAITING_TOPICS.contains(&message.topic));
         let (topic, queue_id) = destination.unwrap_or((message.topic, message.queue_id));
@@ -74,7 +76,9 @@ impl Dedup {
         if !is_commit(&first) {
             return Ok(Some(self.first_copy(&first, append_result_of(&record))));
         }
-        // The sender needs the offsets of a half message, but it is the commit that has to be durable.
+        // The record is a committed transactional message. Answer with the id and queue offset of its half (prepared)
+        // message, which the sender needs to end the transaction. Keep the commit's log position, since the answer
+        // waits until the commit is durable.
         let half = self.record_at(record.prepared_transaction_offset());
         Ok(half
             .filter(|half| half.topic() == TRANS_HALF_TOPIC)
@@ -118,7 +122,8 @@ impl Dedup {
             && !self.log.is_gone(record)
     }
 
-    /// Whether a message was recalled, or may have been.
+    /// Whether a timed message was recalled (cancelled) by its producer. If that cannot be determined, it counts as
+    /// recalled, so that the new send is stored.
     fn may_be_recalled(
         &self,
         record: &MessageView,

@@ -108,8 +108,10 @@ impl<'m> Identity<'m> {
     /// `None` for a message that is never deduplicated: a message without an id, a copy made by the broker, or a
     /// consumer's retry.
     pub(super) fn of(message: &AppendMessage<'m>) -> Option<Self> {
+        // Records that are flagged as prepared or rolled back get no consume queue entry.
         let is_in_queue =
             [TRANSACTION_NONE, TRANSACTION_COMMIT].contains(&transaction(message.sys_flag));
+        // The broker uses `prepared_transaction_offset` to link its own copies to their originals.
         let is_copy = message.prepared_transaction_offset != 0 && !is_commit(message);
         if is_copy || message.reconsume_times > 0 || !is_in_queue {
             return None;
@@ -130,6 +132,7 @@ impl<'m> Identity<'m> {
                 } else if is(BATCH_INDEX) {
                     batch_index = Some(value);
                 } else if is(property::RETRY_TOPIC) || is(property::ORIGIN_MESSAGE_ID) {
+                    // Only retries and dead letters have these properties.
                     return None;
                 }
             }

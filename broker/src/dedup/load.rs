@@ -25,16 +25,16 @@ impl Dedup {
     pub(super) fn start_loads(&self, topics: &BTreeSet<String>) -> Vec<WindowLoad> {
         let now_ms = self.clock.now_ms();
         let windows = self.windows.lock();
-        let end = windows.indexed_below;
+        let indexed_end = windows.indexed_below;
         let window_starts_ms: BTreeMap<String, i64> = topics
             .iter()
             .filter_map(|topic| Some((topic.clone(), now_ms - windows.get(topic)?.length_ms)))
             .collect();
         drop(windows);
-        // Records that the slaves have not confirmed are in no consume queue yet, and are the most likely to be sent
-        // again.
-        let end_offset = self.store.dispatcher().position().get().min(end);
-        let scanned = self.scan(end_offset..end, |identity, record| {
+        // Scan the undispatched tail directly in the log. Records that the slaves have not confirmed are in no consume
+        // queue yet, and are the most likely to be sent again.
+        let end_offset = self.store.dispatcher().position().get().min(indexed_end);
+        let scanned = self.scan(end_offset..indexed_end, |identity, record| {
             if topics.contains(identity.topic) {
                 self.windows
                     .lock()
@@ -58,6 +58,7 @@ impl Dedup {
                 Err(error) => self.record_gap(window_starts_ms.keys(), &error),
             }
         };
+        // One scan for each topic's own queues, and a shared scan for the system queues.
         for (topic, start_ms) in &window_starts_ms {
             start_load(&[topic], [(topic.clone(), *start_ms)].into());
         }
@@ -65,6 +66,8 @@ impl Dedup {
         loads
     }
 
+    /// Marks a topic's window as loaded. If old log files were deleted, the window is complete only from the oldest
+    /// remaining record on.
     pub(super) fn finish_loading(&self, topic: &str) {
         let mut log_start_ms = 0;
         if self.store.log().min_offset().get() > 0 {
@@ -109,6 +112,7 @@ impl WindowLoad {
             };
             let stored_ms = Some(record.store_timestamp());
             newest_ms = newest_ms.max(stored_ms);
+            // The rest of this queue is older than every window.
             if stored_ms < earliest_ms {
                 self.queues.close(queue);
             }
@@ -131,6 +135,7 @@ impl WindowLoad {
             let mut windows = dedup.windows.lock();
             if record.store_timestamp() >= *start_ms {
                 if !windows.push_oldest(identity.topic, entry) {
+                    // The window is full, so stop loading it.
                     self.window_starts_ms.remove(identity.topic);
                 }
             } else if let Some(window) = windows.get_mut(identity.topic) {

@@ -46,6 +46,7 @@ impl Cursor {
             let end = self.read_from;
             self.read_from = self.queue.min_offset().max(end - ENTRIES_AT_ONCE);
             let entries = store.reader().entries(&self.queue, self.read_from..end)?;
+            // Filler entries stand in for messages that the store does not have.
             let message_entries = (self.read_from..)
                 .zip(entries)
                 .filter(|(_, entry)| !entry.is_filler());
@@ -91,6 +92,7 @@ impl NewestFirst {
             .collect();
         let found = intact_records(store, &locations)?.into_iter().rev();
         let records = found.zip(chunk).filter_map(|(found, (location, index))| {
+            // Verify that this is the record which the queue entry stands for.
             let record = store.reader().checked_record(
                 &self.cursors[index].queue,
                 location.queue_offset,

@@ -85,15 +85,19 @@ impl Dedup {
             tokio::select! {
                 biased;
                 () = stopping.cancelled() => return,
+                // Forget the version, so that the next round rereads the topics.
                 () = self.rebuild.round_requested.notified() => known_version = None,
+                // Do not sleep while a window is loading.
                 () = std::future::ready(()), if !loads.is_empty() => {}
                 () = sleep(TICK) => {}
             }
         }
     }
 
-    /// Each load reads one chunk in a round, so a small window does not wait for a large one. Returns the loads that go on.
+    /// One round of maintenance. Each load reads only one chunk, so a small window does not wait for a large one.
+    /// Returns the unfinished loads.
     fn round(&self, have_topics_changed: bool, mut loads: Vec<WindowLoad>) -> Vec<WindowLoad> {
+        // Apply the current settings, and expire old entries.
         if have_topics_changed {
             let topics = &self.log.tables().topics;
             let names = topics.names_with(|extras| window_ms(extras).is_some());
@@ -111,6 +115,7 @@ impl Dedup {
         self.windows
             .lock()
             .expire(self.clock.now_ms(), self.store.log().min_offset().get());
+        // Bring the existing windows up to date, and start to load the new ones.
         let loading = self.rebuild.loading_topics();
         let new = self
             .windows
@@ -123,6 +128,7 @@ impl Dedup {
             self.rebuild.loading.lock().extend(started);
             loads.extend(self.start_loads(&new));
         }
+        // Advance the loads. A topic is finished when no remaining load includes it.
         loads.retain_mut(|load| load.advance(self));
         let mut finished = self.rebuild.loading_topics();
         for topic in loads.iter().flat_map(WindowLoad::topics) {
@@ -138,11 +144,13 @@ impl Dedup {
     /// Brings all but the `new` windows to the end of the log.
     fn follow_log(&self, new: &BTreeSet<String>) {
         let end = self.log.end();
+        // A master that must first copy the end of its log back from its slaves is treated like a slave.
         let is_master = self.check_is_master().is_ok() && !self.log.must_restore();
         let windows = self.windows.lock();
         let from = windows.indexed_below;
         let has_existing_windows = windows.iter().any(|(topic, _)| !new.contains(topic));
         drop(windows);
+        // Once a master has indexed the log that it had when it became master, the send path indexes the rest.
         let is_indexed_by_sends = is_master && from >= self.slaves.end_at_start();
         if has_existing_windows && !is_indexed_by_sends {
             let scanned = self.scan(from..end, |identity, record| {

@@ -146,6 +146,7 @@ impl Window {
                 .make_contiguous()
                 .sort_by_key(|entry| entry.log_offset);
         }
+        // Resizing rebuilds the hash chains, which `push_oldest` does not maintain.
         self.resize(self.capacity());
         self.is_loaded = true;
     }
@@ -167,19 +168,21 @@ impl Window {
         }
     }
 
-    /// Keeps the newest entries that fit.
+    /// Sets the capacity, keeps the newest entries that fit, and rebuilds the hash table.
     pub(super) fn resize(&mut self, capacity: usize) {
         while self.len() > capacity {
             self.evict_oldest();
         }
         self.entries.shrink_to(capacity);
         self.entries.reserve_exact(capacity - self.len());
+        // The number before `first` is outside the ring, and so marks an empty bucket.
         self.buckets = vec![self.first.wrapping_sub(1); capacity];
         for index in 0..self.len() {
             self.link(index);
         }
     }
 
+    /// Makes the entry at `index` the head of its bucket's chain.
     fn link(&mut self, index: usize) {
         let bucket = self.bucket_of(self.entries[index].hash);
         let number = self.first.wrapping_add(index as u32);
