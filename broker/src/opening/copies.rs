@@ -1,6 +1,9 @@
 //! Repairs corruption in the commit log at startup, before any consumer can skip the affected messages. Intact bytes
 //! are fetched from the other members of the broker set (a master and its slaves), and written over the corrupt ranges
 //! as patches. The journal is the sequence of metadata records in the log; a gap is an unreadable journal record.
+//!
+//! The store lists its corrupt ranges in `damage()`. A range is "undecided" until it is repaired or given up. Consumers
+//! skip the messages of a range that was given up. `LostEnd` is a corrupt tail that recovery has truncated.
 
 use std::cell::LazyCell;
 use std::ops::Range;
@@ -31,6 +34,7 @@ impl Opener<'_> {
             members.copy_of(&range).await
         };
         let mut copy = Handle::current().block_on(search)?;
+        // Keep only the leading valid records of the copy, if there are any.
         let len @ 1.. = internal::intact_len(&copy.patch.bytes, at, log.file_size()) else {
             return None;
         };
@@ -44,6 +48,7 @@ impl Opener<'_> {
     pub(super) fn repair_from_members(&mut self, mut opened: Opened) -> Result<Opened, StartError> {
         loop {
             let gaps = opened.journal.gaps();
+            // Repair the listed ranges first, and remember which of them get a patch.
             let mut patches = self.patches_for_log(&opened)?;
             let mut patched = opened.damage().undecided();
             patched.retain(|part| {
@@ -51,6 +56,7 @@ impl Opener<'_> {
                     .iter()
                     .any(|patch| part.log_range().contains(&patch.at))
             });
+            // Turn to the journal's gaps only when no listed range can be patched.
             let is_for_journal = patches.is_empty();
             if is_for_journal {
                 patches = self.patches_for_journal(&opened);
@@ -59,16 +65,19 @@ impl Opener<'_> {
                 return Ok(opened);
             }
             opened = self.reopen_with(opened, &patches)?;
+            // Stop if the patches have not changed the gaps, or this would loop forever.
             if is_for_journal && opened.journal.gaps() == gaps {
                 return Ok(opened);
             }
-            let mut unchanged = opened.damage().undecided();
-            unchanged.retain(|part| {
+            // A range that is still corrupt after its patch fails the start, unless `skipDamagedRecords` allows giving
+            // it up.
+            let mut still_corrupt = opened.damage().undecided();
+            still_corrupt.retain(|part| {
                 patched
                     .iter()
                     .any(|before| before.log_range() == part.log_range())
             });
-            for part in unchanged {
+            for part in still_corrupt {
                 if !self.keys.store.skip_damaged_records {
                     opened.close()?;
                     return Err(StartError::Setting(format!(
@@ -82,8 +91,11 @@ impl Opener<'_> {
         }
     }
 
+    /// Fetches patches for the undecided ranges, until `MAX_REPAIR_LEN` bytes are reached. A master gives up the ranges
+    /// that no member can supply.
     fn patches_for_log(&self, opened: &Opened) -> Result<Vec<Patch>, StoreError> {
         let mut parts = opened.damage().undecided();
+        // A truncated tail needs no patch if replication will restore it.
         parts.retain(|part| part.state != DamageState::LostEnd || !self.replicates_end());
         let mut members = LazyCell::new(|| self.members(&opened.store));
         let mut patches = Vec::new();
@@ -156,8 +168,9 @@ impl Opener<'_> {
         self.store_config.role == StoreRole::Slave || self.keys.waits_indefinitely_for_restore()
     }
 
-    /// If recovery has truncated a corrupt tail that replication will restore, replaces the corruption entry by marking
-    /// the log as not intact. The broker set must know that this broker lacks messages.
+    /// If recovery has truncated a corrupt tail that replication will restore, removes that tail from the list of
+    /// corrupt ranges. Clears the log's `intact` flag instead, so that the broker set knows that this broker may lack
+    /// messages.
     pub(super) fn leave_end_to_replication(&self, opened: &Opened) -> Result<(), StoreError> {
         if let Some(lost) = opened.damage().lost_end()
             && self.replicates_end()

@@ -60,25 +60,29 @@ impl Opener<'_> {
         let keys = self.keys;
         let journal = &opened.journal;
         let gaps = opened.journal.gaps();
-        let may_follow = keys.is_slave() || keys.store.enable_controller_mode;
-        // An unaccepted journal gap has a more helpful error, below, which takes precedence over this one.
+        let may_become_slave = keys.is_slave() || keys.store.enable_controller_mode;
+        // Handle corrupt messages that still await a repair. Skip this if the journal also has gaps that no operator
+        // has accepted, since their error below is more helpful.
         if let Some(part) = opened.damage().first_unrepaired()
             && (gaps.is_empty() || journal.log().are_accepted(&gaps))
         {
-            if !may_follow {
+            if !may_become_slave {
                 opened.close()?;
                 return Err(StartError::Setting(awaiting_repair_message(&part)));
             }
             tracing::error!("{}", awaiting_repair_message(&part));
         }
         if gaps.is_empty() {
+            // The journal is complete. Import the table files in `config/` that someone else has written.
             import_files(journal, keys, self.environment.clock.now_ms())?;
         } else if journal.log().are_accepted(&gaps) {
+            // An operator has accepted the loss, so rebuild the tables from what is left.
             for line in opened.salvage()? {
                 tracing::error!("{line}");
             }
             unlisted::assume_archived(keys, &opened.store, journal.tables());
-        } else if may_follow && gap_from_later_release(&gaps).is_none() {
+        } else if may_become_slave && gap_from_later_release(&gaps).is_none() {
+            // Start anyway: another member may supply the records later.
             tracing::error!("{}", gaps[0].operator_message());
         } else {
             let refusal = self.gap_error(&opened);
@@ -102,6 +106,7 @@ impl Opener<'_> {
         self.repair_from_members(opened)
     }
 
+    /// The other members of the broker set, from which corrupt records can be copied.
     fn members<'s>(&'s self, store: &'s Store) -> RepairSources<'s> {
         let last_master = RoleFiles::last_master_in(&self.keys.store.store_path_root_dir);
         let members = RepairSources::find(self.keys, self.peers, store, None, last_master);
@@ -123,6 +128,7 @@ impl Opener<'_> {
         )
     }
 
+    /// Opens the store and replays its journal, without any repair.
     fn open_once(&mut self) -> Result<Opened, StartError> {
         let keys = self.keys;
         let clock = &self.environment.clock;
@@ -135,6 +141,8 @@ impl Opener<'_> {
         let filters = RegisteredFilters::load(root, keys, clock.now_ms(), stored_before)?;
         let log = StoreLog::new(store.clone(), clock.clone(), Exports::open(root)?, root)?;
         let journal = Journal::open(log, Tables::empty(filters.into()))?;
+        // The log has yielded no tables, yet the table files were exported from a journal. So its snapshot may have
+        // been lost with deleted log files, which counts as a gap.
         if !journal.is_source_of_tables() && journal.log().exports.are_all_exported()? {
             journal.expect_snapshot();
         }
@@ -171,6 +179,7 @@ impl Opener<'_> {
 }
 
 impl Opened {
+    /// The store's list of corrupt log ranges.
     fn damage(&self) -> &DamageList {
         self.store.log_store().damage()
     }
@@ -186,6 +195,8 @@ impl Opened {
     /// Closes the store. If it was recovered from a crash, it is not marked as clean, so that the next start still
     /// knows of the crash.
     fn close(self) -> Result<(), StoreError> {
+        // Opening as a master has begun a new epoch. Undo it, so that records patched in at the end of the log keep
+        // their own epoch.
         internal::undo_unused_epoch(&self.store)?;
         if self.store.log_store().report().clean {
             self.store.close()

@@ -74,6 +74,8 @@ pub(crate) fn repair_in(
         );
         lines.push("Start the broker, and make the lost changes again. As master it gives these tables to all members of its set.".to_owned());
         opened.journal.log().accept(&gaps)?;
+        // Resolve the corrupt log ranges that contain the accepted gaps. A truncated tail is left to replication. Any
+        // other range is given up, so that readers skip it.
         for part in opened.damage().undecided() {
             if gaps.iter().any(|gap| part.log_range().contains(&gap.at)) {
                 match part.state {

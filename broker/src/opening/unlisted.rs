@@ -10,6 +10,7 @@ use crate::state::{ArchiveEdit, ArchivedTopic, Change, Tables, archive_retention
 /// Assumes that every message of an archived topic that has left the commit log is in the archive. For a queue without
 /// a listed segment, the topic's manifest in the archive later supplies the real start offset.
 pub(super) fn assume_archived(config: &BrokerConfig, store: &Store, tables: &Tables) {
+    // The archived topics: those that the table lists with a retention, and those whose settings call for the archive.
     let mut topics = tables.archived.topics();
     topics.retain(|topic| tables.recorded_retention_hours(topic) > 0);
     if config.archive.given_location().is_some() {
@@ -27,14 +28,18 @@ pub(super) fn assume_archived(config: &BrokerConfig, store: &Store, tables: &Tab
         let mut unlisted = Vec::new();
         for queue in store.queues().of_topic(&topic) {
             let id = queue.queue_id();
+            // The queue offsets that the table lists as archived.
             let listed = entry
                 .queues
                 .get(&id)
                 .cloned()
                 .unwrap_or(ArchivedTopic::UNKNOWN_START..0);
+            // Offsets below the low watermark were purged or have expired, and need no listing.
             let first_unlisted = listed
                 .end
                 .max(tables.low_watermarks.first_queue_offset(&topic, id));
+            // If messages before the start of the local queue are neither listed nor known to be lost, extend the
+            // listed range over them.
             if entry.losses.skip_lost(id, first_unlisted) < queue.min_offset() {
                 unlisted.push((id, listed.start..queue.min_offset()));
             }
