@@ -25,6 +25,7 @@ impl Metadata {
         let durability = self.log.begin_change().synced();
         groups.iter().try_for_each(check_group)?;
         let mut writer = self.log.writer()?;
+        // The request's attributes are edits (`+key`, `-key`). Apply them to the stored attributes.
         for group in &mut groups {
             let before = self
                 .groups
@@ -105,11 +106,13 @@ impl Metadata {
         })
     }
 
+    /// Deletes a group's settings and, with `removes_offsets`, its offsets.
     pub(crate) fn delete_group(
         &self,
         group: &str,
         removes_offsets: bool,
     ) -> Result<PendingChange, Refusal> {
+        // A name that has offsets can be deleted even if it is too long.
         if self.log.tables().offsets.topics_of(group).is_empty() {
             self.check_group_length(group)?;
         }

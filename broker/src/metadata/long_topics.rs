@@ -46,6 +46,7 @@ impl Metadata {
         let tables = self.log.tables();
         let change = || {
             let hours = tables.recorded_retention_hours(origin);
+            // A retry topic with a `reserve.time` of its own keeps that time.
             let must_raise = hours > tables.recorded_retention_hours(retry_topic)
                 && topic_retention_hours(&self.topics.entry(retry_topic)?).is_none();
             must_raise.then(|| Change::Archive {
@@ -53,6 +54,7 @@ impl Metadata {
                 edit: ArchiveEdit::RetentionHours(hours),
             })
         };
+        // Check without the journal's lock first, and again under it.
         if change().is_some() {
             let mut writer = self.log.writer()?;
             writer.write(change())?;

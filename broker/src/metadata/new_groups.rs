@@ -31,11 +31,14 @@ impl Metadata {
         let Ok(mut writer) = self.log.writer() else {
             return Some(created);
         };
+        // Check again under the journal's lock: another request may have created the group.
         if let Some(known) = self.groups.get(group) {
             return Some(known);
         }
         match self.add_group(&mut writer, (*created).clone().into()) {
             Ok(()) => tracing::info!(group, "consumer group created"),
+            // A refusal without a kind rejects the group itself, as for `maxGroups`. One with a kind only means that
+            // the broker cannot write now.
             Err(refusal) if refusal.kind.is_none() => return None,
             Err(_) => {}
         }

@@ -59,6 +59,8 @@ impl Metadata {
         Err(Refusal::new(response::TOPIC_NOT_EXIST, remark))
     }
 
+    /// The settings that a new topic inherits from the request's template topic. `None` if the template is missing or
+    /// does not allow that.
     fn topic_from_template(&self, requested: Wanted<'_>) -> Option<TopicConfig> {
         let config = self.config.get();
         let template = self.topics.get(requested.default_topic)?;

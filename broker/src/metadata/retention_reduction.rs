@@ -2,6 +2,9 @@
 //! settings. A reduction removes messages, so changing the attribute needs the same right as a purge. Broker settings
 //! need an admin anyway. The archive table, which lists the topics that outlive the commit log and their retention, is
 //! updated to match.
+//!
+//! A topic's "configured" retention follows from its attributes and the broker's settings. Its "recorded" retention is
+//! that in the archive table. Its "effective" retention is the longer of the two.
 
 use minimq_common::acl::internal::{AccessLevel, Rights};
 use minimq_common::config::{Reading, Section};
@@ -47,15 +50,18 @@ impl RetentionReduction {
 pub(crate) fn changes_retention(changes: &Attributes) -> bool {
     changes
         .keys()
+        // Each key starts with `+` (set) or `-` (remove).
         .any(|signed| signed.get(1..) == Some(RESERVE_TIME.key))
 }
 
 impl Metadata {
+    /// The reduction, if `new_hours` is less than the time for which the topic keeps its messages now.
     fn retention_reduction(&self, topic: &str, new_hours: i64) -> Option<RetentionReduction> {
         let old_hours = self
             .log
             .tables()
             .effective_retention_hours(&self.config.to_arc(), topic)
+            // An earlier, higher `fileReservedTime` may still apply to the oldest messages.
             .max(self.log.former_retention_hours(topic));
         (new_hours < old_hours && self.topics.contains(topic)).then(|| RetentionReduction {
             topic: topic.to_owned(),
@@ -80,6 +86,7 @@ impl Metadata {
         settings: &PropertiesFile,
     ) -> Vec<RetentionReduction> {
         let mut config = BrokerConfig::clone(&self.config.to_arc());
+        // Applies the request's value of `key` to the copy. Returns whether the request has a valid value for it.
         let mut set = |key: &str| {
             let entries = settings.entries().filter(|entry| entry.key.trim() == key);
             entries
@@ -87,7 +94,8 @@ impl Metadata {
                 .is_some_and(|entry| config.set(key, entry.value, Reading::RunTime).is_ok())
         };
         let sets_log_retention = set("fileReservedTime");
-        // An unchanged value counts too: the archive table may still have a higher value from an earlier run or master.
+        // Only a positive value on a master shortens the retention of dead letters. An unchanged value counts too: the
+        // archive table may still have a higher value from an earlier run or master.
         let sets_dlq_retention = set("deadLetterReserveTime")
             && config.archive.dead_letter_hours > 0
             && !config.is_slave();
@@ -96,7 +104,10 @@ impl Metadata {
         }
         let tables = self.log.tables();
         let reduction = |(topic, entry): (String, FullTopic)| {
+            // Skip system topics.
             self.check_name(&topic).ok()?;
+            // `deadLetterReserveTime` lowers even the recorded retention of dead-letter topics without their own
+            // `reserve.time`. `fileReservedTime` never lowers a recorded retention.
             let hours = if sets_dlq_retention
                 && topic.starts_with(name::DLQ_PREFIX)
                 && topic_retention_hours(&entry).is_none()

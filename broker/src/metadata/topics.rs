@@ -97,6 +97,7 @@ impl Metadata {
         self.check_topics(&topics)?;
         // Holding the journal writer keeps other requests from changing the attributes between the read and the write.
         let mut writer = self.log.writer()?;
+        // Apply the attribute edits. A shorter retention removes messages, and so needs the right to delete the topic.
         let mut reductions = Vec::new();
         let mut archive_changes = Vec::new();
         for topic in &mut topics {
@@ -114,7 +115,7 @@ impl Metadata {
                 }
                 archive_changes.extend(self.archive_change(topic).map_err(Refusal::error)?);
             }
-            // The name servers say which topics are ordered.
+            // Ignore the request's `order` flag: the name servers decide which topics are ordered.
             Arc::make_mut(&mut topic.base).order = false;
         }
         let is_new: Vec<bool> = topics
@@ -173,6 +174,7 @@ impl Metadata {
             before
         };
         let written = writer.write([Change::TopicDeleted(version, topic.to_owned())]);
+        // Check the table and not `written`, so that a deletion which took effect is followed up even after an error.
         if existed && !self.topics.contains(topic) {
             tracing::info!(topic, "topic deleted");
             when_deleted();

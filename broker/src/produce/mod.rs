@@ -89,6 +89,8 @@ impl Sends {
             self.append_all(messages, outcomes).await;
             return Skipped::new();
         }
+        // Look up each message's deduplication window, and remember the half (uncommitted) messages: their transactions
+        // are counted only if they are not skipped.
         let mut windows_ms = Vec::with_capacity(messages.len());
         let mut halves = Vec::new();
         for (_, plan) in plans {
@@ -113,6 +115,7 @@ impl Sends {
             if rest.is_empty() {
                 return;
             }
+            // `append_untold` leaves it to the caller to wake the dispatch and flush threads.
             let Appended::Waiting(ticket) = self.store.log_store().append_untold(rest, outcomes)
             else {
                 return;

@@ -1,5 +1,9 @@
 //! Checks a send request and plans the messages that are stored for it. All of this happens before the append lock is taken
 //! (`SendMessageProcessor` of RocketMQ 4.9.8).
+//!
+//! Delayed, timed and half (uncommitted transactional) messages are redirected to system topics, with their destination
+//! in `REAL_TOPIC` and `REAL_QID`. `rewrite` appends a message's properties, with overrides, to a shared scratch
+//! buffer; an empty override removes the property.
 
 use std::borrow::Cow;
 use std::collections::HashSet;
@@ -142,6 +146,7 @@ impl Planner<'_> {
         } else {
             self.plan_single(plan, version, scratch)?
         };
+        // Check the size. A single message to a retry topic is a consumer's retry, which is shrunk instead of refused.
         match name::group_of_retry_topic(plan.header.topic).filter(|_| !plan.header.batch) {
             Some(group) => self.fit_retry(&mut plan, group, scratch)?,
             None => self.check_dead_letter_fits(&plan)?,
@@ -151,6 +156,7 @@ impl Planner<'_> {
 
     /// Refuses a message whose dead letter would not fit into a log file.
     fn check_dead_letter_fits(&self, plan: &Plan<'_>) -> Result<(), Refusal> {
+        // A dead letter gains the property `RETRY_TOPIC`: name, value and two separators.
         let origin_len = property::RETRY_TOPIC.len() + plan.header.topic.len() + 2;
         if plan.properties.len() + origin_len <= room_in_file(&self.sends.store, plan.body) {
             return Ok(());
@@ -175,7 +181,8 @@ impl Planner<'_> {
             return Ok(());
         }
         let sent = plan.header.properties.unwrap_or_default().as_bytes();
-        // A committed message still has `TRAN_MSG`, which is removed here.
+        // Start again from the properties as sent, without the `TRAN_MSG` that a committed message still has, and
+        // shrink them to fit.
         let stored = rewrite(sent, &[(property::TRAN_MSG, "")], scratch)?.text;
         let rest = shrink_to_fit(Properties::from_bytes(&scratch[stored]), |len| len <= room);
         if rest.as_str().len() > MAX_PROPERTIES_LEN {
@@ -190,6 +197,7 @@ impl Planner<'_> {
         self.make_dead_letter(plan, group)
     }
 
+    /// Checks the topic's `message.type` and, for a gRPC client, the body size and the queue.
     fn check_topic_rules(
         &self,
         header: &SendMessageRequest<'_>,
@@ -232,6 +240,7 @@ impl Planner<'_> {
                 self.peer
             )));
         }
+        // A negative queue id lets the broker choose.
         let queue_id = match header.queue_id {
             given @ 0.. => given,
             _ if topic.write_queue_nums > 0 => self.sends.metadata.any_queue(topic),
@@ -268,6 +277,8 @@ impl Planner<'_> {
         Ok(())
     }
 
+    /// Looks up or auto-creates the send's topic, and checks that it accepts sends. Also sets `dedup_window_ms` and
+    /// `created_topic`.
     fn topic_of(&mut self, header: &SendMessageRequest<'_>) -> Result<Arc<TopicConfig>, Refusal> {
         // A topic that is known has a valid name.
         let known = self.sends.topics.with_entry(header.topic, |topic| {
@@ -279,9 +290,11 @@ impl Planner<'_> {
             name::validate_topic(header.topic)
                 .map_err(|error| Refusal::error(error.to_string()))?;
         }
+        // The catalog (the cluster-wide metadata) may have paused the topic, or be draining this broker.
         if self.sends.log.tables().catalog.may_refuse_sends() {
             self.sends.check_scaling(header.topic, known.is_none())?;
         }
+        // As in RocketMQ, a read-only broker refuses only sends to ordered topics.
         if !perm::is_writable(self.config.broker.broker_permission)
             && known.as_ref().is_some_and(|t| t.order)
         {
@@ -329,6 +342,8 @@ impl Planner<'_> {
         )
     }
 
+    /// Completes the plan of a single message: rewrites its properties, and redirects it if it is a dead letter, or a
+    /// half, delayed or timed message.
     fn plan_single<'c>(
         &self,
         mut plan: Plan<'c>,
@@ -341,7 +356,8 @@ impl Planner<'_> {
         let cluster = (property::CLUSTER, self.sends.identity.cluster.as_str());
         let mut text = plan.header.properties.unwrap_or_default().as_bytes();
         let mut rewritten = rewrite(text, &[cluster], scratch)?;
-        // A message that already has the `CLUSTER` property was consumed and is being sent again.
+        // A message that already has the `CLUSTER` property was consumed and is being sent again. Turn deduplication
+        // off for it, unless its properties distinguish a deliberate resend from a retried request.
         if rewritten.has_replaced {
             plan.dedup_window_ms
                 .take_if(|_| !dedup::can_deduplicate_resent(Properties::from_bytes(text)));
@@ -373,18 +389,20 @@ impl Planner<'_> {
         plan.expects_reply =
             rewritten.expects_reply && !plan.header.topic.starts_with(name::RETRY_PREFIX);
         plan.properties = rewritten.text;
+        // An ordinary or timed message.
         if !rewritten.is_half && rewritten.delay_level <= 0 {
             if rewritten.is_timed {
                 self.plan_timed(&mut plan, Properties::from_bytes(text), scratch)?;
             }
             return Ok(plan);
         }
+        // A half or delayed message. Reserve disk space for moving it out of expiring log files while it waits.
         self.sends.waiting.reserve_for_waiting();
-        let real = plan.topic.clone();
+        let real_topic = plan.topic.clone();
         let real_queue = plan.queue_id.to_string();
-        let origin = [
+        let destination = [
             cluster,
-            (property::REAL_TOPIC, real.as_ref()),
+            (property::REAL_TOPIC, real_topic.as_ref()),
             (property::REAL_QID, real_queue.as_str()),
         ];
         // Old clients send retried half messages with a delay level. These are ordinary messages.
@@ -394,7 +412,7 @@ impl Planner<'_> {
             if self.config.broker.reject_transaction_message {
                 return Err(self.broker_forbidden("transaction message"));
             }
-            plan.properties = rewrite(text, &origin, scratch)?.text;
+            plan.properties = rewrite(text, &destination, scratch)?.text;
             // With deduplication, the transaction is counted later, and only if it is stored.
             if plan.dedup_window_ms.is_none() {
                 self.sends.stats.transactions.of(plan.header.topic).begun();
@@ -405,6 +423,7 @@ impl Planner<'_> {
                 message_flag::with_transaction(plan.sys_flag, message_flag::TRANSACTION_NONE);
             return Ok(plan);
         }
+        // A delayed message. The level is ignored if the message is flagged as prepared or rolled back.
         let transaction = message_flag::transaction(plan.sys_flag);
         let may_delay = matches!(
             transaction,
@@ -414,7 +433,7 @@ impl Planner<'_> {
             delay_target(&self.sends.delay_levels, rewritten.delay_level).filter(|_| may_delay)
         {
             let level_text = delay_queue.level.to_string();
-            let [cluster, topic, queue] = origin;
+            let [cluster, topic, queue] = destination;
             let delayed = [
                 cluster,
                 (property::DELAY, level_text.as_str()),
@@ -440,7 +459,8 @@ impl Planner<'_> {
         properties: Properties<'_>,
         scratch: &mut Vec<u8>,
     ) -> Result<(), Refusal> {
-        // A consumer that fails on a timed message sends it on with all its properties.
+        // Ignore the timer of a message that has just become a dead letter, and of a retry that has already waited
+        // once. A consumer that fails on a timed message sends it on with all its properties.
         let has_waited = || {
             plan.topic.starts_with(name::RETRY_PREFIX)
                 && properties.get(property::TIMER_OUT_MS).is_some()
@@ -450,6 +470,7 @@ impl Planner<'_> {
         {
             return Ok(());
         }
+        // A new transactional message cannot be timed. A retry may merely carry the flag of its original.
         if message_flag::transaction(plan.sys_flag) != message_flag::TRANSACTION_NONE
             && plan.header.reconsume_times.unwrap_or(0) == 0
         {
@@ -471,6 +492,7 @@ impl Planner<'_> {
             (property::TIMER_DEQUEUE_MS, ""),
             (property::TIMER_ROLL_TIMES, ""),
         ];
+        // Replace the properties that `plan_single` has written.
         scratch.truncate(plan.properties.start);
         plan.properties = rewrite(properties.as_bytes(), &added, scratch)?.text;
         plan.sys_flag =
@@ -515,6 +537,8 @@ impl Planner<'_> {
         Ok(())
     }
 
+    /// Completes the plan of a batch: validates and counts its messages, and rewrites the properties that they share. A
+    /// batch cannot be transactional, delayed or timed.
     fn plan_batch<'c>(
         &self,
         mut plan: Plan<'c>,

@@ -59,6 +59,7 @@ pub(crate) fn rewrite(
         let name = &piece[..at];
         let value = &piece[at + 1..];
         if name.is_empty() || value.is_empty() {
+            // `WISHES` are the properties that request a delivery time. An empty one is refused instead of dropped.
             if let Some(timer_name) = WISHES
                 .iter()
                 .find(|timer_name| timer_name.as_bytes() == name)

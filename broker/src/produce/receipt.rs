@@ -46,6 +46,7 @@ impl Sends {
         first: usize,
         skipped: &Skipped,
     ) -> Result<Receipt, Refusal> {
+        // Deduplication refuses a send as a whole, so its first skipped message tells whether it was refused.
         let skip = skipped.range(first..first + outcomes.len()).next();
         if let Some((_, Skip::Refused(refusal))) = skip {
             return Err(refusal.clone());
@@ -144,6 +145,7 @@ impl Receipt {
             placements.push(placement.to_string());
             end = end.max(position.end().get());
         }
+        // The answer's own fields describe the first message. A batch has no recall handle.
         if let Some(Skip::Repeat(first)) = skip_of(0) {
             self.queue_id = first.queue_id;
             self.recall_handle = first.recall_handle.clone().filter(|_| outcomes.len() == 1);

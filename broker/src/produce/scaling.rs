@@ -12,8 +12,8 @@ use super::Sends;
 
 impl Sends {
     /// Checks a send against the states of topic and set in the catalog, the cluster-wide metadata. A draining set
-    /// accepts sends to existing topics until it is sealed, and retries, dead letters and replies even then. `is_new`
-    /// means that the send would create the topic.
+    /// accepts sends to existing topics until it is sealed (closed to new messages). It always accepts retries, dead
+    /// letters and replies. `is_new` means that the send would create the topic.
     #[cold]
     pub(super) fn check_scaling(&self, topic: &str, is_new: bool) -> Result<(), Refusal> {
         let refuse = |why: String| Err(Refusal::unavailable(RefusalKind::StaleRoute, why));

@@ -55,6 +55,7 @@ impl SendQuotas {
             } else {
                 count
             };
+            // Sends reserve no tokens in advance, hence the 0.
             meter.settle(0, amount);
         }
     }
