@@ -38,6 +38,8 @@ pub(super) fn status(broker: &Arc<Broker>, request: &Command, rights: &Rights) -
     body.held_bytes = status.held_bytes;
     body.local_hours = broker.config.get().store.file_reserved_time;
 
+    // Each source overrides the previous one: the commit log's retention, the topics' `reserve.time`, and the retention
+    // of archived topics.
     let mut hours_by_topic = BTreeMap::new();
     hours_by_topic.extend(
         header
@@ -70,12 +72,12 @@ pub(super) fn status(broker: &Arc<Broker>, request: &Command, rights: &Rights) -
 
 /// The store time of a topic's oldest message on this broker's disk.
 fn local_first_ms(broker: &Broker, topic: &str) -> Result<Option<i64>, Refusal> {
-    let mut hours_by_topic = Vec::new();
+    let mut first_times = Vec::new();
     for queue in broker.store.queues().of_topic(topic) {
-        let boundary = TieredQueue::of(&broker.store, topic, queue.queue_id());
-        hours_by_topic.extend(boundary.local_time(queue.min_offset())?);
+        let tiered_queue = TieredQueue::of(&broker.store, topic, queue.queue_id());
+        first_times.extend(tiered_queue.local_time(queue.min_offset())?);
     }
-    Ok(hours_by_topic.into_iter().min())
+    Ok(first_times.into_iter().min())
 }
 
 /// Verifies the archived data, continuing after `header.after` (code 31072).

@@ -121,12 +121,15 @@ fn assigned(
     let members = members.len();
     let round_robin = query.strategy_name == "AVG_BY_CIRCLE";
     let indexes = match share.map(|share| share as usize) {
+        // Pop mode, shared with all members: one entry for each broker.
         Some(share) if share == 0 || share + 1 >= members => {
             queues.iter_mut().for_each(|queue| queue.queue_id = -1);
             queues.dedup();
             return Some(queues);
         }
+        // Pop mode with more members than queues: each member gets one queue.
         Some(_) if members > queues.len() => BTreeSet::from([member % queues.len()]),
+        // The member's own queues and, in pop mode, those of the next `share` members.
         share => (0..=share.unwrap_or(0))
             .flat_map(|next| {
                 allocate_queues(
@@ -165,17 +168,18 @@ pub(crate) fn query_assignment(
 async fn assignments(broker: &Broker, request: &Command) -> Handled {
     let query = QueryAssignmentRequest::from_json(&request.body)
         .map_err(|error| Refusal::error(error.to_string()))?;
-    let is_shared = query.message_model != Some(MessageModel::Broadcasting);
-    if is_shared && !["AVG", "AVG_BY_CIRCLE"].contains(&&*query.strategy_name) {
+    let is_clustering = query.message_model != Some(MessageModel::Broadcasting);
+    if is_clustering && !["AVG", "AVG_BY_CIRCLE"].contains(&&*query.strategy_name) {
         return Err(Refusal::error(format!(
             "the broker shares queues by AVG or AVG_BY_CIRCLE, not by {:?}",
             query.strategy_name
         )));
     }
+    // A broadcasting group always pulls.
     let share = broker
         .receives
         .receive_mode(&query.consumer_group, &query.topic)
-        .filter(|_| is_shared);
+        .filter(|_| is_clustering);
     let assignment = |message_queue| Assignment {
         message_queue,
         mode: share.map_or("PULL", |_| "POP").to_owned(),

@@ -18,6 +18,7 @@ use super::context::{Handled, PendingResponse, success};
 pub(super) fn membership(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
     let mut report = broker.catalog.report();
     report.pending.retain(|key, _| match Kind::split(key) {
+        // `Mark` is the tombstone of a deleted topic.
         Some((Kind::Topic | Kind::Mark, topic)) => rights.sees_topic(topic),
         Some((Kind::Group, group)) => rights.sees_group(group),
         _ => rights.is_admin(),

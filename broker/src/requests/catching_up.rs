@@ -24,6 +24,7 @@ pub(super) const CATCH_UP_WAIT: Duration = Duration::from_millis(400);
 /// diagnosis. Being an admin is no exemption, since the catalog may have deleted that user.
 pub(super) fn is_exempt(broker: &Broker, command: &Command) -> bool {
     let broker_account = broker.account.as_ref().map(|account| account.access_key());
+    // A master and its slaves recognise each other by signing with the same account.
     let is_from_set = broker.access.is_none() || command.ext.get(ACCESS_KEY) == broker_account;
     Trait::ServedEarly.applies_to(command.code)
         || is_from_set && Trait::ServedEarlyToSet.applies_to(command.code)
@@ -32,11 +33,14 @@ pub(super) fn is_exempt(broker: &Broker, command: &Command) -> bool {
 /// Whether a request that has waited is served.
 pub(super) fn admits(broker: &Broker, source: Source, command: &Command) -> bool {
     match broker.log.catch_up.state().phase {
+        // `Stale`: the broker serves with an unverified copy of the catalog.
         Phase::Current | Phase::Stale => true,
-        // Catching up may require a new master first. The wait has given the broker time to get the catalog's users.
+        // Allow only role changes, since catching up may require a new master first. The wait has given the broker time
+        // to get the catalog's users.
         Phase::Waiting => matches!(command.code, request::ELECT_MASTER | request::HAND_OVER),
         Phase::AdminsOnly => {
-            // Without access control everybody is an admin.
+            // The broker has yet to join the catalog. Exclude the requests of producers and consumers by their code,
+            // because without access control everybody is an admin.
             !Trait::Traffic.applies_to(command.code)
                 && access::check(broker, source, command).is_ok_and(|rights| rights.is_admin())
         }

@@ -41,6 +41,7 @@ pub(crate) fn unregister(cx: &RequestContext<'_, '_>, request: &Command) -> Hand
             .groups
             .get(group)
             .is_none_or(|g| g.notify_consumer_ids_changed_enable);
+        // Notify the workers of receive (pop) mode, which track the messages that this consumer holds.
         let workers = &broker.receives.workers;
         let consumer = match sdk_identity(request) {
             Some(identity) => Consumer::BehindProxy(workers.sdk_clients.get_or_register(identity)),

@@ -11,8 +11,8 @@ use crate::services::Broker;
 
 use super::context::{Handled, RequestContext, success};
 
-/// Registers a filter server, or refreshes its registration (code 301). mini-MQ's filter servers add a field which says
-/// that they can run deployed filters.
+/// Registers a filter server, or refreshes its registration (code 301). mini-MQ's filter servers add the field
+/// `JUDGES`, which says that they can run deployed (user-uploaded) filters.
 pub(crate) fn register(cx: &RequestContext<'_, '_>, request: &Command) -> Handled {
     let broker = cx.broker;
     let header: RegisterFilterServerRequest<'_> = request.header()?;

@@ -131,6 +131,7 @@ pub(crate) fn module(broker: &Arc<Broker>, request: &Command, rights: &Rights) -
             .iter()
             .any(|entry| entry.name == name)
     };
+    // `require` fails here. It is called to produce the usual denial.
     if !rights.allows(inspect) && !is_visible() {
         rights.require(inspect)?;
     }

@@ -69,9 +69,10 @@ pub(crate) fn heartbeat(
     let (broker, connection) = (cx.broker, cx.connection());
     record_client_activity(broker, request);
     let durability = broker.log.begin_change().synced().allow_without_slave();
+    // The versions of the tables show later whether a topic or a group was created.
     let versions = || (broker.topics.version(), broker.groups.version());
-    let before = versions();
-    let mut filters = Vec::new();
+    let versions_before = versions();
+    let mut filter_changes = Vec::new();
     if request.body.is_empty() {
         return Err(Refusal::error("the heartbeat has no body"));
     }
@@ -99,11 +100,12 @@ pub(crate) fn heartbeat(
         if group.is_empty() {
             continue;
         }
+        // With this field, the sender asks that a missing group is refused and not created.
         if request.ext.contains(EXISTING_GROUP) {
             broker.metadata.check_group_exists(group)?;
         }
         let settings = broker.metadata.group_or_create(group);
-        // A slave has the retry topics of its master.
+        // Create the group's retry topic. A slave gets it from its master instead.
         if let Some(settings) = settings.as_ref().filter(|_| !is_slave) {
             let flag = retry_topic_flag(consumer.unit_mode);
             let retry = name::retry_topic(group);
@@ -118,6 +120,7 @@ pub(crate) fn heartbeat(
                 tracing::warn!(group, topic = retry, "not created: {}", refusal.remark);
             }
         }
+        // Register the member, and collect the SQL filters that have changed.
         let topics = consumer.subscription_data_set.iter();
         let subscriber = Member {
             topics: topics.map(MemberTopic::of).collect(),
@@ -128,7 +131,7 @@ pub(crate) fn heartbeat(
         let registered = broker
             .registered_filters
             .heartbeat(group, subscriptions, member.seen_ms);
-        filters.extend(registered.into_iter().map(|subscription| Change::Filter {
+        filter_changes.extend(registered.into_iter().map(|subscription| Change::Filter {
             group: group.to_owned(),
             subscription: journal_form(subscription).into(),
         }));
@@ -158,11 +161,16 @@ pub(crate) fn heartbeat(
                 .register_producer(&producer.group_name, member.clone());
         }
     }
-    if is_slave || data.consumer_data_set.is_empty() || filters.is_empty() && versions() == before {
+    // Answer at once if there is nothing to persist. Otherwise write the filters, and answer when they and any new
+    // topics and groups are durable.
+    if is_slave
+        || data.consumer_data_set.is_empty()
+        || filter_changes.is_empty() && versions() == versions_before
+    {
         return Ok(success(request).into());
     }
     let written = broker.log.journal.writer().and_then(|mut writer| {
-        writer.write(filters)?;
+        writer.write(filter_changes)?;
         Ok(writer.end())
     });
     let end = match written {
@@ -173,9 +181,10 @@ pub(crate) fn heartbeat(
             return Ok(success(request).into());
         }
     };
-    // When a consumer has started, tools may ask the name servers for the retry topic of its group.
+    // If a retry topic was created, also wait for its registration: once a consumer has started, tools may ask the name
+    // servers for that topic.
     Ok(
         PendingResponse::after(durability.until(end), success(request))
-            .and_registered(versions().0 != before.0),
+            .and_registered(versions().0 != versions_before.0),
     )
 }

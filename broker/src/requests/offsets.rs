@@ -37,8 +37,8 @@ pub(crate) fn query(cx: &mut RequestContext<'_, '_>, request: Command) -> Result
     let queue = GroupQueue::new(group, topic, queue_id);
     let positions = &cx.broker.positions;
     let connection = cx.connection().id();
-    // Both calls record that this connection now has a current offset, even if the topic was recreated or a failover
-    // has shortened the queue.
+    // Record that this connection now has a current offset, even if the topic was recreated or a failover has shortened
+    // the queue. `is_stale` is called only for that side effect, which it has with offset 0.
     positions.new_queues.is_stale(queue, connection, 0);
     positions.rewinds.mark_synced(queue, connection);
     let Some(offset @ 0..) = positions.committed(group, topic, queue_id) else {
@@ -60,6 +60,7 @@ fn query_without_offset(broker: &Arc<Broker>, request: &Command, connection: u64
     let queue_id = header.queue_id;
     let known = broker.topics.get(topic);
     if let Some(known) = known.filter(|topic| (0..topic.read_queue_nums).contains(&queue_id)) {
+        // Record when the group first used the topic, whether its start skips messages, and where this member starts.
         broker
             .positions
             .record_first_start(group, topic, known.read_queue_nums);
@@ -67,6 +68,7 @@ fn query_without_offset(broker: &Arc<Broker>, request: &Command, connection: u64
         broker.positions.record_start(group, topic, queue_id, begin);
         let member = (group, connection);
         broker.clients.begins(member, topic, queue_id, begin);
+        // With `setZeroIfNotFound=false`, the client asks for "not found" instead of a default.
         if header.set_zero_if_not_found != Some(false)
             && broker.positions.is_added_queue(group, topic, queue_id)
         {

@@ -31,6 +31,7 @@ pub(crate) fn move_queue_offset(
     let group = header.group;
     let topic = header.topic;
     let queue_id = header.queue_id;
+    // Fail early if this broker cannot write, for example because it is a slave.
     drop(broker.log.writer()?);
     let _guard = broker.retries.dead_letter_lock.lock();
     check(broker, &header)?;
@@ -46,12 +47,13 @@ pub(crate) fn move_queue_offset(
                 .retries
                 .dead_letter(group, position, Attempts::OneMore, DEAD_LETTER_REASON)?;
     }
-    let end = if let Some(cursor) = broker
+    let log_end = if let Some(cursor) = broker
         .positions
         .receive_stats(group, topic, queue_id)
         .map(|stats| stats.cursor)
     {
-        // The group is in receive (pop) mode. A move forwards finishes only the skipped messages; the others stay in
+        // The group is in receive (pop) mode, and `cursor` is its first undelivered offset. A move forwards ends the
+        // skipped messages that were already delivered, and advances the cursor over the rest. Other messages stay in
         // flight.
         let steps = if header.from < header.to {
             vec![
@@ -73,6 +75,7 @@ pub(crate) fn move_queue_offset(
             .write_offset(&mut writer, (group, topic, queue_id), header.to)?;
         writer.end()
     };
+    // Send the members an ordinary reset notification that lists only this queue.
     let queue = MessageQueue::new(topic, &broker.identity.name, queue_id);
     let offset_table = BTreeMap::from([(queue, header.to)]);
     let notice = ResetOffsetRequest {
@@ -89,11 +92,13 @@ pub(crate) fn move_queue_offset(
     let to = header.to;
     tracing::info!(group, topic, queue_id, from, to, "offset moved on request");
     Ok(PendingResponse::after(
-        durability.until(end),
+        durability.until(log_end),
         success(request),
     ))
 }
 
+/// Checks that the group can be moved, that `header.to` is within the queue, and that the group really is at
+/// `header.from`.
 fn check(broker: &Broker, header: &MoveQueueOffsetRequest<'_>) -> Result<(), Refusal> {
     let group = header.group;
     let topic = header.topic;
@@ -107,7 +112,8 @@ fn check(broker: &Broker, header: &MoveQueueOffsetRequest<'_>) -> Result<(), Ref
                 "group {group} broadcasts, so each member has an offset of its own: `mqadmin group seek` moves them all"
             )));
         }
-        // The gRPC SDKs' simple consumers declare the pull type, but are in receive mode and so can be moved.
+        // Refuse running pull consumers, which manage their own offsets. The gRPC SDKs' simple consumers also declare
+        // the pull type, but are in receive mode and so can be moved.
         if broker
             .positions
             .receive_stats(group, topic, queue_id)
@@ -123,7 +129,8 @@ fn check(broker: &Broker, header: &MoveQueueOffsetRequest<'_>) -> Result<(), Ref
         }
     }
     let (min, max) = check_offset(broker, topic, queue_id, header.to)?;
-    // Running members are ahead of what they have committed.
+    // `from` must be the group's position, or at most the queue's start if the messages there have expired. Running
+    // members in pull mode are ahead of what they have committed, so for them any later offset is accepted.
     let position = broker.positions.position(group, topic, queue_id).min(max);
     let furthest = if running.is_some()
         && broker

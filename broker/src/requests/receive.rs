@@ -58,9 +58,11 @@ fn check_range(field: &str, value: i64, min: i64, max: i64) -> Result<i64, Refus
 
 /// Where a group without an offset starts.
 fn start_of(request: &Command, header: &PopMessageRequest<'_>) -> Result<Start, Refusal> {
+    // RocketMQ's `initMode` 0 means "from the first message".
     if header.init_mode == 0 {
         return Ok(Start::Beginning);
     }
+    // The client may pass the end offsets that the queues had when it started, so that it misses no message sent since.
     let Some(ends) = request.ext.get(QUEUE_ENDS_FIELD) else {
         return Ok(Start::End);
     };
@@ -95,6 +97,7 @@ pub(crate) fn receive(cx: &mut RequestContext<'_, '_>, request: &Command) -> Res
         connection: cx.connection().clone(),
         rights: cx.rights.clone(),
         queue_id: (header.queue_id >= 0).then_some(header.queue_id),
+        // `BEGIN_ONLY` only stores where a new group starts, and delivers nothing.
         count: if request.ext.contains(BEGIN_ONLY) {
             0
         } else {
@@ -150,9 +153,12 @@ pub(crate) fn receive(cx: &mut RequestContext<'_, '_>, request: &Command) -> Res
     Ok(())
 }
 
+/// Answers with the received messages. The header lists their offsets in RocketMQ's formats, `0 queueId firstOffset`
+/// and `0 queueId offset,offset,…`, with `;` between queues.
 fn respond(responder: Responder, invisible_time: i64, revive_qid: i32, batch: &ReceivedBatch) {
     let mut starts = Vec::new();
     let mut offsets = Vec::new();
+    // `positions` are (queue id, queue offset) pairs.
     for queue in batch.positions.chunk_by(|a, b| a.0 == b.0) {
         let id = queue[0].0;
         let all = queue.iter().map(|(_, offset)| *offset);
@@ -241,8 +247,12 @@ fn handle_of(broker: &Broker, header: &AckMessageRequest<'_>) -> Result<Delivery
     })
 }
 
-/// Submits jobs to the workers, and answers when their changes are durable. The wait also covers an earlier
+/// The common path for acknowledging and postponing messages. `jobs` submits the handles to the workers, and `answer`
+/// builds the answer from their combined result. It is sent when the changes are durable, including an earlier
 /// acknowledgement of the same message.
+///
+/// The result counts the handles that had no effect: `stale` ones from an earlier delivery, `unknown` ones that match
+/// no delivery, and `ended` ones whose message was already finished.
 fn settle(
     cx: &mut RequestContext<'_, '_>,
     request: &Command,
@@ -327,6 +337,7 @@ pub(crate) fn acknowledge_batch(
         let batch = BatchAckRequest::from_json(&request.body)
             .map_err(|error| Refusal::error(error.to_string()))?;
         let mut by_worker = BTreeMap::<_, Vec<DeliveryHandle>>::new();
+        // Decode up to one handle more than allowed. So 0 left means too many, and an unchanged count means none.
         let mut left = MAX_ACKS_PER_REQUEST + 1;
         for item in &batch.acks {
             let names = (&*item.group, &*item.topic);
@@ -409,12 +420,14 @@ pub(crate) fn change_invisible_time(
                 counts_as_attempt: !change.suspend,
             },
             Some("retry") => Settlement::Retry {
+                // A negative time leaves the backoff to the broker.
                 ms: (change.invisible_time >= 0).then(ms).transpose()?,
                 max_retries: change.max_reconsume_times,
                 why,
             },
             Some("reject") => Settlement::Retry {
                 ms: None,
+                // No retry is allowed, so the message becomes a dead letter at once.
                 max_retries: Some(-1),
                 why,
             },

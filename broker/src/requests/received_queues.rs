@@ -48,6 +48,7 @@ pub(crate) fn received_queues(broker: &Arc<Broker>, request: &Command, rights: &
                 broker
                     .archive_reads
                     .time_for_tools(&broker.store, &topic, id, stats.oldest_offset);
+            // 0 if the time is unknown, or the queue has no unfinished message.
             stats.oldest_timestamp = stored
                 .ok()
                 .flatten()

@@ -28,6 +28,7 @@ const HOUR_MS: i64 = 3_600_000;
 /// For each topic to count, the first queue id: all queues from that id up are counted.
 type FirstQueues = BTreeMap<String, i32>;
 
+/// Answers with the counts by kind, topic and group. Each item's `ends_ms` is when its last message is due or expires.
 pub(super) fn count(broker: &Arc<Broker>, request: &Command) -> Handled {
     broker.log.refuse_on_slave()?;
     let query = RemainsQuery::from_json(&request.body).map_err(Refusal::invalid_query)?;
@@ -52,8 +53,9 @@ pub(super) fn count(broker: &Arc<Broker>, request: &Command) -> Handled {
                 .get(topic)
                 .map_or(is_whole_set, |first| queue_id >= *first)
         };
-        // A message may move during the count: from a delay queue to its topic, back to a delay queue as a retry, and
-        // to the dead letters. Counting in that order may see a message twice, but cannot miss it.
+        // `census` counts delayed, timed and uncommitted messages; the second call adds those stored since the first. A
+        // message may move during the count: from a delay queue to its topic, back to a delay queue as a retry, and to
+        // the dead letters. Counting in that order may see a message twice, but cannot miss it.
         let mut census = Census::default();
         wait_for_dispatch(broker)?;
         broker.waiting.extend_census(&mut census, &is_counted)?;
@@ -67,6 +69,7 @@ pub(super) fn count(broker: &Arc<Broker>, request: &Command) -> Handled {
         }
         if is_whole_set {
             counter.check_wiped_store();
+            // Abandoned transactions are reported as dead letters.
             counter.count_all(
                 RemainsKind::DeadLetters,
                 name::TRANS_CHECK_MAX_TIME_TOPIC,
@@ -91,11 +94,13 @@ fn wait_for_dispatch(broker: &Broker) -> Result<(), Refusal> {
     ))
 }
 
+/// Whether the topic's messages are to be kept in the archive (tiered storage), even if this broker has none.
 fn needs_archive(broker: &Broker, topic: &str) -> bool {
     broker.log.tables().recorded_retention_hours(topic) > 0
         || broker.catalog.lacks_archive_for(topic)
 }
 
+/// All queues of all topics except system topics.
 fn all_topics(broker: &Broker) -> FirstQueues {
     let names = broker
         .topics
@@ -125,6 +130,7 @@ fn topics_of_receivers(broker: &Broker, topics: &FirstQueues) -> FirstQueues {
 
 struct Counter<'b> {
     broker: &'b Broker,
+    /// The offsets that the members of broadcasting groups have reported.
     broadcasters: Broadcasters,
     /// The number of queues that the store has for each topic, including queues that were removed from the topic.
     stored_queues: BTreeMap<String, i32>,
@@ -152,12 +158,14 @@ impl Counter<'_> {
             for group in &groups {
                 self.count_group(group, topic, &queues);
             }
+            // Without any group, all messages are unconsumed. Dead letters are counted by `count_retained`.
             if groups.is_empty() && !topic.starts_with(name::DLQ_PREFIX) {
                 self.count_all(kind_of_lag(topic), topic, first);
             }
         }
     }
 
+    /// Adds one group's waiting and in-flight messages in these queues.
     fn count_group(&mut self, group: &str, topic: &str, queues: &[Queue]) {
         let Broker {
             positions,
@@ -177,6 +185,7 @@ impl Counter<'_> {
             let undispatched =
                 (end - self.broker.store.reader().max_offset(topic, queue.id).get()).max(0);
             let waiting = match positions.receive_stats(group, topic, queue.id) {
+                // Receive mode. Its stats lack the messages that are not in the consume queue yet.
                 Some(received) => {
                     let due_ms =
                         log.tables()
@@ -188,6 +197,7 @@ impl Counter<'_> {
                         in_flight.ends_ms.max(due_ms.flatten().filter(|ms| *ms > 0));
                     received.waiting + undispatched
                 }
+                // Pull mode.
                 None => {
                     let named = MessageQueue::new(topic, &self.broker.identity.name, queue.id);
                     let reported = self.broadcasters.position(group, &named);
@@ -258,6 +268,7 @@ impl Counter<'_> {
         self.items.push(remainder);
     }
 
+    /// Adds all messages of the topic's queues from id `first` on.
     fn count_all(&mut self, kind: RemainsKind, topic: &str, first: i32) {
         let queues = self.queues(topic, first);
         let mut remainder = RemainingMessages::default();
@@ -280,6 +291,7 @@ impl Counter<'_> {
         }
     }
 
+    /// The topic's non-empty queues from id `first` on.
     fn queues(&self, topic: &str, first: i32) -> Vec<Queue> {
         let Broker { store, topics, .. } = self.broker;
         let count = topics

@@ -43,6 +43,10 @@ pub(crate) async fn take_step(broker: &Arc<Broker>, command: &Command) -> Handle
         log: header.ha_server_addr.to_owned(),
         clients: header.master_addr.to_owned(),
     };
+    // `pause` stops sends so that the successor can catch up, and `resume` calls the handover off. `stepDown` makes
+    // this master a slave after such a pause, and `follow` without one. With `elected`, another broker announces that
+    // it has won an election.
+    // `header.elected` is a time for `stepDown` and `follow`, and an epoch for `elected`.
     let event = match header.step {
         "pause" => Event::Pause {
             time: HANDOVER_PAUSE,

@@ -109,6 +109,7 @@ fn new_offset(
         check_offset(broker, topic, queue_id, offset)?;
         return Ok(offset);
     }
+    // The timestamp -1 means the end of the queue.
     let target = if header.timestamp == -1 {
         broker.store.reader().max_offset(topic, queue_id).get()
     } else {
@@ -117,6 +118,7 @@ fn new_offset(
             .first_since(topic, queue_id, header.timestamp)
             .map_err(|error| unreadable(&error))?
     };
+    // Without `isForce`, a reset only moves backwards.
     if header.is_force {
         return Ok(target);
     }
@@ -156,12 +158,14 @@ pub(crate) fn reset(broker: &Arc<Broker>, command: &Command) -> Result<PendingRe
         table.insert(queue, new_offset(broker, &header, queue_id)?);
     }
     let is_receive_mode = broker.receives.receive_mode(group, name).is_some();
-    let mut end = None;
+    // Set if the broker stores the offsets itself: the log offset that must be durable before the answer.
+    let mut log_end = None;
+    // The group is configured for receive mode, or has used it.
     if is_receive_mode || broker.log.tables().receives(group, name) {
         let steps = table
             .iter()
             .map(|(queue, offset)| (queue.queue_id, Step::Reset((*offset).max(0))));
-        end = Some(
+        log_end = Some(
             broker
                 .receives
                 .move_received(group, name, steps.collect())?,
@@ -174,7 +178,7 @@ pub(crate) fn reset(broker: &Arc<Broker>, command: &Command) -> Result<PendingRe
                 .positions
                 .write_offset(&mut writer, (group, name, queue.queue_id), *offset)?;
         }
-        end = Some(writer.end());
+        log_end = Some(writer.end());
     } else if members.is_empty() {
         return Err(Refusal::new(
             response::CONSUMER_NOT_ONLINE,
@@ -202,8 +206,8 @@ pub(crate) fn reset(broker: &Arc<Broker>, command: &Command) -> Result<PendingRe
         "offsets reset"
     );
     let answer = success(command).with_body(bytes);
-    Ok(match end {
-        Some(end) => PendingResponse::after(durability.until(end), answer),
+    Ok(match log_end {
+        Some(log_end) => PendingResponse::after(durability.until(log_end), answer),
         None => answer.into(),
     })
 }

@@ -38,7 +38,7 @@ pub(crate) async fn enforce_revocations(broker: Arc<Broker>) {
     broker.stopping.run_until_cancelled(enforcing).await;
 }
 
-/// Queue locks are left to expire, because their holder may still be working on messages.
+/// Runs one sweep. Queue locks are left to expire, because their holder may still be working on messages.
 fn evict_unauthorized(broker: &Broker) {
     broker.pulls.refuse_unauthorized_polls();
     broker.receives.workers.check_rights();
@@ -60,6 +60,7 @@ fn evict_unauthorized(broker: &Broker) {
     }
     for (group, members) in clients.all_producers() {
         for member in members {
+            // Producer groups need no right, so this only checks that the account is still valid.
             if member.rights.require([]).is_err() {
                 clients.unregister_producer(&group, &member.connection);
             }
@@ -96,6 +97,7 @@ pub(super) fn watch_rights(
     }
     let still_allowed = success(request);
     let ended = cx.broker.stopping.child_token();
+    // Replacing the guard ends the connection's previous watch.
     cx.session.rights_watch = Some(ended.clone().drop_guard());
     let rights = cx.rights.clone();
     let responder = cx.answers.later(id).held();

@@ -48,10 +48,10 @@ fn describe(broker: &Arc<Broker>, request: &Command) -> Result<PendingResponse, 
         filter_for(expression, header.exp_type, false, &broker.config.get())?;
     }
     let durability = broker.log.begin_change().synced().allow_without_slave();
-    let new = header
+    let new_topic = header
         .topic
         .filter(|topic| header.creates && !broker.topics.contains(topic));
-    if let Some(topic) = new {
+    if let Some(topic) = new_topic {
         name::check_topic(topic).map_err(|error| Refusal::error(error.to_string()))?;
         broker.metadata.topic_for_send(Wanted {
             topic,
@@ -70,6 +70,8 @@ fn describe(broker: &Arc<Broker>, request: &Command) -> Result<PendingResponse, 
     };
     let backoffs;
     if let Some(group) = header.consumer_group {
+        // Without a catalog (cluster-wide metadata), an operator may have created the group only on other brokers.
+        // Prefer those settings to the defaults.
         if !broker.groups.contains(group)
             && !broker.catalog.is_enabled()
             && let Ok(caller) = request.header::<SdkCaller<'_>>()
@@ -104,7 +106,7 @@ fn describe(broker: &Arc<Broker>, request: &Command) -> Result<PendingResponse, 
     if let Some(seconds) = DEDUP_WINDOW.number_in(&topic.extras.attributes) {
         answer.ext.push(WINDOW_FIELD, &seconds.to_string());
     }
-    Ok(match new {
+    Ok(match new_topic {
         Some(_) => {
             PendingResponse::after(durability.until(broker.log.end()), answer).and_registered(true)
         }

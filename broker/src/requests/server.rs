@@ -93,11 +93,14 @@ impl Service for BrokerService {
 
     fn begin_of_read(&self, session: &mut Session) {
         session.timer.begin();
+        // While the broker is behind the catalog, hold this read's requests for `serve_held`.
         if !self.broker.log.catch_up.serves() {
             session.held.get_or_insert_default();
         }
     }
 
+    /// The fast path: collects a send in the common format straight from its frame. After `false`, the frame is parsed
+    /// and passed to `request`.
     fn take_frame(&self, session: &mut Session, frame: &Bytes) -> bool {
         if session.held.is_some() {
             return false;
@@ -110,6 +113,7 @@ impl Service for BrokerService {
     }
 
     fn request(&self, session: &mut Session, mut command: Command, answers: &mut Answers<'_>) {
+        // Restore a code that the client has truncated to the 16 bits of a binary header.
         command.code = untruncated_code(&command);
         // Answered without authentication: the client may have reached another cluster's broker, where it has no
         // account.
@@ -123,6 +127,7 @@ impl Service for BrokerService {
         {
             return held.push(command);
         }
+        // These requests must take effect after the sends that were collected before them.
         if !session.sends.is_empty()
             && (command.code == request::END_TRANSACTION
                 || Trait::RemovesMessages.applies_to(command.code))
@@ -135,6 +140,8 @@ impl Service for BrokerService {
         }
         let rights = match access::check(&self.broker, session.source(), &command) {
             Ok(rights) => rights,
+            // A repeated change of users may be signed with the password that it has just replaced. Its handler checks
+            // the rights again.
             Err(_) if users::may_be_repeat(&self.broker, &command) => Rights::UNLIMITED,
             Err(refusal) => return answers.answer(command.id(), refusal.to_answer(command.id())),
         };
@@ -159,7 +166,8 @@ impl Service for BrokerService {
             send::append_collected(&self.broker, session, answers).await;
         }
         if !session.forwarded.is_empty() {
-            // Boxed for the same reason.
+            // Boxed for the same reason. `forward_all` returns the offset queries that the master has not answered,
+            // which are served locally.
             for query in Box::pin(session.forwarded.forward_all(&self.broker, answers)).await {
                 answers.answers_to(query.code);
                 let mut cx = RequestContext {
@@ -207,6 +215,7 @@ fn dispatch(cx: &mut RequestContext<'_, '_>, command: Command) -> Result<(), Ref
             cx.session.forwarded.push(command);
             Ok(())
         }
+        // As in RocketMQ, the VIP port (`listenPort` minus 2) serves no pulls.
         request::PULL_MESSAGE | request::LITE_PULL_MESSAGE if !cx.session.vip => {
             pull::pull(cx, command)
         }

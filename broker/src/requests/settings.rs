@@ -86,6 +86,7 @@ impl SettingChange {
             _ => success(request),
         };
         let sender = AuthorizedRequest::of(request, rights);
+        // Only the catalog can change other sets, so such a request never goes to the journal.
         let names_other_sets = matches!(
             self,
             Self::Topics { sets: Some(_), .. }
@@ -231,6 +232,7 @@ fn write_mode(
     Ok(durability.until(writer.end()))
 }
 
+/// Refuses to set a quota for an account that does not exist.
 fn check_account(broker: &Broker, account: &str, changes: &Attributes) -> Result<(), Refusal> {
     // The quotas of a deleted account can still be removed.
     if !changes.keys().any(|key| key.starts_with('+')) {

@@ -112,6 +112,7 @@ pub(crate) fn get(broker: &Arc<Broker>, request: &Command) -> Handled {
         entry.map(|entry| entry.value.0.into_bytes())
     } else {
         let topic = broker.topics.entry(header.topic);
+        // Hide a topic that the catalog has taken away from this set, which only keeps its messages.
         topic
             .filter(|topic| !broker.log.catch_up.is_unassigned(topic))
             .map(|topic| topic.to_wire())

@@ -68,6 +68,7 @@ pub(crate) fn check(broker: &Broker, source: Source, command: &Command) -> Resul
         body: &command.body,
         peer: source.peer,
     };
+    // If a slave has forwarded the request, authorise the original client instead.
     if let Some((client, request)) = unwrap_forwarded(control, source, command) {
         return check(broker, client, &request);
     }
@@ -81,15 +82,18 @@ pub(crate) fn check(broker: &Broker, source: Source, command: &Command) -> Resul
         request::SEND_MESSAGE | request::SEND_MESSAGE_V2 | request::SEND_BATCH_MESSAGE
     );
     let required_rights = || rights_in_fields(code, |name| command.ext.get(name));
+    // Authenticate. `SDK_PEER` marks a request that a proxy makes for a gRPC client.
     let caller = if command.ext.contains(SDK_PEER) {
         let sdk: SdkCaller<'_> = command.header().unwrap_or_default();
         let caller = control.identify_sdk(code, &sdk, source.peer)?;
+        // A gRPC client's signature does not cover the request's content, so it is accepted only for certain codes.
         if !Trait::ForSdks.applies_to(code) {
             let why = AclError::WrongSignature(caller.name().to_owned());
             return Err(control.refuse(&caller, why).into());
         }
         caller
     } else {
+        // A shortcut for allowed sends. A denied send goes on, to get the reason.
         if is_send
             && control
                 .authorize_via(&checked, source.gateway_client, required_rights())
@@ -107,9 +111,10 @@ pub(crate) fn check(broker: &Broker, source: Source, command: &Command) -> Resul
     let requirements = match requirements_of(code) {
         Some(requirements) => requirements,
         None if rights.is_admin() => &[],
-        // Clients probe for codes, and expect this answer.
+        // The table lacks this code. Answer "not supported" and not "denied", because clients probe for codes.
         None => return Err(not_supported(code)),
     };
+    // Authorise the topics and groups that the request names, and then the stored messages that it refers to.
     rights.require_named(command)?;
     for requirement in requirements {
         if let Requirement::Message(level) = *requirement {

@@ -133,6 +133,7 @@ fn read(broker: &Broker, command: &Command, log_offset: i64) -> Result<MessageVi
 /// Waits briefly for the record on a broker that forwards sends, since it may not have replicated the message from the
 /// master yet.
 fn wait_for_replication(broker: &Broker, log_offset: i64) {
+    // Former masters forward, and so do all slaves whose master is elected.
     if broker.forwarding.open_since().is_some()
         || broker.config.get().is_slave() && broker.role.uses_elections()
     {
@@ -156,6 +157,7 @@ fn is_in_its_queue(broker: &Broker, message: &MessageView) -> Result<bool, Refus
     let topic = message.topic();
     let offset = message.queue_offset();
     wait_for_dispatch(broker, at);
+    // Try the queue entry in memory first. If it is not cached or does not match, fall back to a lookup that may block.
     let queue = broker.store.queues().get(topic, message.queue_id());
     let queue = queue.filter(|queue| (queue.min_offset()..queue.max_offset()).contains(&offset));
     let mut bytes = Vec::new();

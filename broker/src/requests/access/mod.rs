@@ -96,6 +96,7 @@ fn add_users(config: &BrokerConfig, writes: bool) -> Result<(), AclFileError> {
             rocketmq_users.display()
         );
     }
+    // If the file of replicated users was lost, do not recreate it with the initial passwords.
     if adds && !config.has_lost_users() {
         let accounts = keys.migrates.then(|| settings(config));
         create_initial_users(&file, &configured, accounts.as_ref(), writes)?;

@@ -31,6 +31,7 @@ pub(crate) fn unused_topics(broker: &Arc<Broker>, request: &Command) -> Handled 
     let deleted = if !broker.config.get().is_slave() {
         delete_unused_topics(broker)?
     } else if broker.log.journal.is_source_of_tables() {
+        // Refuse if the sender may have mistaken this slave for the master.
         if !may_leave_to_master(broker) {
             broker.log.refuse_on_slave()?;
         }
@@ -40,6 +41,7 @@ pub(crate) fn unused_topics(broker: &Arc<Broker>, request: &Command) -> Handled 
             success(request).with_remark("a slave deletes the queues that its master deletes")
         );
     } else {
+        // The master has no journal, so its deletions are not replicated. Delete locally.
         let in_use: HashSet<String> = broker.topics.entries().1.into_keys().collect();
         let deleted = broker.store.clean_unused_topics(&in_use);
         deleted

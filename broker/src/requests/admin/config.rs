@@ -100,6 +100,7 @@ pub(crate) fn update(
     }
 }
 
+/// Sets one key for all brokers in the catalog (the cluster-wide metadata). An empty value removes it.
 fn update_cluster(
     broker: &Arc<Broker>,
     sender: AuthorizedRequest,
@@ -122,14 +123,17 @@ fn update_cluster(
     }))
 }
 
+/// Validates and applies changes to this broker's own keys, and registers again if they affect routes.
 fn update_locally(
     broker: &Broker,
     request: &Command,
     requested: &PropertiesFile,
 ) -> Result<PendingResponse, Refusal> {
     check_changes(broker, requested).map_err(Refusal::error)?;
+    // The topics whose retention these changes would shorten.
     let reductions = broker.metadata.reductions_by_settings(requested);
-    // Name servers take topics only from a master, and only with a new version.
+    // `brokerPermission` reaches the name servers with the topics. They accept those only from a master and with a new
+    // version, so this change must also raise the version.
     let sets_permission = !broker.config.get().is_slave()
         && requested
             .entries()
@@ -139,10 +143,10 @@ fn update_locally(
         let mut writer = broker.log.journal.writer()?;
         writer.write([Change::TopicsVersion(broker.topics.version())])?;
     }
-    let update = || broker.catalog.keys.alter_locally(requested);
+    let apply_changes = || broker.catalog.keys.alter_locally(requested);
     let (update, archive_change) = broker
         .metadata
-        .update_with_reductions(&reductions, update)?;
+        .update_with_reductions(&reductions, apply_changes)?;
     for (key, origin) in &update.overridden_at_start {
         tracing::warn!(key, "at the next start {origin} will override this change");
     }

@@ -44,6 +44,7 @@ fn add_progress(
     queues: i32,
     table: &mut BTreeMap<MessageQueue, OffsetWrapper>,
 ) {
+    // A group that has dropped (stopped subscribing to) the topic loses nothing there.
     let counts_losses = !was_dropped(broker, group, topic);
     for queue_id in 0..queues {
         // Messages deleted before they were consumed drop out of the lag, so count them as lost now.
@@ -53,7 +54,7 @@ fn add_progress(
                 .count_deleted(GroupQueue::new(group, topic, queue_id));
         }
         let backlog = broker.positions.backlog(group, topic, queue_id);
-        // Tools subtract this offset from the end.
+        // Derive the offset from the backlog, because tools compute the lag as the end minus this offset.
         let consumed = backlog.end - backlog.messages;
         let last = (consumed > 0)
             .then(|| store_time(broker, topic, queue_id, consumed - 1))
@@ -187,6 +188,7 @@ pub(crate) fn topic_stats(broker: &Arc<Broker>, request: &Command) -> Handled {
     for queue_id in 0..queues_in_use(&settings) {
         let min_offset = broker.positions.first_offset(topic, queue_id);
         let max_offset = reader.max_offset(topic, queue_id).get().max(0);
+        // Leave out empty queues that are no longer written.
         if queue_id >= settings.write_queue_nums && min_offset >= max_offset {
             continue;
         }
@@ -205,8 +207,8 @@ pub(crate) fn topic_stats(broker: &Arc<Broker>, request: &Command) -> Handled {
     Ok(success(request).with_body(body.to_wire()))
 }
 
-/// Code 308: for each queue, the lowest offset of all groups except the excluded ones. If it is higher than the offset
-/// of the compared group, the result is the largest number.
+/// Code 308: for each queue, the lowest offset of all groups except the excluded ones. Offsets before the queue's start
+/// are ignored. As in RocketMQ, the result is `i64::MAX` if it is higher than the offset of the compared group.
 pub(crate) fn correction_offsets(
     broker: &Arc<Broker>,
     request: &Command,

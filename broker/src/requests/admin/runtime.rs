@@ -55,6 +55,7 @@ impl Table {
         self.0.insert(key.into(), value.to_string());
     }
 
+    /// Adds uptime, version, role and the current problems.
     fn broker(&mut self, broker: &Broker) {
         self.put("bootTimestamp", broker.started_ms);
         let seconds = (broker.clock.now_ms() - broker.started_ms).max(0) / 1000;
@@ -77,6 +78,7 @@ impl Table {
         self.put("startAcceptSendRequestTimeStamp", accepts_from_ms);
         // The tools of RocketMQ 5.x show this key.
         self.put("brokerActive", !broker.config.get().is_slave());
+        // Tell tools that this master acknowledges sends even without a slave.
         if WhenAlone::of(&broker.config) == WhenAlone::Succeeds
             && broker.config.get().store.min_in_sync_replicas == 1
         {
@@ -85,14 +87,17 @@ impl Table {
                 self.put(IS_LONE_NODE, true);
             }
         }
+        // Topics whose deduplication window covers less time than configured.
         for window in broker.sends.dedup.stats() {
             if window.is_loaded && window.covered_s < window.configured_s {
                 self.put(format!("{SHORT_WINDOW}{}", window.topic), window.covered_s);
             }
         }
+        // Open transactions for which no producer can be asked.
         for (group, count) in broker.transactions.unasked.lock().counts() {
             self.put(format!("{UNASKED_TRANSACTIONS}{group}"), count);
         }
+        // Messages that were deleted or corrupted before a group consumed them.
         for loss in broker.positions.losses.list() {
             if broker.clock.now_ms() - loss.last_ms < LOSS_SHOWN_MS {
                 self.put(loss.key(), loss.messages);
@@ -191,6 +196,7 @@ impl Table {
     fn disks(&mut self, broker: &Broker) {
         let config = broker.config.get();
         let root = config.store.store_path_root_dir.clone();
+        // The used fraction of a disk, or -1 if it is unknown.
         let ratio = |path: &Path| {
             let space = broker.store.log_store().disk().space(path).ok();
             space.filter(|space| space.total > 0).map_or(-1.0, |space| {

@@ -14,6 +14,7 @@ use super::super::outgoing::{FROM_SLAVE, GREETING, HIDDEN_OFFSETS, TOPIC_LIST};
 /// Returns the settings of all topics that the caller may list (code 21).
 pub(crate) fn all_topics(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
     let mut body = broker.topics.to_body();
+    // Also hide "unassigned" topics: the cluster has moved them away from this broker, which only keeps their messages.
     body.topic_config_table.retain(|name, topic| {
         rights.may_list([AccessLevel::List.on_topic(name)])
             && !broker.log.catch_up.is_unassigned(topic)

@@ -104,10 +104,12 @@ fn counts_of(broker: &Broker, topic: &str) -> TopicUsage {
     usage
 }
 
+/// The store time of a topic's newest message. Reads a single record if that is still in the commit log, and otherwise
+/// looks up the last message of each queue.
 fn newest_time(broker: &Broker, queues: &[Estimate]) -> Option<i64> {
-    let newest = queues.iter().map(|queue| queue.usage.newest_at).max()?;
+    let newest_log_offset = queues.iter().map(|queue| queue.usage.newest_at).max()?;
     let is_in_log = queues.iter().any(|queue| queue.usage.bytes > 0);
-    if is_in_log && let Some(time) = store_time_at(&broker.store, newest) {
+    if is_in_log && let Some(time) = store_time_at(&broker.store, newest_log_offset) {
         return Some(time);
     }
     let last_of = |Estimate { queue, .. }: &Estimate| {

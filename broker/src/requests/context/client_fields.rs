@@ -33,8 +33,10 @@ pub(super) struct Signing {
 pub(super) fn wrap_forwarded(request: &Command, source: Source, signing: Signing) -> Command {
     // A signature covers only the values of the fields, so an empty marker field keeps the client's signature valid.
     let mut forwarded = request.clone().with_ext(FORWARDED, "");
+    // Never pass on values that the client itself has put into these fields.
     forwarded.ext.remove(CLIENT_ADDRESS_FIELD);
     forwarded.ext.remove(CLIENT_GATEWAY_FIELD);
+    // The client's signature stays, and added fields would invalidate it at this master.
     if !signing.has_account && !signing.master_knows_fields {
         return forwarded;
     }
@@ -91,5 +93,6 @@ pub(crate) fn unwrap_forwarded(
         gateway_client,
         ..peer
     };
+    // If the access keys differ, a non-admin has signed for someone else, so the fields are not used.
     (request.ext.get(ACCESS_KEY) == forwarded.ext.get(ACCESS_KEY)).then_some((peer, request))
 }

@@ -42,6 +42,7 @@ impl ForwardQueue {
     /// Whether this connection's requests are forwarded. Without elections, only connections from before the handover
     /// are forwarded. Newer ones are refused, which lets a script see that the handover is complete.
     pub(crate) fn should_forward(&self, broker: &Broker) -> bool {
+        // `open_since` is the start of the handover, for as long as this former master forwards.
         let applies = |since| self.opened <= since || broker.role.uses_elections();
         (broker.forwarding.open_since().is_some_and(applies) || is_elected_slave(broker))
             && !broker.stopping.is_cancelled()
@@ -69,15 +70,16 @@ impl ForwardQueue {
         let already_forwarded: Vec<Command> = pending
             .extract_if(.., |request| was_forwarded(request))
             .collect();
-        let since = broker.forwarding.last_since();
+        let handover_start = broker.forwarding.last_since();
         let hold = broker.timings.hold;
         let mut deadline = boot_time() + hold;
         if !is_elected_slave(broker) {
-            deadline = deadline.min(since + hold * HOLDS_PER_HANDOVER);
+            deadline = deadline.min(handover_start + hold * HOLDS_PER_HANDOVER);
         }
         while !pending.is_empty() {
             let is_last_attempt = boot_time() >= deadline || broker.stopping.is_cancelled();
             if let Some(master) = connect_to_master(broker).await {
+                // Hold back the requests after a removal until it is answered. The last attempt sends everything.
                 let later = pending.split_off(if is_last_attempt {
                     pending.len()
                 } else {
@@ -88,6 +90,7 @@ impl ForwardQueue {
                     master_knows_fields: broker.master.authorizing_address().is_some(),
                 };
                 pending = call_all(&master, signing, pending, is_last_attempt, answers).await;
+                // Record that a client has just used the old route.
                 broker.forwarding.record_use(Duration::ZERO);
                 let all_answered = pending.is_empty();
                 pending.extend(later);
@@ -112,6 +115,8 @@ impl ForwardQueue {
 /// Whether a slave may answer a deletion with success and do nothing, for tools that send it to the master and to every
 /// slave. Not if the sender could mistake this broker for the master, and so send it nowhere else.
 pub(crate) fn may_leave_to_master(broker: &Broker) -> bool {
+    // The sender could do so if masters are elected, if this broker was recently the master, or if the master is
+    // unreachable.
     !broker.role.uses_elections()
         && broker.forwarding.open_since().is_none()
         && !*broker.master.watch_unreachable().borrow()
@@ -121,6 +126,7 @@ pub(crate) fn may_leave_to_master(broker: &Broker) -> bool {
 fn is_elected_slave(broker: &Broker) -> bool {
     broker.config.get().is_slave()
         && broker.role.uses_elections()
+        // A master of an earlier release would not check the client's rights on a forwarded request.
         && !broker.master.trusts_slaves()
         && broker.master.unreachable_for() < broker.timings.hold * HOLDS_PER_HANDOVER
 }
@@ -151,6 +157,7 @@ fn was_forwarded(request: &Command) -> bool {
     request.ext.iter().any(|(key, _)| key == FORWARDED)
 }
 
+/// Whether a queued request is a send. All other forwarded codes have `Trait::Forwarded`.
 fn is_send(request: &Command) -> bool {
     !Trait::Forwarded.applies_to(request.code)
 }
@@ -165,10 +172,13 @@ async fn connect_to_master(broker: &Broker) -> Option<Connection> {
         broker.config.get().is_slave(),
         broker.forwarding.open_since(),
     ) {
+        // A former master: use its successor's address for clients.
         (true, Some(_)) => broker.master.places()?.clients,
-        // Use only a master that authorises the client itself, because a slave's users may be out of date.
+        // Any other slave: use only a master that authorises the client itself, because a slave's users may be out of
+        // date.
         (true, None) => broker.master.authorizing_address()?,
         (false, None) => broker.identity.address.clone(),
+        // The handover is still in progress.
         (false, Some(_)) => return None,
     };
     tokio::time::timeout(CONNECT_TIMEOUT, broker.client.connect(&address))
@@ -195,18 +205,18 @@ async fn call_all(
             pending.push(request);
             continue;
         };
-        let unknown = |error| {
+        let outcome_unknown = |error| {
             Refusal::error(format!(
                 "the request was passed on to the new master, which did not answer: {error}"
             ))
         };
         let answer = call.await.map_or_else(
-            |error| unknown(error).to_answer(request.id()),
+            |error| outcome_unknown(error).to_answer(request.id()),
             |answer| *answer,
         );
         let must_retry = if is_offset_query(&request) {
-            // A new master answers queries while it still refuses commits. Retry the query, so that it does not
-            // overtake an earlier commit.
+            // Retry a query that has failed, or that follows a request which is being retried. A new master answers
+            // queries while it still refuses commits, so the query could overtake an earlier commit.
             !pending.is_empty()
                 || !matches!(answer.code, response::SUCCESS | response::QUERY_NOT_FOUND)
         } else {

@@ -122,6 +122,7 @@ impl PendingResponse {
         }
     }
 
+    /// Waits for everything that the answer depends on, and returns it.
     pub(crate) async fn finish(self, broker: &Arc<Broker>) -> Handled {
         let durable = self.change.wait(&broker.log).await;
         if self.awaits_other_sets {
@@ -248,7 +249,9 @@ impl RequestContext<'_, '_> {
     fn run_blocking_boxed(&mut self, request: Command, work: BlockingWork) -> Result<(), Refusal> {
         let semaphore = permits::semaphore_for(self.broker, &request);
         let admission = admit(self.broker, &request)?;
-        let removal = self
+        // If the request removes messages from a deduplicated topic, this guard holds back the connection's later sends
+        // to that topic.
+        let removal_guard = self
             .session
             .sends
             .pending_queues
@@ -260,7 +263,8 @@ impl RequestContext<'_, '_> {
             let Ok(permit) = semaphore.acquire_owned().await else {
                 return;
             };
-            // The request keeps the read buffer alive, so it is dropped with the work.
+            // Move the request into the closure, so that its read buffer is freed when the work ends. The outer
+            // `Result` fails if the work panics, and the inner one if it refuses the request.
             let worker = broker.clone();
             let mut done = in_thread(move || work(&worker, &request)).await;
             drop(permit);
@@ -269,7 +273,7 @@ impl RequestContext<'_, '_> {
             {
                 done = Ok(deferred.await);
             }
-            drop(removal);
+            drop(removal_guard);
             drop(admission);
             match done {
                 Ok(Ok(done)) => responder.respond(done.finish(&broker).await),

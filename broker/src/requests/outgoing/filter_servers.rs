@@ -82,6 +82,7 @@ impl FilterRunner for ConnectedFilterServers {
         })
     }
 
+    /// Loads a module into all filter servers. Fails if any refuses it. Returns whether at least one has loaded it.
     fn load_everywhere(
         &self,
         attachment: Option<&FilterAttachment>,

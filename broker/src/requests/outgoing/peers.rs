@@ -171,6 +171,7 @@ impl Peers for RemotePeers {
         topics: Bytes,
     ) -> Call<RegistrationAnswer> {
         let mut request = Command::request_with(request::REGISTER_BROKER, header)
+            // Ask whether the name server accepts incremental registrations. If so, its answer has this field too.
             .with_ext(TAKES_PARTS, "?")
             .with_ext(FINGERPRINT_FIELD, extras.fingerprint)
             .with_body(topics);
@@ -325,6 +326,7 @@ impl Peers for RemotePeers {
             request::GET_TOPIC_STATS_INFO,
             &GetTopicStatsInfoRequest { topic },
         );
+        // A busy broker has not looked. Any other refusal counts as "no such topic".
         self.call_any(broker, request, |answer| match answer.code {
             response::SYSTEM_BUSY => Err(refused(&answer)),
             code => Ok(code == response::SUCCESS),
@@ -413,6 +415,7 @@ impl Peers for RemotePeers {
         let client = self.0.clone();
         let address = address.to_owned();
         Box::pin(async move {
+            // If the master runs in this process, dial its listening socket instead of its advertised address.
             let stream = match local_address(&address) {
                 Some(local) => TcpStream::connect(local).await?,
                 None => TcpStream::connect(&address).await?,

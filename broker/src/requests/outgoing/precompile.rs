@@ -67,6 +67,7 @@ fn needed_modules(deployed: &DeployedFilterTable) -> Vec<String> {
         .iter()
         .filter(|version| attached.contains(&version.hash));
     let mut needed = Vec::from_iter(in_use.chain(newest.into_values()));
+    // Attached modules first, and the largest first within each class.
     needed.sort_by_key(|&version| {
         (
             !attached.contains(&version.hash),

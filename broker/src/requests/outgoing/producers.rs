@@ -46,6 +46,8 @@ impl Producers for ConnectedProducers {
         real_queue(properties).is_some_and(|(topic, _)| !self.reachable(group, topic).is_empty())
     }
 
+    /// Sends a check to one producer. `stored` and `properties` belong to the copy of the half (uncommitted) message
+    /// that was appended for this check.
     fn ask(&self, message: &MessageView, properties: &PropertiesBuf, stored: &AppendResult) {
         let parsed = properties.properties();
         let group = parsed.get(property::PGROUP).unwrap_or_default();
@@ -57,6 +59,7 @@ impl Producers for ConnectedProducers {
             return;
         };
         let members = self.reachable(group, topic);
+        // The producer sees the message under its real topic, with the copy's offsets, which its answer will name.
         let mut fields = message.fields();
         fields.topic = topic;
         fields.queue_id = queue_id;
@@ -85,6 +88,7 @@ impl Producers for ConnectedProducers {
             offset_msg_id: Some(&id),
             bname: Some(&self.identity.name),
         };
+        // Try the producers in round-robin order, until one request is sent.
         let first_index = self.asker.next_index();
         for n in 0..members.len().min(MAX_ATTEMPTS) {
             let Some(member) = members.get(first_index.wrapping_add(n) % members.len()) else {

@@ -89,6 +89,8 @@ pub(crate) fn adopt_readers(
     broker: Arc<Broker>,
     peers: Arc<dyn Peers>,
 ) -> impl Future<Output = ()> {
+    // `covered` is the number of the last registration that a round has handled, and `None` while this task is not
+    // running. Set it before the task is first polled, so that requests already wait for it.
     broker.positions.new_sets.covered.set(Some(0));
     async move {
         let client = DiscoveryClient {
@@ -128,6 +130,7 @@ async fn repeat_rounds(client: DiscoveryClient<'_>) {
             backoff = DISCOVERY_INTERVAL.min(backoff * 2);
         }
         let earlier = std::mem::replace(&mut *shared.failure.lock(), failure);
+        // Log only the first of consecutive failures.
         if let Some(problem) = shared.problem().filter(|_| earlier.is_none()) {
             tracing::warn!("{problem}");
         }
@@ -142,7 +145,7 @@ async fn repeat_rounds(client: DiscoveryClient<'_>) {
 }
 
 impl Discovery<'_> {
-    /// Returns whether a name server has answered.
+    /// Refreshes the list of other sets from the name servers. Returns whether one has answered.
     async fn find_sets(&mut self) -> bool {
         let Some(routes) = self.client.other_sets().await else {
             return false;
@@ -159,6 +162,8 @@ impl Discovery<'_> {
             set.addresses = route.broker_addrs;
             set.last_listed = Instant::now();
         }
+        // An unlisted set may return, and is kept, unless the catalog (the cluster-wide metadata) says that it was
+        // removed for good.
         let catalog = &self.client.broker.log.tables().catalog;
         let is_retired = |name: &str| {
             catalog
@@ -220,6 +225,7 @@ impl Discovery<'_> {
                 }
             }
         }
+        // New topics.
         for name in self
             .topics
             .keys()
@@ -229,6 +235,7 @@ impl Discovery<'_> {
                 set.unsettled.insert(name.clone());
             }
         }
+        // Topics that were deleted, recreated or made readable: forget what is known of their readers.
         for (name, was_readable) in before {
             // Groups that started while the topic was unreadable here have not seen its queues.
             let is_outdated = self
@@ -308,8 +315,10 @@ impl OtherSet {
         }
     }
 
-    /// Asks about the topics that are not settled.
+    /// Asks this set, called `name`, about its unsettled topics, and adopts their readers. Only a complete answer from
+    /// its master settles a topic.
     async fn ask(&mut self, client: DiscoveryClient<'_>, name: &str) -> Result<(), AdoptionError> {
+        // The lowest id is the master, if the set has one.
         let (&id, address) = self
             .addresses
             .first_key_value()
@@ -327,6 +336,7 @@ impl OtherSet {
             self.is_greeted = true;
             let mut done = asked.to_vec();
             for reader in &readers.visible {
+                // A broker that does not support the topic filter answers with all topics.
                 if !asked.contains(&&*reader.topic) {
                     continue;
                 }
@@ -382,6 +392,8 @@ impl OtherSet {
         }
     }
 
+    /// Marks `topic` as settled for this set. Groups that were not rewound by now keep their starts, even if they read
+    /// from this set later.
     fn settle(
         &mut self,
         client: DiscoveryClient<'_>,
@@ -404,6 +416,8 @@ impl DiscoveryClient<'_> {
         !topic.starts_with(name::RETRY_PREFIX) && self.broker.metadata.check_name(topic).is_ok()
     }
 
+    /// Gives a group of another set offsets at the beginning of the topic here, or rewinds it if it was mistaken for a
+    /// new group.
     async fn adopt(
         self,
         set: &str,
@@ -419,11 +433,12 @@ impl DiscoveryClient<'_> {
         if !has_skipped && broker.offsets.has_offsets(&group, &topic) {
             return Ok(());
         }
-        // Tools ask for a group's lag at the brokers that have its retry topic.
+        // Create the group's retry topic if the other set has it, because tools ask for a group's lag only at the
+        // brokers with that topic.
         let retry_topic = name::retry_topic(&group);
         let lacks_retry_topic = !broker.topics.contains(&retry_topic)
             && self.peers.has_topic(member, &retry_topic).await?;
-        let store = move || {
+        let write_offsets = move || {
             if has_skipped {
                 broker.positions.rewind_reader(&group, &topic)?;
             } else {
@@ -443,7 +458,9 @@ impl DiscoveryClient<'_> {
             }
             Ok(())
         };
-        in_thread(store).await?.map_err(AdoptionError::Refused)
+        in_thread(write_offsets)
+            .await?
+            .map_err(AdoptionError::Refused)
     }
 
     /// Whether the group may have skipped messages here: it started as a new group while the other set existed but had
@@ -454,6 +471,7 @@ impl DiscoveryClient<'_> {
         member: Target<'_>,
         reader: &TopicReader,
     ) -> Result<bool, PeerError> {
+        // A "late start" is recorded when a group without offsets starts after the first message.
         let start = self
             .broker
             .positions

@@ -86,6 +86,8 @@ fn describe(
         tags_code: entry.tags_code,
         ..Default::default()
     };
+    // With `enableConsumeQueueExt`, `tags_code` can be the address of an extension unit, which holds the real tag hash
+    // and the bit map of SQL filters.
     let mut unit = None;
     if ext::is_address(entry.tags_code) {
         match queue.ext_unit(entry.tags_code, Blocking::Allowed) {
@@ -113,6 +115,7 @@ fn unit_json(unit: &ExtUnit) -> String {
         "{{\"bitMapSize\":{},\"msgStoreTime\":{},\"size\":{},\"tagsCode\":{}}}",
         unit.bit_map.len(),
         unit.store_timestamp,
+        // The unit's fixed fields take 20 bytes.
         20 + unit.bit_map.len(),
         unit.tags_code
     )

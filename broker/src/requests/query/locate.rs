@@ -150,6 +150,7 @@ impl Search<'_> {
         Ok(oldest.min(store.log().min_offset().get()))
     }
 
+    /// Searches the archive for records below the log offset `log_start`.
     fn search_archive(&mut self, topics: &[String], log_start: i64) -> Result<(), Refusal> {
         let archive = &self.broker.archive_reads;
         let timeout = match self.topic {
@@ -170,6 +171,7 @@ impl Search<'_> {
                 key: &self.query.key,
                 times: self.query.begin_ms..=self.end_ms(topic),
                 log: 0..log_start,
+                // One more than fits, to detect truncation.
                 max: self.remaining_capacity() + 1,
             };
             match archive.find_by_key_within(time_left, topic, query) {
@@ -195,15 +197,19 @@ impl Search<'_> {
             .saturating_sub(self.answer.messages.len())
     }
 
+    /// Adds a candidate record to the answer, if it has the key, has not expired or been purged, and the caller may see
+    /// it.
     fn add(&mut self, record: MessageView) -> Result<(), Refusal> {
         if !has_key(&record, &self.query.key) || self.broker.log.is_gone(&record) {
             return Ok(());
         }
         let state = RecordState::of(self.broker, &record)?;
+        // A named topic must be the one in which the record is stored, or the one to which its message was sent.
         let is_in_named_topic = self.topic == Some(record.topic());
         if !is_in_named_topic && self.topic.is_some_and(|topic| topic != state.topic) {
             return Ok(());
         }
+        // A retry or a dead letter shows that delivery to its group has failed.
         if let Some((group, consumption)) = state.owner.zip(state.failure)
             && self.rights.sees_group(group)
             && self.may_read(state.topic)
@@ -215,6 +221,8 @@ impl Search<'_> {
             failure.stored_ms = record.store_timestamp();
             self.answer.failures.push(failure);
         }
+        // A record without a stage was superseded, like a retry that has been consumed. List it only if the request
+        // names the topic in which it is stored.
         if let Some(stage) = state.stage.or(is_in_named_topic.then_some(Stage::Queued))
             && (self.query.begin_ms..self.query.end_ms).contains(&record.store_timestamp())
             && self
@@ -226,6 +234,7 @@ impl Search<'_> {
         Ok(())
     }
 
+    /// Appends a message to the answer, or sets `is_cut` if the answer is full.
     fn list(&mut self, record: &MessageView, state: &RecordState<'_>, stage: Stage) {
         self.record_bytes += record.size();
         self.answer.is_cut |= self.remaining_capacity() == 0

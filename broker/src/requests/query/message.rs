@@ -37,7 +37,8 @@ pub(crate) fn by_key(broker: &Arc<Broker>, request: &Command, rights: &Rights) -
     let mut found = found.map_err(|e| Refusal::error(format!("the index cannot be read: {e}")))?;
     let older = archived(broker, &header, max, &found)?;
     found.records.splice(..0, older);
-    // A record of any other topic may have the same hash.
+    // Drop expired and purged messages. Check the rights on each record, since one of another topic may have the same
+    // hash.
     found.records.retain(|record| {
         MessageView::parse(record.clone()).is_ok_and(|message| {
             !broker.log.is_gone(&message)
@@ -77,7 +78,8 @@ fn archived(
         return Ok(Vec::new());
     }
     let max = max.min(usize::try_from(broker.config.get().store.max_msgs_num_batch).unwrap_or(0));
-    // The cleaner may have deleted a file since the index was read.
+    // Search below the log's start and below all local results. The cleaner may have deleted a file since the index was
+    // read, and its records must not be found twice.
     let log_start = broker.store.log().min_offset().get();
     let end = local
         .physical_offsets

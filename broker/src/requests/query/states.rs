@@ -39,6 +39,7 @@ pub(super) struct RecordState<'r> {
 impl<'r> RecordState<'r> {
     pub(super) fn of(broker: &Broker, record: &'r MessageView) -> Result<Self, Refusal> {
         let is_internal = WAITING_TOPICS.contains(&record.topic());
+        // A record in an internal topic names its destination in a property that the broker has added.
         let target = added(record.properties(), property::REAL_TOPIC).filter(|_| is_internal);
         let target = target.unwrap_or(record.topic());
         let mut state = Self {
@@ -51,6 +52,7 @@ impl<'r> RecordState<'r> {
         let Some(group) = state.owner else {
             return Ok(state);
         };
+        // The record is a retry or a dead letter. In an internal topic, it is still waiting for its backoff.
         let failure = if is_internal {
             Consumption::Retrying
         } else {
@@ -157,12 +159,13 @@ fn consumption(broker: &Broker, group: &str, record: &MessageView) -> Consumptio
     match (is_match, progress(broker, group, record)) {
         (Some(false), _) => Consumption::FilteredOut,
         _ if model == Some(MessageModel::Broadcasting) => Consumption::Broadcast,
+        // Without a known filter the state stays `Passed`: the record was either consumed or filtered out.
         (Some(true), Consumption::Passed) => Consumption::Consumed,
         (_, progress) => progress,
     }
 }
 
-/// Whether a record waits for the group, is in flight, or was passed.
+/// Whether a record waits for the group, is in flight, or lies before the group's position (`Passed`).
 fn progress(broker: &Broker, group: &str, record: &MessageView) -> Consumption {
     let (topic, queue_id, offset) = (record.topic(), record.queue_id(), record.queue_offset());
     let at_position = |position: i64| {
@@ -173,6 +176,8 @@ fn progress(broker: &Broker, group: &str, record: &MessageView) -> Consumption {
         }
     };
     let tables = broker.log.tables();
+    // A group in receive (pop) mode tracks runs of unacknowledged messages. `delivered_ms` is 0 for a run that was
+    // never delivered.
     let received = tables.with_in_flight_queue((group, topic), queue_id, |queue| {
         match queue.pending_at(offset) {
             Some(run) if run.delivered_ms > 0 => Consumption::InFlight,

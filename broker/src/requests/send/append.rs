@@ -50,6 +50,7 @@ pub(crate) async fn append_collected(
     plan_all(&requests, quotas, &mut batch, &mut responder);
 
     let started = Instant::now();
+    // The messages are dispatched to the consume queues after the answers are written.
     collected.pending.any = true;
     let connection = responder.answers.connection();
     batch.store(connection, &mut session.timer, started).await;
@@ -61,8 +62,8 @@ pub(crate) async fn append_collected(
     session.timer.stage();
 }
 
-/// Lets the connection's parked sends go first, and waits out a brief lack of slaves. Both are rare, so their futures are boxed to
-/// keep the task of every connection small.
+/// Waits for the connection's parked sends (those that deduplication has deferred to their own tasks), and waits out a
+/// brief lack of slaves. Both are rare, so their futures are boxed to keep the task of every connection small.
 async fn wait_until_ready(broker: &Broker, pending_queues: &mut PendingQueues) {
     if !pending_queues.is_empty() {
         Box::pin(pending_queues.drain(broker)).await;
@@ -98,6 +99,7 @@ fn plan_all<'b: 'q, 'q>(
         let planned = match request.message() {
             Ok(message) if !quotas.admits(request, &message.header, responder.answers) => continue,
             Ok(message) => batch.plan(message),
+            // On a slave, "not master" takes precedence over a malformed header.
             Err(error) => batch.check_master().and(Err(error.into())),
         };
         if let Ok(plan) = &planned {
@@ -109,6 +111,7 @@ fn plan_all<'b: 'q, 'q>(
                 Ok(None) => batch.push(request, plan),
                 Err(refusal) => responder.refuse_or_forward(request, &refusal),
             },
+            // Do not overtake the connection's unfinished requests for this topic.
             Ok(plan) if responder.pending_queues.contains(plan.header.topic) => {
                 responder.park(request, &plan)
             }

@@ -80,6 +80,7 @@ async fn store(
     let plan = batch.plan(message?)?;
     batch.push(request, plan);
     batch.store(connection, &mut timer, Instant::now()).await;
+    // Wake the dispatch and flush threads, which the append has not done.
     broker.store.log_store().tell_followers();
     let (_, result) = batch.results(durability).next().expect("a send was pushed");
     result

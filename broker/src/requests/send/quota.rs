@@ -106,6 +106,8 @@ impl<'c> QuotaCheck<'c> {
         } else if flag & FLAG_FOLLOWS != 0
             && let Some(earlier) = self.interrupted.get_mut(&queue_key())
         {
+            // The quota allows sends again. This one is refused only to keep the order, so the producer may retry at
+            // once.
             earlier.wait = Duration::ZERO;
             return Err(earlier.clone());
         }
@@ -159,6 +161,8 @@ fn account_of<'c>(control: &AccessControl, command: &'c Command) -> Option<&'c s
     if command.ext.contains(SDK_PEER) {
         return command.header::<SdkCaller<'_>>().ok()?.access_key;
     }
+    // A slave that forwards a send names the client's account in `FOR_ACCOUNT`. Only an admin may charge another
+    // account.
     let client_account = command
         .ext
         .get(FOR_ACCOUNT)

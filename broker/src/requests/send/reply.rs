@@ -43,6 +43,7 @@ pub(crate) fn reply(cx: &mut RequestContext<'_, '_>, mut command: Command) -> Re
             msg_region: region,
             trace_on,
         };
+        // Validate the reply like a send, and apply the quotas.
         let mut planner = broker.sends.planner(&config, peer);
         let checked = SendMessageRequest::decode_for(command.code, &command.ext)
             .map_err(Refusal::from)
@@ -70,6 +71,7 @@ pub(crate) fn reply(cx: &mut RequestContext<'_, '_>, mut command: Command) -> Re
             peer,
             now_ms: planner.now_ms,
         };
+        // Push the reply, and store it even if the push has failed.
         let pushed = reply.push().await;
         let should_store = config.broker.store_reply_message_enable && !config.is_slave();
         let stored = should_store.then(|| reply.store()).flatten();
@@ -77,6 +79,7 @@ pub(crate) fn reply(cx: &mut RequestContext<'_, '_>, mut command: Command) -> Re
             Some(stored) => durability.wait(&broker.log, stored.end().get()).await,
             None => Ok(()),
         };
+        // Answer. A failed push takes precedence over a failed wait for durability.
         let (code, remark) = match &pushed {
             Ok(()) => durable.as_ref().map_or_else(
                 |refusal| (refusal.code, Some(&*refusal.remark)),

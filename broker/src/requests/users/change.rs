@@ -74,6 +74,7 @@ pub(crate) fn change_for_slave(
             "clientAddr must be an IP address, and the body a frame",
         ));
     };
+    // This master has ACL 2.0 off. An answer without `REVISION` makes the slave apply the change itself.
     let Some(users) = broker.replication.users.clone() else {
         return Ok(success(envelope).into());
     };
@@ -115,10 +116,12 @@ fn hash_of(request: &Command) -> Option<RequestHash> {
     }
     let mut fields: Vec<_> = request.ext.iter().collect();
     fields.sort_unstable();
+    // The signature function serves as a hash of code, fields and body.
     let hash = SigningKey::new(&format!("{} {fields:?}", request.code)).prove(&request.body);
     Some(RequestHash(i64::from_be_bytes(*hash.first_chunk()?)))
 }
 
+/// A client's request to change users or policies, and the address that it came from.
 struct ClientChange<'a> {
     broker: &'a Arc<Broker>,
     request: &'a Command,
@@ -152,14 +155,17 @@ impl ClientChange<'_> {
         }))
     }
 
+    /// Changes this master's own users. A request with the hash of the last change is not applied again.
     fn apply_as_master(&self, answer: &mut Command) -> Result<PendingChange, Refusal> {
         let edit = self.edit()?;
+        // Repeats are expected only if the set has other members.
         let hash = hash_of(self.request).filter(|_| edit.allows_repeat);
         self.broker
             .replication
             .change_users(hash, |users| self.apply(&edit, users, answer))
     }
 
+    /// Changes the users in the catalog.
     async fn apply_in_catalog(&self, answer: &mut Command) -> Result<PendingChange, Refusal> {
         let Broker {
             replication,
@@ -174,6 +180,7 @@ impl ClientChange<'_> {
         let hash = hash_of(self.request);
         // The name servers make the change durable. This wait is only for the connected slaves to apply it.
         let durability = log.begin_change().allow_without_slave();
+        // The closure returns whether it has applied the request.
         let changed = catalog.change_users(|users, member_accounts| {
             // Skip a repeat only if its sender has lost access. Any other repeat is applied, since another set may have
             // undone the first request.
@@ -188,6 +195,7 @@ impl ClientChange<'_> {
                 ..self.edit()?
             };
             self.apply(&edit, users, answer)?;
+            // Record the hash before the change takes effect, since a repeat's signature may be refused from then on.
             local_users.begin_change(hash);
             Ok(true)
         });
@@ -228,7 +236,7 @@ impl ClientChange<'_> {
             .get(REVISION)
             .and_then(|text| text.parse().ok())
         else {
-            // The master runs an earlier release, or has ACL 2.0 off.
+            // The master runs an earlier release, or has ACL 2.0 off. It replicates no users, so change them locally.
             let edit = self.edit()?;
             may_block(|| {
                 ha.change_local_users(hash_of(self.request), |users| {
@@ -284,6 +292,7 @@ impl ClientChange<'_> {
             ))
         })?;
         match answer.code {
+            // An earlier release does not know the code. The caller then finds no `REVISION` in the answer.
             response::SUCCESS | response::REQUEST_CODE_NOT_SUPPORTED => Ok(answer),
             code => Err(Refusal {
                 code,

@@ -64,6 +64,7 @@ impl Edit<'_> {
     fn create(&self, users: &mut Users, by_super: bool) -> Result<(), Refusal> {
         let user = self.user()?;
         self.refuse_plain_account(&user.username)?;
+        // Detect a repeat: create the user in an empty table, and compare the result with the existing user.
         let mut only_new_user = Users::default();
         let is_done = only_new_user.create(&user, by_super).is_ok()
             && only_new_user.has_same_login(users, &user.username);
@@ -84,6 +85,7 @@ impl Edit<'_> {
         if !self.member_accounts.iter().any(|account| account == name) {
             return change(users);
         }
+        // Try the change on a copy. For a broker's account, only a change without effect succeeds.
         let mut changed = users.clone();
         change(&mut changed)?;
         if changed.has_same_login(users, name) {
