@@ -68,11 +68,12 @@ impl Half {
         if self.checks >= rules.max_checks || age_ms > rules.max_age_ms {
             return Decision::Discard;
         }
+        // The scan has reached the messages stored during this round, which include its own copies.
         if (rules.start_ms..=rules.now_ms).contains(&self.stored_ms) {
             return Decision::End;
         }
-        // The message was stored under a clock that was ahead. Its copy ages by this broker's clock, and does not block
-        // later messages.
+        // A negative age means that the message was stored under a clock that was ahead. Requeue it: its copy ages by
+        // this broker's clock, and does not block later messages.
         if age_ms < 0 {
             return Decision::Wait;
         }

@@ -118,6 +118,8 @@ fn plan(
     };
     let log_offset = header.commit_log_offset;
     let offset = header.tran_state_table_offset;
+    // If retention has deleted the original half message, use its current copy. The request's offsets cannot match that
+    // copy, so they are not compared.
     let moved = half::moved_copy(transactions, log_offset, offset)?;
     let is_moved = moved.is_some();
     let half = moved.map_or_else(|| read(transactions, log_offset), Ok)?;
@@ -243,6 +245,7 @@ impl EndPlan {
         let (topic, queue_id) = half::real_queue(properties).ok_or_else(|| {
             Refusal::error("the half message names no topic and queue it is meant for")
         })?;
+        // Recreate the topic if a failover has lost it, but not if it was deleted on purpose.
         if !is_topic_deleted(&self.half, &transactions.store) {
             transactions
                 .metadata
@@ -289,10 +292,13 @@ impl EndPlan {
         };
         let queue_id = self.half.queue_id();
         let op = half::op_message(transactions, first, queue_id, &body, &properties);
+        // The writer is a lock, so no other end can come between this check and the append.
         let mut writer = transactions.log.writer_for_copies()?;
         if transactions.log.tables().ended_transactions.contains(first) {
             return Ok(Stored::Before);
         }
+        // On a topic with deduplication, a retried send may have opened several transactions for one message. Only the
+        // first commit delivers it.
         let mut duplicates = None;
         if self.commit {
             half::refuse_deleted_topic(transactions, &self.half)?;
@@ -304,6 +310,7 @@ impl EndPlan {
             && !duplicates
                 .as_ref()
                 .is_some_and(|duplicates| duplicates.has_committed);
+        // Append the message and the op message as one batch or, if nothing is delivered, only the op message.
         let op = AppendMessage {
             joins_previous: delivers,
             ..op

@@ -59,6 +59,7 @@ pub(super) fn op_message<'m>(
         transactions.identity.store_host,
     );
     AppendMessage {
+        // The broker reuses this field to link its own records to their transaction.
         prepared_transaction_offset: Origin::EndsTransaction(first).encode(),
         ..internal_message(topic, queue_id, born, body.as_bytes(), properties)
     }
@@ -82,6 +83,7 @@ pub(super) fn marked_by(op: &MessageView) -> Option<i64> {
 /// When a transaction started: the message's born time, or its first store time if the producer's clock is ahead.
 pub(super) fn started_ms(half: &MessageView) -> i64 {
     let is_copy = matches!(Origin::of(half), Some(Origin::ContinuesTransaction(_)));
+    // Trust the property only on the broker's own copies, since a producer could have sent it too.
     let recorded = numeric_property(half.properties(), STARTED_MS_PROPERTY).filter(|_| is_copy);
     let of_record = half.born_timestamp().min(half.store_timestamp());
     of_record.min(recorded.unwrap_or(of_record))
@@ -102,7 +104,8 @@ pub(super) fn refuse_deleted_topic(
     Err(Refusal::new(response::TOPIC_NOT_EXIST, remark))
 }
 
-/// If retention has deleted the original half message from log offset `at`, finds its current copy.
+/// If retention has deleted the original half message from log offset `at`, finds its current copy. `None` if the
+/// original is still there, or has no pending copy.
 pub(super) fn moved_copy(
     transactions: &Transactions,
     at: i64,
@@ -156,7 +159,8 @@ fn find_copy(
 }
 
 impl Transactions {
-    /// Appends a copy of a half message, unless its topic was deleted.
+    /// Appends a copy of a half message, unless its topic was deleted. `room` says how full the disk may be for this
+    /// append.
     pub(super) fn append_half_copy(
         &self,
         room: DiskAllowance,
@@ -204,5 +208,6 @@ pub(super) fn count_end(transactions: &Transactions, half: &MessageView, ending:
     let born_ms = half.born_timestamp();
     let age_ms = transactions.clock.now_ms() - born_ms;
     let stats = transactions.stats.transactions.of(topic);
+    // Only transactions that began after this broker's start were counted as open.
     stats.ended(ending, age_ms, born_ms >= transactions.started_ms);
 }

@@ -6,7 +6,7 @@
 //! Differences from 4.9.8:
 //!
 //! * All op messages are read before a producer is asked, even those that arrived during the round.
-//! * Waiting for a message's own immunity time does not count as a check.
+//! * Waiting for a message's own immunity time (the age below which it is not checked) does not count as a check.
 //! * Up to a certain age, neither does a round in which no producer is connected.
 //! * Ending a half message also ends its copies.
 //! * Half messages outlive retention: a move-only round copies them out of expiring log files.
@@ -58,6 +58,7 @@ struct Round {
     done: HashSet<i64>,
     /// The op messages read so far, in order: (the op's queue offset, the queue offset of its half message).
     ops: Vec<(i64, Option<i64>)>,
+    /// The next queue offsets to read in the op queue and, in the next field, the half queue.
     next_op: i64,
     next_half: i64,
     durability: Durability,
@@ -81,6 +82,8 @@ impl Transactions {
         loop {
             let period = self.config.get().broker.transaction_check_interval.max(100) as u64;
             let next_check = Duration::from_millis(period).saturating_sub(last_check.elapsed());
+            // Run a normal round when it is due, or a move-only round when half messages keep a log file from being
+            // deleted.
             let moves_below = tokio::select! {
                 biased;
                 () = self.stopping.cancelled() => return,
@@ -121,6 +124,7 @@ impl Transactions {
     fn begin_round(self: &Arc<Self>, moves_below: Option<i64>) -> Option<Round> {
         let reader = self.store.reader();
         let durability = self.log.begin_change().allow_without_slave();
+        // Only a master can get the journal's writer.
         drop(self.log.journal.writer().ok()?);
         let offsets_of = |topic: &str| {
             let min = reader.min_offset(topic, QUEUE).get();
@@ -194,8 +198,9 @@ impl Round {
         true
     }
 
+    /// Saves the round's progress, and reports its failure or the producer groups that could not be asked.
     fn finish(self) {
-        self.commit(self.initial_offsets.0, self.initial_offsets.1);
+        self.save_progress(self.initial_offsets.0, self.initial_offsets.1);
         if self.moves_below.is_some() {
             self.transactions
                 .waiting
@@ -240,6 +245,7 @@ impl Round {
         }
     }
 
+    /// Reads all new op messages into `ops` and `done`.
     fn read_ops(&mut self) {
         loop {
             let mut records = Vec::new();
@@ -258,6 +264,7 @@ impl Round {
         }
     }
 
+    /// Handles one half message: skips it, rolls it back, discards it, requeues it, or prepares its check.
     fn step(&mut self, message: &MessageView) -> Step {
         if self
             .moves_below
@@ -269,6 +276,7 @@ impl Round {
             return Step::Next;
         }
         if is_topic_deleted(message, &self.transactions.store) {
+            // How full the disk may be for this append.
             let room = self
                 .transactions
                 .waiting
@@ -281,6 +289,8 @@ impl Round {
             };
         }
         let keys = &self.config.broker;
+        // `None` while expiry is suspended because the wall clock cannot be trusted. No message is then discarded for
+        // its age.
         let trusted_ms = self
             .transactions
             .log
@@ -328,6 +338,7 @@ impl Round {
                 self.ask(message, half.checks + 1)
             }
             Decision::Ask => {
+                // No producer is reachable. This uses up a check only after `transactionWaitForProducerMillis`.
                 let is_overdue = trusted_ms.is_some()
                     && rules.now_ms - half.born_ms >= self.config.transaction_wait_ms;
                 self.wait_for_producer(message, half.checks + i64::from(is_overdue))
@@ -335,8 +346,8 @@ impl Round {
         }
     }
 
-    /// Whether the message's transaction has ended. Op messages are consulted too, because the `ended` table lacks the
-    /// ends that RocketMQ or earlier releases wrote.
+    /// Whether the message's transaction has ended. Op messages are consulted too, because `ended_transactions` lacks
+    /// the ends that RocketMQ or earlier releases wrote.
     fn is_done(&self, message: &MessageView) -> bool {
         let original =
             half::numeric_property(message.properties(), property::TRAN_PREPARED_QUEUE_OFFSET);
@@ -362,8 +373,8 @@ impl Round {
         let started_ms = half::started_ms(message);
         let mut added = added.to_vec();
         let started_text = started_ms.to_string();
-        // Overwrite an existing value too: a producer may have forwarded the property with a message that it had
-        // consumed.
+        // Record the transaction's start in the copy if it differs from the born time. Overwrite an existing value too:
+        // a producer may have forwarded the property with a message that it had consumed.
         if started_ms != message.born_timestamp()
             || original.get(half::STARTED_MS_PROPERTY).is_some()
         {
@@ -378,11 +389,13 @@ impl Round {
         ) {
             properties = with_properties(original, &[]);
         }
+        // Decide how full the disk may be for the copy.
         let room = match self.moves_below {
             Some(_) => transactions
                 .waiting
                 .room_for_copy(message.physical_offset()),
-            // While commits are refused, a check would be used up for nothing.
+            // Fail while the store refuses messages: the producer's commit would be refused too, and a check used up
+            // for nothing.
             None => transactions
                 .log
                 .writer_for_copies()
@@ -397,6 +410,7 @@ impl Round {
         Ok((properties, stored))
     }
 
+    /// Gives up on a transaction: moves its message to a system topic, from which an operator can resume it.
     fn discard(&mut self, message: &MessageView, half: &Half) -> Step {
         let topic = name::TRANS_CHECK_MAX_TIME_TOPIC;
         let properties = message.properties();
@@ -429,6 +443,7 @@ impl Round {
         }
     }
 
+    /// Requeues a message with `checks` as its check count, and records that its group has no reachable producer.
     fn wait_for_producer(&mut self, message: &MessageView, checks: i64) -> Step {
         let added = [(property::TRANSACTION_CHECK_TIMES, &*checks.to_string())];
         match self.copy(message, name::TRANS_HALF_TOPIC, &added) {
@@ -444,6 +459,7 @@ impl Round {
         }
     }
 
+    /// Requeues a message with `checks` as its check count. `ask_producers` sends the check later.
     fn ask(&mut self, message: &MessageView, checks: i64) -> Step {
         let added = [(property::TRANSACTION_CHECK_TIMES, &*checks.to_string())];
         match self.copy(message, name::TRANS_HALF_TOPIC, &added) {
@@ -487,7 +503,7 @@ impl Round {
     }
 
     /// Stores the progress of the round. The journal writes it after the copies that the round has made.
-    fn commit(&self, half_before: i64, op_before: i64) {
+    fn save_progress(&self, half_before: i64, op_before: i64) {
         let Ok(_still_master) = self.transactions.log.journal.writer() else {
             return;
         };
@@ -496,6 +512,7 @@ impl Round {
         if self.next_half != half_before {
             offsets.commit(group, name::TRANS_HALF_TOPIC, QUEUE, self.next_half);
         }
+        // The next round must reread the op messages from the first one that ends a half message not yet scanned.
         let first_needed = self
             .ops
             .iter()
