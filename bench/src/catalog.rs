@@ -71,6 +71,8 @@ fn topic_name(number: u32) -> String {
     format!("BenchTopic{number}")
 }
 
+/// Starts a group of name servers that elect masters. The ports are reserved first, since each server needs all
+/// addresses.
 fn start_name_servers(options: &CatalogOptions) -> anyhow::Result<Vec<Server>> {
     let (mut reserved, mut peers) = (Vec::new(), Vec::new());
     for id in 0..NAME_SERVERS {
@@ -106,12 +108,13 @@ impl<'o> Cluster<'o> {
             name_servers: start_name_servers(options)?,
         };
         for number in 0..usize::from(options.sets) {
-            let elects = number < 2 * usize::from(options.failovers);
+            // Each failover uses up one set, and failovers are measured twice: without and with the catalog.
+            let will_fail_over = number < 2 * usize::from(options.failovers);
             let (name, setting) = (
                 format!("set-{number}"),
-                format!("enableControllerMode={elects}"),
+                format!("enableControllerMode={will_fail_over}"),
             );
-            let brokers = (0..=u8::from(elects))
+            let brokers = (0..=u8::from(will_fail_over))
                 .map(|id| cluster.start_broker(&name, id, &[&setting, SMALL_LOG]));
             let brokers = brokers.collect::<anyhow::Result<_>>()?;
             cluster.sets.push(BrokerSet { name, brokers });
@@ -215,6 +218,7 @@ impl<'o> Cluster<'o> {
         let send = requests.send(&topic_name(0), 0, 1)?;
         call_once(master, &send)?;
         let started = Instant::now();
+        // Dropping a `Server` kills its process.
         self.sets[index]
             .brokers
             .retain(|broker| broker.addr != master);
@@ -260,6 +264,8 @@ impl<'o> Cluster<'o> {
         ))
     }
 
+    /// Starts a set of one broker, and measures the time until it serves requests. In `CLUSTER` it must also have
+    /// joined the catalog.
     fn add_set(&self, name: &str, cluster: &str) -> anyhow::Result<NewSet> {
         let started = Instant::now();
         let broker = self.start_broker(name, 0, &[&format!("brokerClusterName={cluster}")])?;
@@ -309,6 +315,7 @@ pub fn run(options: &CatalogOptions) -> anyhow::Result<()> {
             |cluster_name| cluster.add_set(&format!("new-{round}-{cluster_name}"), cluster_name);
         let sets = [add(CLUSTER)?, add(PLAIN_CLUSTER)?];
         ready_ms.push(sets.each_ref().map(|set| set.ready_ms));
+        // `side` is 0 for the set with the catalog, and 1 for the set without.
         sends.extend(measure_alternately(ROUNDS_PER_START, |side| {
             let NewSet { name, broker, .. } = &sets[side];
             send_rate(

@@ -64,6 +64,7 @@ impl<'l> Reader<'l> {
         self.peer.flush()
     }
 
+    /// Counts the messages in the received answers, and sends each queue's next pull.
     fn handle_answers(&mut self) -> anyhow::Result<()> {
         let Self {
             options,
@@ -83,6 +84,7 @@ impl<'l> Reader<'l> {
                     header?.next_begin_offset
                 }
                 response::PULL_NOT_FOUND => {
+                    // The end of the queue: start again at offset 0.
                     *finished_queues += 1;
                     0
                 }
@@ -107,6 +109,7 @@ impl<'l> Reader<'l> {
     }
 }
 
+/// Appends a pull of queue `id` to `out`. The opaque (request id) encodes the queue, so that the answer identifies it.
 fn enqueue_pull(
     requests: &RequestFactory,
     topic: &str,

@@ -47,8 +47,10 @@ fn measure(
 pub fn run(options: &DedupOptions) -> anyhow::Result<()> {
     let mut reports = ROWS.map(|_| Vec::new());
     for round in 0..usize::from(options.rounds) {
+        // Start each round at another row, so that the order favours none.
         for row in (0..ROWS.len()).map(|step| (round + step) % ROWS.len()) {
             let (_, has_window, topic) = ROWS[row];
+            // The baseline build may lack deduplication, so it runs only the row without a window.
             let baseline = options.baseline.as_ref().filter(|_| !has_window);
             reports[row].push(measure(
                 options,

@@ -47,11 +47,12 @@ pub fn run(options: &E2eOptions) -> anyhow::Result<Report> {
         peer.flush()?;
         consumers.push(peer);
     }
+    // The senders' poller tokens follow those of the consumers.
     senders.register(&poller, consumers.len())?;
 
     let origin = Instant::now();
     let delay = Duration::from_millis(common.delay_ms.unwrap_or(0).into());
-    let mut sent = Meter::new(None)?;
+    let mut send_meter = Meter::new(None)?;
     let mut meter = Meter::new(common.pid)?;
     let mut schedule = Schedule::new(options.rate);
     let mut phases = Phases::new(common);
@@ -62,6 +63,7 @@ pub fn run(options: &E2eOptions) -> anyhow::Result<Report> {
         if !phases.should_continue(now, &mut meter)? {
             break;
         }
+        // Send the messages that are due. The timestamp includes a timed message's delay, so only its lateness counts.
         while let Some(scheduled_at) = schedule.pop_due(now) {
             connection = (connection + 1) % senders.len();
             let stamp = (scheduled_at + delay)
@@ -73,6 +75,7 @@ pub fn run(options: &E2eOptions) -> anyhow::Result<Report> {
             }
             senders.flush(connection)?;
         }
+        // Handle answers until the next send is due.
         ready.clear();
         ready.extend(
             poller.wait(
@@ -81,11 +84,11 @@ pub fn run(options: &E2eOptions) -> anyhow::Result<Report> {
                     .min(Duration::from_millis(100)),
             )?,
         );
-        for number in &ready {
-            let Some(peer) = consumers.get_mut(*number) else {
-                let number = number - consumers.len();
-                senders.take_answers(number, &mut sent)?;
-                senders.flush(number)?;
+        for token in &ready {
+            let Some(peer) = consumers.get_mut(*token) else {
+                let sender_index = token - consumers.len();
+                senders.take_answers(sender_index, &mut send_meter)?;
+                senders.flush(sender_index)?;
                 continue;
             };
             let open = peer.read_frames(|frame, out| {
@@ -99,8 +102,8 @@ pub fn run(options: &E2eOptions) -> anyhow::Result<Report> {
             peer.flush()?;
         }
     }
-    meter.failures += sent.failures;
-    meter.first_failure = meter.first_failure.or(sent.first_failure);
+    meter.failures += send_meter.failures;
+    meter.first_failure = meter.first_failure.or(send_meter.first_failure);
     meter.report("end to end")
 }
 
@@ -133,6 +136,8 @@ fn receive(frame: &[u8], origin: Instant, meter: &mut Meter) -> anyhow::Result<(
     ))
 }
 
+/// Appends a long poll of queue `id` to `out`. The opaque (request id) encodes the queue, so that the answer identifies
+/// it.
 fn enqueue_pull(
     requests: &RequestFactory,
     common: &CommonOptions,

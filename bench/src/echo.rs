@@ -35,6 +35,7 @@ impl AppendEcho {
     pub fn bind(options: &EchoOptions) -> anyhow::Result<Self> {
         let path = &options.file;
         let file = File::create(path).with_context(|| path.display().to_string())?;
+        // Unlink the open file, so that it disappears with the process.
         std::fs::remove_file(path)?;
         let listener = TcpListener::bind(options.listen)
             .with_context(|| format!("cannot listen on {}", options.listen))?;
@@ -106,6 +107,7 @@ impl AppendEcho {
                     }
                 }
             }
+            // Group commit: one sync for everything read above. The answers are written only after it.
             if appended && self.fdatasync {
                 self.file.sync_data()?;
             }

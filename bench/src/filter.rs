@@ -141,6 +141,7 @@ fn pull_request(group: &str, topic: &str, queue: i32, offset: i64, max: i32) -> 
         queue_id: queue,
         queue_offset: offset,
         max_msg_nums: max,
+        // Sets the flags for "has a subscription" and "uses a filter class".
         sys_flag: pull_flag::build(false, false, true, true, false),
         subscription: Some("*"),
         ..PullMessageRequest::default()
@@ -152,12 +153,12 @@ fn pull_request(group: &str, topic: &str, queue: i32, offset: i64, max: i32) -> 
 fn order(total: u32, size: usize) -> String {
     const ITEM: &str =
         r#"{"sku":"A-1042","name":"Desk lamp, brushed steel","count":2,"price":19.9}"#;
-    let with = |items: &str| {
+    let with_items = |items: &str| {
         format!(r#"{{"items":[{items}],"order":{{"total":{total}}},"country":"FR"}}"#)
     };
-    let room = size.saturating_sub(with("").len());
+    let room = size.saturating_sub(with_items("").len());
     let items = vec![ITEM; room / (ITEM.len() + 1)].join(",");
-    with(&items) + &" ".repeat(room - items.len())
+    with_items(&items) + &" ".repeat(room - items.len())
 }
 
 /// Fills the queues with numbered messages. Of their properties, the filters read only `SequenceId` and `price`.
@@ -168,6 +169,7 @@ fn fill(options: &FilterOptions, broker: SocketAddr) -> anyhow::Result<()> {
         size: options.size,
     };
     call_once(broker, &requests.create_topic(&options.topic))?;
+    // Only the first of these ten bodies has a total above 100, so the expression keeps one message in ten.
     let bodies = Vec::from_iter((0..10).map(|n| order(101 - n, options.size)));
     let per_queue = options.messages.div_ceil(u64::from(options.queues));
     let batch = (MAX_BODY / (options.size + 1024)).clamp(1, MAX_BATCH_MESSAGES) as u64;
@@ -242,6 +244,7 @@ fn drain(
         let first = pull_request(group, &options.topic, queue, 0, MESSAGES_PER_PULL).to_frame();
         peer.output.extend_from_slice(&first);
         peer.flush()?;
+        // Per queue: the connection, the next offset, and whether the end was reached.
         peers.push((peer, 0_i64, false));
     }
     let mut kept = 0;
@@ -279,6 +282,7 @@ fn drain(
         }
     }
     let seconds = started.elapsed().as_secs_f64();
+    // Each queue was read from 0, so its final offset is the number of messages that the filter saw.
     let filtered = peers.iter().map(|(_, offset, _)| *offset as u64).sum();
     let per_million = |pid, before| -> anyhow::Result<f64> {
         Ok((cpu_seconds(pid)? - before) * 1e6 / filtered as f64)
@@ -335,7 +339,7 @@ fn many_filters(
     Ok((before, Memory::of(pid)?, started.elapsed().as_secs_f64()))
 }
 
-/// Latencies of one group's pulls, one at a time.
+/// Latencies in nanoseconds of sequential pulls by the group `All`, which rereads queue 0 whenever it reaches the end.
 fn latencies(
     options: &FilterOptions,
     caller: &mut BlockingClient,
@@ -418,7 +422,7 @@ fn measure_deployed_filters(options: &FilterOptions, servers: &Servers) -> anyho
     let detach = Command::request(request::DETACH_FILTER)
         .with_ext("group", "Switched")
         .with_ext("topic", topic);
-    let (mut plain, mut switches) = (Vec::new(), Vec::new());
+    let (mut unfiltered_ratios, mut switch_seconds) = (Vec::new(), Vec::new());
     for version in 1..=ROUNDS {
         admin.deploy(
             "Switched",
@@ -429,18 +433,19 @@ fn measure_deployed_filters(options: &FilterOptions, servers: &Servers) -> anyho
         let started = Instant::now();
         admin.attach("Switched", version, topic)?;
         admin.call_checked(&pull_request("Switched", topic, 0, 0, 1))?;
-        switches.push(started.elapsed().as_secs_f64());
-        plain.push(rate(&servers.broker, "Plain")? / alone);
+        switch_seconds.push(started.elapsed().as_secs_f64());
+        unfiltered_ratios.push(rate(&servers.broker, "Plain")? / alone);
         admin.call_checked(&detach)?;
     }
     print_line(format_args!(
         "a group without a filter, while another has one: {} of its rate",
-        median_and_range(plain)
+        median_and_range(unfiltered_ratios)
     ))?;
     print_line(format_args!(
         "from attaching a new module to its first match: {} s",
-        median_and_range(switches)
+        median_and_range(switch_seconds)
     ))?;
+    // `run` has uploaded the same two filters for the groups `Tenth` and `All`.
     for (uploaded, divisor) in [("Tenth", 10), ("All", 1)] {
         let name = format!("Deployed{uploaded}");
         admin.deploy(&name, 1, property_filter(divisor).into_bytes())?;

@@ -267,6 +267,7 @@ pub struct FrameSummary<'f> {
 
 /// Finds code, opaque and body of a whole frame without parsing the rest.
 pub fn parse_summary(frame: &[u8]) -> anyhow::Result<FrameSummary<'_>> {
+    // A frame is its length (4 bytes), the header's encoding (1) and length (3), the header, and the body.
     let [_, _, _, _, kind, a, b, c, rest @ ..] = frame else {
         bail!("a frame of {} bytes", frame.len());
     };
@@ -277,6 +278,7 @@ pub fn parse_summary(frame: &[u8]) -> anyhow::Result<FrameSummary<'_>> {
     let serialize = SerializeType::from_byte(*kind).context("a header of unknown kind")?;
     let (code, opaque) = match serialize {
         SerializeType::Rocketmq => {
+            // The header starts with code (2 bytes), language (1), version (2) and opaque (4).
             let [c0, c1, _, _, _, o0, o1, o2, o3, ..] = header else {
                 bail!("a binary header of {header_len} bytes");
             };
@@ -318,6 +320,7 @@ pub fn count_records(mut body: &[u8]) -> u64 {
     let mut count = 0;
     while let Some(size) = body.first_chunk::<4>() {
         let size = u32::from_be_bytes(*size) as usize;
+        // The size includes its own 4 bytes. Advancing at least that far keeps a size of 0 from looping forever.
         match body.get(size.max(4)..) {
             Some(rest) => body = rest,
             None => break,

@@ -34,6 +34,7 @@ pub(crate) struct Channel {
     send_window: i64,
     /// Bytes of DATA received since this client last sent a WINDOW_UPDATE.
     received: u32,
+    /// The response bytes received so far, by stream id.
     responses: HashMap<u32, Vec<u8>>,
 }
 
@@ -68,16 +69,17 @@ impl Channel {
             ("x-mq-protocol", "v2"),
             ("x-mq-date-time", "20260101T000000Z"),
         ];
-        let mut texts = Vec::new();
+        let mut literals = Vec::new();
         shared
             .into_iter()
-            .for_each(|header| encode_literal_header(&mut texts, 0x40, header));
+            .for_each(|header| encode_literal_header(&mut literals, 0x40, header));
         let mut channel = Self {
             socket: BufReader::with_capacity(1 << 18, socket),
             output: b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec(),
-            // The newest entry of the table has the index 62.
+            // 0x80 marks an indexed header. HPACK's dynamic table starts at index 62 with its newest entry, so the
+            // indexes descend.
             headers: (
-                texts,
+                literals,
                 (0..shared.len() as u8)
                     .rev()
                     .map(|at| 0x80 | (62 + at))
@@ -88,6 +90,7 @@ impl Channel {
             received: 0,
             responses: HashMap::new(),
         };
+        // Enlarge the receive windows: each stream's (setting 4, INITIAL_WINDOW_SIZE), then the connection's.
         channel.enqueue_frame(SETTINGS, 0, 0, &[&[0, 4], &WINDOW.to_be_bytes()]);
         channel.enqueue_frame(WINDOW_UPDATE, 0, 0, &[&WINDOW.to_be_bytes()]);
         Ok(channel)
@@ -103,7 +106,7 @@ impl Channel {
             .for_each(|part| self.output.extend_from_slice(part));
     }
 
-    /// Whether the server's window has room for another request.
+    /// Whether the server's window has room for another request, which is at most one frame of 16 KiB.
     pub(crate) fn has_room(&self) -> bool {
         self.send_window >= 1 << 14
     }
@@ -127,6 +130,7 @@ impl Channel {
         );
         self.enqueue_frame(HEADERS, END_HEADERS, stream, &[&headers]);
         let flags = if method == "Telemetry" { 0 } else { END_OR_ACK };
+        // A gRPC message has a prefix of 5 bytes: a compression flag and the length.
         self.enqueue_frame(
             DATA,
             flags,
@@ -175,6 +179,7 @@ impl Channel {
                 "the server has ended a call or the connection: {}",
                 control_payload.escape_ascii()
             ),
+            // The trailers, which end the call.
             HEADERS if flags & END_OR_ACK != 0 => {
                 return split_messages(self.responses.remove(&stream).unwrap_or_default().into())
                     .map(|all| Some((stream, all)));
@@ -203,6 +208,7 @@ impl Channel {
     }
 }
 
+/// Splits a response body into gRPC messages, each prefixed by a compression flag and a length.
 fn split_messages(mut response: Bytes) -> anyhow::Result<Vec<Bytes>> {
     ensure!(!response.is_empty(), "a call has ended without a response");
     let mut all = Vec::new();

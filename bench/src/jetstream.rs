@@ -135,6 +135,8 @@ impl Nats {
                 self.input.read_line(&mut line)? > 0 && !line.starts_with("-ERR"),
                 "NATS has ended the connection: {line}"
             );
+            // The line is `MSG subject sid [reply] length`. `HMSG` has headers, and carries a status such as the end of
+            // a pull.
             let (reply, len) = match Vec::from_iter(line.split_whitespace())[..] {
                 ["MSG", _, _, reply, len] => (Some(reply.to_owned()), len),
                 ["MSG" | "HMSG", .., len] => (None, len),
@@ -144,12 +146,14 @@ impl Nats {
                 }
                 _ => continue,
             };
+            // The payload is followed by CRLF.
             self.payload.resize(len.parse::<usize>()? + 2, 0);
             self.input.read_exact(&mut self.payload)?;
             return Ok(reply);
         }
     }
 
+    /// Calls the JetStream API and waits for its answer.
     pub(crate) fn call(&mut self, subject: &str, request: &Value) -> anyhow::Result<Value> {
         self.send_request(
             &format!("$JS.API.{subject}"),
@@ -188,6 +192,7 @@ impl Nats {
         Self::consumer(addr, stream, group, config)
     }
 
+    /// Creates the durable consumer `group` with `config`, and returns a connection that pulls from it.
     pub(crate) fn consumer(
         addr: SocketAddr,
         stream: &str,
@@ -213,16 +218,17 @@ impl GroupMember for Nats {
         acknowledges: bool,
     ) -> anyhow::Result<u64> {
         self.request_messages(max_messages, wait)?;
-        let mut replies = Vec::new();
-        while replies.len() < max_messages as usize
+        let mut reply_subjects = Vec::new();
+        while reply_subjects.len() < max_messages as usize
             && let Some(reply) = self.read()?
         {
-            replies.push(reply);
+            reply_subjects.push(reply);
         }
-        for reply in replies.iter().filter(|_| acknowledges) {
+        // Publishing an empty message to a reply subject acknowledges its message.
+        for reply in reply_subjects.iter().filter(|_| acknowledges) {
             write!(self.output, "PUB {reply} 0\r\n\r\n")?;
         }
-        Ok(replies.len() as u64)
+        Ok(reply_subjects.len() as u64)
     }
 
     /// Only flushes the acknowledgements: JetStream does not answer them, so they may not be stored yet on return.

@@ -16,6 +16,7 @@ pub fn cpu_seconds(pid: u32) -> anyhow::Result<f64> {
     let stat = std::fs::read_to_string(&path).with_context(|| path.clone())?;
     // Skip the command name in parentheses, which may contain spaces.
     let fields = stat.rsplit_once(')').map_or("", |(_, rest)| rest);
+    // `utime` and `stime` are the 12th and 13th fields after the name.
     let mut ticks = fields.split_whitespace().skip(11);
     let mut next = || ticks.next().and_then(|field| field.parse::<f64>().ok());
     let (user, system) = (next().context(path.clone())?, next().context(path)?);

@@ -38,6 +38,7 @@ async fn send_ranges_from_stdin(options: &NumberedOptions) -> anyhow::Result<()>
         let end: u64 = line?.parse()?;
         let mut unsent = first..end;
         let mut sends = JoinSet::new();
+        // Each iteration tops up the sends in flight, and waits for one to complete.
         for confirmed in first..end {
             for number in unsent
                 .by_ref()

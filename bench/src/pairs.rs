@@ -1,6 +1,6 @@
 //! Benchmarks that compare a workload with a baseline on the same broker build: large against small pulls, signed TLS
-//! against plain sends, and reads of a backlog from disk. Workload and baseline alternate, and the table shows their
-//! ratio.
+//! against plain sends, and reads of a backlog from disk. `measure_alternately` runs the workload (`side` 0) and the
+//! baseline (`side` 1) in turn. Each `Comparison` is a table row that shows their ratio.
 
 use std::fs::File;
 use std::io::Read;
@@ -63,12 +63,13 @@ impl<'o> Bench<'o> {
 }
 
 fn large_pulls(options: &PairsOptions) -> anyhow::Result<Vec<Comparison>> {
+    // (label, messages per pull, messages per send)
     let lines = [
         ("pulls of 1,024, k/s", 1024, 1),
         ("pulls of 256, k/s", 256, 1),
         ("pulls of 256, of messages sent in batches, k/s", 256, 32),
     ];
-    let line = |(name, max, batch)| {
+    let measure_row = |(name, max, batch)| {
         let bench = Bench::start(options, &[])?;
         bench.run_load(&format!("pull --prefill {MESSAGES} --batch {batch}"))?;
         let drain = |side| {
@@ -80,7 +81,7 @@ fn large_pulls(options: &PairsOptions) -> anyhow::Result<Vec<Comparison>> {
             measure_alternately(options.rounds, drain)?,
         ))
     };
-    lines.into_iter().map(line).collect()
+    lines.into_iter().map(measure_row).collect()
 }
 
 /// Reads the first `len` bytes of the files of a folder in order.
@@ -94,6 +95,7 @@ fn read_in_order(folder: &Path, mut len: u64) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Compares pulling a backlog from disk with reading the same commit log files sequentially.
 fn catching_up(options: &PairsOptions) -> anyhow::Result<Vec<Comparison>> {
     let lines = [
         ("catching up from disk, k/s", 1),
@@ -102,7 +104,7 @@ fn catching_up(options: &PairsOptions) -> anyhow::Result<Vec<Comparison>> {
             32,
         ),
     ];
-    let line = |(name, batch)| {
+    let measure_row = |(name, batch)| {
         let bench = Bench::start(options, &[])?;
         let pull = "pull --topic BenchCold --max 256 --prefill";
         let (filled, _) = bench.run_load(&format!("{pull} {MESSAGES} --batch {batch}"))?;
@@ -117,9 +119,11 @@ fn catching_up(options: &PairsOptions) -> anyhow::Result<Vec<Comparison>> {
         })?;
         Ok((name, "reading the files in order", pairs))
     };
-    lines.into_iter().map(line).collect()
+    lines.into_iter().map(measure_row).collect()
 }
 
+/// Measures how a producer and a consumer of old messages slow each other. The subcommand `cold` runs both, or with
+/// `--alone` only the producer. Each sample is (p99 of sends in µs, thousands of messages read a second).
 fn sends_during_cold_reads(options: &PairsOptions) -> anyhow::Result<Vec<Comparison>> {
     let bench = Bench::start(options, &[])?;
     bench.run_load(&format!("cold --alone --prefill {MESSAGES}"))?;

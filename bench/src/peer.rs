@@ -29,6 +29,7 @@ pub struct Peer {
     filled: usize,
     /// Encoded frames for `flush` to write.
     pub output: Vec<u8>,
+    /// Number of bytes of `output` that are already written.
     written: usize,
 }
 
@@ -91,15 +92,16 @@ impl Peer {
                 Err(error) => return Err(error).context("cannot read"),
             };
             self.filled += read;
-            let (whole, need) = self.whole_frames()?;
-            let frames = Frames(self.input.get(..whole).unwrap_or_default());
+            let (whole_frames_len, next_frame_len) = self.whole_frames()?;
+            let frames = Frames(self.input.get(..whole_frames_len).unwrap_or_default());
             on_frames(frames, &mut self.output)?;
-            self.input.copy_within(whole..self.filled, 0);
-            self.filled -= whole;
-            if self.input.len() < need + MIN_READ_SPACE {
-                self.input.resize(need + MIN_READ_SPACE, 0);
+            self.input.copy_within(whole_frames_len..self.filled, 0);
+            self.filled -= whole_frames_len;
+            if self.input.len() < next_frame_len + MIN_READ_SPACE {
+                self.input.resize(next_frame_len + MIN_READ_SPACE, 0);
             }
-            // If the buffer was not filled, there is no more data. More data causes another event.
+            // A short read has drained the socket, and new data causes another event. TLS may have more buffered, so it
+            // reads on until `WouldBlock`.
             if read < capacity && self.tls.is_none() {
                 return Ok(true);
             }

@@ -1,8 +1,9 @@
 //! Benchmarks of production conditions: a broker set (a master and its slaves) that fsyncs, clients that wait for each
 //! send, the scrub (the background check of the commit log for corruption), and startup with a long log.
 //!
-//! Each workload alternates with its baseline. One baseline is append-echo, a reference server that only appends
-//! requests to a file. In the labels, "8×32" means 8 connections with 32 requests in flight each.
+//! `measure_alternately` runs each workload (`side` 0) and its baseline (`side` 1) in turn. One baseline is
+//! append-echo, a reference server that only appends requests to a file. In the labels, "8×32" means 8 connections with
+//! 32 requests in flight each.
 
 use std::path::Path;
 
@@ -84,14 +85,15 @@ impl Bench<'_> {
         })
     }
 
+    /// Measures what fsync costs a broker set, and for comparison what it costs append-echo on the same disk.
     fn measure_fsync(&self) -> anyhow::Result<Vec<Comparison>> {
         let rates = self.run_on_broker_sets(PIPELINED)?;
-        let bound = measure_alternately(self.0.rounds, |side| {
+        let reference_rates = measure_alternately(self.0.rounds, |side| {
             Ok(self.slowest_reference_rate(side == 0)? / 1e3)
         })?;
         let latencies = self.run_on_broker_sets(WITH_CONSUMER)?;
-        let lone_sends = self.run_on_broker_sets(SEQUENTIAL_SENDS)?;
-        let one_sync = measure_alternately(self.0.rounds, |side| {
+        let sequential_sends = self.run_on_broker_sets(SEQUENTIAL_SENDS)?;
+        let reference_sequential_sends = measure_alternately(self.0.rounds, |side| {
             self.run_load(
                 &Server::append_echo(&self.0.folder, side == 0)?,
                 SEQUENTIAL_SENDS,
@@ -107,7 +109,7 @@ impl Bench<'_> {
             (
                 "three append-echo with syncs, 8×32 each, k/s",
                 without,
-                bound,
+                reference_rates,
             ),
             (
                 "three members with syncs, 20,000/s: p50 end to end, µs",
@@ -117,12 +119,12 @@ impl Bench<'_> {
             (
                 "three members with syncs, 1×1: p50, µs",
                 without,
-                extract_metric(&lone_sends, median_latency_micros),
+                extract_metric(&sequential_sends, median_latency_micros),
             ),
             (
                 "append-echo with syncs, 1×1: p50, µs",
                 without,
-                extract_metric(&one_sync, median_latency_micros),
+                extract_metric(&reference_sequential_sends, median_latency_micros),
             ),
         ])
     }
@@ -178,7 +180,8 @@ impl Bench<'_> {
     }
 
     fn measure_scrub(&self) -> anyhow::Result<Vec<Comparison>> {
-        // The scrub begins three seconds after a start, and needs minutes for this log.
+        // The scrub begins three seconds after a start, hence the long warm-up. It needs minutes for this log, so it
+        // runs throughout the measurement.
         let (mut broker, warmup) = (self.filled_broker(1 << 30)?, 3.5);
         let p99 = measure_alternately(self.0.rounds, |side| {
             let settings: &[&str] = if side == 0 {
@@ -202,6 +205,7 @@ impl Bench<'_> {
         let mut broker = self.filled_broker(self.0.gigabytes * 1_000_000_000)?;
         let times = measure_alternately(self.0.rounds, |side| {
             let program = [&*self.0.broker, baseline][side];
+            // Switch to this side's build first, so that each measured start follows a stop of the same build.
             broker.restart_broker(Signal::TERM, program, &[])?;
             let mut start_after = |signal| {
                 self.run_load(&broker, PIPELINED)?;

@@ -67,8 +67,10 @@ fn ensure_success(response: &Bytes) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Sends `count` messages, with up to `MAX_IN_FLIGHT` calls open.
 fn send(channel: &mut Channel, count: u64) -> anyhow::Result<()> {
     let (mut started, mut completed, body) = (0, 0, Bytes::from(BODY));
+    // A random prefix keeps the message ids unique.
     let id_prefix = std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), 0);
     while completed < count {
         while started < count.min(completed + MAX_IN_FLIGHT) && channel.has_room() {
@@ -128,6 +130,7 @@ fn receive_request(max_messages: u64) -> Vec<u8> {
             ..Default::default()
         }),
         filter_expression: Some(wire::FilterExpression {
+            // A tag filter.
             kind: 1,
             expression: "*".to_owned(),
         }),
@@ -166,6 +169,7 @@ fn receive(channel: &mut Channel, count: u64) -> anyhow::Result<()> {
         let Some((stream, response)) = channel.read()? else {
             continue;
         };
+        // A call has ended. Unless it is the open receive, it is an acknowledgement.
         if receive_stream
             .take_if(|receiving| *receiving == stream)
             .is_none()
@@ -174,6 +178,7 @@ fn receive(channel: &mut Channel, count: u64) -> anyhow::Result<()> {
             acknowledged += 1;
             continue;
         }
+        // The receive has returned: queue an acknowledgement for each message.
         for frame in response {
             let frame = wire::ReceiveMessageResponse::decode(frame)?;
             if let Some(status) = frame.status {
@@ -227,6 +232,7 @@ impl System {
             port: self.proxy.port().into(),
         };
         let endpoints = Some(wire::Endpoints {
+            // IPv4.
             scheme: 1,
             addresses: vec![address],
         });
@@ -253,6 +259,7 @@ impl System {
             return Ok(channel);
         }
         let filter = wire::FilterExpression {
+            // A tag filter.
             kind: 1,
             expression: "*".to_owned(),
         };
@@ -321,7 +328,8 @@ impl System {
 
     /// Sends `messages` messages and receives them. Returns one value for each of [`COLUMNS`].
     pub(crate) fn round(&self, messages: u64) -> anyhow::Result<[f64; 5]> {
-        // The other producers connect afterwards, because a proxy closes a new connection that stays idle.
+        // Measure the latency before the other producers connect, because a proxy closes a new connection that stays
+        // idle.
         let sequential_latency =
             sequential_send_micros(&mut Channel::connect(self.proxy, "producer@lone")?)?;
         let mut producers = (0..CLIENTS)
@@ -395,6 +403,7 @@ pub fn run(options: &ProxyOptions) -> anyhow::Result<()> {
             .env("HOME", &folder.0);
         Server::start(program, folder)
     };
+    // Start the three systems: a separate proxy, an embedded ("inner") proxy, and the bare server.
     let name_server = start("mqnamesrv", "name-server", &[])?;
     let namesrv_setting = format!("namesrvAddr={}", name_server.addr);
     let broker = Server::broker(
@@ -432,6 +441,7 @@ pub fn run(options: &ProxyOptions) -> anyhow::Result<()> {
             pids: vec![proxy.pid, broker.pid],
         });
     }
+    // Report each system's idle memory, and then measure them in turn.
     for system in &systems {
         system.prepare()?;
         let idle = Memory::of(system.pids[0])?;

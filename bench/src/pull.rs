@@ -67,6 +67,7 @@ pub fn run(options: &PullOptions) -> anyhow::Result<Report> {
         })
         .collect();
     let mut meter = Meter::new(common.pid)?;
+    // Send each queue's first pull. Each answer then triggers the next pull, until the queue ends or the time is up.
     for (number, queue) in queues.iter_mut().enumerate() {
         let peer = number % connections;
         if let Some(peer) = peers.get_mut(peer) {
@@ -118,6 +119,7 @@ pub fn run(options: &PullOptions) -> anyhow::Result<Report> {
 
 /// Parses a frame's header, and returns it with the body, which is not copied.
 pub(crate) fn head_and_body(frame: &[u8]) -> anyhow::Result<(Command, &[u8])> {
+    // A frame is its length (4 bytes), the header's encoding (1) and length (3), the header, and the body.
     let header_len = match frame {
         [_, _, _, _, _, a, b, c, ..] => u32::from_be_bytes([0, *a, *b, *c]) as usize,
         _ => bail!("a frame of {} bytes", frame.len()),
@@ -125,6 +127,7 @@ pub(crate) fn head_and_body(frame: &[u8]) -> anyhow::Result<(Command, &[u8])> {
     let (head, body) = frame
         .split_at_checked(8 + header_len)
         .context("a header longer than its frame")?;
+    // Copy the header, and patch the length so that it parses as a frame without a body.
     let mut header_frame = head.to_vec();
     if let Some(length) = header_frame.first_chunk_mut() {
         *length = (header_len as u32 + 4).to_be_bytes();

@@ -21,6 +21,7 @@ pub(crate) fn measure_alternately<T>(
     let round = |round: u32| {
         let first = round as usize % 2;
         let mut pair = [measure(first)?, measure(1 - first)?];
+        // Restore the order by side.
         pair.rotate_left(first);
         Ok(pair)
     };

@@ -36,6 +36,7 @@ struct PopConsumer {
     client: BlockingClient,
     group_and_topic: (String, String),
     invisible: Duration,
+    /// Whether one request acknowledges all messages of a receive.
     in_batches: bool,
     /// The encoded acknowledgements to send with the next request, and the number of unanswered acknowledgements.
     acks: (Vec<u8>, usize),
@@ -55,6 +56,8 @@ impl PopConsumer {
         Ok((answer.opaque == 0).then_some(answer))
     }
 
+    /// Queues the acknowledgements for all messages of a POP answer: one batch request, or one request for each
+    /// message.
     fn acknowledge(&mut self, header: &PopMessageResponse<'_>) -> anyhow::Result<()> {
         let PopMessageResponse {
             pop_time,
@@ -64,6 +67,7 @@ impl PopConsumer {
         } = *header;
         let ((group, topic), broker_name) = (&self.group_and_topic, "broker-a");
         let (mut requests, mut acks) = (Vec::new(), Vec::new());
+        // Each item describes one queue as "retry-flag queue-id offset,offset,…".
         for item in header.msg_offset_info.unwrap_or_default().split(';') {
             let [_, queue_id, offsets] = Vec::from_iter(item.split(' '))[..] else {
                 bail!("msgOffsetInfo has {item}")
@@ -76,7 +80,7 @@ impl PopConsumer {
                     .collect::<Result<_, _>>()?,
             );
             let (group, topic) = (group.clone(), topic.clone());
-            let mut item = BatchAck {
+            let mut queue_ack = BatchAck {
                 group,
                 topic,
                 queue_id,
@@ -85,7 +89,8 @@ impl PopConsumer {
                 revive_qid,
                 ..BatchAck::default()
             };
-            item.set_offsets(&offsets);
+            queue_ack.set_offsets(&offsets);
+            // Only without batches: a request for each message.
             for offset in offsets.into_iter().filter(|_| !self.in_batches) {
                 let extra_info = &ReceiptHandle {
                     pop_time,
@@ -97,15 +102,15 @@ impl PopConsumer {
                 }
                 .to_string();
                 let header = AckMessageRequest {
-                    consumer_group: &item.group,
-                    topic: &item.topic,
+                    consumer_group: &queue_ack.group,
+                    topic: &queue_ack.topic,
                     queue_id,
                     offset,
                     extra_info,
                 };
                 requests.push(Command::request_with(request::ACK_MESSAGE, &header));
             }
-            acks.push(item);
+            acks.push(queue_ack);
         }
         let batch = BatchAckRequest {
             acks,
@@ -134,11 +139,13 @@ impl GroupMember for PopConsumer {
         let header = PopMessageRequest {
             consumer_group: &self.group_and_topic.0,
             topic: &self.group_and_topic.1,
+            // Any queue.
             queue_id: -1,
             max_msg_nums: max_messages,
             invisible_time: self.invisible.as_millis() as i64,
             poll_time: wait.as_millis() as i64,
             born_time: SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis() as i64,
+            // A new group starts at the oldest message.
             init_mode: 0,
             ..PopMessageRequest::default()
         };
@@ -259,33 +266,40 @@ impl System {
     /// time after the first receive was requested.
     fn lateness(&self, topic: &str) -> anyhow::Result<(f64, f64)> {
         self.fill(topic, REDELIVERY.0, "--connections 1 --in-flight 1")?;
-        let (mut member, mut due, mut late) = (
+        let (mut member, mut due_times, mut lateness_ms) = (
             self.member(("Late", topic), REDELIVERY.2)?,
             Vec::new(),
             Vec::new(),
         );
         let wait = Duration::from_secs(15);
-        // A fill may store a few more messages than it counts.
+        // First receive each message without acknowledging it, and record when it is due again. `fill` may store a few
+        // more messages than requested, so go on with a short wait until none is left.
         loop {
-            let (requested_at, is_surplus) = (Instant::now(), due.len() as u64 >= REDELIVERY.0);
+            let (requested_at, is_surplus) =
+                (Instant::now(), due_times.len() as u64 >= REDELIVERY.0);
             match member.receive(1, if is_surplus { 10 * REDELIVERY.1 } else { wait }, false)? {
                 0 if is_surplus => break,
-                count => due.extend((0..count).map(|_| requested_at + REDELIVERY.2)),
+                count => due_times.extend((0..count).map(|_| requested_at + REDELIVERY.2)),
             }
             std::thread::sleep(REDELIVERY.1);
         }
-        while let Some(first) = due.get(late.len()) {
+        // Then wait for the redeliveries, which are matched to the due times in order.
+        while let Some(next_due) = due_times.get(lateness_ms.len()) {
             ensure!(
-                first.elapsed() < Duration::from_secs(120),
+                next_due.elapsed() < Duration::from_secs(120),
                 "a message has not come again"
             );
-            late.extend(
-                (0..member.receive(1, wait, false)?).map(|_| first.elapsed().as_secs_f64() * 1e3),
+            lateness_ms.extend(
+                (0..member.receive(1, wait, false)?)
+                    .map(|_| next_due.elapsed().as_secs_f64() * 1e3),
             );
         }
-        late.sort_by(f64::total_cmp);
-        ensure!(late[0] > 0.0, "a message has come again early");
-        Ok((late[late.len() / 2], late[late.len() * 99 / 100]))
+        lateness_ms.sort_by(f64::total_cmp);
+        ensure!(lateness_ms[0] > 0.0, "a message has come again early");
+        Ok((
+            lateness_ms[lateness_ms.len() / 2],
+            lateness_ms[lateness_ms.len() * 99 / 100],
+        ))
     }
 }
 

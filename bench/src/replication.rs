@@ -143,16 +143,16 @@ fn catch_up(options: &ReplicationOptions) -> anyhow::Result<(f64, f64)> {
     )?;
     let started = Instant::now();
     let slaves = set.slaves_in_sync(&master, 1)?;
-    let (copying, end) = (started.elapsed(), log_end(master.addr)?);
-    // The slave's files stay, so that the copy needs new memory too. On a virtual machine, memory that was just freed is
-    // several times faster.
+    let (catch_up_time, end) = (started.elapsed(), log_end(master.addr)?);
+    // Flush the slave's writes before timing the plain copy. Its files are kept, so that the copy needs fresh page
+    // cache too: on a virtual machine, memory that was just freed is several times faster.
     rustix::fs::syncfs(File::open(slaves[0].folder())?)?;
     let to = TempFolder(options.folder.join("copy"));
     to.create()?;
     let started = Instant::now();
     copy_files(&master.folder().join("commitlog"), &to.0, end)?;
     let rate = |time: Duration| end as f64 / time.as_secs_f64();
-    Ok((rate(copying), rate(started.elapsed())))
+    Ok((rate(catch_up_time), rate(started.elapsed())))
 }
 
 /// Returns a folder's file names, sorted. For commit log files this is offset order.
@@ -189,7 +189,7 @@ pub fn run(options: &ReplicationOptions) -> anyhow::Result<()> {
     let names = SETUPS.map(|(name, ..)| name).into_iter();
     let names = names.chain(options.also.iter().map(|also| &*also.name));
     let mut rows: Vec<(&str, Vec<Report>)> = names.map(|name| (name, Vec::new())).collect();
-    let mut rates = Vec::new();
+    let mut catch_up_rates = Vec::new();
     for _ in 0..options.rounds {
         let mut reports = Vec::new();
         for (_, role, slaves) in SETUPS {
@@ -204,17 +204,17 @@ pub fn run(options: &ReplicationOptions) -> anyhow::Result<()> {
         for ((_, row), report) in rows.iter_mut().zip(reports) {
             row.push(report);
         }
-        rates.push(catch_up(options)?);
+        catch_up_rates.push(catch_up(options)?);
     }
     print_line(format_args!(
         "| send 1 KiB, 8×32 | % of the first | 1000 messages/s | CPU s a million | p50 µs | p99 µs | p99.9 µs |"
     ))?;
     print_line(format_args!("|---|---|---|---|---|---|---|"))?;
-    let first: Vec<f64> = rows.first().map_or(Vec::new(), |(_, first)| {
-        first.iter().map(Report::rate).collect()
+    let first_row_rates: Vec<f64> = rows.first().map_or(Vec::new(), |(_, first_row_rates)| {
+        first_row_rates.iter().map(Report::rate).collect()
     });
     for (name, reports) in &rows {
-        let percentages = reports.iter().zip(&first);
+        let percentages = reports.iter().zip(&first_row_rates);
         let percentages = percentages.map(|(report, first)| report.rate() / first * 100.0);
         let percentages = median_and_range(percentages.collect(), 0);
         print_line(format_args!(
@@ -222,12 +222,12 @@ pub fn run(options: &ReplicationOptions) -> anyhow::Result<()> {
             report_cells(reports)
         ))?;
     }
-    let of = |what: &dyn Fn(&(f64, f64)) -> f64| rates.iter().map(what).collect();
+    let per_round = |what: &dyn Fn(&(f64, f64)) -> f64| catch_up_rates.iter().map(what).collect();
     print_line(format_args!(
         "\na new slave copies {} MB/s, {} % of a copy of the files ({} MB/s)",
-        median_and_range(of(&|(slave, _)| slave / 1e6), 0),
-        median_and_range(of(&|(slave, copy)| slave / copy * 100.0), 0),
-        median_and_range(of(&|(_, copy)| copy / 1e6), 0)
+        median_and_range(per_round(&|(slave, _)| slave / 1e6), 0),
+        median_and_range(per_round(&|(slave, copy)| slave / copy * 100.0), 0),
+        median_and_range(per_round(&|(_, copy)| copy / 1e6), 0)
     ))
 }
 

@@ -33,9 +33,11 @@ struct Sender {
 #[derive(Debug)]
 pub struct Senders {
     senders: Vec<Sender>,
+    /// A pre-encoded send request for each queue of each topic.
     templates: Vec<Template>,
     /// Index of the next request's template. Queues and topics are used round-robin.
     next_template: usize,
+    /// Messages per request.
     batch: u64,
     random_bodies: Option<RandomBodies>,
     /// With `--distinct`: the numbers for the next bodies.
@@ -56,7 +58,7 @@ impl Senders {
             queues: common.queues,
             size: common.size,
         };
-        let timer = match (common.delay_ms, common.deliver_ms) {
+        let timer_property = match (common.delay_ms, common.deliver_ms) {
             (Some(ms), _) => format!("\u{2}TIMER_DELAY_MS\u{1}{ms}"),
             (_, Some(ms)) => format!("\u{2}TIMER_DELIVER_MS\u{1}{ms}"),
             (None, None) => String::new(),
@@ -67,7 +69,7 @@ impl Senders {
             }
             command
         };
-        let prepare = if options.tls {
+        let call = if options.tls {
             call_once_with_tls
         } else {
             call_once
@@ -78,14 +80,16 @@ impl Senders {
                 1 => common.topic.clone(),
                 _ => format!("{}{number}", common.topic),
             };
+            // A broker name means that the target is RocketMQ's remoting proxy, through which no topics are created.
             if options.broker_name.is_none() {
-                prepare(common.addr, &signed(requests.create_topic(&topic)))
+                call(common.addr, &signed(requests.create_topic(&topic)))
                     .with_context(|| format!("cannot create topic {topic}"))?;
             }
             for queue in 0..i32::from(common.queues) {
-                let mut command = requests.send_with(&topic, queue, options.batch, &timer)?;
+                let mut command =
+                    requests.send_with(&topic, queue, options.batch, &timer_property)?;
                 if let Some(name) = &options.broker_name {
-                    // The short form of `bname`.
+                    // `n` is the header field for the broker name (`bname`) in the compact send header.
                     command = command.with_ext("n", name.as_str());
                 }
                 templates.push(Template::new(signed(command))?);
@@ -146,15 +150,16 @@ impl Senders {
         ) else {
             return false;
         };
-        let Some(request) = sender.free_slots.pop() else {
+        let Some(slot) = sender.free_slots.pop() else {
             return false;
         };
-        if let Some(began) = sender.scheduled_times.get_mut(request as usize) {
+        if let Some(began) = sender.scheduled_times.get_mut(slot as usize) {
             *began = scheduled_at;
         }
+        // The slot number goes into the opaque (request id), by which `take_answers` finds the slot again.
         match stamp.or_else(|| self.numbers.as_mut()?.next()) {
-            Some(stamp) => template.put_stamped(request, stamp, &mut sender.peer.output),
-            None => template.put(request, &mut sender.peer.output),
+            Some(stamp) => template.put_stamped(slot, stamp, &mut sender.peer.output),
+            None => template.put(slot, &mut sender.peer.output),
         }
         if let Some(random_bodies) = &mut self.random_bodies {
             random_bodies.replace_body(&mut sender.peer.output);
@@ -164,7 +169,7 @@ impl Senders {
     }
 
     /// Queues requests until the connection has no free slot.
-    fn fill(&mut self, connection: usize) {
+    fn fill_slots(&mut self, connection: usize) {
         let now = Instant::now();
         while self.try_enqueue(connection, now, None) {}
     }
@@ -184,12 +189,12 @@ impl Senders {
         let batch = self.batch;
         let open = peer.read_frames(|frame, _| {
             let answer = parse_summary(frame)?;
-            let request = answer.opaque.wrapping_sub(FIRST_OPAQUE as u32);
-            let Some(began) = scheduled_times.get(request as usize) else {
+            let slot = answer.opaque.wrapping_sub(FIRST_OPAQUE as u32);
+            let Some(began) = scheduled_times.get(slot as usize) else {
                 bail!("an answer to no request: opaque {}", answer.opaque);
             };
             meter.record_latency(now.saturating_duration_since(*began));
-            free_slots.push(request);
+            free_slots.push(slot);
             match answer.code {
                 response::SUCCESS => answered += batch,
                 code => meter.record_failure(|| {
@@ -238,6 +243,7 @@ pub fn run(options: &SendOptions) -> anyhow::Result<Report> {
 pub struct Phases {
     warmup_end: Instant,
     seconds: Duration,
+    /// The end of the measured part. `None` during the warm-up.
     end: Option<Instant>,
 }
 
@@ -296,7 +302,7 @@ fn closed_loop(
     let mut poller = Poller::new()?;
     senders.register(&poller, 0)?;
     for number in 0..senders.len() {
-        senders.fill(number);
+        senders.fill_slots(number);
         senders.flush(number)?;
     }
     let mut ready = Vec::new();
@@ -315,7 +321,7 @@ fn closed_loop(
             if senders.take_answers(*number, meter)? > 0 {
                 last_answer = now;
             }
-            senders.fill(*number);
+            senders.fill_slots(*number);
             senders.flush(*number)?;
         }
     }

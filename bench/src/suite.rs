@@ -157,6 +157,7 @@ impl Server {
                 break *all;
             }
         };
+        // Keep draining the output, so that the server never blocks on a full pipe.
         std::thread::spawn(move || lines.for_each(drop));
         let server = Self {
             process,
@@ -168,7 +169,7 @@ impl Server {
         Ok((server, addrs))
     }
 
-    /// Ends the process, and keeps its folder.
+    /// Ends the process, and passes its folder to the caller, so that dropping `self` does not remove it.
     fn stop(&mut self, signal: Signal) -> anyhow::Result<TempFolder> {
         kill_process(Pid::from_child(&self.process), signal)?;
         self.process.wait()?;
@@ -273,6 +274,7 @@ fn run_row(
         // A pull run ends when the queues are drained, so its duration is only a timeout.
         if drains { 60.0 } else { seconds }
     );
+    // The reference server answers every pull with messages, so it needs no prefill and runs for a fixed time.
     let line = match (drains, options.is_reference_server(addr)) {
         (true, true) => line.replace("--seconds 60", &format!("--prefill 0 --seconds {seconds}")),
         _ => line,
@@ -280,7 +282,9 @@ fn run_row(
     Ok(run_command_line(&line, store)?.0)
 }
 
-/// Runs a command line of this program, and fails if a request fails. Also returns how many old messages `cold` has read.
+/// Runs a `minimq-bench` command line in this process, and fails if a request fails. The number is how many old
+/// messages the subcommand `cold` has read beside its sends, and 0 for the others. `cold` evicts the files in `store`
+/// from the page cache.
 pub(crate) fn run_command_line(line: &str, store: Option<&Path>) -> anyhow::Result<(Report, u64)> {
     let parsed = Options::try_parse_from(line.split(' ')).with_context(|| line.to_owned())?;
     let (report, read) = match parsed.mode {
@@ -347,6 +351,7 @@ pub fn run(options: &SuiteOptions) -> anyhow::Result<()> {
             if row.runs_on_reference {
                 let server = Server::append_echo(&options.folder, row.sync)?;
                 let options = SuiteOptions {
+                    // Tells `run_row` that this address is the reference server.
                     yardstick: Some(server.addr),
                     ..options.clone()
                 };
@@ -364,6 +369,7 @@ pub fn run(options: &SuiteOptions) -> anyhow::Result<()> {
                 )?,
             );
             drop(server);
+            // An external broker (`--also`) runs only the rows that match its flush mode.
             if let Some(also) = options.also.as_ref().filter(|also| also.sync == row.sync) {
                 add(
                     &also.name,

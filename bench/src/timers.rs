@@ -82,6 +82,7 @@ fn lateness(addr: SocketAddr, delay: Duration, seconds: Duration) -> anyhow::Res
 /// Schedules `count` timers for the same instant. Returns their deliveries a second, and the report of another producer
 /// that sends during the burst. `timed_rate` is the expected rate of sending timers.
 fn burst(addr: SocketAddr, count: u64, timed_rate: f64) -> anyhow::Result<(f64, Report)> {
+    // Leave time to send all timers before they are due: twice the expected time, plus 3 s.
     let ahead = Duration::from_secs_f64(2.0 * count as f64 / timed_rate + 3.0);
     let (due, due_ms) = (
         Instant::now() + ahead,
@@ -90,7 +91,7 @@ fn burst(addr: SocketAddr, count: u64, timed_rate: f64) -> anyhow::Result<(f64, 
             .as_millis(),
     );
     let load = parse_send_options(addr, &format!("--topic Burst --deliver-ms {due_ms}"))?;
-    let count = count_stored(addr, "Burst")? + send::fill(&load, count)?;
+    let expected_total = count_stored(addr, "Burst")? + send::fill(&load, count)?;
     let concurrent_sends = parse_send_options(
         addr,
         "--topic Beside --connections 1 --rate 1000 --warmup 0 --seconds 1",
@@ -102,8 +103,8 @@ fn burst(addr: SocketAddr, count: u64, timed_rate: f64) -> anyhow::Result<(f64, 
     let before = count_stored(addr, "Burst")?;
     std::thread::scope(|scope| {
         let other = scope.spawn(|| send::run(&concurrent_sends));
-        wait_until_stored(addr, "Burst", count)?;
-        let rate = count.saturating_sub(before) as f64 / due.elapsed().as_secs_f64();
+        wait_until_stored(addr, "Burst", expected_total)?;
+        let rate = expected_total.saturating_sub(before) as f64 / due.elapsed().as_secs_f64();
         Ok((
             rate,
             other
@@ -148,7 +149,7 @@ fn measure(
 /// Prints the broker's memory with very many pending timers, and its recovery time after a kill.
 fn measure_many_pending(options: &TimersOptions, mut server: Server) -> anyhow::Result<()> {
     let mib = |server: &Server| anyhow::Ok(Memory::of(server.pid())?.rss_anon as f64 / 1024.0);
-    let soon = |addr| {
+    let probe_timer = |addr| {
         parse_send_options(
             addr,
             "--topic Soon --delay-ms 1 --connections 1 --in-flight 1",
@@ -159,15 +160,20 @@ fn measure_many_pending(options: &TimersOptions, mut server: Server) -> anyhow::
         &parse_send_options(server.addr, &format!("--size 128 {ONE_HOUR_DELAY}"))?,
         options.waiting,
     )?;
-    // The broker delivers a timer only once it has loaded all pending timers, so this waits for the loading.
-    wait_until_stored(server.addr, "Soon", send::fill(&soon(server.addr)?, 1)?)?;
+    // Send a timer that is due at once, and wait for its delivery. The broker delivers it only after it has loaded all
+    // pending timers.
+    wait_until_stored(
+        server.addr,
+        "Soon",
+        send::fill(&probe_timer(server.addr)?, 1)?,
+    )?;
     let (filled, started) = (mib(&server)?, Instant::now());
     server = server.kill_and_restart()?;
     let (ready, before) = (started.elapsed(), count_stored(server.addr, "Soon")?);
     wait_until_stored(
         server.addr,
         "Soon",
-        before + send::fill(&soon(server.addr)?, 1)?,
+        before + send::fill(&probe_timer(server.addr)?, 1)?,
     )?;
     let (first, again) = (started.elapsed(), mib(&server)?);
     print_line(format_args!(
@@ -205,6 +211,7 @@ pub fn run(options: &TimersOptions) -> anyhow::Result<()> {
         let cell = |at: usize| {
             median_and_range(
                 rounds.iter().map(|round| round[at]).collect(),
+                // One decimal place for the columns in milliseconds, none for the others.
                 usize::from(at < 3 || at == 6),
             )
         };

@@ -85,6 +85,7 @@ impl SourceTree {
         }
         self.assert_no_import(|module, import| {
             let module_level = order.level(module);
+            // An import that is not in the order, such as an item of the root, is forbidden too.
             order.find(import).is_none_or(|level| level > module_level)
         });
     }
@@ -124,6 +125,7 @@ impl SourceTree {
                 .or_default()
                 .extend(others.filter(|other| *other != importer));
         }
+        // Repeatedly remove a module that imports nothing. What remains depends on a cycle or on the root.
         while let Some((lowest, _)) = imports.iter().find(|(_, others)| others.is_empty()) {
             let lowest = lowest.clone();
             imports.remove(&lowest);
@@ -142,8 +144,8 @@ impl SourceTree {
             assert!(exists, "there is no module {name}");
         }
         self.assert_no_import(|module, import| {
-            let leads = |from, to| is_in(module, from) && is_in(import, to);
-            leads(first, second) || leads(second, first)
+            let is_import_between = |from, to| is_in(module, from) && is_in(import, to);
+            is_import_between(first, second) || is_import_between(second, first)
         });
     }
 

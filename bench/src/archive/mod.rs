@@ -3,6 +3,9 @@
 //! grows.
 //!
 //! Bodies are random, so compression saves nothing.
+//!
+//! `measure_alternately` calls its closure with `side` 0 for the workload and 1 for the baseline. A `Comparison` is a
+//! table row: the labels of both, and their results in each round.
 
 mod prepare;
 mod relay;
@@ -51,7 +54,7 @@ impl ArchiveOptions {
     }
 
     /// Runs `load`, a subcommand of `minimq-bench` with its arguments. Returns its report, and the MB/s of old messages
-    /// that were consumed concurrently (zero unless the subcommand is `cold`).
+    /// that were consumed concurrently. Only the subcommand `cold` has such a consumer beside its sends.
     fn run_load(&self, addr: SocketAddr, load: &str) -> anyhow::Result<(Report, f64)> {
         let seconds = self.seconds.as_secs_f64();
         let line =
@@ -99,7 +102,7 @@ fn measure_sends(options: &ArchiveOptions) -> anyhow::Result<Vec<Comparison>> {
             &["archiveDelayMillis=200"],
         ),
     ];
-    let line = |(name, topic, settings)| {
+    let measure_row = |(name, topic, settings)| {
         let pairs = measure_alternately(options.rounds, |side| {
             let broker = match side {
                 0 => options.broker_with_folder_archive("archiving", settings)?,
@@ -110,7 +113,7 @@ fn measure_sends(options: &ArchiveOptions) -> anyhow::Result<Vec<Comparison>> {
         })?;
         Ok((name, "no archive", pairs))
     };
-    rows.into_iter().map(line).collect()
+    rows.into_iter().map(measure_row).collect()
 }
 
 fn measure_folder_reads(options: &ArchiveOptions) -> anyhow::Result<Vec<Comparison>> {
@@ -130,6 +133,7 @@ fn measure_folder_reads(options: &ArchiveOptions) -> anyhow::Result<Vec<Comparis
     )])
 }
 
+/// Measures one consumer that reads from S3: with and without added latency, and with and without concurrent sends.
 fn measure_s3_reads(
     options: &ArchiveOptions,
     server: SocketAddr,
@@ -160,12 +164,13 @@ fn measure_s3_reads(
     let drains = measure_alternately(options.rounds, |side| {
         options.drain_rate(brokers[side].addr, 1)
     })?;
-    let beside_sends = measure_alternately(options.rounds, |side| {
+    let cold_runs = measure_alternately(options.rounds, |side| {
         let load = ["cold --prefill 0", "cold --prefill 0 --alone"][side];
         options.run_load(brokers[0].addr, load)
     })?;
-    let latencies = extract_metric(&beside_sends, |(sends, _)| sends.latency_micros(99.0));
-    let rounds = beside_sends.iter().zip(&drains);
+    let latencies = extract_metric(&cold_runs, |(sends, _)| sends.latency_micros(99.0));
+    // Pair the consumer's rate during sends with its rate alone, both on the broker with the delayed S3.
+    let rounds = cold_runs.iter().zip(&drains);
     let read_rates = rounds
         .map(|([(_, during_sends), _], [alone, _])| [*during_sends, *alone])
         .collect();
@@ -215,14 +220,14 @@ fn measure_growth(options: &ArchiveOptions) -> anyhow::Result<Vec<Comparison>> {
         "memory after a start, KiB",
         "start after a kill, ms",
     ];
-    let line = |(at, name): (usize, _)| {
+    let row_of_metric = |(at, name): (usize, _)| {
         (
             name,
             "a tenth of the archive",
             extract_metric(&pairs, |all| all[at]),
         )
     };
-    Ok(names.into_iter().enumerate().map(line).collect())
+    Ok(names.into_iter().enumerate().map(row_of_metric).collect())
 }
 
 fn compare_with_tiered_store(

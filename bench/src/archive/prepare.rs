@@ -17,8 +17,8 @@ use crate::topic::create_topic;
 
 /// The topic with a long retention time. The `cold` benchmark reads a topic of this name by default.
 pub(super) const ARCHIVED_TOPIC: &str = "BenchCold";
-/// Retention never deletes the last commit log file, so filler messages must start a new one. Small files need fewer of
-/// them.
+/// Retention never deletes the last commit log file, so filler messages (sent to an unrelated topic) must start a new
+/// file. Small files need fewer of them.
 pub(super) const SMALL_FILES: &str = "mappedFileSizeCommitLog=33554432";
 const FILLER_MESSAGES: u64 = 40_000;
 const WAIT_TIMEOUT: Duration = Duration::from_secs(300);
@@ -52,6 +52,7 @@ pub(super) fn fill_archive(broker: SocketAddr, messages: u64) -> anyhow::Result<
     fill(broker, "Filler", 1000)?;
     let end = log_end(broker)?;
     fill(broker, "Filler", FILLER_MESSAGES)?;
+    // Let retention delete log files at once and at any hour. The usual retention time is restored afterwards.
     let hours = Vec::from_iter((0..24).map(|hour| format!("{hour:02}"))).join(";");
     configure(
         broker,
