@@ -26,10 +26,13 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) struct Answer(pub(super) Option<Command>);
 
 impl Answer {
+    /// The answer, if it reports success.
     pub(super) fn ok(self) -> Option<Command> {
         self.0.filter(|answer| answer.code == response::SUCCESS)
     }
 
+    /// Classifies the answer. `Refused` is only for errors that guarantee that the request had no effect. Other errors
+    /// are `Unknown`.
     pub(super) fn outcome(&self) -> Outcome {
         use RefusalKind::{DiskFull, NotMaster, ReadingLog, StaleRoute, TooFewInSync};
         let Some(answer) = &self.0 else {
@@ -116,6 +119,7 @@ impl Client {
         })
     }
 
+    /// The connected broker's number in the simulated network. `host` is its index within its set.
     pub(super) fn node(&self) -> usize {
         self.scenario.first_node + self.host
     }
@@ -137,6 +141,7 @@ impl Client {
         request.with_serialize(self.serialize)
     }
 
+    /// Like `call`, but as `user` instead of the administrator `ACCOUNT`. Panics if the request times out.
     pub(super) fn call_as(
         &self,
         user: &str,
@@ -153,13 +158,14 @@ impl Client {
                 !matches!(answer, Err(CallError::Timeout { .. })),
                 "{host} never answers request {code}"
             );
+            // Log errors and refusals. Denied access is expected for users other than the administrator.
             if let Ok(answer) = &answer
                 && (answer.code == response::SYSTEM_ERROR
                     || answer.code == response::NO_PERMISSION && is_admin
                     || RefusalKind::of(answer).is_some())
             {
                 let remark = answer.remark();
-                // An actor whose requests are always refused would test nothing.
+                // A malformed header is a bug in the actor, which would then test nothing.
                 assert!(
                     !remark.starts_with("header field"),
                     "request {code}: {remark}"

@@ -52,17 +52,17 @@ pub(super) async fn replay(mut client: Client) -> Option<()> {
         .call_with_header(request::GET_DEAD_LETTERS, &GetDeadLettersRequest { group })
         .await
         .ok()?;
-    let first = ranges_of(str::from_utf8(&unhandled.body).unwrap())?
+    let first_offset = ranges_of(str::from_utf8(&unhandled.body).unwrap())?
         .first()?
         .start;
     let number = number_of(
         client
-            .pull_dead_letters(group, first)
+            .pull_dead_letters(group, first_offset)
             .await?
             .records
             .first()?,
     )?;
-    let offsets = ranges_text(std::slice::from_ref(&(first..first + 1)));
+    let offsets = ranges_text(std::slice::from_ref(&(first_offset..first_offset + 1)));
     let header = HandleDeadLettersRequest {
         group,
         offsets: &offsets,
@@ -70,7 +70,7 @@ pub(super) async fn replay(mut client: Client) -> Option<()> {
     };
     client.model.get().replayed.insert(group);
     let started_ms = now_ms();
-    let deliveries = client.model.get().consumption(group, number).deliveries;
+    let deliveries_before = client.model.get().consumption(group, number).deliveries;
     let answer = client
         .call_with_header(request::HANDLE_DEAD_LETTERS, &header)
         .await
@@ -80,9 +80,11 @@ pub(super) async fn replay(mut client: Client) -> Option<()> {
         "message {number} is replayed for {group} {count} times"
     ));
     let mut model = client.model.get();
+    // Expect a redelivery only if the broker replayed the message, the group's filter lets it through, and it has not
+    // already arrived during the call.
     if count > 0
         && model.passes_filters(group, number)
-        && model.consumption(group, number).deliveries == deliveries
+        && model.consumption(group, number).deliveries == deliveries_before
     {
         model.consumption(group, number).replayed_ms = Some(started_ms);
     }

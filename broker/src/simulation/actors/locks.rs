@@ -22,6 +22,7 @@ pub(super) struct LockState {
 /// Locks or unlocks the queue as one of the two consumers. Returns `None` if that does not succeed.
 pub(super) async fn lock_or_unlock(mut client: Client) -> Option<()> {
     let name = client.rng.choice(["first", "second"])?;
+    // This is not the queue lock: it only keeps two actors from playing the same consumer at once.
     let _guard = client.try_lock(name)?;
     let body = LockBatchBody {
         client_id: name.to_owned(),
@@ -45,6 +46,7 @@ pub(super) async fn lock_or_unlock(mut client: Client) -> Option<()> {
     }
     let until_ms = now_ms() + LOCK_LEASE_MS;
     let answer = client.call(request(request::LOCK_BATCH_MQ)).await.ok()?;
+    // The answer lists the queues that were granted. Give up if there is none.
     LockBatchResponseBody::from_json(&answer.body)
         .unwrap()
         .lock_ok_mq_set

@@ -108,6 +108,7 @@ impl ConsumeStyle {
 async fn drain(mut client: Client) -> Option<()> {
     let model = client.model.clone();
     let model = model.get();
+    // An arbitrary choice that stays the same on each call, since no more messages are sent.
     let prefers_pulls = model.messages.len().is_multiple_of(2);
     for group in GROUPS {
         for topic in TOPICS {
@@ -115,7 +116,8 @@ async fn drain(mut client: Client) -> Option<()> {
             let undelivered = messages.filter(|(number, message)| {
                 message.topic == topic && model.must_still_deliver(group, *number)
             });
-            // Consuming before the last message is due would only waste time.
+            // Skip the topic if nothing is left, or until its last message is due. A message without a due time is in
+            // an uncommitted transaction.
             if undelivered
                 .map(|(_, message)| message.due_ms.unwrap_or(i64::MAX))
                 .max()

@@ -30,7 +30,7 @@ use super::pulls::QueueReader;
 
 /// The group whose settings are changed and compared.
 const WATCHED_GROUP: &str = "Watched";
-/// The default of `catalogWaitMillis`.
+/// How long a new master waits for the catalog (the cluster-wide metadata): the default of `catalogWaitMillis`.
 const CATALOG_WAIT_MS: i64 = 10_000;
 /// An offset that no queue reaches.
 pub(super) const BEYOND_THE_END: i64 = 1_000_000;
@@ -136,14 +136,15 @@ impl Client {
             answered_ms: None,
             outcome: Outcome::Unknown,
         });
+        // A slave forwards a topic deletion to its master.
         let is_forwarded = scope == RemovalScope::Everything && !self.is_at_master();
         let outcome = self.call(request.with_ext("topic", topic)).await.outcome();
         self.log_event(format!(
             "the removal of {scope:?} from {topic} is {outcome:?}"
         ));
         let removal = &mut self.model.get().removals[index];
-        // A forwarded request may take effect late: the slave may fail before its master gets the request, and a new
-        // master holds requests until it has loaded the catalog (the cluster-wide metadata).
+        // Extend the period in which an unanswered, forwarded deletion may take effect. The master may get it one
+        // simulation tick after the slave has failed, and a new master holds requests until it has loaded the catalog.
         let late_ms = match outcome {
             Outcome::Unknown if is_forwarded && self.scenario.has_catalog => CATALOG_WAIT_MS,
             Outcome::Unknown if is_forwarded => QUIET_TICK.as_millis() as i64,
@@ -166,6 +167,7 @@ impl Client {
         let _guard = self.try_lock(name)?;
         let was_at_master = self.is_at_master();
         let found = parse_value(&self.call(read).await.ok()?.body);
+        // The current time serves as a fresh value.
         let value = now_ms();
         let outcome = self.call(write(value)).await.outcome();
         let mut model = self.model.get();
@@ -188,6 +190,8 @@ impl Client {
     }
 }
 
+/// Creates the topics and groups, and attaches the filter. Does nothing if that is done, or if another actor is
+/// changing topics.
 pub(super) async fn set_up(client: Client) -> Option<()> {
     let _guard = client
         .try_lock("topics")
@@ -201,8 +205,10 @@ pub(super) async fn set_up(client: Client) -> Option<()> {
             .map(|group| group_request(group, 0)),
     );
     client.call_all(requests).await?;
+    // Start each group at offset 0. A broker set that joins later gets no offsets: it must learn of the groups from the
+    // first set.
     if !client.scenario.joins_later {
-        let start = |group| {
+        let commit_zero = |group| {
             QueueReader {
                 group,
                 topic: DEDUP_TOPIC,
@@ -210,7 +216,7 @@ pub(super) async fn set_up(client: Client) -> Option<()> {
             }
             .commit_request(0)
         };
-        client.call_all(GROUPS.map(start).into()).await?;
+        client.call_all(GROUPS.map(commit_zero).into()).await?;
     }
     client.attach_filter(1).await?;
     client.model.get().is_set_up = true;
@@ -231,6 +237,7 @@ pub(super) async fn change_topic(mut client: Client) -> Option<()> {
             .clone();
         let _stopped = deletion.write().await;
         client.remove(topic, RemovalScope::Everything).await;
+        // Half of the time, leave the topic deleted.
         client.rng.bool().then_some(())?;
     }
     let queues = client.rng.i32(1..=client.scenario.max_queues);
@@ -252,7 +259,8 @@ pub(super) async fn purge(mut client: Client) -> Option<()> {
             .await;
         return Some(());
     }
-    let last = client
+    // A full purge must remove at least every message that was acknowledged before it began.
+    let last_acknowledged_offset = client
         .model
         .get()
         .receipts
@@ -260,7 +268,11 @@ pub(super) async fn purge(mut client: Client) -> Option<()> {
         .map(|receipt| receipt.log_offset)
         .max()?;
     if client.remove(topic, RemovalScope::Arrived).await == Outcome::Acknowledged {
-        client.model.get().purged_below.insert(topic, last + 1);
+        client
+            .model
+            .get()
+            .purged_below
+            .insert(topic, last_acknowledged_offset + 1);
     }
     Some(())
 }
@@ -274,6 +286,7 @@ pub(super) async fn change_group(mut client: Client) -> Option<()> {
             clean_offset: None,
         };
         client.log_event(format!("{header:?}"));
+        // Until the answer arrives, the deletion may take effect at any time.
         client.model.get().actor_state.operators.group_deleted_ms = i64::MAX;
         let answer = client
             .call_with_header(request::DELETE_SUBSCRIPTIONGROUP, &header)

@@ -48,6 +48,7 @@ impl Draft {
     }
 
     fn request(&self) -> Command {
+        // Subscriptions filter by this value, as a tag or as an SQL property.
         let kind = Selector::kind_of(self.number);
         let mut properties = PropertiesBuf::new();
         properties.push(property::UNIQ_KEY, &self.unique_key);
@@ -61,6 +62,7 @@ impl Draft {
             producer_group: PRODUCER_GROUP,
             topic: self.topic,
             default_topic: AUTO_CREATE_TOPIC,
+            // The broker chooses the queue.
             queue_id: -1,
             sys_flag: self
                 .commits
@@ -119,6 +121,7 @@ impl Client {
             ..
         } = *draft;
         let (model, started_ms) = (self.model.clone(), now_ms());
+        // `sends` counts the attempts that may have stored the message. A refusal or a recall takes one back.
         model.get().messages[number].sends += 1;
         self.log_event(format!(
             "message {number} is sent to {topic} with {:.120}",
@@ -132,6 +135,7 @@ impl Client {
             let message = &mut model.messages[number];
             message.sends -= usize::from(answer.outcome() == Outcome::Refused);
             let answer = answer.ok()?;
+            // The acknowledgement is a promise to deliver the message, unless its transaction will roll back.
             if commits != Some(false) {
                 message.promise = Some(started_ms..=now_ms());
             }
@@ -161,11 +165,11 @@ impl Client {
 
     /// Picks a recent message of the deduplicating topic, preferring those that were never acknowledged.
     fn recent_draft(&mut self) -> Option<Draft> {
-        let wants_unknown = self.rng.bool();
+        let only_unacknowledged = self.rng.bool();
         let model = self.model.get();
         let drafts = model.actor_state.resendable_drafts.iter().rev();
-        let candidates =
-            drafts.filter(|draft| !wants_unknown || model.messages[draft.number].promise.is_none());
+        let candidates = drafts
+            .filter(|draft| !only_unacknowledged || model.messages[draft.number].promise.is_none());
         candidates.take(self.rng.usize(1..20)).last().cloned()
     }
 }
@@ -220,12 +224,14 @@ pub(super) async fn send_with_priority(mut client: Client) -> Option<()> {
     let priority = client.rng.i32(0..6);
     let mut draft = client.draft(0);
     let Draft { number, topic, .. } = draft;
+    // Remove the sharding key, so that the priority alone determines the queue.
     draft.properties.clear();
     client.model.get().messages[number].priority = Some(priority);
     let stored = client
         .send(draft.with_property(property::PRIORITY, priority))
         .await?;
     let model = client.model.get();
+    // The queue id must be the priority, capped at the last queue, for one of the queue counts that the topic has had.
     let mut counts = model.actor_state.operators.write_queues[topic].iter();
     assert!(
         counts.any(|count| stored.queue_id == priority.min(count - 1)),
@@ -265,14 +271,15 @@ pub(super) async fn send_and_recall(mut client: Client) -> Option<()> {
         recall_handle: &handle,
     };
     let recall = client.call_with_header(request::RECALL_MESSAGE, &header);
-    let again = (topic == DEDUP_TOPIC && client.rng.bool()).then(|| client.attempt_send(&draft));
+    let resend = (topic == DEDUP_TOPIC && client.rng.bool()).then(|| client.attempt_send(&draft));
     let outcome = recall.await.outcome();
     client.log_event(format!("the recall of message {number} is {outcome:?}"));
+    // The recall may have taken effect, so the broker no longer has to deliver the message.
     if outcome != Outcome::Refused {
         let message = &mut client.model.get().messages[number];
         message.promise = None;
         message.may_be_recalled = true;
         message.sends -= usize::from(outcome == Outcome::Acknowledged);
     }
-    again?.await.map(drop)
+    resend?.await.map(drop)
 }

@@ -57,6 +57,8 @@ impl Client {
         below.filter(|_| self.is_at_master()).unwrap_or(0)
     }
 
+    /// Returns the group's committed offset. If there is none, returns the start or the end of the queue, as the group
+    /// is configured.
     async fn start_offset(
         &self,
         QueueReader {
@@ -96,6 +98,7 @@ impl Client {
         answer.ext.get("offset")?.parse().ok()
     }
 
+    /// Pulls once at `offset`, and checks that no purged message is returned.
     pub(in crate::simulation) async fn pull_at(
         &mut self,
         reader: QueueReader<'_>,
@@ -142,7 +145,8 @@ impl Client {
         })
     }
 
-    /// Pulls from the group's offset on, and commits.
+    /// Pulls from the group's offset on, and commits. A flaky consumer stops after one batch, a reliable one at the end
+    /// of the queue.
     async fn consume(mut self, reader: QueueReader<'_>, style: ConsumeStyle) -> Option<()> {
         let QueueReader {
             group,
@@ -150,6 +154,7 @@ impl Client {
             queue_id,
         } = reader;
         let _guard = self.try_lock(&format!("{group} {topic} {queue_id}"))?;
+        // Keep the simulated operator from deleting the topic while it is being consumed.
         let deletion = self.model.get().actor_state.operators.deletion_lock.clone();
         let _deletion_guard = if topic == RECREATED_TOPIC {
             Some(deletion.try_read().ok()?)
@@ -160,8 +165,9 @@ impl Client {
         let mut offset = self.start_offset(reader).await?;
         loop {
             let pulled = self.pull_at(reader, offset, style).await?;
-            // If the group's deletion has removed this out-of-range offset meanwhile, the broker treats the pull as a
-            // seek to the end.
+            // An operator may have committed `BEYOND_THE_END`, an offset that no queue reaches. If the group was
+            // deleted since that offset was read, the broker treats the pull as a seek to the end. Give up, because
+            // committing the result would skip messages.
             if offset == BEYOND_THE_END
                 && self.model.get().actor_state.operators.group_deleted_ms >= started_ms
             {
@@ -174,6 +180,8 @@ impl Client {
             self.log_event(format!(
                 "{group} commits {offset} in queue {queue_id} of {topic}"
             ));
+            // For the topic that gets deleted, always wait for the answer, so that the commit is done before the
+            // deletion lock is released.
             if topic != RECREATED_TOPIC && self.rng.bool() {
                 self.oneway(reader.commit_request(offset))?;
             } else {
@@ -185,6 +193,8 @@ impl Client {
         }
     }
 
+    /// Records a delivery in the model. A flaky consumer sometimes fails to process the message, and sends it back for
+    /// a retry.
     async fn handle(
         &mut self,
         QueueReader { group, topic, .. }: QueueReader<'_>,
@@ -211,7 +221,7 @@ impl Client {
             origin_topic: Some(topic),
             ..Default::default()
         };
-        // A consumer repeats a request whose answer is late.
+        // Sometimes send the request twice, as a consumer does when the answer is late.
         for _ in 0..self.rng.u8(1..=2) {
             self.call_with_header(request::CONSUMER_SEND_MSG_BACK, &header)
                 .await

@@ -77,12 +77,14 @@ struct Consumer {
     group: &'static str,
     topic: &'static str,
     style: ConsumeStyle,
+    /// Whether the broker extends the invisible time automatically while the consumer stays connected.
     renews: bool,
     /// The id of a client behind a proxy.
     sdk_client: Option<u64>,
 }
 
 struct Delivery {
+    /// The message's index in the model, the simulation's expected state.
     number: usize,
     key: DeliveryKey,
     handle: ReceiptHandle<'static>,
@@ -132,6 +134,8 @@ impl Consumer {
 }
 
 impl Client {
+    /// Sends one POP request, checks the answer, and records its deliveries in the model. Returns `None` if the request
+    /// does not succeed.
     async fn receive(
         &mut self,
         consumer: Consumer,
@@ -148,6 +152,7 @@ impl Client {
         let header = PopMessageRequest {
             consumer_group: group,
             topic,
+            // Any queue.
             queue_id: -1,
             max_msg_nums: style.batch_size(&mut self.rng),
             invisible_time: if renews || style == ConsumeStyle::Reliable {
@@ -169,6 +174,7 @@ impl Client {
         let answer = self
             .call(consumer.with_proxy_fields(Command::request_with(request::POP_MESSAGE, &header)))
             .await;
+        // The answer must be on time. Time in which the simulation paused the broker does not count.
         let late_ms =
             now_ms() - started_ms - header.poll_time - (self.stalled_ms() - stalled_before);
         assert!(
@@ -188,6 +194,7 @@ impl Client {
             ..
         } = answer.header().unwrap();
         let records = Vec::from_iter(split_records(answer.body.clone()).map(Result::unwrap));
+        // Leave out retried messages, which appear under queue ids beyond those of any topic.
         let topic_records = || {
             records
                 .iter()
@@ -197,6 +204,7 @@ impl Client {
             topic_records().all(|record| record.physical_offset() >= purged_below),
             "{group} receives a purged message"
         );
+        // `DEDUP_TOPIC` is also a priority topic: higher queue ids must come first.
         let is_by_priority = topic == DEDUP_TOPIC && group != ORDERED_GROUP;
         assert!(
             !is_by_priority
@@ -212,6 +220,7 @@ impl Client {
                 log_offset: record.physical_offset(),
             };
             if consumer.only_receives() {
+                // An automatically renewed lease lasts until the consumer releases it.
                 let until_ms = if renews {
                     i64::MAX
                 } else {
@@ -309,11 +318,13 @@ impl Client {
             self.pause_up_to(if consumer.renews { 4_000 } else { 500 })
                 .await;
             match self.rng.u8(..6) {
+                // Abandon the message. A renewed lease ends with the consumer, and any other expires by itself.
                 0 if consumer.renews => {
                     self.release_lease(&delivery);
                     return None;
                 }
                 0 => return None,
+                // Ask for a retry in 100 ms.
                 1 => {
                     self.release_lease(&delivery);
                     return self
@@ -338,6 +349,7 @@ impl Client {
             .call(consumer.request_for_handle(request::ACK_MESSAGE, &delivery.handle))
             .await
             .ok()?;
+        // `STALE` means that the receipt handle was outdated, so the message may be delivered again.
         if !answer.ext.contains(STALE) {
             self.model
                 .get()
@@ -381,6 +393,8 @@ impl Client {
                 deliveries.iter().for_each(|lost| self.release_lease(lost));
                 deliveries = receiver.receive(consumer, attempt_id.as_deref()).await?;
             }
+            // Confirm that the answer has reached the SDK, as a proxy does. With `SDK_PASSED_ON` this request changes
+            // no invisible time.
             let passed_on = consumer.request_for_handle(
                 request::CHANGE_MESSAGE_INVISIBLETIME,
                 &deliveries.first()?.handle,
@@ -400,6 +414,7 @@ impl Client {
     /// as long as that connection is open.
     async fn run_consumer(mut self, consumer: Consumer) -> Option<()> {
         let mut receiver = self.with_dedicated_connection().await?;
+        // A flaky consumer handles one batch. A reliable one goes on until a receive fails or finds nothing.
         while self
             .receive_and_settle(&mut receiver, consumer)
             .await
@@ -441,7 +456,7 @@ pub(super) async fn receive(mut client: Client) -> Option<()> {
         topic: client.rng.choice(TOPICS)?,
         style: ConsumeStyle::Flaky,
         renews: client.one_in(3),
-        // The IP white list does not apply to the clients of a proxy.
+        // Use a proxy only without access control: the IP white list does not apply to a proxy's clients.
         sdk_client: (client.scenario.access == Access::Open && !client.one_in(3))
             .then(|| client.rng.u64(..)),
     };

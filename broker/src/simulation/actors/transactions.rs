@@ -23,6 +23,7 @@ const TRANSACTION_INDEX_PROPERTY: &str = "transaction";
 
 /// A stored half message, or the copy that the broker appends when it checks the transaction.
 pub(super) struct HalfMessage {
+    /// The message's index in the model, the simulation's expected state.
     number: usize,
     commits: bool,
     log_offset: i64,
@@ -57,6 +58,7 @@ impl Client {
         let number = draft.number;
         let index = {
             let message = &mut self.model.get().messages[number];
+            // Without a due time, the model forbids delivery. `decide` sets one at the first commit.
             if message.commits.is_empty() {
                 message.due_ms = None;
             }
@@ -107,10 +109,12 @@ impl Client {
     }
 }
 
+/// Sends a half message, and ends its transaction now, later, or only when the broker checks it.
 pub(super) async fn send(mut client: Client) -> Option<()> {
     let (draft, commits) = (client.draft(0), !client.one_in(3));
     let half = client.begin_transaction(&draft, commits).await?;
     match client.rng.u8(..3) {
+        // End the transaction now. The broker must then refuse the opposite decision.
         0 => {
             client.call(client.decide(&half)).await.ok()?;
             let opposite = client.call(half.end_request(!commits)).await.ok();
@@ -161,6 +165,8 @@ pub(super) async fn send_duplicates(mut client: Client) -> Option<()> {
     client.end_transaction(&retry)
 }
 
+/// Ends the 40 newest transactions that were checked or postponed. The rest are dropped, and the broker checks them
+/// again.
 pub(super) async fn answer_checks(client: Client) -> Option<()> {
     let pending = std::mem::take(&mut client.model.get().actor_state.pending_transactions);
     // Start at the end: the latest checks refer to the newest copies of the half messages.

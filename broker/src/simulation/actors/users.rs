@@ -71,7 +71,7 @@ impl Client {
     /// master answered, since a slave may lag.
     async fn log_in(&self, number: usize) -> Option<()> {
         self.is_at_master().then_some(())?;
-        let user = self.user_state(number);
+        let state_before = self.user_state(number);
         let header = GetTopicConfigRequest { topic: DEDUP_TOPIC };
         let request = Command::request_with(request::GET_TOPIC_CONFIG, &header);
         let answer = self.call_as(&name_of(number), request).await.0?;
@@ -82,14 +82,15 @@ impl Client {
             return None;
         }
         if answer.code == response::NO_PERMISSION {
+            // A created user may be refused only if its deletion began during the call.
             assert!(
-                user != UserState::Created || self.user_state(number) != user,
+                state_before != UserState::Created || self.user_state(number) != state_before,
                 "the master locks out user {number}: {}",
                 answer.remark()
             );
         } else {
             assert!(
-                user != UserState::Deleted,
+                state_before != UserState::Deleted,
                 "the master admits the deleted user {number}"
             );
         }
@@ -105,6 +106,7 @@ impl Client {
     }
 }
 
+/// Deletes a recent user or creates a new one, and then checks the logins of the recent users.
 pub(super) async fn change(mut client: Client) -> Option<()> {
     (client.scenario.access == Access::Users).then_some(())?;
     let count = client.model.get().actor_state.users.len();
