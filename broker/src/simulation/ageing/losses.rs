@@ -19,13 +19,16 @@ use super::model::{Message, ReadOutcome};
 use super::requests::{self, TOPIC};
 
 impl Ageing<'_> {
+    /// Deletes the object of a random segment, corrupts its journal record, or both. For a deleted object, the operator
+    /// then restores a copy or accepts the loss.
     pub(super) fn lose_segment(&mut self) {
         self.wait_until_archived();
         // Make sure that newer messages follow the lost segment.
         self.send();
         faults::delete_old_files(self.set());
         let segments = self.set().archive.get().segments_of(TOPIC);
-        // Prefer segments whose messages have left the commit log.
+        // Choose among the segments that start in the deleted part of the commit log, and the first one after them.
+        // `from..to` is a segment's range of commit log offsets.
         let log_start = self.set().model.get().expiry.log_offset;
         let count = 1 + segments.partition_point(|segment| segment.from < log_start);
         let Some(segment) = self.rng.choice(segments.into_iter().take(count)) else {
@@ -34,15 +37,16 @@ impl Ageing<'_> {
         let name = self.set().archive.get().object_name(TOPIC, &segment);
         let objects = self.set().archive.get().objects.clone();
         let copy = objects.object(&name);
-        // Only on a standalone master: a replica would have an intact copy of the record.
-        let is_unlisted =
+        // Corrupt the journal record only on a standalone master: a replica would have an intact copy.
+        let is_record_lost =
             self.set().scenario.roles == Topology::LoneMaster && self.lose_record_of(&segment);
-        if is_unlisted && self.rng.u8(..4) == 0 {
+        // Sometimes only the record is lost, and the object stays.
+        if is_record_lost && self.rng.u8(..4) == 0 {
             return;
         }
         self.set().log_event(format!("the object {name} is lost"));
         objects.replace(&name, None);
-        // An operator may also learn of the loss before any reader does.
+        // Only sometimes let readers run into the loss: an operator may also learn of it first.
         if self.rng.bool() {
             self.inject_fault();
             self.read();
@@ -93,6 +97,7 @@ impl Ageing<'_> {
         let before = self.lost_messages();
         let required = Vec::from_iter(self.model.messages.iter().map(Message::must_be_readable));
         let log_start = self.set().model.get().expiry.log_offset;
+        // At most the segment's messages that have left the log are lost, plus any that failed sends may have stored.
         let at_most = self
             .model
             .mark_lost(&(segment.from..segment.to.min(log_start)))
@@ -124,6 +129,7 @@ impl Ageing<'_> {
             .archived
             .segments(TOPIC);
         let archive = self.set().archive.clone();
+        // Polls until the closure returns `None`. The text is the panic message for a timeout.
         self.world.poll_until_done(self.set_index, |_| {
             let archive = archive.get();
             let mut names = listed
@@ -140,7 +146,7 @@ impl Ageing<'_> {
 fn find_listing_record(host: &Host, segment: &Segment) -> Option<u64> {
     let edits_segment_list =
         |change: &Change| matches!(change, Change::Archive { topic, .. } if topic == TOPIC);
-    let adds = |change: &Change| match change {
+    let adds_only_this_segment = |change: &Change| match change {
         Change::Archive {
             edit: ArchiveEdit::Added(added),
             ..
@@ -157,7 +163,8 @@ fn find_listing_record(host: &Host, segment: &Segment) -> Option<u64> {
         // Skip the last record: the simulation's log audit compares it with a saved copy.
         if is_journal_record(record) && record.physical_offset() + (record.size() as i64) < end {
             let changes = changes_in(record.body());
-            if changes.iter().all(edits_segment_list) && changes.iter().any(adds) {
+            if changes.iter().all(edits_segment_list) && changes.iter().any(adds_only_this_segment)
+            {
                 let head_len = record.body().as_ptr().addr() - record.raw().as_ptr().addr();
                 found.get_or_insert(record.physical_offset() as u64 + head_len as u64);
             }

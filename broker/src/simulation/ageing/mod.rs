@@ -40,6 +40,8 @@ struct Ageing<'w> {
     max_behind_ms: i64,
 }
 
+/// Creates the topic on one broker set (a master and its slaves), plays random episodes, and finally lets all messages
+/// expire.
 pub(super) fn run(world: &mut World, set_index: usize) {
     let uses_archive = world.sets[set_index].scenario.uses_archive;
     let mut ageing = Ageing {
@@ -56,6 +58,7 @@ pub(super) fn run(world: &mut World, set_index: usize) {
     });
     for _ in 0..if uses_archive { EPISODES } else { 1 } {
         ageing.send();
+        // The episodes from 4 on need an archive.
         match ageing.rng.u8(..if uses_archive { 8 } else { 4 }) {
             0 => ageing.approach_expiry(),
             1 | 2 => ageing.step_one_clock(),
@@ -73,6 +76,7 @@ impl Ageing<'_> {
         &mut self.world.sets[self.set_index]
     }
 
+    /// Creates the topic with a retention time of `hours`.
     fn begin(&mut self, hours: i64) {
         // Wait for all delayed messages, which the first jump in time would deliver early.
         let model = self.set().model.clone();
@@ -107,6 +111,7 @@ impl Ageing<'_> {
     /// Like [`Ageing::call`], but may first start an attempt and interrupt it with a fault.
     fn call_with_fault(&mut self, request: &Command) {
         if self.rng.bool() {
+            // Slow the archive down and send without waiting, so that the fault can hit the request midway.
             let slow = Condition::Slow(Duration::from_millis(50));
             self.set().archive.get().objects.set(slow);
             self.world.retry_at_master(self.set_index, |client| {
@@ -148,7 +153,8 @@ impl Ageing<'_> {
         if !self.set().scenario.uses_archive {
             return;
         }
-        // This first pass requests a metadata snapshot, without which no log file can be deleted.
+        // Retention runs twice. This first run only requests a metadata snapshot, without which no log file can be
+        // deleted.
         faults::delete_old_files(self.set());
         for host in &self.set().hosts {
             host.flush();
@@ -162,7 +168,7 @@ impl Ageing<'_> {
         faults::delete_old_files(self.set());
     }
 
-    /// Tries to read each message, and fails if one is skipped too early.
+    /// Pulls each message, and panics if the broker skips one that must still be readable.
     fn read(&mut self) {
         read(self.world, self.set_index, &mut self.model);
     }

@@ -49,9 +49,9 @@ pub(super) struct RetentionModel {
     /// Number of failed sends, each of which may have stored a message that is not in `messages`.
     pub(super) failed_sends: usize,
     /// The sum of all jumps in time.
-    skipped_ms: i64,
+    total_jump_ms: i64,
     /// The latest store time that a wrong clock may have given to a message.
-    misdated_ms: i64,
+    latest_wrong_store_time_ms: i64,
 }
 
 impl Message {
@@ -61,8 +61,9 @@ impl Message {
 }
 
 impl RetentionModel {
+    /// The true time including the jumps, unlike `now_ms`.
     fn time_ms(&self) -> i64 {
-        now_ms() + self.skipped_ms
+        now_ms() + self.total_jump_ms
     }
 
     pub(super) fn retention_ms(&self) -> i64 {
@@ -89,13 +90,17 @@ impl RetentionModel {
         })
     }
 
+    /// The time until every message must have expired, even one that a wrong clock has dated in the future.
     pub(super) fn until_all_are_gone_ms(&self) -> i64 {
-        (self.misdated_ms - self.time_ms()).max(0) + self.retention_ms() + MAX_LATENESS_MS
+        (self.latest_wrong_store_time_ms - self.time_ms()).max(0)
+            + self.retention_ms()
+            + MAX_LATENESS_MS
     }
 
+    /// Jumps ahead by `time_ms`, and marks the messages that may now expire.
     pub(super) fn elapse(&mut self, time_ms: i64) {
-        self.skipped_ms += time_ms;
-        // Allow a minute, which is more than the normal skew between the brokers' clocks.
+        self.total_jump_ms += time_ms;
+        // A message may expire up to a minute early, which covers the normal skew between the brokers' clocks.
         let limit_ms = self.time_ms() - self.retention_ms() + MINUTE_MS;
         for message in self
             .messages
@@ -108,7 +113,9 @@ impl RetentionModel {
 
     /// Records that a clock was wrong until now. A wrong clock may delay expiry, but must never cause it early.
     pub(super) fn record_wrong_clock(&mut self, ahead_ms: i64) {
-        self.misdated_ms = self.misdated_ms.max(self.time_ms() + ahead_ms.max(0));
+        self.latest_wrong_store_time_ms = self
+            .latest_wrong_store_time_ms
+            .max(self.time_ms() + ahead_ms.max(0));
     }
 
     /// Records that an operator has recovered the expired messages that were still in their grace period. The new
@@ -136,6 +143,7 @@ impl RetentionModel {
 
     /// Panics if a reader has skipped a message that must be readable.
     pub(super) fn check(&mut self, readings: &[ReadOutcome]) {
+        // No jump: only update which messages may have expired.
         self.elapse(0);
         for (message, reading) in self.messages.iter().zip(readings) {
             assert!(
@@ -155,7 +163,9 @@ impl RetentionModel {
             .zip(readings)
             .find_map(|(message, reading)| match reading {
                 ReadOutcome::Stopped => Some(format!("readers stop at {message:?}")),
-                ReadOutcome::Found if message.sent_ms.max(self.misdated_ms) <= limit_ms => {
+                ReadOutcome::Found
+                    if message.sent_ms.max(self.latest_wrong_store_time_ms) <= limit_ms =>
+                {
                     Some(format!("{message:?} never expires"))
                 }
                 _ => None,

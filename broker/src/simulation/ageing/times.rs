@@ -65,6 +65,7 @@ impl Ageing<'_> {
         }
         self.step_clock(host, -by_ms);
         self.let_brokers_notice();
+        // The wrong clock may delay expiry, which the model must allow for.
         self.model.record_wrong_clock(by_ms);
         self.max_behind_ms = self.max_behind_ms.max(-by_ms);
         self.elapse(MAX_LATENESS_MS);
@@ -77,14 +78,18 @@ impl Ageing<'_> {
         (0..self.set().hosts.len()).for_each(|host| self.step_clock(host, by_ms));
         self.let_brokers_notice();
         self.elapse(2 * HOUR_MS);
+        // The stepped clocks now count as correct, so they are 0 ms ahead.
         self.model.record_wrong_clock(0);
         self.inject_fault();
     }
 
+    /// Lets the oldest message expire, and then recovers the expired messages from the archive with a longer retention
+    /// time.
     pub(super) fn expire_and_recover(&mut self) {
         self.wait_until_archived();
         self.elapse(self.model.until_next_expiry_ms().max(0) + MAX_LATENESS_MS + MINUTE_MS);
         self.read_until_settled();
+        // Long enough for every message: add the whole run so far, and the furthest that a clock was set back.
         let hours = self.model.retention_hours
             + (self.set().hosts[0].now_ms() - START_MS + self.max_behind_ms) / HOUR_MS;
         self.call_with_fault(&requests::recover(hours));
