@@ -81,6 +81,7 @@ pub(super) fn cut_off_until(run: &mut ClusterRun, set: usize, until_ms: i64) {
     run.start(other, host, DELETE);
 }
 
+/// Makes the name servers' leader unreachable for all network nodes, of which `CLIENTS` is the last.
 fn lose_leader(run: &mut ClusterRun) {
     let until_ms = begin_outage(run, "the catalog is away", MAX_OUTAGE_MS / 4);
     let nodes = (0..=CLIENTS).map(|node| (node, until_ms));
@@ -101,6 +102,7 @@ fn wipe_name_servers(run: &mut ClusterRun) {
     replace_catalogs(run, LocalCatalogs::default(), None);
 }
 
+/// Restores the name servers from the backup if there is one. Otherwise takes a backup, unless the catalog is lost.
 fn back_up_or_restore(run: &mut ClusterRun) {
     match run.backup.take() {
         Some(Backup { catalogs, taken_ms }) => replace_catalogs(run, catalogs, Some(taken_ms)),
@@ -115,6 +117,8 @@ fn back_up_or_restore(run: &mut ClusterRun) {
     }
 }
 
+/// Replaces the name servers' catalog and records the loss, unless an earlier loss is not repaired yet. `backup_ms` is
+/// when the replacement was copied, or `None` if it is empty.
 fn replace_catalogs(run: &mut ClusterRun, catalogs: LocalCatalogs, backup_ms: Option<i64>) {
     let mut model = run.model.get();
     if !model.is_catalog_lost() {

@@ -39,16 +39,17 @@ fn newest_values(sets: &[SetSettings], existing: &Content) -> BTreeMap<String, O
         }
         _ => newest.copy.iter().map(value_of).collect(),
     };
+    // Drop the tombstones (`Mark`, `DroppedMarks`). Users have their own version, so they are chosen separately.
     values.retain(|key, _| !matches!(kind_of(key), Kind::Mark | Kind::DroppedMarks | Kind::User));
-    let newest = sets
+    let set_with_newest_users = sets
         .iter()
         .max_by_key(|set| revision_of(&set.users_version))
         .unwrap();
-    if revision_of(&newest.users_version) < existing.version.revision {
+    if revision_of(&set_with_newest_users.users_version) < existing.version.revision {
         values.extend(existing.of_kind(Kind::User).map(value_of));
     } else {
         values.extend(
-            newest
+            set_with_newest_users
                 .own
                 .clone()
                 .into_iter()
@@ -108,6 +109,7 @@ pub(super) async fn init(masters: &[Operator], id: &str) -> Option<()> {
         for master in masters {
             sets.push(master.settings().await?);
         }
+        // The new catalog's revision must exceed every revision that a set or the name servers have seen.
         let versions = sets
             .iter()
             .flat_map(|set| [&set.report.applied, &set.users_version]);

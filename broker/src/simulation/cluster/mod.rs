@@ -50,6 +50,7 @@ struct Operator {
 }
 
 impl Operator {
+    /// The connected broker's current term: its period without a restart or a role change. `None` if it is down.
     fn term(&self) -> Option<RoleTerm> {
         self.model.get().terms.get(&self.client.node()).copied()
     }
@@ -74,6 +75,7 @@ const WORK: [(Work, u32); 7] = [
 struct ClusterRun {
     world: World,
     model: Shared<ClusterModel>,
+    /// For each set, the end of its outage. Its brokers are not restarted before then.
     down_until_ms: [i64; SETS],
     backup: Option<faults::Backup>,
     /// The task of the latest `cluster init`.
@@ -147,6 +149,7 @@ impl ClusterRun {
     fn run_workload_with_faults(&mut self) {
         self.world.tick = BUSY_TICK;
         let rng = &mut self.world.rng;
+        // Each seed enables about half of the faults.
         let broker_faults = Vec::from_iter(BROKER_FAULTS.into_iter().filter(|_| rng.bool()));
         let cluster_faults = Vec::from_iter(faults::ALL.into_iter().filter(|_| rng.bool()));
         for _ in 0..BUSY_TICKS {
@@ -180,6 +183,7 @@ impl ClusterRun {
         }
     }
 
+    /// Ends all faults, waits for the requests in flight, and rebuilds the catalog if the name servers have lost it.
     fn heal(&mut self) {
         self.world.tick = QUIET_TICK;
         self.world.sets.iter_mut().for_each(heal_all);
@@ -212,6 +216,7 @@ impl ClusterRun {
                 run.wait_for(join_all(operators.into_iter().map(|operator| async move {
                     operator.await?.settled_values().await
                 })));
+            // Succeed only if every broker answered with the same values, so that one entry is left.
             found.dedup();
             found.pop().flatten().filter(|_| found.is_empty())
         });
@@ -219,6 +224,7 @@ impl ClusterRun {
             .into_iter()
             .zip(values)
         {
+            // With `NEVER_MS`, the writes of all times must have been applied.
             let possible = self.model.get().possible_values(setting, NEVER_MS);
             assert!(
                 possible.contains(&value),
@@ -227,11 +233,14 @@ impl ClusterRun {
         }
     }
 
+    /// Reopens each set for sends, and checks its consumer offset and messages, and that no catalog entry stays
+    /// unapplied.
     fn check_topics(&mut self) {
         for set in 0..SETS {
             self.retry_at_master(set, |mut operator| {
                 async move {
-                    // A tombstone has closed a topic on this set. The operator keeps the topic by joining again.
+                    // A set that stored messages after missing a topic's deletion closes the topic, and asks for
+                    // `cluster join`. Joining again keeps the topic.
                     if operator
                         .membership()
                         .await?
@@ -403,6 +412,7 @@ impl ClusterRun {
         let (mut model, network) = (self.model.get(), self.world.network.get());
         let earlier = model
             .terms
+            // After a restart, the recorded term belongs to an earlier process and is ignored.
             .remove(&host.node())
             .filter(|term| term.starts == host.starts);
         if !host.is_up() {
@@ -413,9 +423,12 @@ impl ClusterRun {
         let reaches_catalog = has_catalog && network.reaches_leader(host.node());
         let continued_term = earlier.filter(|term| term.is_master == is_master);
         let mut term = continued_term.unwrap_or_else(|| {
+            // The term may have begun at any time during the last tick.
             let begun_ms = now_ms() - QUIET_TICK.as_millis() as i64;
             let is_handover = earlier.is_some()
                 && network.handover_epoch == Some(network.elected_set().epoch - 1);
+            // Before it serves, the broker must apply the catalog changes acknowledged before `awaited_ms`; 0 requires
+            // nothing. A new master must catch up fully, except after a planned handover.
             let awaited_ms = if is_master && has_catalog && !is_handover {
                 begun_ms
             } else if earlier.is_none() && reaches_catalog {
@@ -438,6 +451,7 @@ impl ClusterRun {
                 disturbed_ms: now_ms(),
             }
         });
+        // Only a working master with disk space and a reliable link is required to keep up with the catalog.
         let is_reliable = reaches_catalog && now_ms() >= network.leader.unreliable_until_ms;
         term.pass_tick(is_reliable && host.accepts_writes() && !host.has_small_disk);
         model.terms.insert(host.node(), term);

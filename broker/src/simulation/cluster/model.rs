@@ -44,6 +44,7 @@ impl Attempt {
     pub(super) fn end(&mut self, outcome: Outcome) {
         self.outcome = outcome;
         self.ended_ms = now_ms();
+        // A request with an unknown outcome may still be in the network, and take effect later.
         if outcome == Outcome::Unknown {
             self.ended_ms += MAX_DELAY_MS + QUIET_TICK.as_millis() as i64;
         }
@@ -92,11 +93,13 @@ pub(super) struct CatalogLoss {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RoleTerm {
     pub(super) begun_ms: i64,
+    /// How often the broker had started when the term began.
     pub(super) starts: u32,
     pub(super) is_master: bool,
     /// At the start of the term, the broker must wait with serving until it has applied the changes acknowledged before
     /// this time.
     pub(super) awaited_ms: i64,
+    /// Whether that wait is unlimited, instead of ending after `CATALOG_WAIT_MS`.
     pub(super) waits_for_ever: bool,
     /// The broker has had enough time to apply the changes acknowledged before this time.
     pub(super) followed_ms: i64,
@@ -114,6 +117,8 @@ impl RoleTerm {
         }
     }
 
+    /// Advances `followed_ms` once the broker has been undisturbed for long enough to finish a delayed call and apply
+    /// the changes.
     pub(super) fn pass_tick(&mut self, can_follow: bool) {
         if !can_follow {
             self.disturbed_ms = now_ms();
@@ -161,6 +166,7 @@ impl ClusterModel {
         }
     }
 
+    /// The catalog losses that happened after `at_ms`, or were not yet repaired then.
     fn losses_after(&self, at_ms: i64) -> impl Iterator<Item = &CatalogLoss> {
         self.losses
             .iter()
@@ -174,6 +180,7 @@ impl ClusterModel {
         self.losses_after(write.attempt.begun_ms)
             .any(|loss| match loss.backup_ms {
                 Some(backup_ms) => backup_ms <= write.attempt.ended_ms,
+                // Only this setting is written directly to the name servers, and so may be in no master's copy.
                 None => matches!(write.setting, Setting::Drained(_)),
             })
     }
@@ -187,6 +194,8 @@ impl ClusterModel {
         let must_be_applied = writes.clone().filter(|write| {
             write.attempt.is_acknowledged_before(horizon_ms) && !self.may_be_lost(write)
         });
+        // The last write that must be applied overwrites all writes that ended before it began. Without such a write,
+        // the setting may also still be unset.
         let last_begun_ms = must_be_applied.map(|write| write.attempt.begun_ms).max();
         writes
             .filter(|write| Some(write.attempt.ended_ms) >= last_begun_ms)
@@ -203,10 +212,13 @@ impl ClusterModel {
         })
     }
 
+    /// Whether the message was acknowledged, and no deletion of its topic can have removed it.
     pub(super) fn must_keep(&self, message: &Message) -> bool {
         let cannot_affect_message = |Deletion { set, attempt, .. }: &Deletion| match set {
             Some(_) => attempt.ended_ms < message.attempt.begun_ms,
             None => {
+                // A tombstone spares a message if the master had already applied the tombstone, or if the message was
+                // sent after the grace period.
                 attempt.ended_ms < message.horizon_ms
                     || attempt.ended_ms + TOMBSTONE_GRACE_MS < message.attempt.begun_ms
             }
@@ -215,6 +227,8 @@ impl ClusterModel {
             && self.deletions_of(message).all(cannot_affect_message)
     }
 
+    /// Whether an acknowledged deletion began after the message was acknowledged, and the message's set cannot have
+    /// ignored it.
     pub(super) fn must_be_gone(&self, message: &Message) -> bool {
         self.deletions_of(message)
             .any(|Deletion { set, attempt, .. }| {
@@ -231,12 +245,13 @@ impl ClusterModel {
         tombstone: &Attempt,
         Message { topic, set, .. }: &Message,
     ) -> bool {
-        let is_later = |later: &Message| {
+        let may_be_stored_unaware = |later: &Message| {
             (later.topic, later.set) == (*topic, *set)
                 && later.attempt.outcome != Outcome::Refused
                 && later.attempt.ended_ms >= tombstone.begun_ms
                 && later.horizon_ms <= tombstone.ended_ms
         };
-        self.losses_after(tombstone.begun_ms).next().is_some() || self.messages.iter().any(is_later)
+        self.losses_after(tombstone.begun_ms).next().is_some()
+            || self.messages.iter().any(may_be_stored_unaware)
     }
 }

@@ -41,25 +41,28 @@ const MAX_DELAY_MS: i64 = 15_000;
 
 #[derive(Clone, Copy, Debug)]
 enum RemovalMethod {
+    /// Reduces the topic's queue count on the set to zero.
     Resize,
+    /// Closes the whole set for sends, and then marks it as removed from the cluster.
     DrainAndRetire,
 }
 
 /// The messages acknowledged to producers, those delivered to the group, and the open transactions.
 #[derive(Default)]
 pub(super) struct Traffic {
-    attempts: usize,
+    last_message_number: usize,
     ledger: Ledger<usize>,
     open: BTreeMap<usize, OpenTransaction>,
 }
 
 #[derive(Clone)]
 struct OpenTransaction {
-    decided_ms: i64,
+    commit_at_ms: i64,
     commit: Command,
 }
 
 impl ClusterRun {
+    /// Removes the topic from a random set while its brokers restart, and checks that no acknowledged message is lost.
     pub(super) fn shrink(&mut self) {
         let set = self.any_set();
         let method = if self.one_in(2) {
@@ -78,7 +81,7 @@ impl ClusterRun {
             run.wait_for(async move {
                 let mut operator = operator.await?;
                 operator.consume().await?;
-                operator.commit_decided().await;
+                operator.commit_due_transactions().await;
                 operator.confirm_drained(method).await
             })
         });
@@ -89,6 +92,8 @@ impl ClusterRun {
 }
 
 impl Operator {
+    /// Creates the topic and the group, and sends two timers and two half messages. Here and below, `None` means that
+    /// the step failed and is retried.
     async fn send_pending_messages(mut self) -> Option<()> {
         for request in [
             topic_request(TOPIC),
@@ -112,8 +117,8 @@ impl Operator {
         sys_flag: i32,
         pairs: &[(&str, &str)],
     ) -> Option<(usize, Command)> {
-        self.model.get().scaling.attempts += 1;
-        let number = self.model.get().scaling.attempts;
+        self.model.get().scaling.last_message_number += 1;
+        let number = self.model.get().scaling.last_message_number;
         let mut properties = PropertiesBuf::new();
         for (name, value) in pairs {
             properties.push(name, value);
@@ -149,17 +154,17 @@ impl Operator {
             ..EndTransactionRequest::default()
         };
         let transaction = OpenTransaction {
-            decided_ms: now_ms() + self.client.rng.i64(0..MAX_OPEN_MS),
+            commit_at_ms: now_ms() + self.client.rng.i64(0..MAX_OPEN_MS),
             commit: Command::request_with(request::END_TRANSACTION, &header),
         };
         self.model.get().scaling.open.insert(number, transaction);
         Some(())
     }
 
-    async fn commit_decided(&self) {
+    async fn commit_due_transactions(&self) {
         let open = self.model.get().scaling.open.clone();
         for (number, transaction) in open {
-            if transaction.decided_ms <= now_ms()
+            if transaction.commit_at_ms <= now_ms()
                 && self.client.call(transaction.commit).await.ok().is_some()
             {
                 self.model.get().scaling.open.remove(&number);
@@ -193,6 +198,7 @@ impl Operator {
     /// consumes them.
     async fn confirm_drained(&self, method: RemovalMethod) -> Option<()> {
         let mut query = RemainsQuery::default();
+        // A resize asks only about this topic's queues, from queue 0 on. The default query covers the whole set.
         if let RemovalMethod::Resize = method {
             query.first_queues = Some([(TOPIC.to_owned(), 0)].into());
         }
@@ -228,6 +234,7 @@ impl Operator {
         .await
     }
 
+    /// Edits the entries of this set and of `TOPIC` in the catalog, the cluster-wide metadata on the name servers.
     async fn edit_entries(&self, edit: impl FnOnce(&mut SetEntry, &mut TopicEntry)) -> Option<()> {
         let name = self.client.scenario.name;
         let content = self.read_catalog().await?;

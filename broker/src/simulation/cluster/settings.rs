@@ -38,8 +38,11 @@ pub(super) enum Setting {
     /// An attribute of `PERMANENT_TOPIC`. All attributes share one catalog entry, and changing one must not undo
     /// another.
     Attribute(&'static str),
+    /// The field `which_broker_when_consume_slowly` of `GROUP`, used to hold an arbitrary number.
     Group,
+    /// A parameter of the filter that is attached to `FILTERED_GROUP`.
     Attachment,
+    /// An account's `consume.rate` quota.
     Quota,
     /// The broker configuration key [`KEY`].
     BrokerKey,
@@ -50,7 +53,9 @@ pub(super) enum Setting {
 }
 
 impl Setting {
+    /// The value of a setting that is unset or deleted.
     pub(super) const ABSENT: i64 = 0;
+    /// The value of a yes-or-no setting that is on.
     pub(super) const PRESENT: i64 = 1;
 
     /// The settings that a request can read back.
@@ -94,6 +99,7 @@ impl Operator {
         self.change(setting, value).await
     }
 
+    /// A value that no earlier write has used.
     pub(super) fn new_value(&self) -> i64 {
         FIRST_VALUE + self.model.get().writes.len() as i64
     }
@@ -104,6 +110,7 @@ impl Operator {
             .await
     }
 
+    /// Writes a setting, and records the attempt in the history. Returns `None` unless it was acknowledged.
     pub(super) async fn change(&self, setting: Setting, value: i64) -> Option<()> {
         let index = self.model.get().writes.len();
         self.model.get().writes.push(Write {
@@ -123,6 +130,7 @@ impl Operator {
     /// Sends the change and returns its outcome, or `None` if a preparatory step failed.
     async fn write(&self, setting: Setting, value: i64) -> Option<Outcome> {
         let request = match (setting, value) {
+            // The empty list of sets leaves the topic's queues unchanged everywhere.
             (Setting::Attribute(key), _) => topic_request(PERMANENT_TOPIC)
                 .with_ext(SETS_FIELD, "")
                 .with_ext("attributes", &attribute_change(key, value)),
@@ -210,6 +218,7 @@ impl Operator {
     async fn write_state(&self, set: &str, is_drained: bool) -> Option<Outcome> {
         let content = self.read_catalog().await?;
         let mut entry: SetEntry = content.get(set).unwrap()?;
+        // A sealed set refuses new messages.
         entry.sealed = is_drained;
         entry.state = if is_drained {
             SetState::Draining
@@ -252,6 +261,7 @@ impl Operator {
         let client = &self.client;
         let read_topic =
             Command::request(request::GET_TOPIC_CONFIG).with_ext("topic", PERMANENT_TOPIC);
+        // An arm's `None` means that the setting is unset, while `return None` and `?` mean that the read failed.
         let value = match setting {
             Setting::Attribute(key) => {
                 let topic =
@@ -349,8 +359,9 @@ impl Operator {
         values
     }
 
-    /// Panics unless the history of writes allows `value`. `term` is the broker's period in its role at the time when
-    /// the request started.
+    /// Panics unless the history of writes allows `value`. Brokers apply writes with a lag: only those acknowledged
+    /// before the broker's horizon must be visible. The horizon follows from `term`, the broker's period without a
+    /// restart or role change in which the request started.
     pub(super) fn check(&self, setting: Setting, value: i64, term: Option<RoleTerm>) {
         let (model, node) = (self.model.get(), self.client.node());
         let possible = model.possible_values(setting, model.horizon_ms(node, term));

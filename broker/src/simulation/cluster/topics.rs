@@ -80,6 +80,7 @@ impl Operator {
         Some(())
     }
 
+    /// Deletes a random topic: on the connected set only, or on all sets by a tombstone in the cluster's metadata.
     pub(super) async fn delete_topic(mut self) -> Option<()> {
         let topic = self.client.rng.choice(TRANSIENT_TOPICS)?;
         let set = self.client.one_in(3).then_some(self.client.scenario.name);
@@ -106,6 +107,8 @@ impl Operator {
         join_all(sends).await.into_iter().collect()
     }
 
+    /// Sends a message, and records the attempt in the model (the expected state). The horizon and log offset are
+    /// filled in from the answer.
     pub(super) async fn send(&self, topic: &'static str) -> Option<()> {
         let (set, term) = (self.client.scenario.name, self.term());
         let number = self.model.get().messages.len();
@@ -122,11 +125,14 @@ impl Operator {
             .log_event(format!("message {number} to {topic} is {outcome:?}"));
         self.model.get().messages[number].attempt.end(outcome);
         let answer = answer.0?;
-        // The horizon is the time up to which this broker must have applied metadata changes. It says nothing about a
-        // send that was forwarded to a new master.
+        // Record the broker's horizon, the time up to which it must have applied metadata changes. It follows from
+        // `term`, the broker's current period in its role, which does not apply if the send was forwarded to a new
+        // master.
         let term = term.filter(|_| !answer.ext.contains(FORWARDED));
         let horizon_ms = self.model.get().horizon_ms(self.client.node(), term);
         self.model.get().messages[number].horizon_ms = horizon_ms;
+        // The answer shows whether the broker considers its set drained (closed for sends). Check that against the
+        // operators' writes.
         if answer.remark().contains("is draining") {
             self.check(Setting::Drained(set), Setting::PRESENT, term);
         }
@@ -153,6 +159,7 @@ impl Operator {
             .map(drop)
     }
 
+    /// Checks that the offset from `consume_first_message` has survived.
     pub(super) async fn check_offset(&self) -> Option<()> {
         let query = QueryConsumerOffsetRequest {
             consumer_group: GROUP,
@@ -171,6 +178,8 @@ impl Operator {
         Some(())
     }
 
+    /// Reads all topics of this set. Panics if a deleted message is still there, or if a required one is missing
+    /// although retention has not reached it.
     pub(super) async fn check_messages(&mut self) -> Option<()> {
         let mut found = BTreeSet::new();
         for topic in all_topics() {
