@@ -32,7 +32,7 @@ pub(super) struct ArchiveAudit {
     /// The topic of each message that is not archived yet, by log offset.
     unarchived: BTreeMap<i64, String>,
     /// The segments whose objects must exist, each with its topic.
-    listed: Vec<(String, Segment)>,
+    required_segments: Vec<(String, Segment)>,
     is_verified: bool,
 }
 
@@ -59,19 +59,20 @@ impl ArchiveAudit {
         }
     }
 
+    /// Tracks one log record: a message that must be archived, or a journal record, which holds metadata changes.
     fn read(&mut self, record: &RecordRef<'_>) {
         if self.is_used && TOPICS.contains(&record.topic()) {
             self.unarchived
                 .insert(record.physical_offset(), record.topic().to_owned());
         }
         if is_journal_record(record) {
-            // If the journal record that adds a segment was corrupted before it was confirmed, only a metadata snapshot
-            // lists that segment.
-            let mut repeated = changes_in_snapshot(record.body());
-            repeated.retain(|change| matches!(change, Change::Archive { .. }));
+            // Also take the archive changes from metadata snapshots. If the record that added a segment was corrupted
+            // before it was confirmed, only a snapshot lists that segment.
+            let mut snapshot_changes = changes_in_snapshot(record.body());
+            snapshot_changes.retain(|change| matches!(change, Change::Archive { .. }));
             changes_in(record.body())
                 .into_iter()
-                .chain(repeated)
+                .chain(snapshot_changes)
                 .for_each(|change| self.apply(change));
         }
     }
@@ -82,12 +83,15 @@ impl ArchiveAudit {
                 panic!("earlier releases cannot read {change:?}, and no topic needs it")
             }
             Change::TopicDeleted(_, topic) => self.forget_below(&topic, i64::MAX),
-            Change::LowWatermarkRaised(topic, floor) => self.forget_below(&topic, floor.below),
+            Change::LowWatermarkRaised(topic, low_watermark) => {
+                self.forget_below(&topic, low_watermark.below)
+            }
             Change::Archive {
                 topic,
                 edit: ArchiveEdit::Added(segments),
             } => {
                 for segment in segments {
+                    // The segment archives the topic's messages at the log offsets `from..to`.
                     let before = self.unarchived.len();
                     self.unarchived.retain(|at, entry_topic| {
                         *entry_topic != topic || !(segment.from..segment.to).contains(at)
@@ -95,7 +99,7 @@ impl ArchiveAudit {
                     // Skip a segment that covers no new message: a snapshot repeats it, or its messages were purged
                     // during the upload.
                     if self.unarchived.len() < before {
-                        self.listed.push((topic.clone(), segment));
+                        self.required_segments.push((topic.clone(), segment));
                     }
                 }
             }
@@ -103,10 +107,11 @@ impl ArchiveAudit {
         }
     }
 
+    /// Stops requiring a topic's messages and segments below this log offset, because they were purged or deleted.
     fn forget_below(&mut self, topic: &str, below: i64) {
         self.unarchived
             .retain(|at, entry_topic| entry_topic != topic || *at >= below);
-        self.listed
+        self.required_segments
             .retain(|(entry_topic, segment)| entry_topic != topic || segment.to > below);
     }
 
@@ -135,7 +140,7 @@ impl ArchiveAudit {
             None,
             "a message is deleted before it is archived"
         );
-        for (topic, segment) in &self.listed {
+        for (topic, segment) in &self.required_segments {
             let name = self.object_name(topic, segment);
             assert!(
                 self.objects.object(&name).is_some(),
@@ -179,8 +184,9 @@ pub(super) fn finish(world: &mut World, set: usize) {
     });
 }
 
-/// Removes orphans and verifies the archive, once the archiver is idle. Calls the archiver directly, because the
-/// request handlers for these two operations would block the simulation's only thread.
+/// Removes orphans (objects that no metadata refers to) and verifies the archive. Returns early while the archiver
+/// still has work, and `finish` retries. Calls the archiver directly, because the request handlers would block the
+/// simulation's only thread.
 async fn verify(broker: Arc<Broker>, audit: Shared<ArchiveAudit>) {
     let archiver = &broker.archiver;
     let status = archiver.status();
@@ -197,6 +203,7 @@ async fn verify(broker: Arc<Broker>, audit: Shared<ArchiveAudit>) {
     assert_eq!(verified.faults, []);
     assert!(status.topics.iter().all(|topic| topic.lost_messages == 0));
     let mut audit = audit.get();
+    // With offset 0, this only checks that the needed objects exist.
     audit.check(0);
     audit.is_verified = true;
 }

@@ -30,9 +30,9 @@ pub(super) struct Audit {
     last_record: Option<(Range<i64>, Vec<u8>)>,
     /// The last offset of each queue.
     queues: BTreeMap<(String, i32), i64>,
-    /// The tables' content after a journal record, keyed by the record's epoch and log offset. The offset alone is
-    /// ambiguous, since a former master may have a different record there. The epoch is identified by its nonce,
-    /// because a master whose disk was rolled back reuses an epoch number.
+    /// The tables' content after a journal record, keyed by the record's epoch (a master's term) and log offset. The
+    /// offset alone is ambiguous, since a former master may have a different record there. The epoch is identified by
+    /// its random nonce (`mark`), because a master whose disk was rolled back reuses an epoch number.
     tables: BTreeMap<(Option<u64>, i64), Vec<String>>,
     low_watermarks: LowWatermarkAudit,
     /// How often each message has reached its topic.
@@ -56,6 +56,8 @@ impl Audit {
         self.last_record.take_if(|(range, _)| range.contains(&at));
     }
 
+    /// Checks that the master still has the last audited record, unless it has expired. Then audits the new records
+    /// below the log offset `confirmed` that have reached the consume queues.
     pub(super) fn read_log(&mut self, master: &Broker, confirmed: i64, model: &Model) {
         let log = master.store.log();
         if let Some((range, bytes)) = self
@@ -106,6 +108,8 @@ impl Audit {
         ))
     }
 
+    /// Checks a stored message against the model: it must have been accepted, and must not be early, duplicated, or
+    /// dead-lettered twice. Ignores records without a message number.
     fn check_content(&mut self, record: &RecordRef<'_>, model: &Model) {
         let Some(number) = number_of(record) else {
             return;
@@ -121,6 +125,7 @@ impl Audit {
             priority, message.priority,
             "the priority of message {number} in {topic}"
         );
+        // `sends` counts the attempts that were neither refused nor recalled.
         assert!(
             message.sends > 0 || message.may_be_recalled,
             "message {number} was refused, and is stored"
@@ -133,12 +138,14 @@ impl Audit {
                 *arrivals == 1 || *arrivals <= message.sends && model.may_arrive_twice(message),
                 "message {number} is in its topic twice: {message:?}"
             );
+            // A message that was acknowledged before its topic's deletion, such as a timer, must not arrive after that
+            // deletion. The store time is converted to simulation time, allowing for clock skew.
             let is_deleted = model.removals_since(topic, 0).any(|removal| {
-                let is_older = message
+                let was_acknowledged_before = message
                     .promise
                     .as_ref()
                     .is_some_and(|promise| *promise.end() <= removal.started_ms);
-                is_older
+                was_acknowledged_before
                     && removal.scope == RemovalScope::Everything
                     && removal.outcome == Outcome::Acknowledged
                     && removal.answered_ms
@@ -156,13 +163,13 @@ impl Audit {
             let earlier = self
                 .dead_letters
                 .insert((group, number), DeadLetter { at, attempts });
-            // A copy with more attempts than the earlier dead letter looks like a replay, and may be dead-lettered
-            // again.
-            let has_open_letter = earlier.is_some_and(|earlier| {
+            // A second dead letter is allowed only if the first has expired, the group's dead letters were replayed,
+            // this copy has more attempts (which looks like a replay), or the message itself arrived twice.
+            let duplicates_earlier = earlier.is_some_and(|earlier| {
                 earlier.at >= model.expiry.log_offset && earlier.attempts >= attempts
             }) && !model.replayed.contains(group);
             assert!(
-                !has_open_letter || self.arrivals[&number] > 1,
+                !duplicates_earlier || self.arrivals[&number] > 1,
                 "message {number} is a dead letter of {group} twice"
             );
         }
@@ -219,6 +226,8 @@ impl Audit {
             let has_unwritten_changes = journal.tables().offsets.has_unwritten()
                 || journal.is_ahead_of_log()
                 || journal.writer().is_ok_and(|writer| writer.has_buffered());
+            // The tables must also be built from the journal with no record missing, and their last record must be
+            // audited.
             let is_from_log =
                 journal.is_source_of_tables() && journal.gap().is_none() && !has_unwritten_changes;
             let Some(at) = journal
@@ -236,12 +245,13 @@ impl Audit {
                 .rev()
                 .find(|epoch| epoch.start <= PhysicalOffset(at))
                 .map(|epoch| epoch.mark);
-            let known = self
+            // The first replica seen at this record sets the expected content.
+            let expected = self
                 .tables
                 .entry((epoch, at))
                 .or_insert_with(|| local.clone());
             assert_same(
-                known,
+                expected,
                 &local,
                 &format!("the tables of {} after the record at {at}", host.id),
             );

@@ -45,6 +45,8 @@ enum CallFate {
 }
 
 impl CatalogServer {
+    /// Whether the cluster has a catalog. Asks as a broker does: name servers announce it in their answer about the
+    /// cluster.
     pub(super) fn has_catalog(&self) -> bool {
         let request = Command::request(request::GET_BROKER_CLUSTER_INFO);
         let answer = Command::response_to(&request, response::SUCCESS);
@@ -69,6 +71,7 @@ impl Network {
     }
 }
 
+/// Sends a request from network node `node` to the leader, with a randomly chosen `CallFate`.
 async fn call(
     network: Shared<Network>,
     node: usize,
@@ -83,7 +86,7 @@ async fn call(
     let code = request.code;
     let fate = network.get().leader.choose_fate();
     let delay = Duration::from_millis(fastrand::u64(..MAX_DELAY_MS as u64));
-    let lost = CallError::Timeout {
+    let timeout_error = CallError::Timeout {
         peer: ADDRESS.into(),
         code,
         timeout: delay,
@@ -98,18 +101,19 @@ async fn call(
         task_catalogs.answer(&request).await
     });
     if fate == CallFate::ArrivesLate {
-        return Err(lost);
+        return Err(timeout_error);
     }
     let answer = answering.await.ok();
     if fate == CallFate::AnsweredLate {
         sleep(delay).await;
     }
     let network = network.get();
+    // The answer is also lost if the node was cut off meanwhile, or if a fault replaced the name servers' state.
     let is_connected =
         network.reaches_leader(node) && Arc::ptr_eq(&catalogs, &network.leader.catalogs);
     answer
         .filter(|_| is_connected && fate != CallFate::AnswerLost)
-        .ok_or(lost)
+        .ok_or(timeout_error)
 }
 
 pub(super) struct LeaderTransport {

@@ -91,6 +91,7 @@ pub(super) struct RecordAtRisk {
     queue_offset: QueueOffset,
     /// The log offset of a byte of its body.
     pub(super) body: u64,
+    /// Whether the record holds metadata changes instead of a message.
     pub(super) is_of_journal: bool,
 }
 
@@ -108,6 +109,7 @@ impl RecordAtRisk {
                     topic: record.topic().to_owned(),
                     queue_id: record.queue_id(),
                     queue_offset: QueueOffset(record.queue_offset()),
+                    // `byte` points into `file`, so the difference of the addresses is its position in the file.
                     body: base + (std::ptr::from_ref(byte).addr() - file.as_ptr().addr()) as u64,
                     is_of_journal: is_journal_record(&record),
                 });
@@ -121,6 +123,8 @@ impl RecordAtRisk {
     /// and false if a consumer would still have to wait. Panics if the broker skips it or returns other bytes.
     pub(super) fn is_settled_at(&self, broker: &Broker, expired_below: i64) -> bool {
         let store = &broker.store;
+        // Wait while the broker knows of unrepaired corruption, holds back messages that are not durable yet, or has
+        // not added this record to its consume queue.
         if broker.log.refuse_while_corrupt().is_err()
             || store.hides_messages()
             || store.dispatcher().position().get() <= self.at
@@ -143,6 +147,7 @@ impl RecordAtRisk {
             "the log lacks {self:?}"
         );
 
+        // The record is intact in the log. Its queue must have it too, unless its topic was deleted or purged since.
         let mut deletions = store.queues().deleted_topics().into_iter();
         let is_deleted = deletions.any(|(topic, below)| *topic == *self.topic && self.at < below);
         if is_deleted || self.at < internal::low_watermark(store, &self.topic) {
@@ -163,7 +168,8 @@ impl RecordAtRisk {
         {
             return false;
         }
-        // A slave may dispatch the messages of a new topic before it applies the deletion of the old one.
+        // Retry a mismatch while metadata changes are unapplied: a slave may fill the queues of a recreated topic
+        // before it applies the deletion of the old one.
         if from_queue.first().map(checksum) != Some(self.checksum) && has_unapplied_changes(broker)
         {
             return false;
@@ -177,6 +183,7 @@ impl RecordAtRisk {
     }
 }
 
+/// Whether the log has a journal (metadata) record that the broker has not applied yet.
 fn has_unapplied_changes(broker: &Broker) -> bool {
     let queue = broker.store.queues().get(JOURNAL_TOPIC, 0);
     let newest = queue.and_then(|queue| queue.entry(queue.max_offset() - 1).ok()?);

@@ -86,6 +86,8 @@ impl SimulatedSet {
         self.pick_victim().filter(|_| self.has_three_copies())
     }
 
+    /// Whether the set has an elected master and three healthy, connected replicas, which both the master and the name
+    /// servers consider in sync.
     pub(super) fn has_three_copies(&self) -> bool {
         let Some(master) = self.master() else {
             return false;
@@ -97,6 +99,8 @@ impl SimulatedSet {
             .iter()
             .filter(|(_, slave)| slave.in_sync)
             .count();
+        // Running and not paused, with no unrepaired corruption, and with no acknowledged message missing after a power
+        // cut.
         let is_intact = |host: &Host| {
             host.is_up()
                 && host.stall.is_none()
@@ -107,7 +111,7 @@ impl SimulatedSet {
                     .store
                     .log_store()
                     .epochs()
-                    .is_some_and(|own| own.intact)
+                    .is_some_and(|epochs| epochs.intact)
         };
         self.scenario.roles == Topology::Elected
             && in_sync == self.hosts.len() - 1
@@ -124,8 +128,12 @@ pub(super) fn kill(set: &mut SimulatedSet) {
     }
 }
 
+/// Cuts a host's power where no acknowledged message may be lost: on a standalone master with synchronous flush, or
+/// with two other replicas.
 fn cut_power(set: &mut SimulatedSet) {
     let victim = if set.scenario.relies_on_flush() {
+        // Unflushed deliveries of delayed messages are repeated at other offsets, so reset the check of the delivery
+        // order.
         set.model.get().actor_state.receives.forget_order();
         set.pick_victim()
     } else {
@@ -190,6 +198,7 @@ fn stall(set: &mut SimulatedSet) {
     }
 }
 
+/// Asks an elected master to pass its role to a slave.
 pub(super) fn hand_over(set: &mut SimulatedSet) {
     if set.scenario.roles != Topology::Elected {
         return;
@@ -203,6 +212,7 @@ pub(super) fn hand_over(set: &mut SimulatedSet) {
 pub(super) fn delete_old_files(set: &mut SimulatedSet) {
     for host in 0..set.hosts.len() {
         if set.hosts[host].is_up() && set.rng.u8(..4) > 0 {
+            // `clean_now` only allows deletion at any hour. `clean` runs the cleaner.
             set.hosts[host].broker().store.cleaner().clean_now();
             clean(set, host);
             if set.rng.u8(..4) == 0 {
@@ -257,6 +267,7 @@ fn corrupt_journal_record(set: &mut SimulatedSet) {
     let bytes = host.disk.content(&host.log_file_at(base)).unwrap();
     let mut victims = RecordAtRisk::all_in(&bytes, base);
     victims.retain(|victim| victim.is_of_journal);
+    // Choose the last journal record half of the time, otherwise any.
     let last = victims.last().filter(|_| set.rng.bool());
     if let Some(victim) = last.or(set.rng.choice(&victims)) {
         host.corrupt_log(victim.body);
@@ -274,16 +285,17 @@ pub(super) fn corrupt_file(set: &mut SimulatedSet) {
     };
     let host = &mut set.hosts[id];
     let corruption = set.rng.choice(CorruptionKind::ALL).unwrap();
-    let kind = host
+    let target = host
         .root()
         .join(set.rng.choice(CORRUPTION_TARGETS).unwrap());
     let log_files = host.broker().store.log().file_list();
     let mut paths = host.disk.paths();
-    paths.retain(|path| path.starts_with(&kind));
+    paths.retain(|path| path.starts_with(&target));
     // Keep the only log file: a broker refuses to start without any, since its volume may not be mounted.
     paths.retain(|path| {
         corruption != CorruptionKind::Delete || log_files.len() > 1 || *path != log_files[0].0
     });
+    // Leave a host alone while its disk is limited by `fill_disk`.
     let Some(path) = set.rng.choice(paths).filter(|_| !host.has_small_disk) else {
         return;
     };
@@ -292,6 +304,7 @@ pub(super) fn corrupt_file(set: &mut SimulatedSet) {
         host.flush();
     }
     host.kill();
+    // Remember the confirmed records. After its restart, the host verifies that each is intact or repaired.
     for (file, base, _) in log_files {
         let victims = RecordAtRisk::all_in(&host.disk.content(&file).unwrap(), base.get() as u64);
         let confirmed = victims
@@ -310,13 +323,13 @@ pub(super) fn corrupt_file(set: &mut SimulatedSet) {
     ));
     // Use a separate generator, so that the regression seeds keep their random sequences.
     let mut rng = Rng::with_seed(at.unwrap_or(0) as u64);
-    if kind.ends_with("commitlog") && rng.u8(..4) == 0 {
+    if target.ends_with("commitlog") && rng.u8(..4) == 0 {
         corrupt_corruption_list(set, id, &mut rng);
     }
 }
 
-/// Corrupts a file that lists the log's corrupt ranges. These files have unrepaired entries only between startup and
-/// repair, so a start is interrupted there first.
+/// Corrupts a file in which the store lists the log's corrupt ranges. First starts the store and kills it before any
+/// repair, so that the list has entries.
 fn corrupt_corruption_list(set: &mut SimulatedSet, id: usize, rng: &mut Rng) {
     let host = &mut set.hosts[id];
     host.interrupt_start();
@@ -362,6 +375,7 @@ pub(super) fn inject_random_fault(set: &mut SimulatedSet, faults: &[Fault]) {
 fn heal_random_fault(set: &mut SimulatedSet) {
     let host = set.rng.usize(..set.hosts.len());
     let is_up = set.hosts[host].is_up();
+    // The width of each range is the action's probability per tick, out of 150.
     match set.rng.u16(..150) {
         0..20 if !is_up => set.hosts[host].start(),
         // A cleaner deletes only if its disk is nearly full.
@@ -396,6 +410,8 @@ pub(super) fn fill_disk_until_cleaned(world: &mut World, index: usize) {
         (0..6).for_each(|_| world.start_at_master(index, actors::SEND));
         world.tick();
     }
+    // Polls until the closure returns `None`: a log file was deleted, or the host is no longer master. The text is the
+    // panic message for a timeout.
     world.poll_until_done(index, |world| {
         let set = &mut world.sets[index];
         set.hosts[host].broker().store.cleaner().clean_now();
@@ -451,21 +467,25 @@ pub(super) fn heal_all(set: &mut SimulatedSet) {
 /// with the most complete log.
 pub(super) fn elect_if_none_is_in_sync(set: &mut SimulatedSet) {
     let committed = set.network.get().elected_set();
+    // Epoch 0 means that the first election is still to come.
     if set.scenario.roles != Topology::Elected
         || committed.epoch == 0
         || !committed.in_sync.is_empty()
     {
         return;
     }
-    let log_of = |host: &&Host| {
+    let last_epoch_and_end = |host: &&Host| {
         let store = &host.broker().store;
         let end = store.log().max_offset();
         (
-            store.log_store().epochs().map(|own| own.last_epoch(end)),
+            store
+                .log_store()
+                .epochs()
+                .map(|epochs| epochs.last_epoch(end)),
             end,
         )
     };
-    let best = set.hosts.iter().max_by_key(log_of).unwrap().id;
+    let best = set.hosts.iter().max_by_key(last_epoch_and_end).unwrap().id;
     set.log_event(format!("an operator elects {best}"));
     set.network.get().force_election(best as i64);
 }

@@ -78,6 +78,7 @@ pub(super) struct Host {
     pub(super) disk: SimulatedDisk,
     /// An earlier state of `disk`, to which a fault may roll back.
     pub(super) snapshot: Option<SimulatedDisk>,
+    /// Whether a fault currently limits the disk's capacity.
     pub(super) has_small_disk: bool,
     pub(super) syncs: SyncLatency,
     /// Confirmed records that have not been verified since a file on this host was corrupted.
@@ -96,6 +97,7 @@ struct Process {
     /// Declared first, so that the tasks are dropped before the broker.
     runtime: Runtime,
     broker: Arc<Broker>,
+    /// State that the delivery of delayed and timed messages keeps between its rounds.
     timers_busy_since: Option<Instant>,
 }
 
@@ -181,7 +183,8 @@ impl Host {
             Topology::Elected => {
                 sources.set_key("enableControllerMode", "true");
                 sources.set_key("minInSyncReplicas", "2");
-                // Vary `quickFailover`, and with it the lease, between brokers and between restarts.
+                // Vary `quickFailover` between brokers and between restarts: each start reads another bit of a random
+                // mask.
                 let is_quick = self
                     .scenario
                     .quick_starts
@@ -228,7 +231,8 @@ impl Host {
             sources.set_key(key, value);
         }
         self.apply_scenario_settings(&mut sources);
-        // With the long interval, a half message stays in its log file until retention needs to delete the file.
+        // Only broker 1 checks transactions often. With the long interval, a half message stays in its log file until
+        // retention needs to delete the file.
         let interval = if self.id == 1 { "1000" } else { "12000" };
         sources.set_key("transactionCheckInterval", interval);
         sources.set_key("archiveGraceMillis", &ARCHIVE_GRACE_MS.to_string());
@@ -256,7 +260,7 @@ impl Host {
         }
     }
 
-    /// Does the work of `mqbroker --repair-journal`.
+    /// Does the work of `mqbroker --repair-journal`, which repairs corrupt metadata records while the broker is down.
     pub(super) fn repair_journal(&mut self) {
         let runtime = paused_runtime();
         let _entered = runtime.enter();
@@ -294,16 +298,17 @@ impl Host {
         self.starts += 1;
         let runtime = paused_runtime();
         let entered = runtime.enter();
+        // Open the store, and assemble the broker with simulated peers, producers and filter server.
         let config = self.config();
         let role_files = RoleFiles::open(&config.to_arc()).unwrap();
         Role::apply_initial_role(&role_files, &config);
-        let keys = config.to_arc();
+        let settings = config.to_arc();
         let environment = self.environment();
         let node = self.node();
         let peers = Arc::new(self.peers());
         let mut opener = Opener {
-            keys: &keys,
-            store_config: keys.store_config(),
+            keys: &settings,
+            store_config: settings.store_config(),
             environment: &environment,
             peers: &*peers,
             progress: &mut |_| {},
@@ -311,8 +316,8 @@ impl Host {
         let parts = Parts {
             opened: opener.open().unwrap(),
             identity: Identity {
-                cluster: keys.broker.broker_cluster_name.clone(),
-                name: keys.broker.broker_name.clone(),
+                cluster: settings.broker.broker_cluster_name.clone(),
+                name: settings.broker.broker_name.clone(),
                 id: self.id as i64,
                 address: format!("broker:{node}"),
                 store_host: ([127, 0, 0, 1], 1 + node as u16).into(),
@@ -323,24 +328,27 @@ impl Host {
             clock: self.clock.clone(),
             timings: environment.timings,
             started_ms: self.clock.now_ms(),
-            delay_levels: DelayLevels::parse(&keys.store.message_delay_level).unwrap(),
-            access: access::open(&keys, self.clock.clone()).unwrap(),
-            archive_storage: open_storage(&keys, &environment).unwrap(),
+            delay_levels: DelayLevels::parse(&settings.store.message_delay_level).unwrap(),
+            access: access::open(&settings, self.clock.clone()).unwrap(),
+            archive_storage: open_storage(&settings, &environment).unwrap(),
             client: peers.remote.0.clone(),
             config,
             role_files,
         };
-        let others = RemoteOverrides {
+        let overrides = RemoteOverrides {
             peers: Some(peers),
             producers: Some(Arc::new(SimulatedProducers(self.model.clone()))),
             filter_runner: Some(Arc::new(SimulatedFilterServer(self.model.clone()))),
         };
-        let broker = assemble(parts, others);
+        let broker = assemble(parts, overrides);
+        // Ask the name servers whether the cluster has a catalog (shared metadata). The simulated call completes at
+        // once.
         broker.catalog.probe().now_or_never().unwrap();
         let _ = broker.replication.maintain_journal();
-        if keys.is_slave() {
+        if settings.is_slave() {
             broker.replication.start_following();
         }
+        // Start the background tasks, and make the broker reachable.
         broker.registration.changed();
         broker.start_log_tasks();
         let slaves = broker.slaves.clone();
@@ -369,6 +377,7 @@ impl Host {
             return;
         };
         let _span = tracing::info_span!("broker", set = self.scenario.name, id = self.id).entered();
+        // A paused process runs nothing. When the pause ends, its timers jump ahead by the whole pause.
         if let Some(stall) = self.stall.take_if(|stall| stall.end <= now_ms()) {
             runtime.block_on(tokio::time::advance(Duration::from_millis(
                 (stall.end - stall.start) as u64,
@@ -377,6 +386,7 @@ impl Host {
         if self.stall.is_some() {
             return;
         }
+        // Do the work of the broker's background threads, and then let its async tasks run for the tick.
         runtime.block_on(async {
             let may_flush = self.syncs.advance(&broker.store);
             // Errors from a full disk are ignored: the store's real background threads would retry too.
@@ -393,9 +403,11 @@ impl Host {
                 let _ = internal::do_background_work(&broker.store, false);
             }
         });
+        // Drop the records that are now verified as intact, or have expired.
         let expired_below = self.model.get().expiry.log_offset;
         self.records_at_risk
             .retain(|record| !record.is_settled_at(broker, expired_below));
+        // The broker cancels this token to request its own restart, for example to truncate a slave's log.
         if broker.start_again.is_cancelled() {
             let store = broker.store.clone();
             self.model
@@ -440,6 +452,7 @@ impl Host {
         }
     }
 
+    /// Kills the process. All written data survives, and the name servers see the connection close.
     pub(super) fn kill(&mut self) {
         self.network.get().close_heartbeat_connection(self.node());
         self.disk = internal::disk_after_kill(&self.disk);

@@ -32,6 +32,8 @@ struct Message {
     checksum: u32,
 }
 
+/// Each round appends messages, stops or kills the store, corrupts a file, reopens the store, and checks what it
+/// serves.
 pub(super) fn run(mut world: World) {
     let rng = &mut world.rng;
     log_event("a lone store");
@@ -60,12 +62,19 @@ pub(super) fn run(mut world: World) {
         for lost in stored.extract_if(.., |message| !served.contains(message)) {
             let is_touched = lost.place.start < touched.end && touched.start < lost.place.end;
             assert!(is_touched, "{lost:?} is lost with {touched:?}");
-            assert!(has_alarm_for(&store, &lost), "{lost:?} is lost in silence");
+            assert!(
+                reports_loss_of(&store, &lost),
+                "{lost:?} is lost in silence"
+            );
         }
-        // Clear the alarm as an operator would, by emptying the store's `cut` folder, so that it cannot mask the next
-        // loss.
-        let cut = Path::new(ROOT).join("cut");
-        for path in disk.paths().iter().filter(|path| path.starts_with(&cut)) {
+        // The store reports a lost start or end of the log for as long as its quarantine folder, `cut`, has files.
+        // Empty it as an operator would, so that an old report cannot mask the next loss.
+        let quarantine = Path::new(ROOT).join("cut");
+        for path in disk
+            .paths()
+            .iter()
+            .filter(|path| path.starts_with(&quarantine))
+        {
             disk.remove_file(path).unwrap();
         }
     }
@@ -130,11 +139,11 @@ fn log_offset_of(path: &Path) -> Option<i64> {
 /// Corrupts a random file: half of the time in the commit log, otherwise in any top-level entry of the store. Returns
 /// the affected range of the log, which is empty for other files.
 fn corrupt_file(disk: &SimulatedDisk, rng: &mut Rng) -> Range<i64> {
-    let kinds = disk.list(Path::new(ROOT)).unwrap();
-    let any = &rng.choice(&kinds).unwrap().name;
-    let kind = Path::new(ROOT).join(if rng.bool() { "commitlog" } else { any });
+    let entries = disk.list(Path::new(ROOT)).unwrap();
+    let any = &rng.choice(&entries).unwrap().name;
+    let target = Path::new(ROOT).join(if rng.bool() { "commitlog" } else { any });
     let mut paths = disk.paths();
-    paths.retain(|path| path.starts_with(&kind));
+    paths.retain(|path| path.starts_with(&target));
     let Some(path) = rng.choice(paths) else {
         return 0..0;
     };
@@ -191,9 +200,11 @@ fn consume(store: &Store, queue_id: i32) -> Vec<Message> {
     served
 }
 
-fn has_alarm_for(store: &Store, lost: &Message) -> bool {
+/// Whether the store reports the loss of this message: as a lost end of the log, a lost start, or a corrupt range.
+fn reports_loss_of(store: &Store, lost: &Message) -> bool {
     let at = PhysicalOffset(lost.place.start);
     let (first, end) = (store.log().min_offset(), store.log().max_offset());
+    // A log without files has a negative minimum offset.
     let has_files = first.get() >= 0;
     if at >= end {
         internal::log_losses(store).end.is_some()

@@ -65,6 +65,7 @@ pub(super) fn check_queues(broker: &Broker) {
     for topic in TOPICS {
         let low_watermark = broker.log.tables().low_watermarks.log_offset(topic);
         for queue in broker.store.queues().of_topic(topic) {
+            // A filler entry is a placeholder for a message that the store does not have.
             let log_offset_of = |offset| {
                 let entry = queue.entry(offset).ok()??;
                 (!entry.is_filler()).then_some(entry.physical_offset)
@@ -74,6 +75,7 @@ pub(super) fn check_queues(broker: &Broker) {
                 first.is_none_or(|at| at >= low_watermark),
                 "{topic} shows {first:?} below its floor {low_watermark}"
             );
+            // The entry before the queue's start, if any, must be below the watermark or in a deleted log file.
             let hidden = log_offset_of(queue.min_offset() - 1);
             assert!(
                 hidden < Some(low_watermark.max(log_start)),

@@ -118,6 +118,7 @@ pub(super) struct Receipt {
 /// What retention may have deleted.
 #[derive(Default)]
 pub(super) struct Expiry {
+    /// Some broker has deleted its commit log below this offset.
     pub(super) log_offset: i64,
     /// Everything stored after this time is still in the log.
     stored_ms: i64,
@@ -177,6 +178,7 @@ impl Model {
         self.last_fault_ms + AFTERMATH_MS < since_ms
     }
 
+    /// The largest possible difference between two brokers' clocks.
     pub(super) fn clock_error_ms(&self) -> i64 {
         self.skews_ms.end() - self.skews_ms.start()
     }
@@ -184,6 +186,7 @@ impl Model {
     /// Records that retention has deleted a broker's log files below this offset.
     pub(super) fn expire_below(&mut self, log_offset: i64) {
         if log_offset > self.expiry.log_offset {
+            // Convert the offset to a time, using the first acknowledged send that is still in the log.
             let kept = self
                 .receipts
                 .iter()
@@ -236,8 +239,8 @@ impl Model {
         let consumption = self.consumption(group, number);
         consumption.deliveries += 1;
         consumption.replayed_ms = None;
-        // The message may become a dead letter one delivery early, since an attempt may have been lost in a broker
-        // crash.
+        // From this delivery on, the message may be a dead letter. That is one delivery before the retries run out,
+        // since a broker crash may have used up an attempt. The broker may have acted up to a tick ago.
         if consumption.deliveries >= RETRIES {
             consumption
                 .failed_ms
@@ -258,6 +261,8 @@ impl Model {
         );
     }
 
+    /// Whether the message may have reached its topic by `at_ms`. Clock skew can make a delayed message early, but not
+    /// a commit.
     fn may_be_due(&self, message: &Message, at_ms: i64) -> bool {
         message.due_ms.is_some_and(|due_ms| {
             let error_ms = if message.commits.is_empty() {
@@ -289,6 +294,7 @@ impl Model {
         let since_ms = message.first_sent_ms;
         // After a fault the deduplication window may still be loading, and a commit does not wait for it.
         let is_in_doubt = !message.commits.is_empty() && !self.is_fault_free_since(since_ms);
+        // The first copy may have expired or been removed, leaving nothing to match a resend against.
         let may_be_gone = since_ms <= self.expiry.stored_ms
             || self
                 .removals_since(message.topic, since_ms)
@@ -305,17 +311,19 @@ impl Model {
         })
     }
 
+    /// Whether the message may have been in its topic in time for a purge or deletion to remove it.
     fn may_be_purged(&self, message: &Message) -> bool {
         let since_ms = message
             .promise
             .as_ref()
             .map_or(0, |promise| *promise.start());
         self.removals_since(message.topic, since_ms).any(|removal| {
-            let mut last_ms = removal.answered_ms.unwrap_or(i64::MAX);
+            // An unanswered removal may still take effect at any time.
+            let mut covered_until_ms = removal.answered_ms.unwrap_or(i64::MAX);
             if let RemovalScope::ArrivedBefore(before_ms) = removal.scope {
-                last_ms = last_ms.min(before_ms + self.clock_error_ms());
+                covered_until_ms = covered_until_ms.min(before_ms + self.clock_error_ms());
             }
-            self.may_be_due(message, last_ms)
+            self.may_be_due(message, covered_until_ms)
         })
     }
 
@@ -324,20 +332,23 @@ impl Model {
         let message = &self.messages[number];
         let consumption = message.groups.get(group).copied().unwrap_or_default();
         let expired_ms = self.expiry.stored_ms;
+        // A replayed dead letter is owed again, unless the replayed copy may have expired.
         if consumption.replayed_ms > Some(expired_ms) {
             return self.must_arrive(message);
         }
+        // A message on which the group's filter fails may be owed as a dead letter.
         let is_dead_letter =
             group == FILTERED_GROUP && self.scenario.filter.makes_dead_letter(number);
         if consumption.is_finished || !is_dead_letter && !self.passes_filters(group, number) {
             return false;
         }
-        let is_archived = self.scenario.uses_archive
+        // The archive protects a message from log retention, but not its copies in the retry and dead-letter topics.
+        let is_safe_from_expiry = self.scenario.uses_archive
             && !is_dead_letter
             && consumption
                 .failed_ms
                 .is_none_or(|failed_ms| failed_ms > expired_ms);
-        let may_have_expired = !is_archived && self.may_be_due(message, expired_ms);
+        let may_have_expired = !is_safe_from_expiry && self.may_be_due(message, expired_ms);
         !may_have_expired && self.must_arrive(message) && !self.may_be_purged(message)
     }
 

@@ -72,6 +72,7 @@ impl Node {
         }
     }
 
+    /// Opens a connection to this broker, serves it on the broker's runtime, and returns the client's end.
     fn accept(&mut self) -> DuplexStream {
         let (client_end, server_end) = tokio::io::duplex(64 << 10);
         let service = Arc::new(BrokerService::new(self.broker.clone()));
@@ -146,13 +147,17 @@ pub(super) struct Network {
     muted: BTreeSet<(usize, usize)>,
     /// Readers that wait for the end of a partition.
     stalled: Vec<Waker>,
+    /// The name servers' leader, as the server of the catalog (the cluster-wide metadata).
     pub(super) leader: CatalogServer,
+    /// What the name servers know from the brokers' heartbeats.
     heartbeats: Brokers,
+    /// The committed election state of each broker set: its master, epoch and in-sync members.
     sets: Sets,
     /// Decisions of the name servers' leader that are not committed yet.
     pending: Vec<Decision>,
     /// The epoch whose master is asked to hand over its role.
     pub(super) handover_epoch: Option<i64>,
+    /// Counts the replication connections, to give each a distinct source port.
     pub(super) connections: u16,
 }
 
@@ -224,6 +229,7 @@ impl Network {
             Some(0)
         };
         let member = |id: usize| {
+            // In a route, id 0 marks the master.
             let id_in_route = if master == Some(id as i64) {
                 0
             } else {
@@ -241,6 +247,7 @@ impl Network {
     /// Runs one step of the name servers: computes new election decisions, or perhaps commits a pending one.
     pub(super) fn elect(&mut self, rng: &mut Rng) {
         if self.pending.is_empty() {
+            // The name servers have been listening since time 0, and unclean elections are off.
             self.pending = self.heartbeats.news(&self.sets, now_ms(), 0, false);
         } else if rng.bool() {
             // A decision that has become stale is rejected.
@@ -266,21 +273,23 @@ impl Network {
             .unwrap();
     }
 
+    /// Records a broker's heartbeat, and answers with the committed roles of its set.
     fn handle_heartbeat(
         &mut self,
         report: &ReportMemberRequest<'_>,
     ) -> Result<ReportMemberResponse<'static>, PeerError> {
         let set = self.elected_set();
-        let known_store = set
+        let registered_store_id = set
             .members
             .get(&report.broker_id)
             .map(|member| member.store.as_str());
         self.heartbeats
-            .hear(report, known_store, now_ms())
+            .hear(report, registered_store_id, now_ms())
             .map_err(|refused| PeerError::Refused {
                 code: response::SYSTEM_ERROR,
                 remark: refused.to_string(),
             })?;
+        // A broker that may not take its committed role yet gets an empty set, without a master.
         let may_act = minimq_namesrv::internal::may_act_on(&self.heartbeats, report, &set);
         let set = if may_act { set } else { BrokerSet::default() };
         let in_sync: Vec<String> = set.in_sync.iter().map(i64::to_string).collect();
@@ -443,6 +452,7 @@ impl Peers for SimulatedPeers {
         self.if_reachable(broker, self.remote.has_topic(broker, topic))
     }
 
+    /// Sends a heartbeat to the name servers. Yields `None` if they are unreachable.
     fn report(
         &self,
         _: Target<'_>,
@@ -454,6 +464,7 @@ impl Peers for SimulatedPeers {
             return ready_call(Ok(None));
         }
         let answer = network.handle_heartbeat(report);
+        // The broker asks for quick failover. Its node number serves as the id of the watched connection.
         if let Some(ms) = extras.allowed_silence_ms.filter(|_| answer.is_ok()) {
             network.heartbeats.watch(report, ms, self.local_node as u64);
         }
@@ -479,6 +490,8 @@ impl Peers for SimulatedPeers {
         self.if_reachable(master, self.remote.hand_over(master, step))
     }
 
+    /// Opens a replication connection to the master at `address`, starts the master's side of it, and returns the
+    /// slave's end.
     fn connect_for_log(&self, address: &str) -> BoxFuture<'static, io::Result<LogStream>> {
         let Some(master) = self.broker_at(address) else {
             return Box::pin(std::future::ready(Err(

@@ -95,6 +95,7 @@ pub(super) struct Scenario {
     pub(super) waits_for_catalog: bool,
     /// A bit mask from which each start of a broker takes its `quickFailover` setting.
     pub(super) quick_starts: u16,
+    /// The number of queues with which a topic is created.
     pub(super) first_queues: i32,
     pub(super) max_queues: i32,
     pub(super) pull_selector: Selector,
@@ -137,6 +138,7 @@ impl Scenario {
                 has_catalog: roles.len() == 1 && rng.clone().fork().u8(..3) == 0,
                 waits_for_catalog: false,
                 quick_starts: {
+                    // Cloning leaves the main random sequence unchanged. The OR sets three quarters of the bits.
                     let mut rng = rng.clone().fork();
                     rng.u16(..) | rng.u16(..)
                 },

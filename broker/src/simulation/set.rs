@@ -82,6 +82,7 @@ impl SimulatedSet {
     pub(super) fn tick(&mut self, tick: Duration) {
         self.ticks += 1;
         for host in &mut self.hosts {
+            // The second argument asks for a store checkpoint, on average once in `MEAN_CHECKPOINT_MS`.
             host.tick(
                 tick,
                 self.rng.u32(..MEAN_CHECKPOINT_MS) < tick.as_millis() as u32,
@@ -92,6 +93,8 @@ impl SimulatedSet {
         assert!(masters.next().is_none(), "two masters take messages");
         let mut model = self.model.get();
         let former = std::mem::replace(&mut model.master, master.map(|host| host.id));
+        // Pauses, a changed or missing master, and slow or full disks count as ongoing faults, which relax some of the
+        // model's checks.
         for host in self.hosts.iter().filter(|host| host.stall.is_some()) {
             model.stalled_ms[host.id] += tick.as_millis() as i64;
             model.last_fault_ms = now_ms();
@@ -108,8 +111,9 @@ impl SimulatedSet {
         if let Some(master) = master.or_else(|| self.elected_master()) {
             self.last_master = Arc::downgrade(master.broker());
         }
-        // Keep auditing the previous master during a handover. Slaves still confirm its last archive segments, which
-        // lets it delete log files before the successor exposes those segments.
+        // Audit the archive from the last known master's log, even after it has stopped accepting writes for a
+        // handover. Its slaves still confirm its last uploads, so it may delete log files before the successor's log
+        // shows those uploads.
         let is_last_master =
             |host: &&Host| host.is_up() && Arc::as_ptr(host.broker()) == self.last_master.as_ptr();
         if let Some(host) = self.hosts.iter().find(is_last_master) {
@@ -125,6 +129,7 @@ impl SimulatedSet {
         }
     }
 
+    /// Checks that a snapshot of the master's metadata tables reproduces them.
     pub(super) fn check_snapshot(&self) {
         if let Some(master) = self.master() {
             tables::check_snapshot(self.hosts[master].broker().log.tables());

@@ -50,6 +50,7 @@ impl SyncLatency {
 
     /// Starts and finishes syncs. Returns whether the store may flush now.
     pub(super) fn advance(&mut self, store: &Store) -> bool {
+        // The broker judges its disk's health by this monitor, so the simulated syncs are reported to it.
         let (monitor, now) = (sync_monitor(store), boot_time());
         if self.running.is_none() && store.log().flushed_offset() < store.log().max_offset() {
             self.running = Some(monitor.start(now, 0));

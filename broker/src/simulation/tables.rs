@@ -55,6 +55,8 @@ pub(super) fn content_of(tables: &Tables) -> Vec<String> {
         }
     }
     content.extend(offsets.all().map(|offsets| format!("offsets {offsets:?}")));
+    // The remaining tables are rendered as the changes that would rebuild them. `usize::MAX` keeps entries from being
+    // split.
     let changes = archived
         .snapshot_items(usize::MAX)
         .chain(catalog.snapshot_items())

@@ -41,6 +41,7 @@ pub(super) struct World {
 impl World {
     pub(super) fn new(seed: u64) -> Self {
         fastrand::seed(seed);
+        // Switch this thread to the simulated monotonic clock, which `boot_time` and `now_ms` read.
         SIMULATED.set(Some(Duration::from_secs(100)));
         let network = Shared::new(Network::default());
         let runtime = paused_runtime();
@@ -55,6 +56,8 @@ impl World {
         }
     }
 
+    /// The main test: a random workload with faults, then the retention tests (`ageing`) on one set, and final checks
+    /// of its users and metadata.
     pub(super) fn run(mut self) {
         let scenarios = Scenario::choose_all(&mut self.rng);
         self.run_workload_with_faults(scenarios, &[]);
@@ -75,14 +78,18 @@ impl World {
         });
     }
 
+    /// Draws scenarios until one has a single set with an elected master, and runs it with additional faults.
     pub(super) fn run_elected_set(&mut self, extra_faults: &[Fault]) {
         let scenarios = std::iter::repeat_with(|| Scenario::choose_all(&mut self.rng))
             .find(|all| matches!(all[..], [only] if only.roles == Topology::Elected));
         self.run_workload_with_faults(scenarios.unwrap(), extra_faults);
     }
 
+    /// Starts a set for each scenario, runs a random subset of the actors and faults, heals the faults, and checks each
+    /// set.
     fn run_workload_with_faults(&mut self, scenarios: Vec<Scenario>, extra_faults: &[Fault]) {
         log_event(format_args!("{scenarios:?}"));
+        // The catalog is the cluster-wide metadata on the name servers. New sets join an empty one by themselves.
         if scenarios.iter().any(|scenario| scenario.has_catalog) {
             self.runtime.block_on(publish_empty(&self.network));
         }
@@ -103,9 +110,10 @@ impl World {
         {
             faults.extend(faults::ELECTION_FAULTS);
         }
-        let joins_at = self.rng.u32(..BUSY_TICKS / 2);
+        // A second set gets work only from this tick on, like a set that is added to a running cluster.
+        let second_set_start_tick = self.rng.u32(..BUSY_TICKS / 2);
         for tick in 0..BUSY_TICKS {
-            let set = if tick < joins_at {
+            let set = if tick < second_set_start_tick {
                 0
             } else {
                 self.rng.usize(..self.sets.len())
@@ -118,7 +126,8 @@ impl World {
         }
         self.sets.iter_mut().for_each(faults::heal_all);
         self.tick = QUIET_TICK;
-        // Finish the later set first, so that its groups may start before it has learned about them from the other set.
+        // Finish the second set first. That tests consumer groups that arrive there before it has learned of them from
+        // the first set.
         for set in (0..self.sets.len()).rev() {
             self.finish(set);
         }
@@ -201,6 +210,7 @@ impl World {
         result.unwrap()
     }
 
+    /// Runs `work` once at the master, ticking until it ends. Returns `None` if there is no master or the work fails.
     fn attempt<T, F>(&mut self, set: usize, work: impl Fn(Client) -> F) -> Option<T>
     where
         T: Send + 'static,
@@ -217,6 +227,7 @@ impl World {
         task.now_or_never()?.ok()?
     }
 
+    /// Advances the simulation by one tick: runs the actors, the name servers' elections, and then the brokers.
     pub(super) fn tick(&mut self) {
         let tick = self.tick;
         self.runtime
@@ -254,6 +265,8 @@ impl World {
         }
     }
 
+    /// Runs a set's final checks: every owed message must be delivered, and its users, archive and metadata snapshot
+    /// must be right.
     pub(super) fn finish(&mut self, set: usize) {
         self.finish_set_up(set);
         if self.rng.u8(..4) == 0 {
@@ -270,6 +283,7 @@ impl World {
                 .or_else(|| model.unmet_expectation())
         });
         let Scenario { roles, access, .. } = self.sets[set].scenario;
+        // Check the users' logins after the master has been replaced by a broker with an empty disk.
         if roles == Topology::Elected && access == Access::Users {
             faults::replace_master(self, set);
         }
