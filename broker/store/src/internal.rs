@@ -97,8 +97,8 @@ pub fn append_hole(
         .append_hole(at, bytes, log_store.damage(), state)
 }
 
-/// Makes the next recovery truncate the log at `point`, as [`crate::LogStore::truncation`] does. `kind` decides whether the
-/// quarantined copy of the discarded records raises an alarm.
+/// Makes the next recovery truncate the log at `point`, as `LogStore::cut` does. The discarded records are copied to a
+/// quarantine file, whose path is returned. `kind` decides whether the health check reports that file.
 ///
 /// # Errors
 /// When the copy or the file `epochs` cannot be written.
@@ -229,7 +229,8 @@ pub fn attach_archive(store: &Store, archive: Arc<dyn Archive>) {
     store.reader().archive.get_or_init(|| archive);
 }
 
-/// Whether a topic was deleted after a log offset. [`Store::is_deleted`] also holds for messages that the archive has replaced.
+/// Whether a topic was deleted after log offset `at`. Unlike [`Store::is_deleted`], this is false if the topic's local
+/// messages were only replaced by a restore from the archive (tiered storage).
 #[must_use]
 pub fn is_topic_deleted(store: &Store, topic: &str, at: PhysicalOffset) -> bool {
     let archive = store.reader().archive.get();

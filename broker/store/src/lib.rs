@@ -14,14 +14,14 @@
 //! | **Maintenance** | |
 //! | `verify` | reads a store without changing it, for tools |
 //! | `scrub` | checks the whole log slowly, and compares queues and index with it |
-//! | `repair` | damage that waits for a copy from another member of the broker set |
-//! | `patch` | writes sound bytes over a damaged part |
+//! | `repair` | finds corruption in the log, and repairs it with a copy from another broker |
+//! | `patch` | writes intact records over a corrupt range, and reports what the log has lost |
 //! | `backup` | describes a store for a backup, and writes a restored store |
 //! | `numbering` | saves and restores the next offsets of queues, for snapshots of the broker's state |
 //! | **Store** | |
 //! | `store` | the whole store: log, queues, index and their threads |
 //! | **Services** | |
-//! | `retention` | deletes old files; full disks |
+//! | `retention` | deletes old files, and refuses messages while a disk is too full |
 //! | `dispatch` | the threads that fill queues and index from the log |
 //! | `read` | reads messages by queue offset, by offset in the log, by key, by time |
 //! | `log_check` | verifies the checksums of a range of the open log |
@@ -36,13 +36,13 @@
 //! | `index` | hash files that find messages by key |
 //! | `consume_queue` | queues: entries that refer to records in the log, and their extensions |
 //! | **Files** | |
-//! | `damage` | damaged parts of the log, which are never served |
+//! | `damage` | tracks the corrupt ranges of the log, which are never served |
 //! | `checkpoint` | records how far log, queues and index are on disk |
 //! | `small_file` | reads and replaces the small files in the root folder |
 //! | `io` | the disk: the real one, and a simulated one whose power can be cut |
 //! | `region` | files mapped into memory; this and `heap` have all `unsafe` code |
 //! | **Basics** | |
-//! | `gate` | whether messages are accepted |
+//! | `gate` | admission control: whether the store accepts messages |
 //! | `dispatch_record` | the data of a record that consume queues and index need |
 //! | `delay_level` | when delayed messages are due |
 //! | `signal`, `clock`, `counters` | waking threads, time, statistics |

@@ -4,10 +4,10 @@
 //! | module | what |
 //! |---|---|
 //! | `file` | one file |
-//! | `descriptor` | whether that file is open |
-//! | `folders` | which folder holds which file; reading them in |
+//! | `descriptor` | keeps a file open, or reopens it on demand |
+//! | `folders` | loads the files at startup, and chooses the folder for a new one |
 //! | [`scanner`] | records one after the other, for dispatch and recovery |
-//! | `resync` | finds the sound records beside damage |
+//! | `resync` | finds the intact records around a corrupt range |
 //! | `preallocator` | files and pages made ready before they are needed |
 //!
 //! Three offsets describe the log: `min` (the first byte) ≤ `flushed` (on disk up to here) ≤ `published` (readable up
@@ -77,7 +77,7 @@ pub struct CommitLog {
     average_flush_bytes: AtomicI64,
     /// Bytes from this offset on are read from the mapping.
     hot_from: AtomicI64,
-    /// Messages beyond this offset are not dispatched, even if they are published.
+    /// Messages beyond this offset are not dispatched, even if they are published. `i64::MAX` means no cap.
     dispatch_cap: AtomicI64,
     /// Store time of the newest message below `published`.
     last_store_timestamp: AtomicI64,
@@ -418,7 +418,8 @@ impl CommitLog {
         files.push(file);
     }
 
-    /// Makes everything below `end` visible to readers. The region must have been published before.
+    /// Makes everything below `end` visible to readers. The caller must first publish these bytes in the file's memory
+    /// mapping (`RegionWriter::publish`).
     pub(crate) fn publish(&self, end: i64, last_store_timestamp: i64) {
         debug_assert!(end >= self.published.load(Ordering::Relaxed));
         self.last_store_timestamp
@@ -430,7 +431,7 @@ impl CommitLog {
     /// Records that everything below `end` is on disk.
     pub(crate) fn set_flushed(&self, end: i64) {
         let bytes = end - self.flushed.fetch_max(end, Ordering::AcqRel);
-        // Only one flush runs at a time.
+        // Only one flush runs at a time, so the average needs no atomic read-modify-write.
         let average = self.average_flush_bytes();
         self.average_flush_bytes.store(
             average + (bytes - average) / AVERAGED_FLUSHES,
@@ -445,8 +446,8 @@ impl CommitLog {
         self.average_flush_bytes.load(Ordering::Relaxed)
     }
 
-    /// Checks that min ≤ flushed ≤ published, and that the other limits do not exceed `published`. All values only
-    /// grow, so the larger one must be read last.
+    /// Checks in debug builds that none of the other offsets exceeds `published`. All values only grow, so `published`
+    /// must be read last.
     fn assert_order(&self) {
         if cfg!(debug_assertions) {
             let min = self.min_offset().get();

@@ -8,7 +8,6 @@
 //! | `trim` | recovers and truncates a queue, and deletes its expired files |
 //! | `correct` | replaces corrupt entries, and detects lost ones at startup |
 //! | `by_time` | searches a queue by store time |
-//! | `cursor` | iterates over the entries of a queue |
 //! | `low_watermark` | hides the entries below a log offset |
 //! | `usage` | estimates how many bytes a queue's records take in the log |
 //! | [`ext`] | optional extra data of entries, for filtering |

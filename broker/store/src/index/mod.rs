@@ -7,7 +7,7 @@
 //! | `file` | one file: chains of entries |
 //! | `slots` | the slots of the file that is being written |
 //! | `layout` | the format |
-//! | `check` | finds damage in the files of an open store |
+//! | `check` | finds corruption in the files of an open store |
 //! | `walk` | reads all entries of a file, for tools |
 //!
 //! Not here: the thread that follows the log (`dispatch`), and reading the records that were found (`read`).

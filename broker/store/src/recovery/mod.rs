@@ -10,8 +10,7 @@
 //! * A *torn tail*, corruption that the crash explains (see `tail`): the log ends here, and later records are moved to
 //!   `cut/`.
 //! * Other corruption, followed by an intact record: a *hole*. It is never served, and is reported. The scan continues
-//!   at the
-//!   corrupt record's stated end or, below the *durable offset*, at the next real record that a search finds.
+//!   at the corrupt record's stated end or, below the *durable offset*, at the next real record that a search finds.
 //! * Other corruption with nothing after it: the log ends here. If it is known to have been longer, it has a *lost
 //!   end*.
 //!
@@ -21,10 +20,9 @@
 //! *The durable offset* is the largest of three values:
 //!
 //! * The checkpoint's flushed offset, which is written after the sync.
-//! * The largest end of a queue entry. With `SYNC_FLUSH`, only flushed records are dispatched. Otherwise the value may
-//!   be too large, which only costs a search, because a lost record is not found whole.
-//! * The start of the last file whose first record is whole, because files are filled one after the other. This
-//!   includes what the checkpoint's time can prove: records that were stored before it are on disk.
+//! * The end of the last record with a queue entry. With `SYNC_FLUSH`, only flushed records get entries. Otherwise the
+//!   value may be too large. That only costs a search, which finds no intact record in the lost range.
+//! * The start of the last file whose first record is intact, because files are filled one after the other.
 //!
 //! Stale records can be left after the end of the log if a RocketMQ broker moved the end back. They also state the
 //! right offset. A record is recognised as stale if it was stored before the preceding record, *and* its queue offset
@@ -93,8 +91,8 @@ pub trait Derived {
         Ok(())
     }
 
-    /// The largest end (offset + size) of a record with a queue entry on disk; 0 without entries. Filler does not
-    /// count.
+    /// The largest end (offset + size) of a record with a queue entry on disk; 0 without entries. Filler entries, which
+    /// have no message, do not count.
     fn largest_end(&self) -> PhysicalOffset;
 
     /// The first record that queues or index lack. Records from there on must be passed to [`Derived::accept`] again.
@@ -115,7 +113,7 @@ pub trait Derived {
     /// When the queues cannot be read.
     fn record_starts(&self, range: Range<PhysicalOffset>) -> Result<Vec<RecordPlace>, StoreError>;
 
-    /// Called for every whole record in log order, before [`Derived::accept`].
+    /// Called for every intact record in log order, before [`Derived::accept`].
     ///
     /// # Errors
     /// An error ends the scan.
@@ -140,8 +138,8 @@ pub trait Derived {
     /// When it cannot be written.
     fn accept(&mut self, record: &DispatchRecord<'_>) -> Result<(), StoreError>;
 
-    /// Undoes the topic deletions whose journal records end after `end`. Returns whether there were any. All records
-    /// must then be passed to [`Derived::accept`] again.
+    /// Undoes the topic deletions that the broker recorded in the log after `end`, because those records are lost.
+    /// Returns whether there were any. All records must then be passed to [`Derived::accept`] again.
     ///
     /// # Errors
     /// When the queues of these topics cannot be removed.

@@ -3,8 +3,8 @@
 //!
 //! | module | what |
 //! |---|---|
-//! | `check` | checks the log of an open store, and repairs it or gives a part up |
-//! | `end` | a doubtful end of the log, and the epoch of a repaired end |
+//! | `check` | finds corrupt ranges in the open log, and overwrites them with a copy or accepts their loss |
+//! | `end` | detects after a restart that the log may have lost its last records, and prepares their repair |
 
 pub(crate) mod check;
 pub(crate) mod end;
