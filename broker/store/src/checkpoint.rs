@@ -73,6 +73,7 @@ impl CheckpointContent {
         };
         let has_extension = bytes.get(32..40) == Some(EXTENSION_MAGIC) && checksum_matches(80);
         let is_current = has_extension && bytes.get(0..24) == bytes.get(56..80);
+        // -1 is stored for an unknown offset.
         let offset = |at| word(at).filter(|offset| is_current && *offset >= 0);
         Self {
             physic_timestamp: time(0),
@@ -122,6 +123,7 @@ impl CheckpointContent {
         content.write(disk, root)
     }
 
+    /// Overwrites these fields in the existing file, and leaves the log start and the confirmed offset unchanged.
     fn write(&self, disk: &dyn Disk, root: &Path) -> Result<(), StoreError> {
         let path = root.join("checkpoint");
         disk.open(&path)
@@ -204,6 +206,7 @@ impl CheckpointFile {
 
     pub(crate) fn parse(bytes: &[u8]) -> Self {
         let content = CheckpointContent::parse(bytes);
+        // Without a flushed offset the extension is missing or stale, so the confirmed offset is ignored too.
         let confirmed = content
             .flushed_offset
             .and(parse_offset(bytes, CONFIRMED_AT));
@@ -214,27 +217,29 @@ impl CheckpointFile {
         }
     }
 
-    /// The range of the log below `first_file` that is missing although retention has not deleted it.
+    /// The range of the log that is missing although retention has not deleted it. `first_file` is the log offset of
+    /// the oldest existing file.
     pub(crate) fn lost_prefix(&self, first_file: i64) -> Option<Range<i64>> {
         let lost = self.log_start?..first_file.min(self.content.flushed_offset?);
         (!lost.is_empty()).then_some(lost)
     }
 }
 
-/// The checkpoint of an open store.
+/// The checkpoint of an open store. The atomics hold the fields of the table above; an unknown offset is -1.
 #[derive(Debug)]
 pub struct Checkpoint {
     file: Arc<dyn DiskFile>,
     path: std::path::PathBuf,
-    physic: AtomicI64,
-    logics: AtomicI64,
-    index: AtomicI64,
+    physic_timestamp: AtomicI64,
+    logics_timestamp: AtomicI64,
+    index_timestamp: AtomicI64,
     flushed: AtomicI64,
     dispatched: AtomicI64,
     entered: AtomicI64,
     log_start: AtomicI64,
     confirmed: AtomicI64,
     counter: Arc<crate::counters::Counters>,
+    /// The bytes that were last written. Locked during a write.
     written: Mutex<Option<[u8; LEN]>>,
 }
 
@@ -268,9 +273,9 @@ impl Checkpoint {
         Ok(Self {
             file,
             path,
-            physic: AtomicI64::new(content.physic_timestamp),
-            logics: AtomicI64::new(content.logics_timestamp),
-            index: AtomicI64::new(content.index_timestamp),
+            physic_timestamp: AtomicI64::new(content.physic_timestamp),
+            logics_timestamp: AtomicI64::new(content.logics_timestamp),
+            index_timestamp: AtomicI64::new(content.index_timestamp),
             flushed: AtomicI64::new(content.flushed_offset.unwrap_or(-1)),
             dispatched: AtomicI64::new(content.dispatched_offset.unwrap_or(-1)),
             entered: AtomicI64::new(content.entered_offset.unwrap_or(-1)),
@@ -292,21 +297,24 @@ impl Checkpoint {
 
     /// Records that the log is on disk up to `offset`. `store_timestamp` is that of its newest message.
     pub fn set_flushed(&self, offset: i64, store_timestamp: i64) {
-        self.physic.store(store_timestamp, Ordering::Release);
+        self.physic_timestamp
+            .store(store_timestamp, Ordering::Release);
         self.flushed.fetch_max(offset, Ordering::AcqRel);
     }
 
     /// Records that queues and index are on disk up to the record that ends at `offset`, stored at `store_timestamp`.
     /// Read these values before the flush, and set them after it.
     pub fn set_dispatched(&self, offset: i64, store_timestamp: i64) {
-        self.logics.store(store_timestamp, Ordering::Release);
+        self.logics_timestamp
+            .store(store_timestamp, Ordering::Release);
         self.dispatched.fetch_max(offset, Ordering::AcqRel);
         self.entered.fetch_max(offset, Ordering::AcqRel);
     }
 
     /// Records that full index files are on disk up to a record stored at `store_timestamp`.
     pub fn set_index_timestamp(&self, store_timestamp: i64) {
-        self.index.store(store_timestamp, Ordering::Release);
+        self.index_timestamp
+            .store(store_timestamp, Ordering::Release);
     }
 
     /// Records that files before `offset` may be gone, and that no later one is deleted on purpose.
@@ -344,9 +352,9 @@ impl Checkpoint {
         let offset =
             |number: &AtomicI64| Some(number.load(Ordering::Acquire)).filter(|offset| *offset >= 0);
         CheckpointContent {
-            physic_timestamp: self.physic.load(Ordering::Acquire),
-            logics_timestamp: self.logics.load(Ordering::Acquire),
-            index_timestamp: self.index.load(Ordering::Acquire),
+            physic_timestamp: self.physic_timestamp.load(Ordering::Acquire),
+            logics_timestamp: self.logics_timestamp.load(Ordering::Acquire),
+            index_timestamp: self.index_timestamp.load(Ordering::Acquire),
             flushed_offset: offset(&self.flushed),
             dispatched_offset: offset(&self.dispatched),
             entered_offset: offset(&self.entered),

@@ -5,6 +5,9 @@
 //! distinguishes the epochs of two brokers that used the same number. Comparing the epochs of two logs shows up to
 //! where the logs are equal ([`common_point`]).
 //!
+//! Epoch numbers are grouped into *generations* of `EPOCHS_PER_GENERATION`. A promotion starts a new generation, whose
+//! number is the promotion's time in ms. So its epochs exceed those of an old master, which adds only 1 at each start.
+//!
 //! The file is text, and always replaced as a whole. The fields of a line are separated by tabs:
 //!
 //! | line | meaning |
@@ -117,6 +120,7 @@ impl EpochsContent {
                 number
             }
         };
+        // The first offset of a log without files is -1, hence the lower bound of 0.
         let start = if self.epochs.is_empty() { first } else { end };
         self.begin(number, start.max(PhysicalOffset(0)));
     }
@@ -136,6 +140,7 @@ impl EpochsContent {
 
     /// Begins the epoch `number` at offset `start`.
     pub fn begin(&mut self, number: i64, start: PhysicalOffset) {
+        // Remove only the epochs that begin after `start`. An empty epoch that begins at `start` stays.
         self.end_at(start.plus(1));
         let mark = random();
         self.epochs.push(Epoch {
@@ -148,8 +153,8 @@ impl EpochsContent {
         self.newest_seen = self.newest_seen.max(number);
     }
 
-    /// Records that recovery has filled the queues up to the log's `end`, while consumers have read at most up to
-    /// `shown`.
+    /// Records the high watermark `shown`, up to which consumers may have read, after recovery has filled the queues up
+    /// to the log's `end`. An earlier, lower value stays. A value that reaches `end` hides nothing, and is cleared.
     pub fn note_shown(&mut self, shown: PhysicalOffset, end: PhysicalOffset) {
         let shown = self.shown.map_or(shown, |before| before.min(shown));
         self.shown = Some(shown).filter(|shown| *shown < end);
@@ -304,6 +309,7 @@ impl Epochs {
         Ok(epochs)
     }
 
+    /// Writes the current boot id, and clears `intact` if acknowledged messages may have been lost since the last run.
     fn record_startup(
         &self,
         clean: bool,
@@ -312,16 +318,17 @@ impl Epochs {
         let Some(before) = self.content() else {
             return Ok(());
         };
+        // Without a reboot the page cache has survived, so even unflushed messages are still there.
         let same_boot = !before.boot.is_empty() && before.boot == self.disk.boot_id();
         let kept_all = clean || same_boot || before.boot == SYNCED;
         // Another broker, which does not know epochs, has used the store since: it wrote a checkpoint without this field.
-        let foreign = checkpoint.flushed_offset.is_none();
-        if kept_all && !foreign && before.boot == self.boot {
+        let used_by_rocketmq = checkpoint.flushed_offset.is_none();
+        if kept_all && !used_by_rocketmq && before.boot == self.boot {
             return Ok(());
         }
         self.update(|content| {
-            content.intact &= kept_all && !foreign;
-            if foreign {
+            content.intact &= kept_all && !used_by_rocketmq;
+            if used_by_rocketmq {
                 content.epochs.clear();
                 content.cut = None;
             }

@@ -101,6 +101,7 @@ struct FlushStats {
 /// Settings that can change at run time.
 #[derive(Clone, Copy)]
 struct Settings {
+    /// `flushCommitLogTimed`: flush only periodically, instead of as soon as `min_bytes` are unflushed.
     timed: bool,
     interval: Duration,
     max_flush_delay: Duration,
@@ -124,6 +125,7 @@ impl Settings {
     /// Time between two checks of the log. Bytes that are appended just after a flush must be on disk one interval
     /// later. The next flush takes about as long as the last one, so its time is subtracted.
     fn period(&self, sync_time: Duration) -> Duration {
+        // Also subtract a margin of a tenth, but keep at least half of the interval.
         self.interval - (sync_time + self.interval / 10).min(self.interval / 2)
     }
 
@@ -146,7 +148,7 @@ pub(crate) struct Flusher {
     queue: Mutex<WaitQueue>,
     /// Length of the queue, readable without its lock.
     waiter_count: AtomicUsize,
-    /// While the flush thread gathers senders, it is notified when this many are waiting.
+    /// While the flush thread gathers senders, it is notified when this many are waiting. Otherwise `usize::MAX`.
     group_target: AtomicUsize,
     group_complete: Signal,
     stop: AtomicBool,
@@ -271,8 +273,9 @@ impl Flusher {
         queue.waiting.insert(index, waiting);
         let count = queue.waiting.len();
         self.waiter_count.store(count, Ordering::Release);
-        let first = index == 0 && count > 1;
-        let wake_deadline_thread = std::mem::take(&mut queue.deadlines_asleep) || first;
+        let overtakes_earliest_deadline = index == 0 && count > 1;
+        let wake_deadline_thread =
+            std::mem::take(&mut queue.deadlines_asleep) || overtakes_earliest_deadline;
         drop(queue);
         self.log.flush_requested().notify();
         if count >= self.group_target.load(Ordering::Acquire) {
@@ -350,6 +353,7 @@ impl Flusher {
 
     fn sync_range(&self, from: i64, to: i64) -> Result<(), Arc<Refusal>> {
         for file in self.log.files_in(from, to) {
+            // Remap the pages as read-only in one step, which is cheaper than letting the sync do it page by page.
             file.map_for_reading(from, to);
             if let Err(error) = file.sync_range(from, to) {
                 add(&self.log.counters.flush_failures, 1);
@@ -386,6 +390,8 @@ impl Flusher {
         answered
     }
 
+    /// The loop of the flush thread: gathers senders, waits for a request or the next periodic check, flushes if
+    /// needed, and writes the checkpoint about once a second.
     fn run(&self) {
         let mut last_check = Instant::now();
         let mut last_flush = last_check;
@@ -413,6 +419,7 @@ impl Flusher {
             }
             if last_checkpoint.elapsed() >= CHECKPOINT_INTERVAL {
                 last_checkpoint = Instant::now();
+                // Register the write with the monitor that detects a hung disk, because no flush runs meanwhile.
                 let sync = self.log.syncs.start(time_since_boot(), 0);
                 if let Err(error) = self.checkpoint.write_if_changed() {
                     tracing::warn!(%error, "the checkpoint could not be written");
@@ -462,6 +469,7 @@ impl Flusher {
         self.log.max_offset().get() - self.log.flushed_offset().get()
     }
 
+    /// The loop of the deadline thread, which answers `TimedOut` to senders whose time limit is over.
     fn run_deadlines(&self) {
         let mut queue = self.queue.lock();
         while !queue.stop {
@@ -484,8 +492,8 @@ impl Flusher {
                 Some(deadline) => {
                     self.deadlines.wait_until(&mut queue, deadline);
                 }
-                // Later senders have a later deadline, so the thread need not be notified. Only if no sender comes for
-                // a while does it sleep without a time limit.
+                // Nobody waits. Sleep for one timeout: a sender that arrives meanwhile has a later deadline, so it need
+                // not wake this thread. If nobody waits then either, sleep until the next sender arrives.
                 None => {
                     let timed_out = self
                         .deadlines

@@ -51,7 +51,8 @@ pub(crate) struct PropertiesDigest {
 }
 
 impl PropertiesDigest {
-    /// Reads the properties of a message, which must be UTF-8. `None` if queues also need other data (schedule topic).
+    /// Reads the properties of a message, which must be UTF-8. The record stores `own` followed by `appended`, the
+    /// properties of the batch request. `None` for the schedule topic, whose queue entries also need the store time.
     pub(crate) fn of(topic: &str, own: &[u8], appended: &[u8]) -> Option<Self> {
         if topic == SCHEDULE_TOPIC {
             return None;
@@ -60,6 +61,7 @@ impl PropertiesDigest {
         extracted.extract_from(own);
         extracted.extract_from(appended);
         let appended_at = joined_len(own, appended) - appended.len();
+        // Each value is a slice of `own` or `appended`, so its address gives its position in the joined text.
         let span = |value: &[u8]| {
             let offset_in = |text: &[u8]| {
                 let at = value.as_ptr().addr().checked_sub(text.as_ptr().addr())?;
@@ -71,6 +73,7 @@ impl PropertiesDigest {
                 len: u16::try_from(value.len()).ok()?,
             })
         };
+        // `Some(None)`: the property is absent. `None`: its position does not fit a `Span`, so there is no digest.
         let span = |value: Option<&[u8]>| match value {
             None => Some(None),
             Some(value) => span(value).map(Some),
@@ -149,6 +152,7 @@ impl RecentRecord {
 
     /// Where topic and properties are in the log: the only bytes that [`RecentRecord::read`] needs.
     pub(crate) fn topic_and_properties_range(&self) -> Range<i64> {
+        // The 2 bytes between topic and properties hold the length of the properties.
         let len = i64::from(self.topic_len) + 2 + i64::from(self.properties_len);
         let end = self.end() - i64::from(self.checksum_len);
         end - len..end
@@ -169,6 +173,7 @@ impl RecentRecord {
         if bytes.len() != self.size() {
             return None;
         }
+        // A record ends with: topic, length of the properties (2 bytes), properties, checksum property.
         let properties_end = bytes.len().checked_sub(usize::from(self.checksum_len))?;
         let properties_at = properties_end.checked_sub(usize::from(self.properties_len))?;
         let topic_end = properties_at.checked_sub(2)?;
@@ -223,7 +228,8 @@ impl RecentRecords {
     fn copy(&self, at: i64, into: &mut Vec<RecentRecord>) -> i64 {
         let records = self.records.lock();
         let is_before = |record: &RecentRecord| record.physical_offset < at;
-        // Readers are usually near the end. A binary search would miss the processor's cache at most of its steps.
+        // Search linearly from the end first, where readers usually are. A binary search would miss the processor's
+        // cache at most of its steps.
         let from = match records.iter().rev().take(COPY_BATCH).position(is_before) {
             Some(newer) => records.len() - newer,
             None => records.partition_point(is_before),
@@ -249,6 +255,7 @@ impl RecentCursor {
         self.next = self
             .batch
             .partition_point(|record| record.physical_offset < at);
+        // If the batch starts after `at`, drop it, so that the next lookup copies a batch from `at` on.
         if self
             .batch
             .first()
@@ -258,8 +265,8 @@ impl RecentCursor {
         }
     }
 
-    /// The records to prefetch: the next `PREFETCH_BATCH` ones, once for each such number of returned records;
-    /// otherwise none.
+    /// The records to prefetch. Returns the next `PREFETCH_BATCH` records after the first record of each such group was
+    /// returned, and nothing otherwise.
     pub(crate) fn upcoming(&self) -> impl Iterator<Item = &RecentRecord> {
         let count = if self.next % PREFETCH_BATCH == 1 {
             PREFETCH_BATCH

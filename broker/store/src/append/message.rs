@@ -114,6 +114,8 @@ impl AppendMessage<'_> {
                 ..PreparedMessage::default()
             },
             Ok(len) => {
+                // The body CRC does not affect lengths, so 0 stands in. `BLANK_LEN` bytes stay free for the file's end
+                // mark.
                 let checksum_len = message.fields(0).seal_len(limits.file_size - BLANK_LEN);
                 PreparedMessage {
                     len: len + checksum_len,
@@ -179,6 +181,7 @@ impl AppendMessage<'_> {
         if properties > MAX_PROPERTIES_LEN {
             return Err(AppendError::PropertiesTooLong { len: properties });
         }
+        // Recovery would mistake such properties for a write that a crash has interrupted.
         if is_torn(self.properties)
             || (!self.appended_properties.is_empty() && is_torn(self.appended_properties))
         {

@@ -9,6 +9,9 @@
 //! The `Gate` decides whether the store accepts appends at all. The *journal* is the broker's own state, kept as
 //! records in the log.
 //!
+//! A *unit* is stored or refused as a whole: one message, or one client batch. An *end mark* is the blank record of
+//! `BLANK_LEN` bytes that closes a full file. The *spare* is the preallocated next file.
+//!
 //! Lock order: the append lock, then the preallocator's state, then the log's file list. None of them is held during
 //! I/O, with one exception: on file systems where messages are written by system calls (`io::real`), the append lock
 //! is.
@@ -222,6 +225,7 @@ impl Appender {
         }
     }
 
+    /// Appends the messages in rounds, taking the lock once per round, until all have an outcome or there is no room.
     fn append_prepared(
         &self,
         author: Author<'_>,
@@ -237,6 +241,8 @@ impl Appender {
                 outcomes.extend(messages.iter().map(|_| Err(error.clone())));
                 return Appended::All;
             }
+            // Take the ticket before checking for room, so that a waiting caller cannot miss room that appears in
+            // between.
             let ticket = self.preallocator.ticket();
             let (done, has_room) =
                 match self.append_under_lock(author, messages, prepared, outcomes) {
@@ -257,7 +263,7 @@ impl Appender {
         Appended::All
     }
 
-    /// Appends as many messages as may be appended while the lock is held once.
+    /// Takes the lock once, writes units up to the per-lock limits, and publishes them together.
     fn append_under_lock(
         &self,
         author: Author<'_>,
@@ -277,23 +283,25 @@ impl Appender {
         self.locked_since_ms
             .store(self.uptime_ms(locked_at), Ordering::Relaxed);
         state.lock_acquisitions += 1;
-        let timer = state
+        let timed_since = state
             .lock_acquisitions
             .is_multiple_of(LOCK_TIMING_INTERVAL)
             .then_some(locked_at);
 
-        let first = outcomes.len();
+        // Write the units. `done` counts the messages that have an outcome, whether stored or refused.
+        let first_outcome = outcomes.len();
         let (mut done, mut stored, mut bytes, mut refused) = (0, 0, 0, 0);
         let mut has_room = true;
-        while let Some(unit) = unit_len(messages.get(done..).unwrap_or_default()) {
-            let range = done..done + unit;
+        while let Some(unit_size) = unit_len(messages.get(done..).unwrap_or_default()) {
+            let range = done..done + unit_size;
             let (Some(unit_messages), Some(unit_prepared)) =
                 (messages.get(range.clone()), prepared.get_mut(range))
             else {
                 break;
             };
             let len = fit_into_file(unit_prepared, self.log.file_size() as usize);
-            let full = stored + unit > MAX_MESSAGES_PER_LOCK || bytes + len > MAX_BYTES_PER_LOCK;
+            let full =
+                stored + unit_size > MAX_MESSAGES_PER_LOCK || bytes + len > MAX_BYTES_PER_LOCK;
             // All messages stored under one lock must be in the same file.
             if stored > 0 && (full || !state.fits(len)) {
                 break;
@@ -307,17 +315,18 @@ impl Appender {
                 outcomes,
             ) {
                 UnitOutcome::Stored => {
-                    stored += unit;
+                    stored += unit_size;
                     bytes += len;
                 }
-                UnitOutcome::Refused => refused += unit,
+                UnitOutcome::Refused => refused += unit_size,
                 UnitOutcome::NoRoom => {
                     has_room = false;
                     break;
                 }
             }
-            done += unit;
+            done += unit_size;
         }
+        // Publish the written records to readers. If that fails, all of them are refused after all.
         if stored > 0
             && let Some(current) = &mut state.current
         {
@@ -337,7 +346,7 @@ impl Appender {
                     }
                 }
                 Err(refusal) => {
-                    let outcomes = outcomes.get_mut(first..).unwrap_or_default();
+                    let outcomes = outcomes.get_mut(first_outcome..).unwrap_or_default();
                     state.roll_back(messages, outcomes, &refusal);
                     refused += stored;
                     stored = 0;
@@ -345,8 +354,8 @@ impl Appender {
             }
         }
         add_locked(&self.counters.append_holds, 1);
-        if let Some(timer) = timer {
-            let nanos = u64::try_from(timer.elapsed().as_nanos()).unwrap_or(u64::MAX);
+        if let Some(timed_since) = timed_since {
+            let nanos = u64::try_from(timed_since.elapsed().as_nanos()).unwrap_or(u64::MAX);
             add_locked(&self.counters.append_hold_nanos, nanos);
             add_locked(&self.counters.append_holds_timed, 1);
         }
@@ -366,7 +375,7 @@ impl Appender {
         }
     }
 
-    /// Stores or refuses one message, or one whole batch.
+    /// Stores or refuses one unit, whose records take `len` bytes. `now` becomes their store time.
     fn append_unit(
         &self,
         state: &mut State,
@@ -395,6 +404,7 @@ impl Appender {
             }
         };
         if let Some(error) = refused {
+            // An invalid message reports its own error. The other messages of the unit get the shared one.
             let error_of = |prepared: &mut PreparedMessage| {
                 prepared.refused.take().unwrap_or_else(|| error.clone())
             };
@@ -466,6 +476,7 @@ impl Appender {
         let state = self.state.try_lock_for(Duration::from_millis(100))?;
         let checked = match &state.current {
             Some(current) => {
+                // Test with the length that was last refused: the log counts as full until such an append would fit.
                 self.check_room(current, Author::Producer, state.refused_len + BLANK_LEN)
             }
             None => self.preallocator.check_spare(self.log.max_offset().get()),
@@ -482,6 +493,7 @@ impl Appender {
         len: usize,
     ) -> Result<(), Option<Arc<Refusal>>> {
         let headroom = self.journal_headroom.load(Ordering::Relaxed);
+        // The bytes that this author must leave free: at the end of the file (`headroom`) and on the disk (`reserve`).
         let (headroom, reserve) = match author {
             Author::Timer if self.timer_may_use_reserve.load(Ordering::Relaxed) => {
                 (headroom / 2, 0)
@@ -491,12 +503,14 @@ impl Appender {
             }
             Author::Journal { .. } => (0, 0),
         };
+        // Refuse an append into the headroom only if creating the next file has failed, not while it is in progress.
         if current.writer.room() < len + headroom
             && let Err(refusal @ Some(_)) = self.preallocator.check_spare(current.file.end())
         {
             return Err(refusal);
         }
-        // A log of one file has nothing to delete, so it needs no reserve.
+        // Refuse an append that would use the disk's reserve. The reserve serves to free the oldest file, so it does
+        // not apply while the current file is the only one.
         if current.next_offset() + (len + headroom + reserve) as i64
             > self.preallocator.space_limit()
             && reserve > 0

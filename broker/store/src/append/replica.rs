@@ -104,6 +104,7 @@ impl<'a> FileChunk<'a> {
             match classify(rest, at, file_end, VerifyBody::Crc) {
                 Step::Record(record) => {
                     len += record.size();
+                    // A master leaves room for an end mark after each record, so its files must have another size.
                     if at + (record.size() + BLANK_LEN) as i64 > file_end {
                         return Err(size_mismatch);
                     }
@@ -121,6 +122,7 @@ impl<'a> FileChunk<'a> {
                         reason,
                     });
                 }
+                // An end mark that does not match the rest of the local file.
                 Step::Nothing { .. } if read_i32(rest, MAGIC_AT) == Some(MAGIC_BLANK) => {
                     return Err(size_mismatch);
                 }
@@ -161,6 +163,7 @@ impl Appender {
             let at = at.plus(whole as i64);
             return Err(ReplicaError::CutShort { at });
         }
+        // Validate everything first, then append file by file.
         let (mut chunks, mut done) = (Vec::new(), 0);
         while let Some(rest) = bytes.get(done..).filter(|rest| !rest.is_empty()) {
             let chunk = FileChunk::parse_first(at.get() + done as i64, rest, self.log.file_size())?;
@@ -197,6 +200,7 @@ impl Appender {
         state: DamageState,
     ) -> Result<Appended, ReplicaError> {
         let range = at.get()..at.get() + bytes.len() as i64;
+        // If the corrupt record can still be parsed, its queue offset stays in use.
         let record = match classify(bytes, range.start, range.end, VerifyBody::Crc) {
             Step::Damaged { record, .. } => record,
             _ => None,
@@ -234,7 +238,7 @@ impl Appender {
         let mut guard = self.state.lock();
         let state = &mut *guard;
         self.gate.check_replica()?;
-        // An empty log can start with any file.
+        // A log without files (its minimum is -1) can start at any file boundary.
         if self.log.min_offset().get() < 0
             && at.get().rem_euclid(self.log.file_size()) == 0
             && self.preallocator.begin_at(at.get())

@@ -63,11 +63,11 @@ fn the_end_mark_is_kept_if_a_file_is_full_right_after_a_start() {
         appender.append(Author::Producer, &[message], &mut outcomes, Notify::Now)
     {
         assert!(
-            preallocator.work_once(FILE).unwrap(),
+            preallocator.prepare_step(FILE).unwrap(),
             "nothing is left to be done"
         );
     }
-    while preallocator.work_once(FILE).unwrap() {}
+    while preallocator.prepare_step(FILE).unwrap() {}
     assert_eq!(outcomes[0].as_ref().unwrap().physical_offset.get(), FILE);
     let mut mark = [0; 8];
     log.read_cold(PhysicalOffset(end), &mut mark, true).unwrap();

@@ -134,9 +134,11 @@ impl LogFile {
         if let Some(reason) = &*failure {
             return Err(io::Error::other(reason.clone()));
         }
+        // A file stays pinned (held open) until it is fully synced, so an unpinned one has nothing to sync.
         let Some(file) = self.descriptor.pinned() else {
             return Ok(());
         };
+        // Sync only the range if the mapping supports that, and otherwise the whole file.
         let synced = self
             .region()
             .and_then(|region| region.sync(self.local_range(from, to)));
@@ -155,7 +157,8 @@ impl LogFile {
         within(from)..within(to)
     }
 
-    /// Called before a consumer reads from the disk. A file that is only appended to keeps the usual read-ahead for its page faults.
+    /// Asks the kernel, once, for more read-ahead. Called only when the file is read by system calls, so that a file
+    /// that is only appended to keeps the usual read-ahead for its page faults.
     pub(crate) fn expect_sequential_reads(&self) {
         if !self.sequential_hint.is_completed()
             && let Some(file) = self.descriptor.get()
@@ -200,6 +203,7 @@ impl LogFile {
             buffer.get_mut(len..).unwrap_or_default().fill(0);
             return Ok((available, false));
         }
+        // The read has failed. Retry block by block, to save all but the bad blocks.
         let mut skipped_block = false;
         let to_block_boundary = SALVAGE_BLOCK - self.position_of(at) as usize % SALVAGE_BLOCK;
         let (first, rest) = buffer.split_at_mut(to_block_boundary.min(available));

@@ -123,10 +123,13 @@ fn log_file(
     LogFile::new(base, size, path, Arc::new(descriptor))
 }
 
-/// Refuses files of another size, and two files for the same offset.
+/// Refuses files of another size, and two files for the same offset. `found` has the log offset, length and path of
+/// each file, sorted.
 fn check_files(found: &[(i64, u64, PathBuf)], size: i64) -> Result<(), StoreError> {
     let mut previous: Option<(i64, u64)> = None;
     for (base, len, path) in found {
+        // A crash can leave a short file. But if the next file starts right at its end, the store was made with a
+        // smaller size.
         let follows_shorter_file =
             previous.is_some_and(|(at, len)| len < size as u64 && at + len as i64 == *base);
         if *len > size as u64 || base % size != 0 || follows_shorter_file {

@@ -60,7 +60,7 @@ const UNSYNCED_DIVISOR: usize = 8;
 enum SpareStep {
     Created,
     Failed,
-    NotNeeded { room_in_files: i64 },
+    NotNeeded { free_file_count: i64 },
 }
 
 /// The state of the preallocator that an append saw. Waiting with it cannot miss a later change.
@@ -309,10 +309,10 @@ impl Preallocator {
         while self.fill_pages(self.min_ahead_bytes) == Some(true) {}
     }
 
-    /// Prepares one step of pages, and publishes a failure to the appends. Returns whether there was work; `None` if it
-    /// has failed.
+    /// Prepares one step of pages, aiming at `ahead` ready bytes after the log's end. Returns whether there was work,
+    /// or `None` after a failure, which appends then get as their refusal.
     fn fill_pages(&self, ahead: i64) -> Option<bool> {
-        match self.work_once(ahead) {
+        match self.prepare_step(ahead) {
             Ok(has_worked) => {
                 if has_worked && self.state.lock().page_refusal.is_some() {
                     self.update_and_notify(|state| state.page_refusal = None);
@@ -343,6 +343,7 @@ impl Preallocator {
         result
     }
 
+    /// The loop of the thread that creates spare files.
     fn run_spares(&self) {
         while !self.stop.load(Ordering::Acquire) {
             match self.ensure_spare() {
@@ -351,8 +352,9 @@ impl Preallocator {
                     self.spare_requested
                         .wait(RETRY_BACKOFF, || self.stop.load(Ordering::Acquire));
                 }
-                SpareStep::NotNeeded { room_in_files } => {
-                    let timeout = if room_in_files == 0 {
+                SpareStep::NotNeeded { free_file_count } => {
+                    // While the disk has no room for another file, measure it more often, to notice freed space soon.
+                    let timeout = if free_file_count == 0 {
                         RETRY_BACKOFF
                     } else {
                         IDLE_INTERVAL
@@ -371,7 +373,7 @@ impl Preallocator {
         let missing = self.state.lock().missing_spare_base();
         let created = missing.map(|base| self.make_spare(base));
         let is_out_of_space = matches!(&created, Some(Err(error)) if error.lacks_space());
-        let room_in_files = self.update_space_limit(is_out_of_space);
+        let free_file_count = self.update_space_limit(is_out_of_space);
         match created {
             Some(Ok(())) => SpareStep::Created,
             Some(Err(error)) => {
@@ -385,7 +387,7 @@ impl Preallocator {
                 self.update_and_notify(|state| state.spare_refusal = Some(Arc::new(refusal)));
                 SpareStep::Failed
             }
-            None => SpareStep::NotNeeded { room_in_files },
+            None => SpareStep::NotNeeded { free_file_count },
         }
     }
 
@@ -395,6 +397,7 @@ impl Preallocator {
         let size = self.log.file_size();
         let files_in = |folder: &std::path::PathBuf| match self.log.disk.space(folder) {
             Ok(space) if space.total > 0 => i64::try_from(space.usable).unwrap_or(i64::MAX) / size,
+            // If the free space is unknown, assume no limit.
             _ => i64::MAX,
         };
         // Folders may share a disk, so their room is not added up.
@@ -413,6 +416,7 @@ impl Preallocator {
         files
     }
 
+    /// The loop of the page thread: keeps `ahead` bytes ready after the log's end, and sleeps until appends need more.
     fn run_pages(&self) {
         let mut ahead = self.min_ahead_bytes;
         let mut last_refill = Instant::now();
@@ -428,6 +432,7 @@ impl Preallocator {
             let was_woken = self.page_signal.wait(timeout, || {
                 self.pages_requested.load(Ordering::Acquire) || self.stop.load(Ordering::Acquire)
             });
+            // Double the distance if pages were needed again quickly. Reset it if the wait has timed out.
             ahead = match refilled.duration_since(last_refill) {
                 gap if gap < HIGH_LOAD_INTERVAL && was_woken => {
                     ahead.saturating_mul(2).min(self.max_ahead_bytes)
@@ -441,7 +446,7 @@ impl Preallocator {
 
     /// Prepares one step of pages. Returns false if there is nothing to do. Pages of the current file come first,
     /// because appends need them sooner.
-    pub(crate) fn work_once(&self, ahead: i64) -> Result<bool, Refusal> {
+    pub(crate) fn prepare_step(&self, ahead: i64) -> Result<bool, Refusal> {
         Ok(self.populate(ahead)? || self.zero_spare()?)
     }
 
@@ -462,6 +467,8 @@ impl Preallocator {
         let Some(file) = spare.filter(|_| self.syncs_zeros()) else {
             return Ok(false);
         };
+        // `used` is how much of the current file, which precedes the spare, is filled. Zero as much of the spare, plus
+        // a lead of `max_ahead_bytes`.
         let used = (self.log.max_offset().get() - (file.base - file.size)).max(0);
         let from = file.zeroed_to();
         if from >= file.end() || from - file.base > used.saturating_add(self.max_ahead_bytes) {
@@ -489,8 +496,9 @@ impl Preallocator {
         Ok(())
     }
 
-    /// A file stays open until it is synced, and thousands of small ones can fill up between two flushes. So for each new file, an
-    /// earlier one is synced unless the flush has done that.
+    /// Bounds the number of open files: syncs the file that lies `max_unsynced + 1` files before the new one, unless a
+    /// flush has done that. A file stays open until it is synced, and thousands of small files can fill up between two
+    /// flushes.
     fn limit_unsynced_files(&self, new_base: i64) {
         let max_unsynced =
             (self.log.disk.file_caches().log.capacity() / UNSYNCED_DIVISOR).max(2) as i64;
@@ -550,6 +558,7 @@ impl Preallocator {
         let target = position
             .saturating_add(ahead)
             .max(self.requested_until.load(Ordering::Acquire));
+        // Appends wake this thread again when only half of `ahead` is left.
         self.wake_at.store(
             from.saturating_sub(ahead / 2).max(position),
             Ordering::Relaxed,
@@ -568,9 +577,9 @@ impl Preallocator {
             self.zero(&file, to)?;
             Populate::Clean
         } else {
-            // For a write, the kernel allocates memory in large pieces; for a page fault, page by page. On a virtual
-            // machine that has to get the memory from its host first, page faults cost ten times as much. Zeroing is
-            // safe, because no append writes beyond `ready_until`.
+            // Write zeros before populating the mapping. For a write, the kernel allocates memory in large pieces; for
+            // a page fault, page by page. On a virtual machine that has to get the memory from its host first, page
+            // faults cost ten times as much. Zeroing is safe, because no append writes beyond `ready_until`.
             write_zeros(&file, from, to)?;
             Populate::ForWriting
         };

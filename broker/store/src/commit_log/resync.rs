@@ -115,6 +115,8 @@ impl RecordSearch {
         while let Some(first) = self.next_record(from..known_end.saturating_add(1), &accepts)? {
             let begins_file = self.files.iter().any(|file| file.base == first.start);
             let far_enough = known_end.min(first.start + LONGEST_RECORD as i64);
+            // The record is real if its chain is unbroken up to `far_enough`, or if it begins a file: no body spans
+            // files.
             let Some(chain_end) = self
                 .find_chain_break(first.start..far_enough)?
                 .filter(|_| !begins_file)
@@ -140,7 +142,8 @@ impl RecordSearch {
             let at = self.scanner.position();
             match self.scanner.step(i64::MAX)? {
                 Step::Record(_) => {}
-                // A body can imitate an end mark too, but then the rest of its record follows.
+                // An end mark (the blank record that closes a file) is real only if zeros follow. After an imitation
+                // comes the rest of the enclosing record.
                 Step::EndOfFile => {
                     let rest = self.scanner.peek(at, LONGEST_RECORD)?;
                     return Ok(rest

@@ -165,6 +165,8 @@ impl LogScanner {
         }
         let head = self.window.slice(self.at, limit);
         let in_file = self.window.file_end - self.at;
+        // If the header announces a record that is not fully loaded, load the rest. A size that does not fit into the
+        // file is corrupt, and is not loaded.
         if let (Some(size), Some(magic)) = (read_i32(head, TOTAL_SIZE_AT), read_i32(head, MAGIC_AT))
             && magic != MAGIC_BLANK
             && let Ok(size) = usize::try_from(size)
@@ -175,6 +177,7 @@ impl LogScanner {
         }
         let (at, file_end) = (self.at, self.window.file_end);
         let bytes = self.window.slice(at, limit.min(file_end));
+        // Hot bytes were recently appended by this process and are read from the mapping, so checksums are skipped.
         let is_hot = matches!(self.window.bytes, WindowBytes::Hot(_));
         let parsed = (self.already_checked && is_hot).then(|| RecordRef::parse_slice(bytes));
         let step = match parsed {
@@ -230,6 +233,7 @@ impl LogScanner {
     /// false if there are none.
     fn load(&mut self, limit: i64, want: usize) -> Result<bool, StoreError> {
         let at = self.at;
+        // The window suffices if it contains `at`, and has either `want` bytes or all that there are.
         let enough = |window: &Window| {
             let have = window.end().min(limit) - at;
             window.at <= at
@@ -252,6 +256,7 @@ impl LogScanner {
                 } else {
                     let mut buffer = self.window.take_buffer(want.max(READ_LEN));
                     let read = log.read_cold(crate::offset::PhysicalOffset(at), &mut buffer, true);
+                    // After a failed read, leave the window empty before returning the error.
                     buffer.truncate(read.as_ref().ok().copied().flatten().unwrap_or(0));
                     self.window.bytes = WindowBytes::Read(buffer);
                     read?;
@@ -307,6 +312,8 @@ pub(crate) fn classify(bytes: &[u8], at: i64, file_end: i64, verify: VerifyBody)
             Step::Nothing { reason, size: None }
         }
         Verdict::Whole(record) => check_offset(record, at),
+        // The parser objects to the properties, but they do not look like an incomplete write: a producer may have sent
+        // zero bytes. Accept the record.
         Verdict::Damaged {
             record: Some(record),
             damage: Damage::Properties(soundness),

@@ -211,6 +211,7 @@ impl DiskFile for RealFile {
         if system::allocate(&self.0, offset, len)? {
             return Ok(());
         }
+        // The file system cannot preallocate, so reserve the blocks by extending the file with zeros.
         let from = self.len()?.max(offset);
         write_zeros(self, from, offset.saturating_add(len).saturating_sub(from))
     }
@@ -269,6 +270,8 @@ impl DiskFile for RealFile {
     fn map(&self, published: usize) -> io::Result<Arc<Region>> {
         let len = usize::try_from(self.len()?)
             .map_err(|_| io::Error::from(io::ErrorKind::FileTooLarge))?;
+        // On a copy-on-write file system, a write through a shared mapping would kill the process if the disk is full.
+        // There the mapping is a private copy, and `save` writes to the file.
         if system::writes_in_place(&self.0)? {
             return Ok(Region::new(map_file(&self.0, len)?, published));
         }

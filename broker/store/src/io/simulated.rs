@@ -596,7 +596,8 @@ impl Faults {
 struct SimulatedFile {
     live: Mutex<Arc<HeapBytes>>,
     durable: Mutex<Vec<u8>>,
-    /// The region's writer owns the bytes after its published end. A sync does not write them.
+    /// The file's mapping, if any. Only the bytes below its *published* end are complete. Later ones still belong to
+    /// the mapping's writer, so a sync does not make them durable.
     region: Mutex<Option<std::sync::Weak<Region>>>,
     modified: Mutex<SystemTime>,
     faults: Arc<Faults>,

@@ -65,7 +65,7 @@ fn zeros_are_synced_ahead_only_while_flushes_are_small() {
             log.publish(end, 0);
             log.set_flushed(end);
         }
-        while preallocator.work_once(STEP_ALIGNMENT).unwrap() {}
+        while preallocator.prepare_step(STEP_ALIGNMENT).unwrap() {}
         assert!(
             preallocator
                 .check_ready(log.max_offset().get() + STEP_ALIGNMENT)
