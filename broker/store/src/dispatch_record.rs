@@ -120,6 +120,7 @@ impl<'a> DispatchRecord<'a> {
     /// Whether the record has an entry in its consume queue. Prepared and rolled-back records have none.
     #[must_use]
     pub fn is_consumable(&self) -> bool {
+        // The transaction bits are 0x0 for a plain message, and 0x8 for a committed one.
         matches!(self.sys_flag & 0xC, 0x0 | 0x8)
     }
 

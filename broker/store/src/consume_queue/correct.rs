@@ -53,7 +53,8 @@ impl ConsumeQueue {
 
     /// Whether retention has deleted the record of an entry. The log starts at `log_min`.
     pub(crate) fn has_expired(&self, queue_offset: i64, entry: &QueueEntry, log_min: i64) -> bool {
-        // The cleaner raises the minimum only some time after it has deleted a file of the log.
+        // Retention raises the queue's minimum only some time after it has deleted a log file. So also check the range
+        // between the log start that the queue knows and the actual one.
         let just_deleted = self.min_log_offset.load(Ordering::Acquire)..log_min;
         (entry.is_written() && just_deleted.contains(&entry.physical_offset))
             || queue_offset < self.stored_min()
@@ -97,6 +98,7 @@ impl ConsumeQueue {
         self.files.delete_if_unreadable(first * ENTRY_BYTES)?;
         self.write_pending(&mut writer)?;
         self.files.write(first * ENTRY_BYTES, &bytes)?;
+        // Drop the in-memory copy of the last entries, which may be outdated now.
         self.clear_tail(&writer);
         drop(writer);
         self.files.sync(first * ENTRY_BYTES, end * ENTRY_BYTES)?;
@@ -131,7 +133,8 @@ impl ConsumeQueue {
     /// Used in recovery. Whether the first files are gone, although the log, which starts at `log_min`, may have their messages.
     pub(super) fn lacks_start(&self, listed_first: i64, log_min: i64) -> Result<bool, StoreError> {
         let first = self.stored_min();
-        // Filler does not say where in the log the messages before it are.
+        // The missing messages have certainly expired only if the first remaining entry points to `log_min` or below.
+        // Filler has no log offset, so it proves nothing.
         let may_follow_retained_message =
             |entry: QueueEntry| entry.is_filler() || entry.physical_offset > log_min;
         Ok(first > listed_first && self.entry(first)?.is_some_and(may_follow_retained_message))
@@ -146,6 +149,7 @@ impl ConsumeQueue {
             drop(writer);
             self.begin_at(next);
         } else if (1..=MAX_GAP).contains(&(next - self.max_offset())) {
+            // A gap above `MAX_GAP` would indicate corruption, and is not filled.
             self.pad(&mut writer, next, WhenFull::KeepInMemory)?;
             drop(writer);
             // Recovery has erased the entries that showed these offsets to be in use, so flush the filler now. If the

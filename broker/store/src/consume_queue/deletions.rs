@@ -80,12 +80,14 @@ impl Deletions {
     /// As `from_queue_list`, but parses the queue list from `text`.
     pub(crate) fn read(text: &str, checkpoint: &CheckpointContent, on_disk: QueueNames) -> Self {
         let mut queue_list = QueueList::new(Path::new(""));
+        // `false` marks every listed queue as lost, so that `from_queue_list` counts all of them as known.
         queue_list.load_text(text, |_, _| false);
         queue_list.complete_interrupted_deletions();
         Self::from_queue_list(checkpoint, &queue_list, on_disk)
     }
 
-    /// Whether to ignore a record.
+    /// Whether to ignore a record: it precedes a recorded deletion of its topic, or it once had an entry in a queue
+    /// that no longer exists. The latter does not count for queues that recovery itself has removed for a rebuild.
     pub(crate) fn is_deleted(&self, record: &RecordRef<'_>) -> bool {
         let (topic, at) = (record.topic(), record.physical_offset());
         let deleted_below = self.deleted.get(topic);

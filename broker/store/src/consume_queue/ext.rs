@@ -124,6 +124,7 @@ impl ExtWriter {
             return None;
         }
         let rest = left(self.next());
+        // A unit never spans files. If it does not fit, fill this file with the end mark and zeros.
         if size > rest - END_ROOM {
             self.pending
                 .extend_from_slice(&END_MARK[..(rest as usize).min(2)]);
@@ -168,6 +169,7 @@ pub(crate) fn read(
 ) -> Result<Option<ExtUnit>, ReadError> {
     let position = position_of(address);
     let room = files.start_of(position) + files.file_len() - position;
+    // The unit's size is not known yet. Read a short prefix, and read again if the unit is longer.
     let mut bytes = vec![0; room.min(256) as usize];
     let read = files.read_or_zeros(position, &mut bytes, blocking)?;
     let Some(size) = unit_size(&bytes[..read]) else {

@@ -23,7 +23,8 @@ impl ConsumeQueue {
                 return Ok(());
             }
             let generation = writer.generation;
-            // The dispatcher must not wait for the search.
+            // Search without the lock, so that adding entries does not wait. If the queue is reset or truncated
+            // meanwhile, its generation changes, and the search is repeated.
             drop(writer);
             let first = self.first_above(low_watermark)?;
             let writer = self.writer.lock();
@@ -50,6 +51,7 @@ impl ConsumeQueue {
             .max(self.min_offset()))
     }
 
+    /// Binary search from queue offset `low` on, for the offset after the last message that starts below `log_offset`.
     fn search_from(&self, mut low: i64, log_offset: i64) -> Result<i64, StoreError> {
         let mut high = self.max_offset();
         while low < high {

@@ -78,7 +78,9 @@ pub struct ConsumeQueue {
     queue_id: i32,
     pub(super) files: Segments,
     pub(super) ext_files: Option<Segments>,
+    /// Queue offset of the first entry whose message is still in the log.
     pub(super) min: AtomicI64,
+    /// Queue offset after the last readable entry.
     pub(super) max: AtomicI64,
     /// No intact entry from `min` on refers to a record below this log offset.
     pub(super) min_log_offset: AtomicI64,
@@ -231,12 +233,15 @@ impl ConsumeQueue {
             return Ok(Pushed::Refused);
         }
         let physical_end = record.end().get();
+        // Records arrive in log order, so one that ends no later than the last entry's record was added before.
         if physical_end <= writer.physical_end {
             return Ok(Pushed::Present);
         }
+        // A newer record with queue offset 0 means that the topic was deleted and created again.
         if queue_offset == 0 && !writer.empty {
             self.reset(&mut writer)?;
         }
+        // An offset below the end can be reused only if no message has this or a later offset.
         if queue_offset < writer.next && !self.try_rewind_to(&mut writer, queue_offset)? {
             return Ok(Pushed::NumberTaken);
         }
@@ -265,10 +270,13 @@ impl ConsumeQueue {
     fn add(&self, writer: &mut Writer, entry: &QueueEntry) {
         self.tail.lock().bytes.extend_from_slice(&entry.encode());
         writer.next += 1;
-        // Filler below an end that was read from the queue list does not increase `max`.
+        // Never lower `max`: an empty queue may already have a next offset (`begin_at`), and is then padded from below
+        // it.
         self.max.fetch_max(writer.next, Ordering::AcqRel);
     }
 
+    /// Whether the record's offsets and size are possible: the gap before it is at most `MAX_GAP`, and the byte address
+    /// of its entry does not overflow.
     fn is_plausible(&self, writer: &Writer, record: &DispatchRecord<'_>) -> bool {
         let queue_offset = record.queue_offset.get();
         let near = writer.empty || queue_offset.saturating_sub(writer.next) <= MAX_GAP;
@@ -287,7 +295,7 @@ impl ConsumeQueue {
             return QueueEntry::FILLER;
         }
         let plain = record.tags_code;
-        // The entries of timers are read often, and no filter needs a unit for them.
+        // Timed messages get no extension unit: their entries are read often, and no filter needs one.
         let files = self
             .ext_files
             .as_ref()
@@ -325,6 +333,7 @@ impl ConsumeQueue {
     /// Used in recovery. Removes all entries if the last record ends at or below `below`. Returns whether it did.
     pub(crate) fn reset_if_ends_by(&self, below: i64) -> Result<bool, StoreError> {
         let mut writer = self.writer.lock();
+        // A `physical_end` of 0 means that the queue has no message.
         let should_reset = !writer.deleted && (1..=below).contains(&writer.physical_end);
         if should_reset {
             self.reset(&mut writer)?;
@@ -363,7 +372,7 @@ impl ConsumeQueue {
         }
     }
 
-    /// Whether the queue has no entry, so that only the list of queues has its next offset.
+    /// Whether the queue has no entry. Its next offset is then persisted only in the store's file `queues`.
     pub(super) fn is_empty(&self) -> bool {
         self.writer.lock().empty
     }
@@ -371,7 +380,7 @@ impl ConsumeQueue {
     /// Deletes the files if the log, which starts at `log_min`, has none of their messages. The queue keeps its next
     /// offset. Returns whether the files were deleted.
     pub(crate) fn delete_expired_files(&self, log_min: i64) -> Result<bool, StoreError> {
-        // Files in the middle must never be missing.
+        // Delete the older files first, oldest first, so that an interruption leaves no gap between files.
         self.clean(log_min)?;
         let mut writer = self.writer.lock();
         if writer.deleted || writer.empty || writer.physical_end > log_min {
@@ -432,7 +441,7 @@ impl ConsumeQueue {
         let unwritten = writer.next.abs_diff(writer.written);
         match when_full {
             WhenFull::Fail => self.write_pending(writer),
-            // Each attempt copies all unwritten entries, so attempts get rarer as those pile up.
+            // Try only when the backlog has doubled, because each attempt copies all unwritten entries.
             WhenFull::KeepInMemory if unwritten.is_power_of_two() => self.write_if_room(writer),
             WhenFull::KeepInMemory => Ok(()),
         }
@@ -518,6 +527,8 @@ impl ConsumeQueue {
         let end = (from - from % per_file + per_file)
             .min(max)
             .min(from.saturating_add(count as i64));
+        // Serve the range from memory if possible. Otherwise read its older part from the file, and add the rest from
+        // memory.
         let in_memory_from = {
             let tail = self.tail.lock();
             if tail.copy(from, end, out) {
@@ -582,7 +593,8 @@ impl ConsumeQueue {
     pub fn flush(&self) -> Result<(), StoreError> {
         let written = self.write_for_flush()?;
         let (flushed, max) = (self.flushed.load(Ordering::Acquire), written.end.next);
-        // If bytes were erased, also sync the file after the last entry.
+        // After an erasure, extend the synced range by one byte, so that it includes the file in which the erasure
+        // starts.
         let erased = i64::from(self.erased.load(Ordering::Acquire));
         if flushed >= max && erased == 0 {
             return Ok(());
@@ -633,6 +645,7 @@ impl ConsumeQueue {
 
     /// Continues after entry `next - 1`, whose record ends at `physical_end`. Does not change the files.
     pub(super) fn set_end(&self, writer: &mut Writer, next: i64, physical_end: i64) {
+        // If the new end lies among the unwritten entries, those before it must stay in memory.
         let keeps_unwritten = writer.written < next && next <= writer.next;
         writer.next = next;
         if keeps_unwritten {

@@ -2,24 +2,19 @@
 //! fields of a line are separated by tabs. RocketMQ ignores the file.
 //!
 //! * Topic, queue id, next queue offset. A listed queue without files is *lost* (somebody deleted its folder). Its
-//!   entries are
-//!   rebuilt from the commit log, and its offsets continue even if the log has none of its messages. With the fourth
-//!   field
-//!   `empty`, the queue has no files because all its messages have expired. Otherwise three more fields describe its
-//!   synced
-//!   entries: the first queue offset, the one after the last, and the end of the last record in the log.
+//!   entries are rebuilt from the commit log, and its offsets continue even if the log has none of its messages. With
+//!   the fourth field `empty`, the queue has no files because all its messages have expired. Otherwise three more
+//!   fields describe its synced entries: the first queue offset, the one after the last, and the end of the last record
+//!   in the log.
 //! * Topic, `deleted`, log offset. Messages of the topic that start below the offset are deleted; later ones belong to
-//!   a new
-//!   topic of the same name. The line stays as long as the log starts below the offset. If a journal record that ends
-//!   at the
-//!   offset deleted the topic, a fourth field has the offset of the previous deletion, or 0.
+//!   a new topic of the same name. The line stays as long as the log starts below the offset. If a record of
+//!   the *journal* (the broker's state, kept as records in the log) deleted the topic, that record ends at the offset,
+//!   and a fourth field has the offset of the previous deletion, or 0.
 //! * Topic, `deleting`, log offset. A deletion started when the log ended there: earlier messages are deleted, later
-//!   ones may
-//!   belong to the old topic or a new one. The line is written before queue offsets restart at 0, and `deleted`
-//!   replaces it.
-//! * `sum` and a checksum. If the checksum is wrong, the deletions come from the journal (the broker's state, kept as
-//!   records in
-//!   the log). Without a journal the file is used anyway, because deleted topics would otherwise reappear.
+//!   ones may belong to the old topic or a new one. The line is written before queue offsets restart at 0, and
+//!   `deleted` replaces it.
+//! * `sum` and a checksum. If the checksum is wrong, the deletions come from the journal. Without a journal the file is
+//!   used anyway, because deleted topics would otherwise reappear.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -111,8 +106,8 @@ impl QueueList {
         }
     }
 
-    /// Reads the file. Keeps the deleted topics, and the queues for which `has_entries` returns false. Returns
-    /// whether the file exists.
+    /// Reads the file, and returns whether it exists. A listed queue for which `has_entries` returns false counts as
+    /// lost.
     pub(super) fn read(
         &mut self,
         disk: &dyn Disk,
@@ -192,12 +187,13 @@ impl QueueList {
     /// Undoes the deletions whose journal records end after log offset `end`. Returns their topics, whose queues have
     /// to be rebuilt.
     pub(super) fn undo_deletions(&mut self, end: i64) -> Vec<Box<str>> {
-        let is_lost = |topic: &str| self.deleted.get(topic) > Some(&end);
+        let is_beyond_end = |topic: &str| self.deleted.get(topic) > Some(&end);
         let undone: DeletedTopics = self
             .previous_deletions
-            .extract_if(.., |topic, _| is_lost(topic))
+            .extract_if(.., |topic, _| is_beyond_end(topic))
             .collect();
         for (topic, &before) in &undone {
+            // The previous deletion applies again, unless it is beyond the end too. An offset of 0 deletes nothing.
             let below = if before <= end { before } else { 0 };
             self.deleted.insert(topic.clone(), below);
             self.topics_to_rebuild.insert(topic.clone());
@@ -267,8 +263,8 @@ impl QueueList {
     /// Called in recovery. Whether to remove a queue, because its topic was deleted or the queue will be rebuilt.
     /// `clean`: the last shutdown was clean.
     pub(super) fn should_remove(&mut self, queue: &ConsumeQueue, clean: bool) -> bool {
-        // The queue may belong to the deleted topic or to a new one, if the broker was stopped before the queue was
-        // removed.
+        // Filler entries occupy queue offsets without referring to the log. So after a crash, a queue with only filler
+        // may belong to the deleted topic or to a new one, and is rebuilt.
         let has_only_filler = !clean && queue.max_offset() > 0 && queue.physical_end() == 0;
         if has_only_filler && self.deleted.contains_key(queue.topic()) {
             self.topics_to_rebuild.insert(queue.topic().into());
@@ -324,6 +320,7 @@ impl QueueList {
         std::mem::take(&mut self.lost)
     }
 
+    /// The queue's line in the file; `None` for an empty queue of a deleted topic.
     fn line_of(&self, queue: &ConsumeQueue) -> Option<String> {
         let (topic, id, max) = (queue.topic(), queue.queue_id(), queue.max_offset());
         if !queue.is_empty() {

@@ -2,6 +2,8 @@
 //!
 //! The *queue list* is the file `queues`. It records which queues exist and which topics were deleted, so that recovery
 //! can rebuild lost queues from the commit log without bringing deleted ones back.
+//! The name `read_catalogue` refers to that file too. The *journal* is the broker's own state, kept as records in the
+//! log.
 //!
 //! Not here: what happens inside one queue (`queue`).
 
@@ -27,8 +29,8 @@ use crate::io::Disk;
 use crate::offset::{PhysicalOffset, QueueOffset};
 use crate::record_location::RecordPlace;
 
-/// Up to this many files are synced one by one. If there are more, the whole file system is synced, which takes one
-/// journal commit instead of one for each file.
+/// Up to this many queues are synced one by one. If there are more, the whole file system is synced, which costs the
+/// file system one commit instead of one for each file.
 const MAX_INDIVIDUAL_SYNCS: usize = 16;
 
 /// The queues of one topic.
@@ -86,6 +88,7 @@ impl ConsumeQueues {
                     tracing::warn!(folder = %path.display(), name, "not a queue number, left alone");
                     continue;
                 };
+                // If the queue's files are unusable, `recover` discards them and returns the queue's next offset.
                 if let Some(max) = self
                     .get_or_create(&topic, queue_id)
                     .recover(clean, trusted)?
@@ -224,9 +227,11 @@ impl ConsumeQueues {
                 "files of a consume queue are gone: made again from the log"
             );
         }
+        // Rebuild the queues whose files do not reach the end that the list recorded.
         self.drop_damaged(&mut queue_list, |queue, listed| {
             Ok(!queue.confirm_end(listed.end)?)
         })?;
+        // Remove the queues of deleted topics, and of topics that will be rebuilt.
         for queue in self.all() {
             if queue_list.should_remove(&queue, clean) {
                 self.delete(&queue, i64::MAX)?;
@@ -271,9 +276,11 @@ impl ConsumeQueues {
     pub(crate) fn finish_recovery(&self, holes_end: i64, log_end: i64) -> Result<u64, StoreError> {
         let mut queue_list = self.queue_list.lock();
         let is_before_hole = |queue: &ConsumeQueue| queue.physical_end() < holes_end;
+        // First pad each queue up to the end that its own files had. 0 requests no higher end.
         for queue in self.all().iter().filter(|queue| is_before_hole(queue)) {
             queue.restore_end(0)?;
         }
+        // Then pad up to the end in the queue list, unless the log was truncated before that end.
         let mut is_outdated = false;
         for listed in std::mem::take(&mut queue_list.listed) {
             let (Some(queue), end) = (self.get(&listed.topic, listed.queue_id), listed.extent.end)
@@ -286,8 +293,8 @@ impl ConsumeQueues {
             is_outdated |= queue.max_offset() < end.next || queue.physical_end() < end.physical;
         }
         if is_outdated && queue_list.topics_to_rebuild().is_empty() {
-            // Only an optimisation: after another crash, queues that were truncated with the log would otherwise be
-            // rebuilt.
+            // Rewrite the list, which promises more entries than the truncated queues have. A failure is harmless:
+            // after another crash these queues would only be rebuilt needlessly.
             let _ = queue_list.write(&*self.shared.disk, &self.all());
         }
         Ok(queue_list.corrupt_count)
@@ -335,8 +342,8 @@ impl ConsumeQueues {
         if queues.is_empty() {
             return Ok(());
         }
-        // Best effort. Otherwise recovery after a crash would take the queues for lost, and scan the whole log for
-        // them.
+        // Try to record the deletion before removing files. Otherwise recovery after a crash would take the queues for
+        // lost, and scan the whole log for them.
         let _ = self.write_queue_list();
         queues.iter().try_for_each(|q| self.delete(q, below))?;
         self.remove_topic_if_empty(topic);
@@ -411,14 +418,15 @@ impl ConsumeQueues {
 
     /// Syncs the queues with at least `min_pages` unflushed pages. 0 means all with unflushed entries.
     pub(crate) fn flush(&self, min_pages: u64) -> Result<(), StoreError> {
+        // A page has 4096 bytes, and an entry 20.
         let min_entries = (min_pages * 4096 / 20) as i64;
         let mut unflushed = self.all();
         unflushed.retain(|q| q.has_unflushed(min_entries));
         if unflushed.len() <= MAX_INDIVIDUAL_SYNCS {
             unflushed.iter().try_for_each(|q| q.flush())?;
-            // The kernel may forget a failed write to a file that was closed before its sync, but a sync of the file
-            // system still reports it. A checkpoint follows a flush of all entries, so such a flush must check for
-            // these failures.
+            // If the cache has closed files, a complete flush also syncs the file system, because a checkpoint will
+            // rely on it. The kernel may forget a failed write to a file that was closed before its sync, but a sync of
+            // the file system still reports it.
             let has_closed_files =
                 self.shared.open_files.evictions() != self.synced_evictions.load(Ordering::Relaxed);
             if min_pages == 0 && has_closed_files && self.shared.disk.exists(self.folder()) {
@@ -453,7 +461,7 @@ impl ConsumeQueues {
         self.all().iter().for_each(|q| q.release_idle_memory());
     }
 
-    /// Deletes a queue, unless it has records that end after `below`.
+    /// Deletes a queue, unless it has records that end after log offset `below`. `i64::MAX` deletes it in any case.
     pub(super) fn delete(&self, queue: &Arc<ConsumeQueue>, below: i64) -> Result<(), StoreError> {
         // The queue remains in the table while its files are deleted, so that no new queue uses the same files.
         if queue.delete(below)? {

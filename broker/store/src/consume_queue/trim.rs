@@ -45,6 +45,7 @@ impl ConsumeQueue {
     /// If files are missing in the middle, the queue is not usable. It then starts without files, and the result is
     /// the offset of its next message.
     pub(super) fn recover(&self, clean: bool, trusted: i64) -> Result<Option<i64>, StoreError> {
+        // The byte addresses at which the queue's files start.
         let starts = self.files.load()?;
         if let Some(files) = &self.ext_files {
             files.load()?;
@@ -64,10 +65,12 @@ impl ConsumeQueue {
         writer.sizes = sizes;
         writer.on_disk = OnDisk {
             end,
+            // A crash may have left bytes after the end. If the end lies before the last file, later files must go too.
             dirty: !clean || end * ENTRY_BYTES < *last,
         };
         drop(writer);
         if clean {
+            // A clean shutdown has synced all entries.
             self.set_flushed(self.write_for_flush()?);
         }
         if run.len() < starts.len() {
@@ -152,6 +155,8 @@ impl ConsumeQueue {
             .unwrap_or(0);
         self.set_end(writer, next, physical_end);
         writer.empty = next == 0;
+        // The extension files hold optional filter data (units) of entries. Continue after the last unit that an entry
+        // refers to, or else scan these files for their end.
         if let Some(files) = &self.ext_files {
             let unit = self.last_before(next, |e| ext::is_address(e.tags_code))?;
             let end = match unit {
@@ -179,6 +184,7 @@ impl ConsumeQueue {
         predicate: impl Fn(&QueueEntry) -> bool,
     ) -> Result<Option<QueueEntry>, StoreError> {
         let per_file = self.entries_per_file();
+        // The first entry of the file before the one that contains entry `before - 1`.
         let lowest =
             (before - 1 - (before - 1).rem_euclid(per_file) - per_file).max(self.stored_min());
         let mut bytes = Vec::new();
@@ -241,9 +247,11 @@ impl ConsumeQueue {
     /// The offset after those entries below `to` that stay if the log ends at `physical`.
     fn end_after_truncation(&self, physical: i64, to: i64) -> Result<i64, StoreError> {
         let mut queue_offset = self.first_at_or_after(physical, to)?;
+        // If only filler follows, keep it: its queue offsets remain in use.
         if self.next_message(queue_offset, to)?.is_none() {
             queue_offset = to;
         }
+        // Also drop a record that starts before `physical` but ends after it.
         while queue_offset > self.stored_min()
             && self
                 .raw_entry(queue_offset - 1)?
@@ -313,6 +321,8 @@ impl ConsumeQueue {
         let mut writer = self.writer.lock();
         let max = self.max_offset();
         let queue_offset = self.end_after_truncation(physical, max)?;
+        // The files had more entries than recovery has added again. Remember their end, so that those queue offsets are
+        // not reused.
         if writer.on_disk.end > max {
             writer.next_before_restart = self.end_after_truncation(physical, writer.on_disk.end)?;
         }
@@ -338,6 +348,7 @@ impl ConsumeQueue {
         Ok(())
     }
 
+    /// Reads one entry, even if it is unwritten or lies beyond the queue's maximum offset.
     fn raw_entry(&self, queue_offset: i64) -> Result<Option<QueueEntry>, StoreError> {
         let mut bytes = Vec::new();
         self.read_files(queue_offset, 1, &mut bytes)?;
@@ -368,6 +379,8 @@ impl ConsumeQueue {
 
     /// Increases the minimum to the first message in the log, which now starts at `log_min`.
     pub(super) fn raise_min(&self, log_min: i64) -> Result<(), StoreError> {
+        // The search runs without the lock. If the queue is reset or truncated meanwhile, its generation changes, and
+        // the result is discarded.
         let generation = self.writer.lock().generation;
         let (min, max) = (self.stored_min(), self.max_offset());
         let mut queue_offset = min;

@@ -103,6 +103,8 @@ pub struct DamageList {
 impl UnwindSafe for DamageList {}
 
 impl DamageList {
+    /// Loads the list from two files: `damaged` has the corrupt ranges inside the log, and `unrepaired` the ranges that
+    /// wait for a copy.
     pub(crate) fn load(disk: &Arc<dyn Disk>, root: &Path) -> Result<Self, StoreError> {
         let stored = DamageFiles::read(&**disk, root)?;
         let mut parts = Vec::new();
@@ -114,6 +116,7 @@ impl DamageList {
             };
             parts.push(DamagedPart { range, state });
         }
+        // An unrepaired range that ends after all ranges of `damaged` is the truncated end of the log.
         let listed_end = parts.iter().map(|part| part.log_range().end).max();
         let beyond = stored
             .unrepaired
@@ -246,6 +249,7 @@ impl DamageList {
     pub(crate) fn add(&self, mut range: DamagedRange, state: DamageState) {
         self.change(|parts| {
             let index = parts.partition_point(|part| part.range.to <= range.from);
+            // End the new part where the next listed one begins. It becomes empty if it starts inside that part.
             if let Some(next) = parts.get(index) {
                 range.to = range.to.min(next.range.from);
             }
@@ -287,6 +291,7 @@ impl DamageList {
         state_of_new_parts: DamageState,
         lost_end: Option<Range<i64>>,
     ) -> Result<(), StoreError> {
+        // A range that is found again stays given up if its first and last byte were given up before.
         let is_given_up = |at| self.state_at(at) == Some(DamageState::GivenUp);
         let found = report.damaged.iter().map(|range| DamagedPart {
             range: range.clone(),

@@ -134,9 +134,11 @@ impl Checkpointer {
             self.dispatcher.position().get(),
             self.dispatcher.store_timestamp(),
         );
+        // 0: flush every queue, however few unflushed pages it has.
         self.queues.flush(0)?;
         self.queues.release_idle_memory();
         self.queues.write_queue_list()?;
+        // A timestamp of 0 means that no record is known yet.
         if timestamp > 0 {
             self.checkpoint.set_dispatched(position, timestamp);
         }

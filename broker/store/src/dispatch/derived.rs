@@ -68,8 +68,12 @@ impl Derived for DerivedData<'_> {
         // A checkpoint without these offsets was written by a RocketMQ 4.9.8 broker, which may have deleted queues.
         let checkpoint_offsets = checkpoint.flushed_offset.zip(checkpoint.dispatched_offset);
         let dispatched = checkpoint_offsets.map(|(flushed, dispatched)| flushed.min(dispatched));
+        // Queue entries of records below `trusted` are taken to be on disk. Only a crash with a known offset limits
+        // that.
         let trusted = dispatched.filter(|_| !clean).unwrap_or(i64::MAX);
         let without_queues = self.queues.load(clean, trusted)?;
+        // Find the deleted topics: in the file `queues`, which `read_catalogue` loads if it exists, or, after a clean
+        // stop of RocketMQ, by their empty folders.
         match dispatched {
             Some(dispatched) if self.queues.read_catalogue(clean)? => {
                 self.deletions = self.queues.deletions(checkpoint);
@@ -85,6 +89,7 @@ impl Derived for DerivedData<'_> {
         // existed.
         self.pre_recovery = PreRecoveryState {
             flushed: checkpoint.flushed_offset.unwrap_or(0),
+            // A record that is truncated on request must not be reported as lost.
             journal_end: self.journal_end()?.filter(|_| !self.is_truncating),
             unreadable: None,
         };
@@ -137,8 +142,9 @@ impl Derived for DerivedData<'_> {
             return Ok(());
         }
         let (deletions, log_min) = (&self.deletions, self.log_min);
-        // If the log has no message of a queue, the queue can start again without a loss. If the deletion of a topic
-        // was interrupted, its new queue may have started with messages from before the deletion.
+        // If the record's queue offset is already taken, the queue is reset, provided that its last record ends at or
+        // below this log offset. Normally that requires all its messages to have expired. If the queue may have been
+        // filled with messages from before a deletion of the topic, it is always reset.
         let restart_below = |topic: &str| match deletions.may_span_deletion(topic) {
             true => i64::MAX,
             false => log_min,

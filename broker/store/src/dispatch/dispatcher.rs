@@ -75,7 +75,8 @@ pub trait DispatchListener: Send + Sync {
     fn batch_end(&self) {}
 }
 
-/// Computes the bloom filter for a message's extension unit (`enableCalcFilterBitMap`).
+/// Computes the bloom filter over consumer groups that is stored with a message's queue entry
+/// (`enableCalcFilterBitMap`).
 pub trait FilterBits: Send + Sync {
     /// Appends the bits, or nothing.
     fn bits_of(&self, record: &DispatchRecord<'_>, out: &mut Vec<u8>);
@@ -251,6 +252,7 @@ impl Dispatcher {
                 return;
             }
         }
+        // Leave the rest to the dispatch thread.
         self.log.grown().notify();
     }
 
@@ -261,6 +263,7 @@ impl Dispatcher {
         }
     }
 
+    /// Dispatches the next batch, and sets or clears the dispatch failure.
     fn next_batch(&self) -> Progress {
         let (before, limit, batch) = {
             let mut state = self.state.lock();
@@ -296,6 +299,7 @@ impl Dispatcher {
     /// The loop of the thread.
     pub(crate) fn run(&self) {
         loop {
+            // After a failure, retry without waiting for the log to grow.
             if self.trouble().is_none() {
                 self.log
                     .grown()
@@ -358,6 +362,7 @@ impl Dispatcher {
             bits,
             deleted,
         } = state;
+        // Forget the deletions that dispatch has passed.
         deleted.retain(|(_, below)| below.get() > from);
         let batch = tailer.read_batch(from, limit, |record| {
             timestamp = record.store_timestamp;
@@ -370,12 +375,14 @@ impl Dispatcher {
             messages += 1;
             delayed |= record.topic == SCHEDULE_TOPIC;
             if record.topic == TIMER_TOPIC {
+                // The tags code of a timed message is its due time.
                 first_due = first_due.min(record.tags_code);
             }
             bits.clear();
             if let Some(filter_bits) = &filter_bits {
                 filter_bits.bits_of(record, bits);
             }
+            // `|_| 0`: outside of recovery, a queue is not reset for a record whose queue offset is taken.
             add_to_queue(&self.queues, recent, record, bits, WhenFull::Fail, |_| 0)
         });
         if let Ok(BatchEnd::Until(to) | BatchEnd::Stuck { at: to, .. }) = batch {
@@ -392,6 +399,7 @@ impl Dispatcher {
         batch
     }
 
+    /// Moves `position` to the end of a batch. `timestamp` is the store time of its last record, or 0 if it had none.
     fn advance(&self, from: i64, to: i64, timestamp: i64, messages: u64) {
         debug_assert!(
             from <= to && to <= self.log.max_offset().get(),
@@ -404,8 +412,9 @@ impl Dispatcher {
         self.position.store(to, Ordering::Release);
     }
 
-    /// Passes the messages in a range to the listener, if a consumer waits. `delayed`: one of them is delayed. `first_due`: the
-    /// earliest time of the timed ones.
+    /// Reads the messages in a log range again and passes them to the listener, if a consumer waits. `delayed`: one of
+    /// them has a delay level. `first_due`: the earliest due time of the timed messages, or `i64::MAX` if there are
+    /// none.
     fn notify_listener(
         &self,
         tailer: &mut LogTailer,

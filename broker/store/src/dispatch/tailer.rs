@@ -92,13 +92,15 @@ impl LogTailer {
             let next = match self.scanner.step(limit)? {
                 Step::CaughtUp => return Ok(BatchEnd::Until(at)),
                 Step::EndOfFile => {
-                    // The slave may have received only a part of the end mark.
+                    // The end mark, a blank record, covers the rest of the file. A slave may have received only a part
+                    // of it.
                     if self.scanner.position() > limit {
                         return Ok(BatchEnd::Until(at));
                     }
                     continue;
                 }
                 Step::Record(record) => {
+                    // A record in a range that is listed as corrupt is never served, even if it reads as intact now.
                     if self.damage.contains(PhysicalOffset(at)) {
                         visit(&DispatchRecord::damaged(&record))?;
                     } else {
@@ -112,6 +114,7 @@ impl LogTailer {
                     reason,
                 } => {
                     if !self.damage.contains(PhysicalOffset(at)) {
+                        // `report` fails if another broker may have a copy, so the batch is retried until the repair.
                         self.damage.report(at)?;
                         tracing::error!(
                             at,

@@ -74,6 +74,7 @@ fn remove_found(
     if header.end_physical < log_range.start || header.begin_physical >= log_range.end {
         return Ok(());
     }
+    // Entries are in log order, and numbered from 1. Bisect until the start of the range is at most one read away.
     let (mut low, mut high) = (1, header.count);
     while high - low > ENTRIES_PER_READ {
         let middle = low.midpoint(high);
@@ -108,6 +109,7 @@ fn timestamps_match(header: &Header, number: u32, entry: &Entry, timestamp: i64)
         1 => header.begin_timestamp == timestamp && entry.seconds >= 0,
         _ => entry.seconds == header.seconds_until(timestamp),
     };
+    // The file's last entry must also match the header's end time.
     is_right && (number + 1 < header.count || header.end_timestamp == timestamp)
 }
 
@@ -174,6 +176,7 @@ impl ChainCheck {
         let slots = self.file.slot_page(self.next_page)?;
         self.next_page += 1;
         *read_bytes += heads.len() as u64 * SLOT_LEN;
+        // A slot may also point to an entry that was added after the check started.
         let newer = self.header.count..self.file.header().count;
         let is_intact = heads
             .iter()

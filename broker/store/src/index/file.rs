@@ -4,6 +4,9 @@
 //! a flush, after their entries are on disk. So all entries that the header counts exist, and after a crash the slots
 //! are computed again from the entries.
 //!
+//! Entries are numbered from 1, and 0 in a slot or link means "none". The header's `count` is the number of the next
+//! entry. A `physical` offset is one in the commit log.
+//!
 //! Not here: which file a key belongs to (`table`).
 
 use std::io;
@@ -244,6 +247,7 @@ impl IndexFile {
                     .slots
                     .get_mut(self.geometry.slot_of(entry.key_hash), &*file)
                     .map_err(self.error("read"))?;
+                // Hashes and times are never negative, and each entry must link to the previous head of its slot.
                 if entry.key_hash < 0
                     || entry.seconds < 0
                     || u32::try_from(entry.previous) != Ok(*slot)
@@ -312,6 +316,7 @@ impl IndexFile {
             .slots
             .get(self.geometry.slot_of(key_hash), &*file)
             .map_err(self.error("read"))?;
+        // The slot points beyond the entries, or the file is empty.
         if number > header.count || header.count <= 1 {
             return Ok(());
         }
@@ -359,6 +364,7 @@ impl State {
         let (key_hash, physical, timestamp) = (key.hash, key.position.physical, key.timestamp);
         let header = &mut self.header;
         let slot = self.slots.get_mut(geometry.slot_of(key_hash), file)?;
+        // A slot that points beyond the entries is invalid, and counts as empty.
         let previous = if *slot > header.count { 0 } else { *slot };
         // In a file that follows another one, the time of the first entry counts from the end of the previous file, and
         // the start time is set afterwards. So this entry seems to be a little later than it is. 4.9.8 does the same.

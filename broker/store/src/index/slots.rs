@@ -94,6 +94,7 @@ impl Slots {
     pub(super) fn write_out(&mut self, file: &dyn DiskFile) -> io::Result<()> {
         let mut bytes = Vec::new();
         let mut first = 0;
+        // The extra iteration after the last page writes the final run.
         for number in 0..=self.pages.len() {
             match self
                 .pages

@@ -137,7 +137,7 @@ impl Index {
 
     /// Drops the file that should have the keys of the record at `physical`, and all later ones.
     pub(crate) fn drop_damaged(&self, physical: i64) -> Result<(), StoreError> {
-        // A file that is not full is the last one, or its header is damaged.
+        // Also drop from the first file that is not full: it is the last one, or its header is corrupt.
         self.drop_from(|header| {
             header.end_physical >= physical || header.count < self.geometry.entries
         })?;
@@ -179,6 +179,8 @@ impl Index {
             for file in self.files.read().iter().rev() {
                 let in_file = file.entries_at_end_of(next.physical)?;
                 next.number += in_file;
+                // A file has `count - 1` entries. If some belong to an earlier record, older files have no keys of this
+                // one.
                 if in_file + 1 < file.header().count {
                     break;
                 }
@@ -216,6 +218,7 @@ impl Index {
             None => self.add_file()?,
         };
         let mut next = self.next.lock();
+        // `put` returns false when the file is full.
         while !file.put(keys, &mut next)? {
             file.flush()?;
             file = self.add_file()?;

@@ -171,8 +171,9 @@ pub(crate) fn find_index_sizes(
 /// Finds the numbers of slots and entries with which header, slots and entries of a file are consistent. `None` for a
 /// file without entries.
 ///
-/// The search starts with the fewest entries. With too few, the last entry seems to lie in the unused rest of the file,
-/// which shows at once. With too many it seems to be an earlier one, and that may be another key of the same record.
+/// Tries each split of the file's length into slots and entries, fewest entries first. That order matters. With too few
+/// entries, the last entry is looked up in the zeroed rest of the file, so the guess is rejected at once. With too
+/// many, an earlier entry is read instead, which could pass if it is another key of the same record.
 fn infer_geometry(bytes: &[u8]) -> Option<(u32, u32)> {
     let head: &[u8; HEADER_LEN] = bytes.first_chunk()?;
     let after_header = (bytes.len() - HEADER_LEN) as u64;
@@ -192,6 +193,8 @@ fn infer_geometry(bytes: &[u8]) -> Option<(u32, u32)> {
         .map(|geometry| (geometry.slots, geometry.entries))
 }
 
+/// Whether the file makes sense with this geometry: its last entry matches the header, and its first entries are in log
+/// order and have plausible links and slots.
 fn is_consistent(bytes: &[u8], header: &Header, geometry: Geometry) -> bool {
     let entry = |number: u32| {
         let at = usize::try_from(geometry.entry_at(number)).ok()?;
