@@ -95,7 +95,8 @@ impl LogStore {
             .append(author, messages, outcomes, Notify::Now)
     }
 
-    /// Keeps this many bytes of the last file for [`Author::Journal`] while the disk has no room for the next file.
+    /// Keeps this many bytes of the last file for the broker's own state records ([`Author::Journal`]) while the disk
+    /// has no room for the next file.
     pub fn keep_room(&self, bytes: usize) {
         self.appender.set_journal_headroom(bytes);
     }
@@ -273,7 +274,8 @@ impl LogStore {
         if self.epochs.content().is_none() {
             // Without a checkpoint, the next start assumes that another broker used the store, and ignores the epochs.
             self.checkpoint.write()?;
-            // From now on another member may have a copy of a damaged record.
+            // The store is replicated from now on, so readers wait for the repair of a corrupt record instead of
+            // skipping it.
             self.damage.let_readers_wait();
         }
         self.epochs.update(change)
@@ -324,8 +326,8 @@ impl LogStore {
         self.epochs().ok_or(StoreError::Closed)
     }
 
-    /// Clears the persisted high watermark. Called when consumers may see everything in the queues, so that the next
-    /// startup has nothing to hide from them.
+    /// Clears the persisted high watermark (`shown`), the log offset from which messages are hidden because slaves lack
+    /// them. Called when consumers may see everything in the queues, so that the next startup hides nothing.
     ///
     /// # Errors
     /// When the file `epochs` cannot be written.
@@ -483,6 +485,7 @@ impl LogStore {
     /// # Errors
     /// If something could not be synced, or a thread has panicked. Then the `abort` file stays, and the next start recovers as after a crash.
     pub fn close(&self) -> Result<(), StoreError> {
+        // Stop the threads and answer the waiting senders even after an error, and only then return it.
         let stopped = self.stop_appends();
         let flushed = self.flush();
         self.stop_threads();

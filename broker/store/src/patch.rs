@@ -42,10 +42,13 @@ pub fn lost_journal_end(store: &Store) -> Option<Range<i64>> {
     let is_loss = |log_range: &Range<i64>| {
         report.clean || report.cut.is_some() || log_range.end <= report.end.get()
     };
+    // There are four sources of candidates. First: the record with which the journal's queue ended before recovery, if
+    // the queue is shorter now.
     let dropped_from_queue = before
         .journal_end
         .clone()
         .filter(|log_range| is_loss(log_range) && log_range.end > queue_end);
+    // Second: journal records that recovery truncated. These two sources count only if the record was flushed.
     let truncated = report
         .cut
         .iter()
@@ -54,10 +57,13 @@ pub fn lost_journal_end(store: &Store) -> Option<Range<i64>> {
     let once_on_disk = truncated
         .chain(dropped_from_queue)
         .filter(|log_range| log_range.end <= before.flushed);
-    // A damaged record keeps its entry, so the queue may end with it.
+    // A candidate must not precede the queue's last record, nor have expired. It may be that record, because a corrupt
+    // record keeps its entry.
     let is_last = |log_range: &Range<i64>| {
         log_range.end >= queue_end && log_range.start >= store.log().min_offset().get()
     };
+    // Third: corrupt ranges that contain the journal's topic name. Fourth: `before.unreadable`, a corrupt record that
+    // recovery recognised by its header.
     let damaged = store.log_store().damage().ranges();
     let damaged = damaged
         .iter()
@@ -178,6 +184,7 @@ pub fn apply_patches(
     let log_folders = LogFolders::of(config);
     let mut files = log_folders.load(shared_disk, size, &mut Vec::new())?;
     let damage = DamageList::load(shared_disk, root)?;
+    // Create the crash marker `abort`, so that the next startup recovers as after a crash.
     mark_running(disk, config)?;
     let index = Index::new(config, Arc::clone(shared_disk));
     index.load(false, Checkpoint::load(disk, root)?.index_timestamp)?;

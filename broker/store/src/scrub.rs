@@ -50,6 +50,7 @@ impl ScrubPass {
                 .min(store.dispatcher().position())
                 .get();
         let start = match saved_position(store).filter(|at| whole.contains(at)) {
+            // The log has no files, so the pass is empty.
             _ if whole.start < 0 => whole.end,
             Some(at) if is_record_start(store, at) => at,
             // The log may have been truncated and rewritten, so resume at the start of the file.
@@ -92,6 +93,7 @@ impl ScrubPass {
         checked
     }
 
+    /// Checks the next records and their queue entries, saves the position, and then looks up their keys in the index.
     fn check_records(&mut self, store: &Store, bytes: u64) -> Result<u64, StoreError> {
         let from = self.remaining.start.max(store.log().min_offset().get());
         let until = self.remaining.end.min(from.saturating_add_unsigned(bytes));
@@ -104,14 +106,16 @@ impl ScrubPass {
             },
             Vec::new(),
         );
-        let mut corrected = Ok(());
+        // An error of a queue is returned at the end, so that it does not stop the check of the log.
+        let mut queue_result = Ok(());
         self.remaining.start = check_log(store, from..until, ReadFrom::Disk, &mut |record| {
             let record = DispatchRecord::of(record, &store.reader().delay_levels);
+            // Only records that the indexer has passed are expected in the index.
             if Some(record.physical_offset) < indexed {
                 Key::collect(&record, &mut keys);
             }
-            if corrected.is_ok() {
-                corrected = entries.check(&record);
+            if queue_result.is_ok() {
+                queue_result = entries.check(&record);
             }
             Ok(())
         })?;
@@ -121,6 +125,7 @@ impl ScrubPass {
         // If the position is not saved, a restart only repeats a part of the work.
         let _ = save_position(store, next);
         if let Some(indexer) = indexer {
+            // Schedule the index files that end in the checked range. The last step takes all remaining files.
             self.chain_checks = indexer
                 .index
                 .chain_checks(&(from..next.unwrap_or(i64::MAX)));
@@ -128,7 +133,7 @@ impl ScrubPass {
                 self.rebuild_index(store, physical)?;
             }
         }
-        corrected.map(|()| checked)
+        queue_result.map(|()| checked)
     }
 
     fn check_chains(&mut self, store: &Store, bytes: u64) -> Result<u64, StoreError> {
@@ -173,6 +178,7 @@ struct Block {
 }
 
 impl EntryCheck<'_> {
+    /// Corrects the queue entry of a record if it is wrong, unless the record has expired or its topic was deleted.
     fn check(&mut self, record: &DispatchRecord<'_>) -> Result<(), StoreError> {
         let (store, offset) = (self.store, record.queue_offset.get());
         let queue = store.queues().get(record.topic, record.queue_id);
@@ -200,6 +206,8 @@ impl EntryCheck<'_> {
         {
             return Ok(());
         }
+        // The entry is wrong. Invalidate the cached block, make the queue's bounds cover the record, and rebuild the
+        // entry.
         *offsets = 0..0;
         queue.extend_to_record(offset, record)?;
         store.reader().rebuild(queue, offset).map(drop)

@@ -298,7 +298,7 @@ impl Store {
         self.dispatcher.set_listener(listener);
     }
 
-    /// Sets what computes the bloom filters of extension units.
+    /// Sets what computes the bloom filter over consumer groups that is stored with each queue entry.
     pub fn set_filter_bits(&self, bits: Option<Arc<dyn FilterBits>>) {
         self.dispatcher.set_filter_bits(bits);
     }
@@ -346,6 +346,7 @@ impl Store {
     /// Whether a topic was deleted after the record at this offset was stored.
     #[must_use]
     pub fn is_deleted(&self, topic: &str, at: PhysicalOffset) -> bool {
+        // The record is deleted if everything below `at + 1` is.
         self.queues.is_deleted(topic, at.get() + 1)
     }
 
@@ -359,13 +360,16 @@ impl Store {
         if below <= self.log().min_offset() || self.queues.is_deleted(topic, below.get()) {
             return Ok(());
         }
+        // Recompute the topic's next offsets while both dispatch and appends are blocked. If the topic has no messages,
+        // there is nothing to delete.
         let recount =
             |offsets: &mut QueueOffsets| self.recompute_next_offsets(topic, below, offsets);
         let recount = || self.log_store.with_queue_offsets(recount);
         if !self.dispatcher.skip_deleted_topic(topic, below, recount)? {
             return Ok(());
         }
-        // If a power cut removed the record but not the deletion, the topic would be there without its messages.
+        // Flush the deletion's log record first. If a power cut lost that record after the queues were deleted, the
+        // topic would exist without its messages.
         self.log_store.flush()?;
         self.queues.delete_below(topic, below.get())
     }
@@ -381,6 +385,8 @@ impl Store {
         let queues = self.queues.of_topic(topic);
         let is_used = |topic: &&str| !self.queues.of_topic(topic).is_empty();
         let mut has_messages = !queues.is_empty() || STAGING_TOPICS.iter().any(is_used);
+        // Collect the next offsets of the recreated topic: from its queues, then from the records that are not
+        // dispatched yet.
         let mut later = QueueOffsets::default();
         for queue in queues
             .iter()
@@ -420,7 +426,7 @@ impl Store {
         // The deletion may only be recorded when the old messages are on disk. Otherwise new messages could take their
         // place after a power cut.
         self.log_store.flush()?;
-        // Otherwise, messages that are still to be dispatched would create the queue again.
+        // Wait until the old messages are dispatched. Otherwise they would create the queues again.
         let last_deletion = below.iter().max().copied().unwrap_or(PhysicalOffset(0));
         self.dispatcher.wait_for(
             last_deletion.min(self.log().dispatch_limit()),
@@ -436,14 +442,14 @@ impl Store {
     fn begin_deletion(&self, topics: &[&str]) -> Result<(), StoreError> {
         self.log_store.flush()?;
         let from = self.log().flushed_offset();
-        // Otherwise a topic whose messages are not dispatched yet would have no queues.
+        // Wait for dispatch, so that every topic with messages has its queues.
         self.dispatcher
             .wait_for(from.min(self.log().dispatch_limit()), CATCH_UP_TIMEOUT);
         if !self.queues.begin_deletion(topics, from.get()) {
             return Ok(());
         }
-        // At a start, the list of queues is only valid if the checkpoint says that queues were flushed since it was
-        // created.
+        // Write the file `queues`, which records the deletion, together with a checkpoint. Recovery ignores that file
+        // unless the checkpoint shows that the queues were flushed.
         let persisted = self.checkpointer.flush_all();
         persisted.inspect_err(|_| self.queues.cancel_deletion(topics))
     }
@@ -479,6 +485,7 @@ impl Store {
             let next = self
                 .log_store
                 .next_queue_offset(queue.topic(), queue.queue_id());
+            // All dispatched messages have expired, and no newer one waits for dispatch.
             queue.physical_end() <= log_min && next == QueueOffset(queue.max_offset())
         });
         // Once their files are gone, only the list of queues has their next offsets.

@@ -20,6 +20,7 @@ use crate::io::Disk;
 use crate::recovery::scan::{Scan, ScanResult};
 use crate::recovery::tail::TornWrites;
 
+/// Whether the store takes part in replication: it has an epoch, a range of the log that one master wrote.
 pub(super) fn has_replicas(epochs: &Epochs) -> bool {
     epochs
         .content()
@@ -40,6 +41,7 @@ pub(super) fn record_lost_start(
         "the oldest files of the log are gone, but retention has not deleted them"
     );
     if !has_replicas(epochs) {
+        // The alarm is an empty quarantine file, so no log files are passed.
         let (root, empty_range) = (&config.store_path_root_dir, lost.start..lost.start);
         return quarantine(
             disk,
@@ -70,14 +72,15 @@ pub(super) fn record_findings(
     damage: &DamageList,
     epochs: &Epochs,
 ) -> Result<(), StoreError> {
-    let (end, remains) = (scanned.report.end.get(), scanned.trailing);
+    let (end, trailing) = (scanned.report.end.get(), scanned.trailing);
     let has_replicas = has_replicas(epochs);
     let lost_end = lost_end(scan, scanned, damage);
-    let truncates_intact_records = remains.is_torn_tail && remains.records_end.is_some();
+    let truncates_intact_records = trailing.is_torn_tail && trailing.records_end.is_some();
     let unrecoverable = lost_end.as_ref().filter(|_| !has_replicas);
     if let Some(lost) = unrecoverable {
         refuse_unreadable_end(scan, lost)?;
     }
+    // Record in the replication state that this log may lack acknowledged messages.
     if (truncates_intact_records || unrecoverable.is_some())
         && epochs.content().is_some_and(|content| content.intact)
     {
@@ -90,16 +93,18 @@ pub(super) fn record_findings(
             disk,
             root,
             &scan.files,
-            end..remains.records_end.unwrap_or(end),
+            end..trailing.records_end.unwrap_or(end),
             kind,
         )
     };
+    // A `Stranded` copy raises the alarm. With `ZerosFrom`, the records of a torn tail may have been flushed and
+    // acknowledged.
     if unrecoverable.is_some()
         || truncates_intact_records && matches!(scan.tail.torn, TornWrites::ZerosFrom(_))
     {
         let copy = copy_as(QuarantineKind::Stranded)?;
         tracing::error!(end, copy = %copy.display(), "the log is shorter than it was");
-    } else if remains.records_end.is_some() {
+    } else if trailing.records_end.is_some() {
         match copy_as(QuarantineKind::Plain) {
             Ok(copy) => {
                 tracing::warn!(end, copy = %copy.display(), "the records behind the end of the log are put aside")
@@ -130,9 +135,11 @@ fn lost_end(scan: &Scan<'_>, scanned: &ScanResult, damage: &DamageList) -> Optio
     // Nothing is known if RocketMQ wrote the checkpoint: it moves the end of a log back without erasing the later
     // records.
     scan.checkpoint.flushed_offset?;
-    let remains = scanned.trailing;
-    let seen_end = remains.records_end.filter(|_| !remains.is_torn_tail);
+    let trailing = scanned.trailing;
+    let seen_end = trailing.records_end.filter(|_| !trailing.is_torn_tail);
     let listed_end = damage.undecided().last().map(|part| part.log_range().end);
+    // The log reached at least the largest of: the offset below which the crash can have lost nothing, the end of the
+    // records found after the recovered end, and the end of the last range that awaits repair.
     let former_end = scan
         .tail
         .safe_offset

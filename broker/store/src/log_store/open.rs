@@ -95,6 +95,7 @@ fn recover(
         disk.create_private_folder(folder)
             .map_err(|error| StoreError::io(folder, "create folder", error))?;
     }
+    // Read what the last run has left.
     let last_run = LastRun::read(disk, config);
     let clean = last_run.stop == StopKind::Clean;
     let checkpoint_file = CheckpointFile::read(disk, root)?;
@@ -105,6 +106,7 @@ fn recover(
     let mut extended = Vec::new();
     let mut files = folders.load(shared_disk, size, &mut extended)?;
 
+    // A slave may have scheduled a truncation (`cut`) to match its master. If nothing would remain, empty the store.
     let truncate_at = epochs.content().and_then(|content| content.cut);
     if let Some(truncate_at) = truncate_at
         && files
@@ -120,6 +122,7 @@ fn recover(
     if let Some(at) = truncate_at {
         derived.will_cut(at);
     }
+    // Load queues and index, and check whether log files are missing.
     derived.load(clean, &checkpoint)?;
     let queues_end = derived.largest_end().get();
     let lost_start = files
@@ -140,9 +143,9 @@ fn recover(
         // A RocketMQ broker has used the store since, and may have written other records over the corrupt ranges.
         damage.remove(&(0..i64::MAX));
     }
-    // A rewritten queue entry may point to another unit of `consumequeue_ext`. Until the next flush, a crash could leave the old
-    // entry with the new unit or the reverse. So the checkpoint is lowered first: after a crash the next start writes
-    // these entries again.
+    // Before the scan rewrites queue entries, lower the checkpoint to that offset, so that they are written once more
+    // after a crash. Otherwise a crash could leave an old entry with new filter data in `consumequeue_ext`, or the
+    // reverse.
     let before_rewind = |from| checkpoint.lower_dispatched_offset(disk, root, from);
     let scan = Scan {
         config,
@@ -158,10 +161,12 @@ fn recover(
     let mut scanned = scan_log(&scan, &epochs, derived, progress)?;
     scanned.report.extended = extended;
 
+    // Persist what is corrupt or lost before truncation erases the evidence.
     record_findings(disk, &scan, &scanned, &damage, &epochs)?;
 
     let end = scanned.report.end.get();
     let (files, current) = truncate_files(disk, &files, end, &mut scanned.report)?;
+    // The scan has seen only a part of the log, so complete the next queue offsets from the queues.
     derived.next_offsets(&mut |topic, queue_id, next| {
         scanned.queues.raise(topic, queue_id, next.get())
     });
@@ -207,8 +212,8 @@ fn scan_log(
     progress: &mut dyn FnMut(RecoveryProgress),
 ) -> Result<ScanResult, StoreError> {
     let mut scanned = scan.run(derived, progress)?;
-    // The broker set may continue without a topic deletion whose record this log has lost. If replication brings the
-    // record back, it deletes the topic again.
+    // If the log has lost the record that deleted a topic, undo the deletion: the broker set may continue without it.
+    // If replication brings the record back, it deletes the topic again.
     if has_replicas(epochs) && derived.undo_deletions(scanned.report.end, &scan.checkpoint)? {
         tracing::warn!("the log has lost the deletion of a topic: rebuilding the topic's queues");
         scanned = scan.run_all(scanned.report.durable.get(), derived, progress)?;
@@ -245,6 +250,7 @@ fn start(
     } = recovered;
     let end = scanned.report.end.get();
     let last_stored = match scanned.last_store_timestamp {
+        // The scan found no record, so use the checkpoint's store time.
         0 => before.physic_timestamp,
         stored => stored,
     };
@@ -286,6 +292,8 @@ fn start(
         scanned.queues,
     );
     mark_running(&*disk, config)?;
+    // Update the replication state, if there is one. A slave without a truncation only records the high watermark,
+    // which is the one update that tolerates a full disk.
     let epochs_before_start = epochs.content();
     let is_slave_without_truncation =
         |before: &EpochsContent| config.role == StoreRole::Slave && before.cut.is_none();
@@ -383,6 +391,7 @@ fn truncate_files(
     end: i64,
     report: &mut RecoveryReport,
 ) -> Result<(Vec<Arc<LogFile>>, Option<WritableFile>), StoreError> {
+    // Keep the files that start before `end`. An empty log (`end` is 0) keeps its file at offset 0.
     let (kept, beyond_end): (Vec<_>, Vec<_>) = files
         .iter()
         .cloned()

@@ -74,6 +74,7 @@ impl LogStore {
         kind: QuarantineKind,
     ) -> Result<Option<PathBuf>, StoreError> {
         let (start, end) = (self.log().min_offset(), self.log().max_offset());
+        // Nothing follows `point`, or the log has no files (its start is -1).
         if point >= end || start.get() < 0 {
             return Ok(None);
         }
@@ -84,6 +85,7 @@ impl LogStore {
         let files = Arc::new(self.log().files_in(range.start, range.end));
         let copy = quarantine(&*self.disk, &self.root, &files, range, kind)?;
         self.update_epochs(|content| {
+            // Forget the epochs (the log ranges of successive masters) that begin in the discarded part.
             content.end_at(point);
             content.cut = Some(point);
         })?;

@@ -68,12 +68,15 @@ pub(crate) struct Scan<'a> {
     pub(crate) config: &'a StoreConfig,
     pub(crate) files: Arc<Vec<Arc<LogFile>>>,
     pub(crate) checkpoint: CheckpointContent,
+    /// Whether the last shutdown was clean.
     pub(crate) clean: bool,
+    /// Decides which corruption is a torn tail.
     pub(crate) tail: TailRule,
     pub(crate) delay_levels: &'a DelayLevels,
     /// Damage that was found by earlier scans.
     pub(crate) known_damage: Vec<DamagedPart>,
-    /// The log ends here at the latest, even if valid records follow.
+    /// The log ends here at the latest, even if valid records follow. `i64::MAX`, unless a slave truncates its log to
+    /// match its master's.
     pub(crate) max_end: i64,
     /// Called before queue entries are written again for records from an offset on.
     pub(crate) before_rewind: &'a dyn Fn(i64) -> Result<(), StoreError>,
@@ -107,7 +110,7 @@ impl Scan<'_> {
             None => {
                 tracing::warn!("consume queues lack records of the log: all of them are rebuilt");
                 self.scan_once(min, durable, derived, progress, started)?
-                    .map_or_else(|| unreachable_pass(self), Ok)
+                    .map_or_else(|| full_scan_error(self), Ok)
             }
         }
     }
@@ -121,7 +124,7 @@ impl Scan<'_> {
     ) -> Result<ScanResult, StoreError> {
         let min = self.files.first().map_or(0, |file| file.base);
         self.scan_once(min, durable, derived, progress, Instant::now())?
-            .map_or_else(|| unreachable_pass(self), Ok)
+            .map_or_else(|| full_scan_error(self), Ok)
     }
 
     /// Whether queues end before the records in `seen`. This happens if an entry was dropped because it pointed beyond
@@ -145,8 +148,10 @@ impl Scan<'_> {
     ) -> Result<Option<ScanResult>, StoreError> {
         let first_file = self.first_file(needed);
         let start = self
-            .recheck_from(needed, first_file, derived)
+            .start_near_checkpoint(needed, first_file, derived)
             .unwrap_or(first_file);
+        // After a crash, the entries of all scanned records are written again, because they may not have reached the
+        // disk.
         let dispatch_from = if self.clean {
             needed
         } else {
@@ -182,6 +187,8 @@ impl Scan<'_> {
         let Some(reason) = pass.walk(start, progress, started)? else {
             return Ok(None);
         };
+        // No intact record follows the remaining suspects, so the log ends at the first of them. Then find out what
+        // truncation (`Cut`) will discard.
         let end = pass
             .suspects
             .first()
@@ -230,7 +237,12 @@ impl Scan<'_> {
 
     /// A later starting point than `first_file`: the offset of a record before which log and queues are complete and on
     /// disk.
-    fn recheck_from(&self, needed: i64, first_file: i64, derived: &dyn Derived) -> Option<i64> {
+    fn start_near_checkpoint(
+        &self,
+        needed: i64,
+        first_file: i64,
+        derived: &dyn Derived,
+    ) -> Option<i64> {
         let on_disk = self
             .checkpoint
             .flushed_offset?
@@ -246,7 +258,8 @@ impl Scan<'_> {
         self.store_timestamp_at(at).map(|_| at)
     }
 
-    /// Offset of the first file that the scan may need.
+    /// Log offset of the first file that the scan may need. This is the earliest of: the last `LAST_FILES` used files,
+    /// the file with `needed` or with the truncation point, and, after a crash, the file that the checkpoint points to.
     fn first_file(&self, needed: i64) -> i64 {
         // Files that were created in advance and are still empty do not count.
         let used = |file: &Arc<LogFile>| self.store_timestamp_at(file.base).is_some();
@@ -367,8 +380,8 @@ impl Scan<'_> {
     }
 }
 
-/// A scan from the start of the log cannot lack earlier records.
-fn unreachable_pass(scan: &Scan<'_>) -> Result<ScanResult, StoreError> {
+/// The error for an impossible result: a scan from the start of the log has reported that earlier records are missing.
+fn full_scan_error(scan: &Scan<'_>) -> Result<ScanResult, StoreError> {
     let path = scan
         .files
         .first()
@@ -445,7 +458,10 @@ impl Pass<'_, '_> {
                     elapsed: started.elapsed(),
                 });
             }
+            // At corruption, the log ends if it is a torn tail, or if `resync` or `skip_corrupt_record` finds no later
+            // record at which to continue.
             match self.read_next()? {
+                // The scanner has not moved, so no file contains this offset.
                 ReadOutcome::Continue if self.scanner.position() == at => {
                     let missing =
                         Suspect::without_record(at, at, "a file of the log is missing".into());
@@ -505,12 +521,14 @@ impl Pass<'_, '_> {
                         at, end, reason,
                     )));
                 }
+                // The record is intact. Before `dispatch_from`, it must already have its queue entry.
                 self.derived.see(&record)?;
                 let deleted = self.derived.is_deleted(&record);
                 let dispatch = at >= self.dispatch_from;
                 if !dispatch && !deleted && is_missing_in_queues(&self.known, &record) {
                     return Ok(ReadOutcome::MissingInQueues);
                 }
+                // An intact record follows the suspects, so they are holes and not the end of the log.
                 confirm_holes(
                     &mut self.suspects,
                     &mut self.damaged,
@@ -541,6 +559,7 @@ impl Pass<'_, '_> {
                 Ok(ReadOutcome::Suspect(suspect))
             }
             Step::Nothing { reason, size } => {
+                // The header is invalid. If the record's end can still be determined, the record becomes a suspect.
                 let stated_end = size.map(|size| at + size as i64);
                 Ok(match self.end_despite_damaged_head(at)?.or(stated_end) {
                     Some(end) => ReadOutcome::Suspect(Suspect::without_record(at, end, reason)),

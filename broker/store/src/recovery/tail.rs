@@ -48,6 +48,8 @@ impl TailRule {
             return Self::UNKNOWN;
         };
         let queued = flushed.max(queues_end);
+        // `None`: standalone. `Some(false)`: a replica that may have lost unflushed pages. `Some(true)`: one that has
+        // not.
         let is_intact_replica = epochs.map(|epochs| epochs.intact);
         match (run.stop, is_intact_replica) {
             (StopKind::Clean, _) => tail(flushed, TornWrites::LastWrite),

@@ -49,6 +49,7 @@ pub fn find_damage(store: &Store, range: Range<i64>) -> Result<(), StoreError> {
     let near = range.start - LONGEST_RECORD as i64;
     if near > file_start {
         let mut search = RecordSearch::new(&Arc::new(log.files_in(near, range.end)));
+        // Quick check: an unbroken run of records leads from before the range to its end, within one file.
         if let Some(first) = search.next_record(near..range.start + 1, |_| true)?
             && range.end <= file_start + log.file_size()
             && search.find_chain_break(first.start..range.end)?.is_none()
@@ -67,6 +68,8 @@ pub fn find_damage(store: &Store, range: Range<i64>) -> Result<(), StoreError> {
 /// # Errors
 /// When a queue cannot be read.
 pub fn check_reports(store: &Store) -> Result<(), StoreError> {
+    // The offsets ascend. Scan up to each from a known record boundary: the start of its file, or the end of the
+    // previous scan.
     let mut checked = 0;
     for at in store.log_store().damage().take_reports() {
         let from = checked.max(at - at % store.log().file_size());
@@ -99,6 +102,8 @@ pub fn repair(store: &Store, part: &DamagedPart, patch: &Patch) -> Result<(), St
     let files = store.log().files_in(log_range.start, log_range.end);
     patch.write_to(&files)?;
     store.reader().invalidate_block_cache();
+    // A `Waiting` part was found while the store was open, so its queue entries exist. Verify the copy on disk,
+    // bypassing the page cache, and remove the range from the list.
     if part.state == DamageState::Waiting {
         let mut search = RecordSearch::new(&for_reading(&files, ReadFrom::Disk));
         if search.find_chain_break(log_range.clone())?.is_some() {
@@ -128,6 +133,8 @@ pub fn give_up(store: &Store, part: &DamagedPart) -> Result<(), StoreError> {
         log_range.start,
         log_range.end
     );
+    // A `Skipped` part is tried again after a restart, whereas `GivenUp` is final. For a lost end of the log, only an
+    // alarm file remains.
     match part.state {
         DamageState::Waiting | DamageState::Skipped => damage.set_state(part, DamageState::Skipped),
         DamageState::Unrepaired | DamageState::GivenUp => {

@@ -25,9 +25,11 @@ impl DoubtfulEnd {
         let report = log_store.report();
         let epochs = log_store.epochs_before_start.as_ref()?;
         let at = report.end.get();
+        // The epoch that contains the first byte after the end; 0 if there is none.
         let epoch = epochs.last_epoch(report.end.plus(1));
         let damage = log_store.damage();
         let lacks_messages = !epochs.intact || damage.lost_end().is_some();
+        // `report.cut` is set if recovery has truncated data, and `epochs.cut` if replication requested a truncation.
         let may_have_lost_records = match &report.cut {
             // A truncation that replication has requested is not a sign of an incomplete write.
             Some(_) => epochs.cut.is_none(),

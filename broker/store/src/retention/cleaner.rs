@@ -340,6 +340,7 @@ impl Cleaner {
     pub fn round(&self) -> CleanReport {
         let verdict = self.check_disks();
         let mut report = CleanReport::default();
+        // `verdict.space`: a disk is full enough that expired files are deleted at any hour.
         if verdict.space || self.is_deletion_hour() || self.take_manual_round() {
             report.log_files = self.delete_log_files(self.files_above_limit());
         }
@@ -376,6 +377,8 @@ impl Cleaner {
             }
             let second_file_start = self.log.next_file_start(self.log.min_offset());
             if second_file_start.get() > self.kept_from.load(Ordering::Acquire) {
+                // `keep_from` protects the oldest file. Record how far this round would otherwise have deleted. The
+                // last file is never deleted anyway, so it does not count as held back.
                 let is_last = second_file_start > self.log.max_offset();
                 self.is_held_back.store(!is_last, Ordering::Release);
                 let mut deletable_below = self.log.min_offset();
@@ -414,6 +417,7 @@ impl Cleaner {
         deleted
     }
 
+    /// Whether the file that starts at this log offset is older than the retention time. False if its age is unknown.
     fn is_expired(&self, file: PhysicalOffset) -> bool {
         // A file with a negative age was written under a wrong clock. It is at least as old as the next file, so use
         // that age.

@@ -55,6 +55,8 @@ impl IndexCheck {
         self.counts
     }
 
+    /// Reads the next entry into `next`. At the end of a file, reports its inconsistencies and continues with the next
+    /// file.
     fn advance(&mut self, findings: &mut Findings) -> Result<(), StoreError> {
         let Some(sizes) = self.sizes else {
             return Ok(());
@@ -79,12 +81,13 @@ impl IndexCheck {
                 (self.current, self.next) = (None, None);
                 return Ok(());
             };
+            // The header of an index file has 40 bytes.
             let head = read_at(&path, 0, 40)?;
             self.current = Some(IndexEntries::new(path, &head, sizes));
         }
     }
 
-    /// Called if the next entry does not belong to any record of the log.
+    /// Skips the next entry, which belongs to no record of the log. Reports it, unless its record has expired.
     fn skip_dangling_entry(&mut self, findings: &mut Findings) -> Result<(), StoreError> {
         if let (Some(entry), Some(current)) = (&self.next, &self.current)
             && entry.physical >= self.log_min
@@ -128,6 +131,7 @@ impl IndexCheck {
                 None => self.skip_dangling_entry(findings)?,
             }
         }
+        // The remaining keys have no entry. After the end of the index, that only means that indexing lags behind.
         if self.next.is_none() {
             self.counts.behind += expected.len() as u64;
         } else if self.has_started {

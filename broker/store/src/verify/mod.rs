@@ -197,6 +197,8 @@ impl StoreReader {
         self.check(progress, &mut |_| {})
     }
 
+    /// Runs the recovery scan with a `Verifier`, which compares queues and index with each record, and collects the
+    /// findings.
     fn check(
         &self,
         progress: &mut dyn FnMut(RecoveryProgress),
@@ -215,7 +217,8 @@ impl StoreReader {
             findings: Findings::new(self.max_findings),
             stopped: false,
         };
-        // A crash cannot explain a checkpoint that points into a missing file.
+        // After a crash, recovery rewrites queues and index from the checkpoint on, so findings there are harmless.
+        // That does not hold if the checkpoint points into a missing file, which no crash explains.
         let files_end = self.layout.log.last().map_or(0, |file| file.end());
         let has_all_files = self
             .checkpoint
@@ -264,6 +267,8 @@ impl StoreReader {
             self.checkpoint.dispatched_offset,
         );
         let list = std::fs::read(self.root.join("queues"));
+        // mini-MQ writes both offsets, and lists its deletions in the file `queues`. RocketMQ does neither, but leaves
+        // an empty folder for a deleted topic.
         match (flushed.and(dispatched), list) {
             (Some(_), Ok(list)) => {
                 let mut on_disk = QueueNames::new();
@@ -299,6 +304,8 @@ impl StoreReader {
             clean: self.clean,
             delay_levels: &self.delay_levels,
             max_end: i64::MAX,
+            // Without a flushed offset, RocketMQ has used the store last, so the list of corrupt ranges may be
+            // outdated.
             known_damage: match self.checkpoint.flushed_offset {
                 Some(_) => {
                     let bytes = std::fs::read(self.root.join(DAMAGED)).unwrap_or_default();
@@ -390,6 +397,7 @@ impl Derived for Verifier<'_> {
             return Ok(());
         };
         if visit(record).is_break() {
+            // Only an error can end the scan. `for_each_record` ignores this one, because `stopped` is set.
             self.stopped = true;
             return Err(StoreError::io(
                 "",

@@ -18,7 +18,8 @@ use crate::recovery::RecordPlace;
 
 /// Number of entries read at a time.
 const ENTRIES_PER_READ: i64 = 256;
-/// Length of an extension unit up to its bit map: length, tags code, store time.
+/// Length of an extension unit (an entry's optional filter data) up to its bit map: length (2 bytes), tags code (8),
+/// store time (8).
 const UNIT_HEAD: usize = 18;
 
 #[derive(Debug)]
@@ -163,10 +164,12 @@ impl QueueCheck {
             self.counts.superseded += 1;
             return Ok(());
         }
+        // The queue offsets have gone back, so the topic was recreated. That explains the entries in `newer`.
         if number < queue.next {
             self.counts.superseded += std::mem::take(&mut queue.newer_total);
             queue.newer.clear();
         }
+        // The log had no records for the numbers that this record skips.
         for skipped in queue.next..number.min(queue.end) {
             let entry = queue.entry(skipped)?;
             // An entry that refers to a later record may belong to a newer message with the same number.
@@ -188,6 +191,7 @@ impl QueueCheck {
         };
         match queue.entry(number)? {
             Some(entry) if entry.is_filler() && record.damaged => self.counts.matched += 1,
+            // The record was not dispatched to its queue yet.
             None if number >= queue.end => self.counts.behind += 1,
             Some(entry) if is_message(&entry) => {
                 if entry.physical_offset > at {
@@ -248,6 +252,7 @@ impl QueueCheck {
                         to,
                     });
                 }
+                // No restart of the offsets has explained the entries in `newer`, so they are wrong.
                 let unlisted = queue.newer_total - queue.newer.len() as u64;
                 findings.total += unlisted;
                 for (number, entry, expected) in queue.newer.drain(..) {

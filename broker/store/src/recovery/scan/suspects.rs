@@ -53,6 +53,7 @@ impl Pass<'_, '_> {
     pub(super) fn end_despite_damaged_head(&mut self, at: i64) -> Result<Option<i64>, StoreError> {
         let size = read_i32(self.scanner.peek(at, BLANK_LEN)?, TOTAL_SIZE_AT).unwrap_or(0);
         let magic = read_i32(self.scanner.peek(at, BLANK_LEN)?, MAGIC_AT);
+        // Assume that the record ends with the next checksum property, and test whether it is intact with that size.
         if matches!(magic, Some(MAGIC_V1 | MAGIC_V2))
             && let Some(end) = self.end_of_next_checksum(at)?
         {
@@ -79,6 +80,7 @@ impl Pass<'_, '_> {
         Ok(is_torn)
     }
 
+    /// Whether the corrupt range is all zeros within one of the disk sectors that it touches, as after a lost write.
     fn has_sector_of_zeros(&mut self, damage: &Suspect) -> Result<bool, StoreError> {
         let file_size = self.scan.config.mapped_file_size_commit_log as i64;
         let mut at = damage.range.from.get();
@@ -86,7 +88,8 @@ impl Pass<'_, '_> {
         let to = damage.range.to.get().max(at + MIN_RECORD_LEN as i64);
         while at < to.min(base + file_size) {
             let len = SECTOR - (at - base) as usize % SECTOR;
-            // A record begins with its size, whose first bytes are zero even if they were written.
+            // Ignore a piece that has only the first bytes of a valid size field: those may be zero even if they were
+            // written.
             let is_in_valid_size_field = len < size_of::<i32>() && !damage.bytes.is_empty();
             if !is_in_valid_size_field && self.scanner.peek(at, len)?.iter().all(|byte| *byte == 0)
             {
@@ -156,9 +159,11 @@ impl Pass<'_, '_> {
     /// After damage, moves the scanner to the next whole record. Returns false if the log ends here.
     pub(super) fn resync(&mut self, mut damage: Suspect) -> Result<bool, StoreError> {
         let at = damage.range.from.get();
+        // Corruption beyond the part that is known to have been on disk ends the log.
         if at >= self.durable {
             return Ok(false);
         }
+        // Ignore stale records, which an earlier truncation has left behind.
         let (queues, last_stored) = (&self.queues, self.last_store_timestamp);
         let is_current = |record: &RecordRef<'_>| !is_stale(record, queues, last_stored);
         let queued_in = |range| self.derived.record_starts(range);
@@ -177,7 +182,7 @@ impl Pass<'_, '_> {
     /// The end of the last completely written record at or after the corruption at `from`. Bytes in a message body that
     /// only look like a record may count: the result only decides on a quarantine copy or an alarm.
     pub(super) fn end_of_complete_records(&mut self, from: i64) -> Result<Option<i64>, StoreError> {
-        // `maxMessageSize` may have been higher when the records were written.
+        // Allow for the longest possible record, because `maxMessageSize` may have been higher when it was written.
         let max_gap = TRAILING_SEARCH_BYTES + LONGEST_RECORD as i64;
         let (queues, last_stored) = (&self.queues, self.last_store_timestamp);
         let is_current = |record: &RecordRef<'_>| !is_stale(record, queues, last_stored);
@@ -188,6 +193,7 @@ impl Pass<'_, '_> {
         if end.is_some() || self.found_torn_tail {
             return Ok(end);
         }
+        // No intact record follows, but the corrupt record itself may have been written completely.
         match self
             .suspects
             .first()
