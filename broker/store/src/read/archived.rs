@@ -183,9 +183,11 @@ impl<'a> TieredQueue<'a> {
         };
         let local = self.local();
         let first_ms = self.local_time(local.start)?;
+        // The archive is not needed if the time is after the first local message, or if it has no older messages.
         if first_ms.is_some_and(|first_ms| first_ms < time_ms || local.start <= archived.start) {
             return Ok(None);
         }
+        // The first local message is at or after the time, so it bounds the result. Without one, the queue's end does.
         let end = if first_ms.is_some() {
             local.start
         } else {
@@ -215,11 +217,12 @@ impl<'a> TieredQueue<'a> {
     /// The offset of the message whose store time is nearest to `time_ms`, in either tier.
     pub(super) fn nearest(self, time_ms: i64) -> Result<i64, StoreError> {
         // Search the log first: what retention deletes during that search is then found in the archive.
-        let local = self.nearest_local(time_ms)?;
+        let local_nearest = self.nearest_local(time_ms)?;
+        // The result is `later` or its predecessor. Even for a local result, the predecessor may be in the archive.
         let later = match self.archived_since(time_ms)? {
             Some(offset) => offset,
-            None if self.needs_archive(local - 1) => local,
-            None => return Ok(local),
+            None if self.needs_archive(local_nearest - 1) => local_nearest,
+            None => return Ok(local_nearest),
         };
         if later <= self.min_offset(self.local().start) {
             return Ok(later);
@@ -246,8 +249,8 @@ impl<'a> TieredQueue<'a> {
         let offset = request.offset.get();
         let local = self.local();
         let start = self.min_offset(local.start);
-        // If the archive returns neither a message nor an error, the consumer skips a gap. The status `OffsetTooSmall`
-        // would make it drop what it has fetched.
+        // Prepare the answer for an offset that neither tier has: `NoMatchedMessage`, with a next offset after the gap.
+        // The status `OffsetTooSmall` would make the consumer drop what it has fetched.
         let after_gap = if offset < start {
             start
         } else {
@@ -263,8 +266,8 @@ impl<'a> TieredQueue<'a> {
             behind_bytes: 0,
             suggest_pulling_from_slave: false,
         };
-        // Not `archive_containing`: if the topic's low watermark has risen since `start` was read, that must not look
-        // like a gap up to the local part.
+        // Compare with `start` as read above, not with the archive's current start. If old messages were hidden in
+        // between, the consumer would otherwise skip the whole archive as a gap.
         let has_more = offset >= start
             && self
                 .archived()

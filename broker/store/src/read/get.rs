@@ -109,6 +109,7 @@ impl MessageFilter for NoFilter {
 }
 
 thread_local! {
+    /// A reusable buffer for the encoded queue entries of a pull.
     static ENTRIES: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
 }
 
@@ -142,6 +143,8 @@ impl Reader {
         result.inspect_err(|_| out.truncate(before))
     }
 
+    /// Checks the offset against the bounds of the queue in both tiers, reads entries into `scratch`, and collects
+    /// their records. `tiers.get` serves the pull from the archive instead.
     fn get_from(
         &self,
         queue: Option<&ConsumeQueue>,
@@ -180,17 +183,18 @@ impl Reader {
             // The queue has got its first message during this call.
             return Ok(self.empty_result(request, range, GetStatus::OffsetOverflowOne, offset));
         };
-        let scanned = match filter.matches_all() {
+        let entries_to_read = match filter.matches_all() {
             // The entry after the last message tells how far the consumer is behind.
             true => request.max_count.max(1).saturating_add(1),
             false => MAX_SCANNED.max(request.max_count),
         };
-        queue.read(offset, scanned, scratch, blocking)?;
+        queue.read(offset, entries_to_read, scratch, blocking)?;
         if scratch.is_empty() {
             if tiers.archive_containing(offset).is_some() {
                 return tiers.get(request, filter, blocking, out);
             }
-            // A missing file is rebuilt like a zeroed entry.
+            // The queue's file is missing. Pass one zeroed entry to the scan, which treats it as corrupt and rebuilds
+            // it.
             scratch.resize(ENTRY_LEN, 0);
         }
         let mut scan = Scan {
@@ -238,7 +242,8 @@ impl Reader {
         })
     }
 
-    /// The result if no entry was read.
+    /// The result if no entry was read. `next` is the corrected offset for the consumer. By default a slave leaves the
+    /// offset unchanged, because it may only lag behind its master.
     fn empty_result(
         &self,
         request: &GetRequest<'_>,
@@ -281,6 +286,7 @@ struct Scan<'a> {
     high_watermark: i64,
     max_count: usize,
     max_bytes: usize,
+    /// The bytes of the log that were read last. Later records are sliced from them if possible.
     span: Span,
     /// How often `span` has moved to another part of the log.
     spans: usize,
@@ -337,6 +343,7 @@ impl Scan<'_> {
         filter: &mut dyn MessageFilter,
         out: &mut Vec<Bytes>,
     ) -> Result<Outcome, ReadError> {
+        // The entry is unwritten, is filler (a placeholder without a message), or points beyond the log.
         if entry.physical_end().is_none_or(|end| end > self.log_max) {
             return Ok(Outcome::NoRecord);
         }
@@ -348,8 +355,8 @@ impl Scan<'_> {
             return Ok(Outcome::Stop);
         }
         if !self.passes_filter(entry, filter)? {
-            // Disk blocks are not aligned with entries. If the next entry is zeroed, this entry's tags code may be
-            // partly zeroed too.
+            // Distrust the rejection if the next entry is zeroed. Disk blocks are not aligned with entries, so this
+            // entry's tags code may be partly zeroed too.
             return Ok(match entries(rest).next() {
                 Some(next) if !next.is_written() => Outcome::NoRecord,
                 _ => Outcome::Done,
@@ -400,6 +407,7 @@ impl Scan<'_> {
             return Ok(Outcome::Stop);
         }
         if !entry.is_filler() {
+            // This fails while another broker may still supply the record, so that the consumer does not skip it.
             self.reader.report_missing_record(entry.physical_offset)?;
             self.is_removing |= entry.physical_offset < self.reader.log.min_offset().get();
         }
@@ -464,6 +472,8 @@ impl Scan<'_> {
         entry: &QueueEntry,
         filter: &mut dyn MessageFilter,
     ) -> Result<bool, ReadError> {
+        // The tags field holds either the hash itself, or the address of an extension unit with the hash and a bloom
+        // filter.
         if !crate::consume_queue::ext::is_address(entry.tags_code) {
             return Ok(filter.matches_entry(Some(entry.tags_code), None));
         }

@@ -158,7 +158,8 @@ impl Reader {
         let Some(queue) = self.queues.get(topic, queue_id) else {
             return false;
         };
-        // Most consumers are near the end, and their pulls must not read the entry twice.
+        // Check the offset before reading the entry: most consumers are near the end, and should not pay for an extra
+        // read.
         (queue.min_offset()..queue.max_offset() - FAR_BEHIND_MESSAGES).contains(&offset.get())
             && queue
                 .read(offset.get(), 1, &mut entry, Blocking::Refused)

@@ -10,7 +10,7 @@ use super::Reader;
 use crate::consume_queue::{Blocking, ReadError};
 use crate::error::StoreError;
 
-/// If only deleted records were found, the search continues further back in time, up to this many times in all.
+/// If none of the records that the index returns can be read, the query is repeated, up to this many times in all.
 const MAX_ROUNDS: usize = 3;
 
 /// Result of a query.

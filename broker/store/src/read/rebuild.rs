@@ -65,7 +65,7 @@ fn topic_of(record: &[u8]) -> Option<&[u8]> {
     }
 }
 
-/// The entry of a record, without an extension unit.
+/// The entry of a record, with the plain tags code instead of the address of an extension unit (optional filter data).
 fn entry_of(record: &DispatchRecord<'_>) -> QueueEntry {
     QueueEntry {
         physical_offset: record.physical_offset.get(),
@@ -98,7 +98,9 @@ pub(crate) fn entry_matches_record(
 
 /// An entry that agrees with its record.
 struct Anchor {
+    /// The entry's queue offset.
     offset: i64,
+    /// The record's log offset.
     physical: i64,
 }
 
@@ -237,6 +239,7 @@ impl Reader {
     /// The intact record that an entry points to. A read error gives `None`; the scan of the log then lists the range
     /// as corrupt.
     fn intact_record_of(&self, entry: &QueueEntry) -> Option<Bytes> {
+        // Filler and unwritten entries point to no record.
         entry.physical_end()?;
         self.record_at(entry.physical_offset, Blocking::Allowed)
             .ok()?
@@ -269,6 +272,7 @@ impl Reader {
         queue: &ConsumeQueue,
         offset: i64,
     ) -> Result<QueueEntry, StoreError> {
+        // If the queue is reset or truncated meanwhile, its generation changes, and the corrections are not written.
         let generation = queue.generation();
         let retained = queue.stored_min()..queue.max_offset();
         if !retained.contains(&offset) {
@@ -279,6 +283,7 @@ impl Reader {
                 io::Error::other("damaged entries are being rebuilt from the log. Try again");
             return Err(StoreError::io(queue.topic(), "read the queue", reason));
         };
+        // If the entry still leads to its record, correct it from that record, without a scan.
         if let Some(entry) = queue.entry(offset)?
             && let Some(record) = self.intact_record_of(&entry)
             && let Some(corrected) = self.entry_by_record(queue, offset, &entry, &record)?
@@ -286,6 +291,7 @@ impl Reader {
             self.write_corrections(queue, generation, offset, &[entry], &[corrected])?;
             return Ok(corrected);
         }
+        // Otherwise scan the log between the anchors on both sides.
         let file_start = offset - offset % queue.entries_per_file();
         let file_end = retained.end.min(file_start + queue.entries_per_file());
         let before = self.last_anchor(queue, retained.start..offset)?;
@@ -304,13 +310,15 @@ impl Reader {
                 self.is_known_absent(queue, number, entry)
                     || self.anchor(queue, number, entry).is_some()
             };
-            // No filler while a repair is pending: it would hide a record that the repair brings back.
+            // Use the entry from the scan, else keep an acceptable stored one, else write filler. But write no filler
+            // while a repair is pending: it would hide a record that the repair brings back.
             let known = found
                 .or_else(|| is_kept().then_some(*entry))
                 .or(pending_repair.is_none().then_some(QueueEntry::FILLER));
             *entry = known.unwrap_or(*entry);
             if number == offset {
                 result = match (known, pending_repair) {
+                    // The requested entry is still unknown. `report` fails if the reader has to wait for the repair.
                     (None, Some(at)) => self.damage.report(at).map(|()| QueueEntry::FILLER),
                     _ => Ok(*entry),
                 };
@@ -333,6 +341,7 @@ impl Reader {
         )
     }
 
+    /// The entry as an anchor, if it leads to its intact record and needs no correction.
     fn anchor(&self, queue: &ConsumeQueue, offset: i64, entry: &QueueEntry) -> Option<Anchor> {
         let (physical, record) = (entry.physical_offset, self.intact_record_of(entry)?);
         let corrected = self.entry_by_record(queue, offset, entry, &record).ok()??;
@@ -404,8 +413,8 @@ impl Reader {
                             .is_deleted(record.topic, record.physical_offset.get() + 1)
                     {
                         last_offset = record.queue_offset.get();
-                        // RocketMQ records no topic deletions: the only sign of one is a queue that restarts at
-                        // offset 0.
+                        // Discard the earlier finds if the queue restarts at offset 0. That is the only sign that
+                        // RocketMQ has deleted the topic.
                         if last_offset == 0 {
                             found.fill(None);
                         }

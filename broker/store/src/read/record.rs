@@ -91,8 +91,9 @@ impl Reader {
         })
     }
 
-    /// As [`Reader::span_at`], for the record of a queue. Records that follow it without a gap are read with it. If they
-    /// are few, and the next one is in the same block, the whole block is read and kept instead.
+    /// As [`Reader::span_at`], with read-ahead for the `following` records of the queue. A long run of adjacent records
+    /// is read at once. If the run is short and the next record is in the same block of the log, that whole block is
+    /// read and cached instead.
     fn span_in_queue(
         &self,
         (at, len): RecordExtent,
@@ -145,8 +146,9 @@ impl Reader {
     ) -> Result<Option<Bytes>, ReadError> {
         let hot = self.log.is_hot(PhysicalOffset(at));
         let needs_check = match self.damage.state_at(PhysicalOffset(at)) {
-            // Verify records from files, and all records of a replicated store: the checksum is cheap compared with
-            // either.
+            // Not known to be corrupt. Verify the checksum if the record comes from a file, or if the store is
+            // replicated (its readers wait for repairs). The checksum is cheap compared with a file read or with
+            // replication.
             None => !hot || self.damage.readers_wait_for_repair(),
             // Try a record that awaits repair: a read error may have been transient, or the page cache may still have
             // intact bytes.
