@@ -65,7 +65,7 @@ pub(crate) fn set_plain(is_plain: bool) {
 
 /// Whether plain mode is on: the output goes to a terminal, and the command was not typed in RocketMQ's style, as
 /// `topicList` is.
-pub(crate) fn is_plain() -> bool {
+pub(crate) fn is_terminal_style() -> bool {
     IS_PLAIN.load(Ordering::Relaxed)
 }
 
@@ -92,6 +92,7 @@ pub(crate) fn cell(declared_heading: &str, text: &str) -> String {
     .to_owned()
 }
 
+/// Rewords a version: `V4_9_4/minimq-0.1.5` becomes `mini-MQ 0.1.5`, and `V4_9_4` becomes `protocol 4.9.4`.
 pub(crate) fn version(word: &str) -> String {
     match (word.split_once("/minimq-"), word.strip_prefix('V')) {
         (Some((_, release)), _) => format!("mini-MQ {release}"),
@@ -110,7 +111,7 @@ pub(crate) fn permission(bits: i32) -> &'static str {
 /// Formats a setting's value. Plain mode adds units and names permissions.
 pub(crate) fn setting(key: &str, value: &str) -> String {
     match (key, value.parse::<i32>()) {
-        _ if !is_plain() => value.to_owned(),
+        _ if !is_terminal_style() => value.to_owned(),
         ("perm", Ok(bits)) => permission(bits).to_owned(),
         ("reserve.time" | "fileReservedTime", Ok(hours @ 1..)) if hours % 24 == 0 => {
             format!("{}d", hours / 24)
@@ -123,7 +124,7 @@ pub(crate) fn setting(key: &str, value: &str) -> String {
 
 /// Says that a broker has made a change, such as "create user".
 pub(crate) fn success(change: &str, addr: &str) -> String {
-    if is_plain() {
+    if is_terminal_style() {
         format!("{change}: done at {addr}")
     } else {
         format!("{change} to {addr} success.")

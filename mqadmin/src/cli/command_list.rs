@@ -187,6 +187,7 @@ pub(crate) fn verb_for(flat: &str) -> Option<String> {
     alias.or_else(|| superseded.map(|(_, verb)| (*verb).to_owned()))
 }
 
+/// The parsers of all nouns and flat commands, from which the completion script is generated.
 fn parsers() -> impl Iterator<Item = Command> {
     let nouns = NOUNS.iter().map(|noun| {
         let verbs = verbs(noun)
@@ -228,7 +229,8 @@ pub(crate) fn similar(name: &str) -> Option<&'static str> {
     let aliases = ALIASES.iter().map(|(alias, _)| *alias);
     let known = || all().map(|spec| spec.name);
     let near = most_similar(name, known().chain(aliases)).and_then(find);
-    // Without a close match, suggest the shortest command that contains the typed name.
+    // Without a close match, suggest the shortest command that contains the typed name. One or two letters are too few
+    // for that.
     let contains_name = |known: &&str| known.to_lowercase().contains(&name.to_lowercase());
     let shortest_containing = || {
         known()

@@ -74,6 +74,7 @@ impl Invocation<'_> {
     pub(crate) fn is_rocketmq_style(&self, first_word: &str) -> bool {
         let name = self.spec.name;
         name.eq_ignore_ascii_case(first_word)
+            // RocketMQ's names are in camel case, except for `producer`.
             && (name.contains(char::is_uppercase) || name == "producer")
     }
 
@@ -93,6 +94,8 @@ pub(crate) fn verb_of(noun: &Noun, word: &str) -> Option<(&'static str, &'static
     verbs(noun).find(|(verb, _)| *verb == word).or_else(synonym)
 }
 
+/// Finds the command that `line` begins with. Reads the line both as a flat command and as a noun with a verb (in
+/// either order), and chooses between the two. `None` if it is neither.
 pub(crate) fn resolve(line: &[String]) -> Option<Invocation<'_>> {
     let flat = split_command(line).map(|(spec, words)| Invocation {
         spec,
@@ -109,10 +112,12 @@ pub(crate) fn resolve(line: &[String]) -> Option<Invocation<'_>> {
         Some(Invocation { spec, name, words })
     };
     let Some(verb) = find(first, second).or_else(|| find(second, first)) else {
-        // `groups` is a flat command too, but in `groups lst` the verb is wrong.
+        // No verb matches. `groups` is a flat command too, but `groups lst` is a mistyped verb, so after a noun the
+        // flat reading counts only if its name takes both words.
         let is_wrong_verb = Noun::named(first).is_some() && !second.starts_with('-');
         return flat.filter(|flat| !is_wrong_verb || flat.words == words);
     };
+    // There is nothing to choose if the flat reading does not exist, or is the same command with the same arguments.
     let Some(flat) = flat.filter(|flat| flat.spec.name != verb.spec.name || flat.words != words)
     else {
         return Some(verb);
@@ -121,6 +126,8 @@ pub(crate) fn resolve(line: &[String]) -> Option<Invocation<'_>> {
     if flat.check_syntax().is_ok() {
         return Some(flat);
     }
+    // The flat command rejects the line. If the verb does too, choose whose error to show: the verb's if a positional
+    // name follows, or if the verb was typed exactly and the error is not an unknown argument.
     let is_exact = verb
         .spec
         .name

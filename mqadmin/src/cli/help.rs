@@ -121,6 +121,7 @@ const OPTION_TIPS: &[OptionTip] = &[
 pub(crate) fn overview() -> String {
     let nouns = String::from_iter(NOUNS.iter().map(|noun| {
         let verbs = Vec::from_iter(noun.verbs.iter().map(Verb::word));
+        // Spread the verbs evenly over as few lines as possible.
         let per_line = verbs.len().div_ceil(verbs.len().div_ceil(VERBS_PER_LINE));
         let lines = Vec::from_iter(verbs.chunks(per_line).map(|line| line.join(" ")));
         format!("  {:<8} {}\n", noun.name, lines.join("\n           "))
@@ -179,6 +180,8 @@ pub(crate) fn unknown(words: &[String]) -> Vec<String> {
             .unwrap_or_default()
     };
     let word = words.get(1).map(|word| word.to_ascii_lowercase());
+    // A known noun with an unknown verb: suggest one of its verbs, else the only noun that has this verb, else a
+    // similar flat command.
     if let (Some(noun), Some(word)) = (Noun::named(name), &word) {
         let suggestion = near_verb(noun, word)
             .or_else(|| with_any_noun(word).filter(|_| count_nouns_with(word) == 1))
@@ -188,6 +191,8 @@ pub(crate) fn unknown(words: &[String]) -> Vec<String> {
         lines.extend(of_noun(noun).lines().map(str::to_owned));
         return lines;
     }
+    // Otherwise guess, in this order: the first word is a verb; it is a misspelt noun; the second word is a verb of
+    // only one noun; the first word resembles a flat command; it resembles a verb.
     let misspelt = || {
         let noun = Noun::named(nearest(name, NOUNS.iter().flat_map(Noun::names).collect())?)?;
         let with_verb = word.as_ref().and_then(|word| near_verb(noun, word));
@@ -275,16 +280,17 @@ fn near_verb(noun: &Noun, word: &str) -> Option<String> {
 }
 
 fn nearest(word: &str, known: Vec<&'static str>) -> Option<&'static str> {
-    let letters = |word: &str| {
+    let sorted_letters = |word: &str| {
         let mut letters = Vec::from_iter(word.chars());
         letters.sort_unstable();
         letters
     };
-    // Swapped letters count as two mistakes, which is too many in a short word.
+    // Prefer a word with the same letters in another order. `most_similar` counts a swap as two mistakes, which is too
+    // many in a short word.
     let swapped = known
         .iter()
         .copied()
-        .find(|known| letters(known) == letters(word));
+        .find(|known| sorted_letters(known) == sorted_letters(word));
     swapped.or_else(|| most_similar(word, known))
 }
 

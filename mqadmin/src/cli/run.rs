@@ -37,13 +37,14 @@ pub fn run(arguments: impl IntoIterator<Item = String>) -> ExitCode {
 fn main(arguments: &[String]) -> u8 {
     let words = Vec::from_iter(arguments.iter().map(String::as_str));
     match words[..] {
-        [] if std::io::stdout().is_terminal() => show(&help::overview()),
-        [] | ["help"] => show(&help::flat_commands()),
-        ["-h" | "--help"] => show(&help::overview()),
+        [] if std::io::stdout().is_terminal() => print_and_succeed(&help::overview()),
+        // Scripts get the list of one-word ("flat") commands, as from RocketMQ's `mqadmin`.
+        [] | ["help"] => print_and_succeed(&help::flat_commands()),
+        ["-h" | "--help"] => print_and_succeed(&help::overview()),
         ["-V" | "--version" | "version"] => {
-            show(concat!("mqadmin ", env!("CARGO_PKG_VERSION"), "\n"))
+            print_and_succeed(concat!("mqadmin ", env!("CARGO_PKG_VERSION"), "\n"))
         }
-        ["help", "options"] => show(&help::common_options()),
+        ["help", "options"] => print_and_succeed(&help::common_options()),
         ["help", ..] => help_for(&arguments[1..]),
         _ => {
             let (leading, line) = arguments.split_at(leading_len(&words));
@@ -54,16 +55,18 @@ fn main(arguments: &[String]) -> u8 {
 
 /// The number of words that common options take before the command.
 fn leading_len(words: &[&str]) -> usize {
-    let names_servers = |option: &str| ["-n", "--namesrvAddr", "--context"].contains(&option);
+    let selects_name_servers =
+        |option: &str| ["-n", "--namesrvAddr", "--context"].contains(&option);
     let mut rest = words;
     loop {
+        // Each pattern requires one further word, which may be the command.
         rest = match rest {
-            [option, _, _, ..] if names_servers(option) => &rest[2..],
+            [option, _, _, ..] if selects_name_servers(option) => &rest[2..],
             ["--json", _, ..] => &rest[1..],
             [word, _, ..]
                 if word
                     .split_once('=')
-                    .is_some_and(|(option, _)| names_servers(option)) =>
+                    .is_some_and(|(option, _)| selects_name_servers(option)) =>
             {
                 &rest[1..]
             }
@@ -85,7 +88,7 @@ fn run_command(line: &[String], leading: &[String]) -> u8 {
     }
 }
 
-fn show(text: &str) -> u8 {
+fn print_and_succeed(text: &str) -> u8 {
     let _ = print(text);
     0
 }
@@ -98,7 +101,7 @@ fn without_command(words: &[String]) -> u8 {
             .iter()
             .all(|word| ["-h", "--help", "help"].contains(&word.as_str()))
     {
-        return show(&help::of_noun(noun));
+        return print_and_succeed(&help::of_noun(noun));
     }
     help::unknown(words).iter().for_each(|line| warn(line));
     1
@@ -114,13 +117,17 @@ fn help_for(words: &[String]) -> u8 {
     }
 }
 
+/// Parses the options, asks for confirmation if needed, runs the command and prints its report. `is_rocketmq_style`
+/// says that it was typed by its RocketMQ name, such as `deleteTopic`; it then keeps RocketMQ's wording and gets no
+/// `precheck`.
 fn perform(call: &Invocation<'_>, leading: &[String], is_rocketmq_style: bool) -> Outcome {
     let (spec, parser) = (call.spec, call.parser());
     let line = normalise(&parser, &[leading, call.words].concat());
     let matches = parse(parser, &line).map_err(|failure| help::with_tip(&call.name, failure))?;
     let common = common_args(spec, &matches)?;
     let form = common.form();
-    // The web console never uses the wording for terminals: its pages must not depend on where it was started.
+    // Use plain words instead of RocketMQ's terms for a person at a terminal. The web console never does: its pages
+    // must not depend on where it was started.
     let is_for_person =
         form == OutputFormat::Text && std::io::stdout().is_terminal() && spec.name != "console";
     dialect::set_plain(is_for_person && !is_rocketmq_style);
@@ -132,6 +139,7 @@ fn perform(call: &Invocation<'_>, leading: &[String], is_rocketmq_style: bool) -
         if !is_rocketmq_style {
             precheck_report = precheck(call, &matches)?;
         }
+        // What the command would delete does not exist, so there is nothing to confirm or run.
         if precheck_report.has_found_nothing() {
             print(&precheck_report.to_string_in(form, false))?;
             return Ok(precheck_report);
@@ -150,6 +158,7 @@ fn perform(call: &Invocation<'_>, leading: &[String], is_rocketmq_style: bool) -
     }
     let report = execute(call, common, &matches, with_plan)?;
     print(&report.to_string_in(form, false))?;
+    // The precheck's warnings were printed above.
     Ok(report.without_warnings(precheck_report.warnings()))
 }
 
@@ -191,6 +200,7 @@ fn finish(name: &str, outcome: Outcome) -> u8 {
         Err(Failure::Syntax(error)) => {
             // If the message cannot be printed, nothing else can be done.
             let _ = error.print();
+            // clap also returns `--help` as an error. That goes to standard output, and exits with 0.
             u8::from(error.use_stderr())
         }
         Err(failure @ Failure::ReaderGone) => failure.status(),
@@ -215,11 +225,13 @@ fn finish(name: &str, outcome: Outcome) -> u8 {
     }
 }
 
+/// Connects to the cluster and runs the command on a new runtime. `finish_report` post-processes a successful report.
+/// Warns about broker sets (each a master and its slaves) that were not reached or have no slave in sync.
 fn execute(
     call: &Invocation<'_>,
     common: CommonArgs,
     matches: &ArgMatches,
-    complete: fn(&Context, Report) -> Report,
+    finish_report: fn(&Context, Report) -> Report,
 ) -> Outcome {
     let name = &call.name;
     let runtime = tokio::runtime::Builder::new_current_thread()
@@ -231,12 +243,13 @@ fn execute(
         let cx = Context::connect(common, &tls).await?;
         if matches!(call.spec.run.mode(), Mode::Online | Mode::Endless(_)) {
             let clusters = cx.discover().await;
-            // The list would go stale while a command waits for a confirmation, or runs without end.
+            // Keep the cluster list for the command's first lookup, unless it could go stale while the command waits
+            // for a confirmation or runs without end.
             if call.spec.confirmation.is_none() && matches!(call.spec.run.mode(), Mode::Online) {
                 cx.prefetched_clusters.replace(clusters);
             }
         }
-        let outcome = outcome_of(call.spec, &cx, matches).await.map(|report| complete(&cx, report));
+        let outcome = outcome_of(call.spec, &cx, matches).await.map(|report| finish_report(&cx, report));
         if outcome.as_ref().is_err_and(Failure::is_missing_route) {
             // A topic also has no route while all its broker sets are down, so check for such sets. If that fails, the
             // first failure says enough.
@@ -250,6 +263,7 @@ fn execute(
         for master in cx.admin.masters_without_slave() {
             warn(&format!("mqadmin {name}: warning: {master} has no slave in sync, so the change is on that broker only"));
         }
+        // "Not found" is not certain while a set is unreached.
         outcome.map_err(|failure| if unreached.is_empty() { failure } else { failure.into_inconclusive() })
     });
     // Do not wait for threads that read standard input.
@@ -257,6 +271,7 @@ fn execute(
     outcome
 }
 
+/// Runs the command, and adds the warnings and unreached sets that `cx.reach` has collected to its report.
 async fn outcome_of(spec: &CommandSpec, cx: &Context, matches: &ArgMatches) -> Outcome {
     Ok(spec
         .run

@@ -166,8 +166,8 @@ impl Context {
             .collect()
     }
 
-    /// Deliberately not generic: the compiler would otherwise instantiate a concurrent stream for each of more than a
-    /// hundred callers.
+    /// Runs up to `--parallel` jobs at a time. Deliberately not generic: the compiler would otherwise instantiate a
+    /// concurrent stream for each of more than a hundred callers.
     async fn run_jobs(&self, jobs: &mut dyn Iterator<Item = LocalBoxFuture<'_, ()>>) {
         stream::iter(jobs)
             .buffered(self.common.parallel.unwrap_or(DEFAULT_PARALLELISM))
@@ -203,6 +203,7 @@ impl Context {
         }
         match first_failure {
             Some(failure) if successes.is_empty() => {
+                // Only one error is returned, so record the silent brokers for the command's final report.
                 for addr in unanswered {
                     self.reach.record_unanswered(addr);
                 }
@@ -272,6 +273,8 @@ impl Context {
         self.reachable(cluster, Needs::Master).await
     }
 
+    /// The registered masters or all registered brokers, as `needs` says. Records each set without such a broker as
+    /// unreached.
     pub(crate) async fn reachable(
         &self,
         cluster: Option<&str>,
@@ -310,6 +313,8 @@ impl Context {
                 Needs::AnyMember,
             );
         }
+        // A running set can also be missing from the route because it has not joined the catalog (the cluster-wide
+        // store of settings), so ask the masters of the sets that the route omits.
         let sets = topology.catalogs.iter().flat_map(|catalog| &catalog.sets);
         let others = sets
             .filter(|(name, _)| routed.iter().all(|set| set.broker_name != **name))
@@ -330,6 +335,7 @@ impl Context {
             return;
         }
         let stats = self.admin.topic_stats_at(master, topic).await;
+        // Anything but a definite "no such topic" means that the set may have the topic.
         if !stats.is_err_and(|error| error.code() == Some(response::TOPIC_NOT_EXIST)) {
             self.reach.record_unreached(set, &format!("it is outside the catalog, so clients do not see its part of topic {topic}. `mqadmin cluster join {set}` admits it"));
         }

@@ -78,6 +78,8 @@ pub fn password_in_file(path: &Path, user: &str) -> Result<String, String> {
         .ok_or_else(|| format!("{} has another user than {user}", path.display()))
 }
 
+/// Reads the account from `file`, which must have one. Without `file`, tries `$ROCKETMQ_HOME/conf/tools.yml`, which may
+/// be missing or have no account.
 fn from_file(file: Option<PathBuf>) -> Result<Option<Account>, Failure> {
     let must_exist = file.is_some();
     let Some(path) = file.or_else(|| {

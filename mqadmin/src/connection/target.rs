@@ -115,7 +115,7 @@ impl Target {
             }))
     }
 
-    /// The set that is named, or all.
+    /// The set of the broker that `-b` names, or else all sets of the catalog.
     pub(crate) fn sets_in<'c>(
         &self,
         catalog: &'c CatalogView,
@@ -144,6 +144,7 @@ impl Target {
         }
     }
 
+    /// The address of the `-b` broker, or those of the `-c` cluster: its masters or all its brokers, as `needs` says.
     pub(crate) async fn addrs(&self, cx: &Context, needs: Needs) -> Result<Vec<String>, Failure> {
         if let Some(broker) = &self.broker {
             return Ok(vec![cx.broker_addr(broker).await?]);
@@ -163,6 +164,7 @@ impl Target {
     /// One address for each broker set that has the topic, within the target if there is one.
     pub(crate) async fn serving(&self, cx: &Context, topic: &str) -> Result<Vec<String>, Failure> {
         if !self.is_given() {
+            // Record the sets that are down, and so may be missing from the topic's route.
             cx.expect_sets_of(topic).await?;
         }
         let sets = SetFilter::of_cluster(cx, self.cluster.as_deref()).await?;
@@ -215,6 +217,7 @@ pub(crate) async fn broker_of_only_set(cx: &Context) -> Result<String, Failure> 
     )[..]
     {
         [set] if info.broker_addr_table.contains_key(set) => cx.broker_addr(set).await,
+        // There is no set, or the only one has no registered broker.
         [] | [_] => Err(Failure::Unreached(NO_BROKER.to_owned())),
         ref sets => Err(Failure::Usage(format!(
             "there are several broker sets: choose {} with -b",

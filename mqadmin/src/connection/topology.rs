@@ -41,6 +41,8 @@ impl Topology {
         for cluster in clusters {
             catalogs.extend(CatalogView::read(admin, &info, cluster).await);
         }
+        // Add each catalog's sets to its cluster's list. Drop the retired ones (taken out of use by an operator),
+        // unless they still have a master.
         for catalog in &catalogs {
             let names = info
                 .cluster_addr_table
@@ -94,12 +96,14 @@ impl CatalogView {
                     CatalogMembership::Member | CatalogMembership::CatchingUp
                 )
             {
+                // A master that is catching up or reports a problem is only a fallback: keep waiting for a healthy one.
                 chosen = Some((addr, report.sets));
                 if report.standing == CatalogMembership::Member && report.trouble.is_none() {
                     break;
                 }
             }
         }
+        // The view has the catalog's sets, and the running sets that have not joined it.
         let (proposer, entries) = chosen?;
         let running = info
             .cluster_addr_table
@@ -122,6 +126,7 @@ impl CatalogView {
     /// against its own configuration and archive.
     pub(crate) fn proposer_among<'s>(&self, sets: impl IntoIterator<Item = &'s str>) -> &str {
         let masters = sets.into_iter().filter_map(|set| self.master_of(set));
+        // `false` sorts first, so the current proposer wins if it is among these masters.
         masters
             .min_by_key(|addr| **addr != self.proposer)
             .unwrap_or(&self.proposer)

@@ -50,6 +50,7 @@ impl Cause {
                 remark,
                 ..
             } if remark.contains("AclException: User:") => Some(Self::UserDenied),
+            // `USER_REMARK` prefixes the errors of user management, which share their code with denials.
             Error::Refused { remark, .. }
                 if is_denied(error) && !remark.starts_with(USER_REMARK) =>
             {
@@ -95,12 +96,14 @@ impl Cause {
 }
 
 impl Item {
+    /// The item of which a remark says "not exist" or "not online".
     fn missing_in(remark: &str) -> Option<Self> {
         let remark = remark.trim_end_matches('!');
         let is_offline = remark.ends_with("not online");
         if !is_offline && !remark.ends_with("not exist") {
             return None;
         }
+        // "onsumer" matches both "Consumer" and "consumer".
         Some(
             if remark.contains("queueId") || remark.ends_with("is not exist") {
                 Self::Queue
@@ -125,7 +128,7 @@ pub(crate) fn is_denied(error: &Error) -> bool {
     )
 }
 
-/// Whether a broker has refused a request about users because it has none.
+/// Whether a broker has refused a request about users because user management is off.
 #[cfg(feature = "console")]
 pub(crate) fn has_no_users(error: &Error) -> bool {
     let Error::Refused { remark, .. } = error else {

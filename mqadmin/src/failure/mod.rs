@@ -59,7 +59,7 @@ pub(crate) enum Failure {
     /// A request to the cluster failed.
     #[error(transparent)]
     Client(#[from] Error),
-    /// A request about the catalog failed.
+    /// A request about the catalog, the cluster-wide store of settings, failed.
     #[error(transparent)]
     Catalog(#[from] Refusal),
     /// A file or the terminal failed.
@@ -162,7 +162,7 @@ impl Failure {
         match self {
             Self::Client(error) => advice(error),
             Self::Catalog(refusal) => match refusal.reason {
-                Reason::Denied => remedy(Cause::AccountDenied),
+                Reason::Denied => advice_for_cause(Cause::AccountDenied),
                 Reason::Unsupported => {
                     Some("docs/operate/scale.md has the keys of a lone name server")
                 }
@@ -177,7 +177,7 @@ impl Failure {
     pub(crate) fn describe(&self) -> String {
         match self {
             Self::Client(error) => describe(error),
-            Self::UnknownCluster { cluster, known } if dialect::is_plain() => {
+            Self::UnknownCluster { cluster, known } if dialect::is_terminal_style() => {
                 format!("There is no cluster {cluster}. Known: {known}")
             }
             other => other.to_string(),
@@ -200,10 +200,10 @@ pub(crate) fn cannot(verb: &str, path: impl Display) -> impl FnOnce(std::io::Err
     move |error| Failure::io(format!("cannot {verb} {path}"), error)
 }
 
-/// Formats a client error. Except in plain mode, appends its code in the form that scripts for RocketMQ's `mqadmin`
-/// look for.
+/// Formats a client error. Except in plain mode (output for a person at a terminal), appends its code in the form that
+/// scripts for RocketMQ's `mqadmin` look for.
 fn describe(error: &Error) -> String {
-    if dialect::is_plain() {
+    if dialect::is_terminal_style() {
         return wording::without_next_attempt(&wording::plain(error));
     }
     let text = wording::without_next_attempt(&error.to_string());
@@ -254,10 +254,11 @@ fn kind(error: &Error) -> FailureKind {
     }
 }
 
+/// What the user can try after a client error.
 fn advice(error: &Error) -> Option<&'static str> {
     Some(match error {
         Error::NameServers { .. } | Error::Call(_) if let Some(cause) = Cause::of(error) => {
-            return remedy(cause);
+            return advice_for_cause(cause);
         }
         Error::NameServers { .. } | Error::NoNameServer => {
             "Is `minimq` running? If it runs elsewhere, give the name server's address with -n host:port or NAMESRV_ADDR (the usual port is 9876)"
@@ -309,7 +310,7 @@ fn advice(error: &Error) -> Option<&'static str> {
             response::SERVICE_NOT_AVAILABLE => {
                 "see `mqadmin status`: the broker's disk may be full or its store broken"
             }
-            _ if let Some(cause) = Cause::of(error) => return remedy(cause),
+            _ if let Some(cause) = Cause::of(error) => return advice_for_cause(cause),
             response::NO_PERMISSION => {
                 "see the permission of topic and broker (`mqadmin topic describe TOPIC`)"
             }
@@ -319,7 +320,8 @@ fn advice(error: &Error) -> Option<&'static str> {
     })
 }
 
-fn remedy(cause: Cause) -> Option<&'static str> {
+/// Like `advice`, for an error whose specific cause was recognized from its text.
+fn advice_for_cause(cause: Cause) -> Option<&'static str> {
     Some(match cause {
         Cause::ConnectionClosed => {
             "the server closed the connection. If it enforces TLS, add --tls, or --tls-ca FILE to check its certificate; if it asks for a certificate, --tls-config FILE. Otherwise check the port: a name server usually has 9876"
@@ -328,7 +330,7 @@ fn remedy(cause: Cause) -> Option<&'static str> {
             "check the dates and the authority of the certificates: the server's, and those that --tls-ca or --tls-config names"
         }
         // In plain mode, the error text already contains the remedy.
-        Cause::AccessControlOff if dialect::is_plain() => return None,
+        Cause::AccessControlOff if dialect::is_terminal_style() => return None,
         Cause::AccessControlOff => {
             "for users, run `minimq node` with --key (docs/operate/deploy.md); with separate roles, see docs/operate/secure.md. The accounts of plain_acl.yml need aclEnable=true"
         }

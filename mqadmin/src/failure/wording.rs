@@ -40,7 +40,7 @@ fn refusal(addr: &str, remark: &str) -> String {
     }
 }
 
-/// The transport says when it would connect again, but a command that has failed makes no further attempt.
+/// Removes the transport's ", next attempt in N ms", because a command that has failed makes no further attempt.
 pub(crate) fn without_next_attempt(text: &str) -> String {
     without_spans(text, ", next attempt in ", " ms")
 }

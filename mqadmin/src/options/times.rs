@@ -9,7 +9,8 @@ use crate::output::time_zone::zone;
 /// Value in requests for resetting offsets that means "the end of the queue".
 pub(crate) const LATEST: i64 = -1;
 
-/// As milliseconds, these numbers lie in the first months of 1970. Whoever types one means seconds, or a date such as 20261228.
+/// Numbers that are refused as times. As milliseconds they lie in the first months of 1970, so whoever types one means
+/// seconds, or a date such as 20261228.
 const NOT_MILLISECONDS: std::ops::Range<i64> = 19_700_101..10_000_000_000;
 
 /// The value of an option that is a time.
@@ -128,6 +129,8 @@ fn is_now(text: &str) -> bool {
         .any(|word| text.eq_ignore_ascii_case(word))
 }
 
+/// Parses a keyword, a named day, RocketMQ's format, milliseconds, a span before `now`, or a date or time of day.
+/// Returns milliseconds since 1970.
 fn parse_time(text: &str, now: &Zoned) -> Option<i64> {
     if is_now(text) {
         return Some(now.timestamp().as_millisecond());
@@ -138,9 +141,11 @@ fn parse_time(text: &str, now: &Zoned) -> Option<i64> {
         _ if text.contains('#') => return parse_rocketmq_time(text, now),
         _ => {
             if let Ok(ms) = text.parse() {
+                // `LATEST` is the only negative number allowed.
                 return Some(ms).filter(|ms| *ms >= LATEST && !NOT_MILLISECONDS.contains(ms));
             }
-            // Spans count only into the past, because no message was stored in the future. 13:00:05 is a time of day.
+            // Accept only negative spans, such as -2h: no message was stored in the future, and 13:00:05, which also
+            // parses as a span, must be read as a time of day.
             if let Ok(span) = text.parse::<Span>()
                 && span.is_negative()
             {

@@ -162,7 +162,7 @@ pub(crate) fn variant<T: ValueEnum + Copy>(text: &str) -> Result<T, WrongValue> 
     T::from_str(text, false).or_else(|_| choice(text, &choices))
 }
 
-/// Refuses an option that is given without what it needs. Options that exclude each other say so with `conflicts_with`.
+/// Fails if `is_lacking`, which says that `option` was given without the option `needed`.
 pub(crate) fn refuse_without(is_lacking: bool, option: &str, needed: &str) -> Result<(), Failure> {
     if is_lacking {
         return Err(Failure::Usage(format!(

@@ -227,8 +227,10 @@ impl Report {
                     headings,
                     rows,
                     optional_columns,
+                    // Plain mode always fits a table to the screen. Otherwise a table is fitted only if it has
+                    // `optional_columns` and the width is known.
                 } => match optional_columns.zip(terminal::width()) {
-                    _ if dialect::is_plain() => {
+                    _ if dialect::is_terminal_style() => {
                         let (optional_columns, width) = (
                             optional_columns.unwrap_or_default(),
                             terminal::width().unwrap_or(DEFAULT_WIDTH),
@@ -271,7 +273,8 @@ pub(crate) fn print_line(line: &str) -> Result<(), Failure> {
     print(&format!("{}\n", escape_line(line)))
 }
 
-/// Prints our own text, or text that is escaped already, to standard output. A closed pipe is not reported as an error.
+/// Prints our own text, or text that is escaped already, to standard output. A closed pipe returns `ReaderGone`, which
+/// ends the command silently with status 0.
 pub(crate) fn print(text: &str) -> Result<(), Failure> {
     let mut out = std::io::stdout().lock();
     match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {

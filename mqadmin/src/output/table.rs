@@ -141,22 +141,22 @@ fn append_line(
 /// to `width`. A truncated cell is repeated in full below its row.
 pub(crate) fn append_plain(
     out: &mut String,
-    declared: &[&str],
+    declared_headings: &[&str],
     mut rows: Vec<Row>,
     optional: &[&str],
     width: usize,
     coloured: bool,
 ) {
     for row in &mut rows {
-        for (cell, heading) in row.cells.iter_mut().zip(declared) {
+        for (cell, heading) in row.cells.iter_mut().zip(declared_headings) {
             *cell = dialect::cell(heading, cell);
         }
     }
-    let mut headings = Vec::from_iter(declared.iter().copied().map(dialect::heading));
+    let mut headings = Vec::from_iter(declared_headings.iter().copied().map(dialect::heading));
     let optional = optional
         .iter()
         .chain(dialect::OPTIONAL_COLUMNS)
-        .filter(|name| declared.contains(name));
+        .filter(|name| declared_headings.contains(name));
     let optional = Vec::from_iter(optional.copied().map(dialect::heading));
     drop_optional_columns(&mut headings, &mut rows, &optional, width);
     let widths = narrowed(&headings, &rows, width);
@@ -188,7 +188,8 @@ fn narrowed(headings: &[&str], rows: &[Row], width: usize) -> Vec<usize> {
     widths
 }
 
-/// Breaks lines only between words, so that a name or an id can be copied.
+/// Appends `text`, indented and wrapped at `width`. Breaks lines only between words, so that a name or an id can be
+/// copied.
 fn append_indented(out: &mut String, text: &str, width: usize) {
     let mut column = 0;
     for word in text.split(' ') {

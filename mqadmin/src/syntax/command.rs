@@ -108,6 +108,7 @@ impl CommandSpec {
         let uses_short_o = command
             .get_arguments()
             .any(|arg| arg.get_short() == Some('o'));
+        // A command that takes any number of positional words has no stray ones.
         let takes_words = command
             .get_positionals()
             .any(|arg| matches!(arg.get_action(), ArgAction::Append));
@@ -156,7 +157,7 @@ pub(crate) fn has_type<T: 'static>(arg: &Arg) -> bool {
     arg.get_value_parser().type_id() == TypeId::of::<T>()
 }
 
-/// Whether an option is not one of [`CommonArgs`].
+/// Whether an option is not one of [`CommonArgs`]. Only those have a help heading.
 pub(crate) fn is_command_specific(arg: &Arg) -> bool {
     arg.get_help_heading().is_none()
 }

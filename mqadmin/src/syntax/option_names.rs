@@ -38,11 +38,13 @@ pub(crate) fn with_uniform_name(mut arg: Arg) -> Arg {
         let declared = replaced.iter().find(|old| arg.get_long() == Some(**old))?;
         Some((*name, *declared))
     });
-    // `cluster describe -c` limits a list, whereas `topic produce --count` is a number to make.
+    // Rename `--count` to `--max` only if its short form is `-c`: in `cluster describe` it limits a list, whereas
+    // `topic produce --count` is the number of messages to send.
     let is_maximum = arg.get_long() == Some("count") && arg.get_short() == Some('c');
     let renamed = renamed.or(is_maximum.then_some(("max", "count")));
     // Hidden options, such as `--brokerName` of `broker elect`, exist for RocketMQ compatibility and keep their names.
     if let Some((name, declared)) = renamed.filter(|_| !arg.is_hide_set()) {
+        // If the new name was the option's only alias, clear the aliases, so that the name is not declared twice.
         if arg.get_all_aliases() == Some(vec![name]) {
             arg = arg.alias(None);
         }

@@ -13,7 +13,8 @@ use crate::failure::Failure;
 use crate::options::values::{FreeText, OrEmpty, WrongValue};
 
 pub(crate) fn parse(mut command: Command, words: &[String]) -> Result<ArgMatches, Failure> {
-    // The values are first read as texts, so that a missing value is not reported as a wrong one.
+    // Parse twice. The first pass reads all values as texts, so that a missing value is not reported as a wrong one.
+    // The second uses the real types.
     let untyped = command.clone().mut_args(|arg| {
         if is_command_specific(&arg) && takes_value(&arg) {
             arg.value_parser(ValueParser::string())
@@ -39,7 +40,7 @@ fn check_stray_words(command: &Command, texts: &ArgMatches) -> Result<(), Failur
     let Ok(Some(word)) = texts.try_get_one::<String>(STRAY_WORDS) else {
         return Ok(());
     };
-    // The word may be the rest of a secret with a blank in it.
+    // Do not print the word if it may be the rest of a secret with a blank in it.
     let word = if has_option(command, "password") || has_option(command, "secretKey") {
         "a word".to_owned()
     } else {
@@ -59,7 +60,8 @@ fn check_values(command: &Command, arg: &Arg, texts: &ArgMatches) -> Result<(), 
         if value.trim().is_empty() && !has_type::<OrEmpty>(arg) {
             return Err(Failure::Usage(format!("{name} must not be empty")));
         }
-        // Values may begin with a dash, so `-k --dry-run` would otherwise be a real run.
+        // Refuse a value that names an option. Values may begin with a dash, so `-k --dry-run` would otherwise be a
+        // real run with the key "--dry-run".
         if value
             .strip_prefix("--")
             .is_some_and(|long| has_option(command, long))

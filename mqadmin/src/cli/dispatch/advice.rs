@@ -35,6 +35,7 @@ const EXEMPT_LINES: &[&str] = &[
     "# Written by mqadmin electMaster",
 ];
 
+/// All files under these space-separated paths of the repository, except for `EXEMPT`.
 fn files(parts: &str) -> Vec<PathBuf> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let mut paths = Vec::from_iter(parts.split(' ').map(|part| root.join(part)));
@@ -100,10 +101,11 @@ fn recommended_commands(text: &str) -> Vec<&str> {
 /// Whether the command and its options exist. Other parse errors are ignored, because advice has placeholders and omits
 /// options.
 fn is_known(advice: &str) -> bool {
-    // Quoted values are no options, whatever they contain.
+    // Replace each quoted value by `X`, so that its content is not mistaken for options.
     let unquoted = Vec::from_iter(advice.split(['\'', '"']).step_by(2)).join("X");
     let line = Vec::from_iter(unquoted.split_whitespace().map(str::to_owned));
     let Some(call) = resolve(&line) else {
+        // No command matches. Accept `help`, `version`, and a line whose command or verb is missing or a placeholder.
         let is_placeholder = |word: &String| {
             !word.chars().all(|letter| letter.is_ascii_alphabetic()) || *word == word.to_uppercase()
         };
@@ -121,7 +123,7 @@ fn outdated_names(text: &str) -> Vec<String> {
     let mut found = Vec::new();
     // `status` belongs with `top` and `console`, which have no noun.
     for name in all().map(|spec| spec.name).filter(|name| *name != "status") {
-        // `send` is also an ordinary word.
+        // A lower-case name such as `send` is also an ordinary word, so it counts only after `mqadmin `.
         let is_ordinary = name == name.to_lowercase();
         let is_advised = |(at, _): (usize, &str)| {
             let (before, after) = (&text[..at], &text[at + name.len()..]);
@@ -164,6 +166,7 @@ fn each_command_that_errors_and_pages_advise_exists() {
             }
         }
     }
+    // The minimum count proves that the search finds the advice at all.
     assert!(count > 300 && unknown.is_empty(), "{count}: {unknown:#?}");
 }
 

@@ -33,6 +33,7 @@ fn escaped(text: &str) -> String {
     out
 }
 
+/// An argument as the table shows it, such as `-t, --topic X` or `NAME...`.
 fn spelling(arg: &Arg) -> String {
     if arg.is_positional() {
         let more = if matches!(arg.get_action(), ArgAction::Append) {
@@ -77,6 +78,7 @@ fn synopsis(name: &str, options: &[&Arg]) -> String {
     line
 }
 
+/// The Markdown section of one command.
 fn entry(name: &str, spec: &CommandSpec) -> String {
     let parser = spec.to_clap_as(name);
     let own = parser
@@ -107,6 +109,8 @@ fn link(name: &str, label: &str) -> String {
     format!("[{label}](#{})", name.to_lowercase().replace(' ', "-"))
 }
 
+/// The whole page: an index, the common options, the noun-verb commands (`topic list`), and the flat ones
+/// (`topicList`).
 fn page() -> String {
     let mut page = format!(
         "{INTRODUCTION}\n<!-- Generated. To update it, run: {REGENERATE} -->\n\n| noun | verbs |\n|---|---|\n"
@@ -120,17 +124,19 @@ fn page() -> String {
     let common = CommonArgs::augment_args(Command::new("mqadmin"));
     let common = option_table(&Vec::from_iter(common.get_arguments()));
     _ = write!(page, "\n## Options of every command\n\n{common}");
-    let mut aliases = Vec::new();
+    let mut documented_as_verbs = Vec::new();
     for noun in NOUNS {
         _ = writeln!(page, "\n## {}", noun.name);
         for (verb, spec) in verbs(noun) {
             page.push_str(&entry(&format!("{} {verb}", noun.name), spec));
-            aliases.push(spec.name);
+            documented_as_verbs.push(spec.name);
         }
     }
     page.push_str("\n## Flat commands\n\nA name that links to a verb is another name for it, whose options `mqadmin help NAME` lists.\n\n| family | commands |\n|---|---|\n");
-    let same_verb =
-        |spec: &CommandSpec| verb_for(spec.name).filter(|_| aliases.contains(&spec.name));
+    // A flat command that is merely another name of a verb links to that verb, and gets no section of its own.
+    let same_verb = |spec: &CommandSpec| {
+        verb_for(spec.name).filter(|_| documented_as_verbs.contains(&spec.name))
+    };
     for (family, specs) in families() {
         let links = specs
             .iter()
