@@ -67,6 +67,7 @@ impl Action {
         })
     }
 
+    /// Shows the action's effect, a button that submits it with a one-time token, and the equivalent shell command.
     async fn confirmation_page(&self, site: &Site, fields: &Fields) -> Result<Markup, Failure> {
         let effect = preview_effect(self, site, fields).await?;
         let token = site.tokens.issue()?;
@@ -188,6 +189,7 @@ async fn preview_effect(action: &Action, site: &Site, fields: &Fields) -> Result
             })
         }
         Kind::Skip => {
+            // Skipping is a reset to the time -1, which means after the last message.
             let behind = reset_effect(site, group, topic, -1).await?.skipped;
             Ok(html! {
                 p { "Group " (group_link(group)) " will continue after the last message of topic " (topic_link(topic)) "." }
@@ -257,6 +259,7 @@ async fn reset_effect(
         target,
     ) in queues.iter().zip(targets)
     {
+        // A negative consumer offset counts as 0. Moving back redelivers messages, and moving forward skips them.
         let delta = target?.saturating_sub((*consumer_offset).max(0));
         let sum = if delta < 0 {
             &mut effect.redelivered
@@ -301,6 +304,7 @@ pub(super) async fn submit(site: &Rc<Site>, path: &str, fields: &Fields) -> Resu
             false => done.with_failures(cx.reach.take_unreached()).banner(),
         })
     });
+    // The outer result is that of the task, and the inner one that of the action.
     let done = done
         .await
         .map_err(|error| Failure::Refused(format!("the command was interrupted: {error}")))?;

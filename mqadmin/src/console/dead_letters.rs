@@ -93,6 +93,7 @@ fn letters_table<'r>(group: &str, letters: &'r [Letter]) -> Table<'r, Letter> {
         })
 }
 
+/// One page of a group's dead letters, oldest first, with a search form and buttons that act on all matches.
 async fn letters_page(site: &Site, group: &str, fields: &Fields) -> Result<Page, Failure> {
     let cx = &site.cx;
     let form = search_form(
@@ -106,12 +107,13 @@ async fn letters_page(site: &Site, group: &str, fields: &Fields) -> Result<Page,
         Ok(selection) => selection,
         Err(failure) => return Ok(Page::failed_form(PATH, &failure, form)),
     };
-    // The buttons leave out letters that arrive after this page was made.
+    // Taken before the letters are read, so that the bulk buttons leave out letters that arrive later.
     let now = format!("{:.3}", Timestamp::now());
     let dead_letters = DeadLetters::of(cx, group).await?;
     let last_page = (MAX_LISTED_LETTERS / ROWS_PER_PAGE) as i64;
     let page = fields.number("page").unwrap_or(1).clamp(1, last_page);
     let end = page as usize * ROWS_PER_PAGE;
+    // Read all pages up to this one, and one more letter to learn whether a next page exists.
     let found = dead_letters
         .oldest(cx, &selection, end + 1, &ProgressBar::hidden(), Letter::of)
         .await?;
@@ -126,6 +128,8 @@ async fn letters_page(site: &Site, group: &str, fields: &Fields) -> Result<Page,
             &[&[("group", group)], &filter_params[..], &[more]].concat(),
         )
     };
+    // The bulk buttons end the selection at `now`, unless the form has its own end. An empty value is omitted from the
+    // URL.
     let until = (
         "end",
         if fields.get("end").is_empty() {

@@ -119,7 +119,8 @@ fn findings(found: &Diagnosis, fields: &Fields) -> Markup {
 
 pub(super) async fn page(site: &Rc<Site>, fields: &Fields) -> Result<Page, Failure> {
     let diagnoses = &site.diagnoses;
-    // Following a link to the findings of one kind must not replace the result that the link came from.
+    // Start a diagnosis if the last one is stale, or the user has asked "again". A page for one kind keeps a stale
+    // result, because its link came from that result.
     if diagnoses.needs_refresh() && fields.get("kind").is_empty() || !fields.get("again").is_empty()
     {
         start_diagnosis(site);
@@ -131,6 +132,7 @@ pub(super) async fn page(site: &Rc<Site>, fields: &Fields) -> Result<Page, Failu
         _ if diagnoses.is_running.get() => {
             let refresh = ("refresh", fields.get("refresh"));
             let kind = ("kind", fields.get("kind"));
+            // Reload the page in 2 s.
             page.redirect = Some((2, page_url("/diagnosis", &[kind, refresh])));
             html! {
                 (banner("", "The diagnosis is running.", html! { p { "Checking whether consumers make progress can take ten seconds." } }))

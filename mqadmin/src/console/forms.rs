@@ -20,6 +20,7 @@ enum CliArgument {
     Setting,
     /// As this flag, if the value is true.
     Flag(&'static str),
+    /// Not passed.
     Unused,
 }
 
@@ -102,13 +103,19 @@ pub(super) enum Kind {
     CreateTopic,
     Send,
     Reset,
+    /// Skips all of a group's unconsumed messages in a topic.
     Skip,
+    /// Delivers one dead letter again, even if it was replayed or discarded before.
     SendAgain,
+    /// Delivers a selection of dead letters again.
     Replay,
     Discard,
+    /// Skips a group's next message in one queue.
     SkipOne,
+    /// Like `SkipOne`, but keeps the message as a dead letter.
     DeadLetterOne,
     SetOffset,
+    /// Cancels a timed message.
     Recall,
     Retention,
     Settings(Change),
@@ -396,6 +403,7 @@ impl Action {
             let value = fields.verbatim(field.name);
             match field.argument {
                 _ if value.is_empty() => {}
+                // A name that looks like an option goes last, after `--`.
                 CliArgument::Name if value.starts_with('-') => {
                     trailing.extend(["--".to_owned(), value.to_owned()])
                 }

@@ -48,6 +48,7 @@ pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> 
     let (mut groups, missing) = lag::read(cx, &masters, Scope::All).await?;
     groups.retain(|group| matches_search(&group.group, fields));
     let (order, sort_links) = sorting(fields, Order::Lag, "/groups", &["q"])?;
+    // The sort keys are size (the number of members), rate and lag.
     order.sort(&mut groups, |group| {
         (
             group.members.len() as i64,
@@ -207,6 +208,7 @@ fn lag_tiles(lag: &Lag, is_complete: bool) -> Markup {
     }
 }
 
+/// The page of one group. Data that cannot be read mostly becomes a notice, so that the rest is still shown.
 pub(super) async fn detail_page(site: &Site, fields: &Fields) -> Result<Page, Failure> {
     let cx = &site.cx;
     let group = fields.required("name")?;
@@ -218,29 +220,30 @@ pub(super) async fn detail_page(site: &Site, fields: &Fields) -> Result<Page, Fa
         Err(failure) => return Err(failure),
     };
     let brokers = broker_of_each_set(cx).await?;
-    let (progress, mut missing) = progress_of(cx, &brokers, group).await?;
+    let (progress, mut broker_errors) = progress_of(cx, &brokers, group).await?;
     let (mut lags, lag_errors) = lag::read(cx, &brokers, Scope::Group(group)).await?;
-    missing.extend(lag_errors);
+    broker_errors.extend(lag_errors);
     let lag = lags.pop().unwrap_or_default();
-    let is_complete = missing.is_empty() && site.absent_masters().await.is_empty();
-    // A member that does not answer must not delay the page.
-    let clients = match members.connection_set.is_empty() {
+    let is_complete = broker_errors.is_empty() && site.absent_masters().await.is_empty();
+    // Ask the members which queues they own, with a timeout: one that does not answer must not delay the page.
+    let queue_owners = match members.connection_set.is_empty() {
         true => Ok(BTreeMap::new()),
         false => timeout(MAX_WAIT, owners(cx, group)).await,
     };
-    let timeout_notice = clients.is_err().then(|| {
+    let timeout_notice = queue_owners.is_err().then(|| {
         let max_wait = MAX_WAIT.as_secs();
         format!("some members did not answer within {max_wait} s: their queues are unknown")
     });
-    let clients = clients.unwrap_or_default();
-    let attached = attachments_of(cx, group).await;
+    let queue_owners = queue_owners.unwrap_or_default();
+    let attached_filters = attachments_of(cx, group).await;
     let received = cx.admin.received_queues(group).await.unwrap_or_default();
-    // Members, offsets and filters can exist without the group's settings.
+    // `DeadLetters::of` fails if the group has no settings. Members, offsets and filters can exist without those, so
+    // report "not found" only if the group has none of them either.
     let is_unused = is_complete
         && members.connection_set.is_empty()
         && progress.offset_table.is_empty()
         && received.is_empty()
-        && attached.as_deref().unwrap_or_default().is_empty();
+        && attached_filters.as_deref().unwrap_or_default().is_empty();
     let (dead, dead_letter_errors) = match DeadLetters::of(cx, group).await {
         Ok(letters) => (letters.count(), letters.failures),
         Err(failure @ Failure::Client(Error::GroupNotFound { .. })) if is_unused => {
@@ -250,11 +253,13 @@ pub(super) async fn detail_page(site: &Site, fields: &Fields) -> Result<Page, Fa
         Err(failure) => (0, vec![failure.describe()]),
     };
 
+    // Build the tables, the largest lag first.
     let mut queues: Vec<(&MessageQueue, &OffsetWrapper)> = progress.offset_table.iter().collect();
     queues.sort_by_key(|(_, offsets)| Reverse(queue_lag(offsets)));
     let mut topics = Vec::from_iter(lag.topics.clone());
     topics.sort_by_key(|(_, lag)| Reverse(lag.messages));
     let (topics, other_topics) = paginate_list("topics", &topics, fields);
+    // Omit the queues that `received_table` shows.
     queues.retain(|(queue, _)| received.iter().all(|row| row.queue != **queue));
     let (queues, other_queues) = paginate_list("queues", &queues, fields);
     let queues_table = Table::of(queues)
@@ -266,7 +271,7 @@ pub(super) async fn detail_page(site: &Site, fields: &Fields) -> Result<Page, Fa
             time(offsets.last_timestamp)
         })
         .text("Member", |(queue, _)| {
-            clients.get(*queue).map_or("", String::as_str)
+            queue_owners.get(*queue).map_or("", String::as_str)
         })
         .actions_if(is_managing(fields), |(queue, offsets)| {
             one_queue::links(
@@ -294,7 +299,7 @@ pub(super) async fn detail_page(site: &Site, fields: &Fields) -> Result<Page, Fa
             (topics_table(group, topics, fields))
             (other_topics)
         }
-        (filters::group_section(attached.as_deref().unwrap_or_default()))
+        (filters::group_section(attached_filters.as_deref().unwrap_or_default()))
         (members_table(&members, fields))
         (received_table(group, &received, fields))
         @if !queues.is_empty() {
@@ -304,10 +309,10 @@ pub(super) async fn detail_page(site: &Site, fields: &Fields) -> Result<Page, Fa
         }
     };
     Ok(Page::new("/groups", format!("Group {group}"), body)
-        .notices(missing)
+        .notices(broker_errors)
         .notices(timeout_notice)
         .notices(
-            attached
+            attached_filters
                 .err()
                 .map(|failure| format!("the group's filters are unknown: {}", failure.describe())),
         )

@@ -71,11 +71,13 @@ impl Guard {
     pub(super) fn check(&self, request: &Request) -> Result<(), Refusal> {
         let host = single_header(request, "Host").filter(|host| self.is_allowed_host(host));
         let host = host.ok_or(Refusal::ForeignHost)?;
-        // Browsers always send an origin with a form; other programs send none.
+        // Check the origin of requests that may change something. Browsers always send one with a form; other programs
+        // send none, and pass.
         if !request.reads() && request.headers("Origin").next().is_some() {
             let origin =
                 single_header(request, "Origin").and_then(|origin| origin.split_once("://"));
-            // A proxy may put the console's own address into `Host`, or leave out its port.
+            // Also accept the proxy's name as the origin: a proxy may put the console's own address into `Host`, or
+            // leave out its port.
             let is_proxy = |origin_host| {
                 self.proxy_name
                     .as_ref()

@@ -129,8 +129,9 @@ fn body(message: &Delivery, fields: &Fields) -> Markup {
     }
 }
 
-/// Renders the message's state in one group. Prefers the state that the broker reported in `states`, and falls back to
-/// `track` and `failed`.
+/// Renders the message's state in one group. Prefers the state that the broker reported in `states`. Falls back to
+/// `failed`, which says whether a retry or dead-letter copy exists, and then to `track`, the admin client's message
+/// tracking.
 fn state(track: &MessageTrack, failed: Option<FailureOutcome>, states: &[GroupState]) -> Markup {
     let (kind, word) = match track.state {
         _ if failed == Some(FailureOutcome::DeadLetter) => ("bad", "failed: it is a dead letter"),
@@ -153,11 +154,13 @@ fn state(track: &MessageTrack, failed: Option<FailureOutcome>, states: &[GroupSt
     }
 }
 
+/// The page of one message. Dead letters and timed messages get no table of group states.
 pub(super) async fn detail_page(site: &Site, fields: &Fields) -> Result<Page, Failure> {
     let message = find(&site.cx, fields).await?;
     let record = message.record();
     let topic = record.topic();
     let dlq_group = name::group_of_dlq_topic(topic);
+    // For a timed message: its target topic and its due time.
     let timer = (topic == name::TIMER_TOPIC).then(|| {
         message
             .property(property::REAL_TOPIC)
@@ -176,6 +179,7 @@ pub(super) async fn detail_page(site: &Site, fields: &Fields) -> Result<Page, Fa
     groups.sort();
     let (groups, other_groups) =
         paginate_section(Some("groups"), &groups, fields, "/message", &MESSAGE_PARAMS);
+    // Read the state in each group from both sources that `state` chooses between.
     let tracks = site
         .cx
         .map_concurrently(groups, async |group| {

@@ -29,12 +29,14 @@ fn parse_cursor(fields: &Fields) -> Option<SortKey> {
     ))
 }
 
+/// One page of a lookup. The brokers return at most `MAX_LOOKUP_RESULTS` messages for a key; the form's other
+/// conditions and the cursor are applied here.
 async fn search_by_key_or_id(
     site: &Site,
     topic: &str,
     fields: &Fields,
 ) -> Result<SearchResults, Failure> {
-    let (key, id, behind) = (fields.get("key"), fields.get("id"), parse_cursor(fields));
+    let (key, id, page_cursor) = (fields.get("key"), fields.get("id"), parse_cursor(fields));
     let selection = selection(fields)?;
     if matches!(selection.expression(), Expression::Sql(_)) {
         return Err(Failure::Usage(
@@ -43,7 +45,7 @@ async fn search_by_key_or_id(
         ));
     }
     let messages = if id.is_empty() {
-        let end_ms = behind.as_ref().map(|(Reverse(ms), ..)| *ms);
+        let end_ms = page_cursor.as_ref().map(|(Reverse(ms), ..)| *ms);
         let lookup = MessageLookup {
             topic,
             key,
@@ -59,20 +61,27 @@ async fn search_by_key_or_id(
         selection.matches(message)
             && (key.is_empty() || message.keys().any(|message_key| message_key == key))
     };
+    // Messages that fail the conditions are only flagged for now, so that the next page's cursor can advance past them.
     let mut rows: Vec<_> = messages
         .iter()
         .map(|message| (MessageRow::of(message), is_kept(message)))
         .collect();
-    rows.retain(|(row, _)| behind.as_ref().is_none_or(|cursor| row.sort_key > *cursor));
+    rows.retain(|(row, _)| {
+        page_cursor
+            .as_ref()
+            .is_none_or(|cursor| row.sort_key > *cursor)
+    });
     rows.sort_by(|(a, _), (b, _)| a.sort_key.cmp(&b.sort_key));
     let mut kept = (0..rows.len()).filter(|at| rows[*at].1);
-    let next_page = kept.nth(MESSAGES_PER_PAGE);
-    let has_more = messages.len() >= MAX_LOOKUP_RESULTS || next_page.is_some();
-    // The index knows times only to the second, so it may return nothing but messages that were shown already.
+    let next_page_start = kept.nth(MESSAGES_PER_PAGE);
+    let has_more = messages.len() >= MAX_LOOKUP_RESULTS || next_page_start.is_some();
+    // The brokers' key index knows times only to the second, so a lookup may return nothing but messages that were
+    // shown already.
     let notice = (has_more && rows.is_empty()).then(|| {
         format!("A search finds only the newest {MAX_LOOKUP_RESULTS} matches of one second. For older ones, enter an earlier time in \"Stored before\".")
     });
-    rows.truncate(next_page.unwrap_or(usize::MAX));
+    rows.truncate(next_page_start.unwrap_or(usize::MAX));
+    // Link to the next page, with the last row as its cursor.
     let older = rows.last().filter(|_| has_more).map(|(row, _)| {
         let (Reverse(ms), after, queue, Reverse(offset)) = &row.sort_key;
         let (ms, queue, offset) = (ms.to_string(), queue.to_string(), offset.to_string());
@@ -160,6 +169,7 @@ pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> 
         "/topics"
     };
     let mut page = Page::new(tab, title, body).notices(found.notices);
+    // An unfinished scan continues at once, with a delay of 0 s.
     page.redirect = found.next_step.map(|next| (0, next));
     Ok(page)
 }

@@ -201,6 +201,8 @@ impl Console {
         Self::start_on(name_servers, (Ipv4Addr::LOCALHOST, port).into(), tls, true)
     }
 
+    /// Binds the port, spawns the console's thread, and waits until that has set up its client. `needs_login` selects
+    /// the behaviour of `start_with_login`.
     pub(crate) fn start_on(
         name_servers: &str,
         bind: SocketAddr,
@@ -219,6 +221,7 @@ impl Console {
             let runtime = tokio::runtime::Builder::new_current_thread()
                 .enable_all()
                 .build();
+            // Returning drops `started_tx`, which the caller reports as a failed runtime.
             let Ok(runtime) = runtime else { return };
             runtime.block_on(LocalSet::new().run_until(async move {
                 match set_up_access(&name_servers, bind.ip(), tls, needs_login).await {
@@ -260,6 +263,7 @@ impl Console {
 
 impl Drop for Console {
     fn drop(&mut self) {
+        // Dropping the sender stops the server.
         self.stop = None;
         if let Some(thread) = self.thread.take() {
             let _ = thread.join();

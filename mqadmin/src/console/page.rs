@@ -70,7 +70,7 @@ impl Page {
 
     /// Adds a link that starts or stops automatic refreshes. It works on pages with an error too.
     pub(super) fn with_refresh_link(mut self, path: &str, fields: &Fields) -> Self {
-        // A browser would take an address that begins with // for another host.
+        // Keep exactly one leading slash: a browser would take an address that begins with // for another host.
         let path = format!("/{}", path.trim_start_matches(['/', '\\']));
         let all = fields.0.iter().map(|(name, value)| (&**name, &**value));
         // "again" starts a new diagnosis, which a refresh must not repeat.

@@ -139,6 +139,7 @@ async fn send(cx: &Context, fields: &Fields) -> Result<ActionResult, Failure> {
         is_traced: false,
     };
     let Some(Sent { receipt, .. }) = message.send(cx).await? else {
+        // `None` means a dry run, in which nothing is sent.
         return Ok(ActionResult::default());
     };
     let broker = &receipt.queue.broker_name;
@@ -173,6 +174,7 @@ async fn reset(cx: &Context, fields: &Fields, time: Option<&str>) -> Result<Acti
         .with_failures(outcome.failures))
 }
 
+/// Changes a group's offset in a single queue: sets it, skips one message, or dead-letters one, as `kind` says.
 async fn move_in_queue(cx: &Context, fields: &Fields, kind: Kind) -> Result<ActionResult, Failure> {
     let (position, step) = one_queue::requested_step(cx, kind, fields).await?;
     position.apply(cx, &step).await?;

@@ -39,7 +39,7 @@ fn max_joined_step(times: &VecDeque<i64>) -> i64 {
         .zip(times.iter().skip(1))
         .map(|(a, b)| b - a)
         .collect();
-    // The first step is shorter than the interval.
+    // Ignore the first step: the console takes its second sample early.
     if steps.len() > 1 {
         steps.remove(0);
     }
@@ -54,6 +54,7 @@ fn max_joined_step(times: &VecDeque<i64>) -> i64 {
 /// Consecutive samples without a gap, each as its x coordinate and its value.
 type Segment = Vec<(f64, f64)>;
 
+/// Splits a series into segments at missing values and at long pauses between samples.
 fn segments(times: &VecDeque<i64>, values: &Series) -> Vec<Segment> {
     let (Some(first), Some(last)) = (times.front(), times.back()) else {
         return Vec::new();
@@ -77,7 +78,7 @@ fn segments(times: &VecDeque<i64>, values: &Series) -> Vec<Segment> {
     segments
 }
 
-/// The attribute `d` of an SVG path.
+/// The attribute `d` of an SVG path. `top` is the value at the top of the plot.
 fn path(segments: &[Segment], top: f64) -> String {
     let mut text = String::new();
     for segment in segments {

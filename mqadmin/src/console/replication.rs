@@ -19,6 +19,7 @@ fn slave_status(node: &Node) -> Option<&HaClientRuntimeInfo> {
     Some(&info.ha_client_runtime_info)
 }
 
+/// A broker's replication state: its error if it has one, else a master's number of slaves or a slave's progress.
 fn state_cell(set: &BrokerSet, node: &Node) -> Markup {
     if node.broker.stats.is_err() {
         return badge("bad", node.health().0);
@@ -33,6 +34,8 @@ fn state_cell(set: &BrokerSet, node: &Node) -> Markup {
         return html! { (badge("bad", word)) br; (problem) };
     }
     if node.is_master() {
+        // Count the connected slaves. Without a replication report, assume that all other running members are
+        // connected. A lone node is configured without peers, and so misses no slave.
         return match info.map_or(set.running_count() - 1, |info| {
             info.ha_connection_info.len()
         }) {
@@ -43,6 +46,7 @@ fn state_cell(set: &BrokerSet, node: &Node) -> Markup {
             }
         };
     }
+    // Compare the slave's lag with its copy speed in bytes per second. Up to one second of lag counts as keeping up.
     match (
         node.broker.lag_bytes,
         slave_status(node).map_or(0, |info| info.transferred_byte_in_second),

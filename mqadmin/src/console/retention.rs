@@ -156,6 +156,7 @@ impl<'f> RetentionChange<'f> {
     }
 }
 
+/// Describes the change for the confirmation page, with the number of messages that a shorter retention would delete.
 pub(super) async fn preview_effect(cx: &Context, fields: &Fields) -> Result<Markup, Failure> {
     let requested = RetentionChange::of(fields)?;
     // A dry run makes the checks of `topic alter`, and collects its warnings.
@@ -172,6 +173,7 @@ pub(super) async fn preview_effect(cx: &Context, fields: &Fields) -> Result<Mark
         cx.admin.preview_attributes(addr, requested.topic, &change)
     });
     let mut loss = RetentionLoss::of(&brokers, previews.await);
+    // A broker set that was not reached cannot say how many messages it would lose.
     let unreached = cx.reach.take_unreached();
     loss.is_unknown |= !unreached.is_empty();
     let details = html! {
@@ -186,7 +188,7 @@ pub(super) async fn preview_effect(cx: &Context, fields: &Fields) -> Result<Mark
 
 pub(super) async fn change(cx: &Context, fields: &Fields) -> Result<ActionResult, Failure> {
     let requested = RetentionChange::of(fields)?;
-    let missing = requested.apply(cx).await?;
+    let failures = requested.apply(cx).await?;
     let done = html! { "Topic " (topic_link(requested.topic)) " now keeps its messages for " (requested.text()) "." };
-    Ok(ActionResult::new(done).with_failures(missing))
+    Ok(ActionResult::new(done).with_failures(failures))
 }

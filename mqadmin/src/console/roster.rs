@@ -69,6 +69,7 @@ impl Roster {
             .retain(|name| self.absent_sets.contains(name));
     }
 
+    /// Replaces the registered servers. Those that have left become missing, and those that are back no longer are.
     fn set_registered(&mut self, registered: BTreeSet<Server>, now_ms: i64) {
         let room = MAX_MISSING - self.missing.len();
         for server in self.registered.difference(&registered).take(room) {
@@ -76,7 +77,8 @@ impl Roster {
         }
         let mut new: Vec<&Server> = registered.difference(&self.registered).collect();
         new.retain(|server| self.missing.remove(*server).is_none());
-        // A server in a container may come back with another address.
+        // Each server that was never seen replaces one missing server of its pool: a server in a container may come
+        // back with another address.
         for (pool, _) in new {
             let replaced = self.missing.keys().find(|(other, _)| other == pool);
             if let Some(replaced) = replaced.cloned() {
@@ -101,6 +103,8 @@ impl Roster {
     /// Adds the missing brokers that only the console remembers, and removes the sets that it was told to forget.
     pub(super) fn amend(&self, state: &mut ClusterState) {
         for set in &mut state.sets {
+            // Skip a set whose members are known from `--peers` or from the name servers' election state: it already
+            // lists those that are down.
             if set
                 .nodes
                 .iter()
@@ -110,6 +114,7 @@ impl Roster {
             }
             let set_pool = Pool::BrokerSet(set.name.clone());
             for (_, addr, _) in self.missing().filter(|(pool, ..)| **pool == set_pool) {
+                // Adds an absent node. Its broker id is not remembered, so 0 stands in.
                 set.node_at(addr, 0);
             }
         }

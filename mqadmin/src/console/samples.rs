@@ -27,12 +27,16 @@ pub(super) struct LagHistory(BTreeMap<String, Series>);
 
 impl LagHistory {
     /// Adds a sample. A new series is first padded with `previous_samples` gaps.
-    fn add(&mut self, previous_samples: usize, now: &BTreeMap<String, i64>) {
-        let new = now.iter().filter(|(name, _)| !self.0.contains_key(*name));
+    fn add(&mut self, previous_samples: usize, current_lags: &BTreeMap<String, i64>) {
+        let new = current_lags
+            .iter()
+            .filter(|(name, _)| !self.0.contains_key(*name));
         let (behind, up_to_date): (Vec<_>, Vec<_>) = new.partition(|(_, lag)| **lag > 0);
         for (name, series) in &mut self.0 {
-            push(series, now.get(name).map(|lag| *lag as f64));
+            push(series, current_lags.get(name).map(|lag| *lag as f64));
         }
+        // Drop the series that have no reading left. Then start the new ones while there is room, those with a lag
+        // first.
         self.0
             .retain(|_, series| series.iter().any(Option::is_some));
         self.make_room(behind.len());
@@ -173,7 +177,8 @@ impl Samples {
             (&mut self.incoming, incoming),
             (&mut self.outgoing, outgoing),
         ] {
-            // The first rate covers the time since the first sample, so a plot does not begin with a gap.
+            // A rate needs two samples, so the first sample has none. Give it the rate of the second, so that a plot
+            // does not begin with a gap.
             if let Some(start @ None) = series.back_mut()
                 && previous_samples == 1
             {

@@ -119,6 +119,8 @@ pub(super) async fn search_queues(site: &Site, fields: &Fields) -> Result<Search
     )
     .await?;
     let searched = already_searched.saturating_add(found.searched);
+    // The URL that continues the scan. An automatic step carries the count of searched messages along; the "older" link
+    // passes none, and so gets the full limit again.
     let next = |searched: &str| {
         let search_params = ["since", "before", "limit"].map(|name| (name, fields.get(name)));
         let cursor_params = [("resume", &*found.resume), ("searched", searched)];
@@ -128,8 +130,8 @@ pub(super) async fn search_queues(site: &Site, fields: &Fields) -> Result<Search
             &[&search_params[..], &cursor_params].concat(),
         )
     };
-    let hit_limit = found.stop == Some(Stop::Limit);
-    let continues = hit_limit && found.matches.is_empty() && searched < limit;
+    let hit_step_limit = found.stop == Some(Stop::Limit);
+    let continues = hit_step_limit && found.matches.is_empty() && searched < limit;
     let total = searched.saturating_add(found.left);
     let progress = html! {
         @if continues {
@@ -138,14 +140,14 @@ pub(super) async fn search_queues(site: &Site, fields: &Fields) -> Result<Search
                 " Searching: " (number(searched)) " of " (count(total.min(limit), "message")) ". "
                 a href=(page_url("/topic", &[("name", fields.get("topic"))])) { "Cancel" }
             }
-        } @else if is_selective || hit_limit {
+        } @else if is_selective || hit_step_limit {
             p role="status" {
                 "Searched " (number(searched)) " of " (count(total, "message")) "."
-                @if hit_limit && searched >= limit { b { " The search has stopped at its limit." } }
+                @if hit_step_limit && searched >= limit { b { " The search has stopped at its limit." } }
             }
         }
     };
-    let label = if hit_limit {
+    let label = if hit_step_limit {
         "Search older messages →"
     } else {
         "Older →"
@@ -163,7 +165,7 @@ pub(super) async fn search_queues(site: &Site, fields: &Fields) -> Result<Search
 /// topic's stats without the right to read its messages.
 pub(super) async fn newest(site: &Site, topic: &str, queues: usize) -> (Markup, Vec<String>) {
     let fields = Fields::single("topic", topic);
-    // The queues share the limit, so each is read only at its end.
+    // The scan divides its limit among the queues, so this reads about the last `NEWEST_COUNT` messages of each.
     let search = scan_step(site, &fields, NEWEST_COUNT, (queues * NEWEST_COUNT) as i64);
     match tokio::time::timeout(MAX_WAIT, search).await {
         Ok(Ok(found)) if found.matches.is_empty() => (empty("No message yet."), found.errors),
@@ -176,6 +178,7 @@ pub(super) async fn newest(site: &Site, topic: &str, queues: usize) -> (Markup, 
     }
 }
 
+/// The live tail: a page of the newest matches that reloads itself.
 pub(super) async fn tail(site: &Site, fields: &Fields) -> Result<Page, Failure> {
     let topic = fields.required("topic")?;
     let (found, notices) = match scan_step(site, fields, MESSAGES_PER_PAGE, TAIL_LIMIT).await {

@@ -117,6 +117,8 @@ async fn answer(site: &Rc<Site>, request: Request) -> Reply {
         Ok(page) => page.notices(site.absent_masters().await),
         Err(failure) => Page::failed(&failure),
     };
+    // Offer automatic refreshes, except on forms, which would lose their input, and on the live tail, which refreshes
+    // itself.
     if is_get && !is_form(&request.path) && request.path != "/tail" {
         page = page.with_refresh_link(&request.path, &fields);
     }

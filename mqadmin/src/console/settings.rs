@@ -69,6 +69,8 @@ fn current_values(masters: &[MasterSettings], field: &Field) -> String {
     Vec::from_iter(BTreeSet::from_iter(values.map(label))).join(" or ")
 }
 
+/// The fields that are settings. These are the optional ones; the required ones name the topic or group and the
+/// cluster.
 fn settings(action: &Action) -> impl Iterator<Item = &Field> {
     action.fields.iter().filter(|field| !field.is_required)
 }
@@ -125,11 +127,13 @@ impl Change {
                 "{noun} {name} belongs to the brokers; the console changes only your own {noun}s"
             )));
         }
+        // Broker id 0 is the master.
         addresses.retain(|address| address.id == 0);
         let answers = cx.map_concurrently(&addresses, async |address| {
             Ok::<_, Failure>(if noun == "topic" {
                 let topic = cx.admin.topic_config(&address.addr, name).await?;
                 topic.map(|mut topic| {
+                    // Keep only the permission bits that the form offers.
                     topic.perm &= perm::READ | perm::WRITE;
                     of_topic(&topic.into())
                 })
@@ -199,6 +203,7 @@ impl Change {
         })
     }
 
+    /// Validates the form, and describes for the confirmation page what would be changed or deleted.
     pub(super) async fn preview_effect(
         self,
         action: &Action,
@@ -275,8 +280,8 @@ impl Change {
 }
 
 /// Whether a topic will have fewer queues to read from than before, or than it has to write to.
-fn hides_queues(masters: &MasterSettings, fields: &Fields) -> bool {
-    let old = |key: &str| masters.values[key].as_i64().unwrap_or(0);
+fn hides_queues(master: &MasterSettings, fields: &Fields) -> bool {
+    let old = |key: &str| master.values[key].as_i64().unwrap_or(0);
     let new = |key: &str| fields.number(key).unwrap_or(old(key));
     new("readQueueNums") < new("writeQueueNums").max(old("readQueueNums"))
 }

@@ -31,7 +31,8 @@ pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> 
     let (order, sort_links) = sorting(fields, Order::Name, "/topics", &["q", "all"])?;
     let kept_params = ["q", "all", "sort"];
     let (mut summaries, notices) = ranking::topics(cx, &topics, order, MAX_WAIT).await;
-    // Name servers also list the topics that the account may not see.
+    // Hide the topics without totals: name servers also list those that the account may not see. After an error, keep
+    // them, because the error may be why the totals are missing.
     summaries.retain(|row| row.total.is_some() || !notices.is_empty());
     let (shown, pages) = paginate(&summaries, fields, "/topics", &kept_params);
     let table = Table::of(shown)
@@ -84,6 +85,7 @@ fn tiles(total: &TopicTotal, summary: Option<&TopicSummary<'_>>) -> Markup {
     }
 }
 
+/// The page of one topic. Errors in reading lags, sizes or messages become notices, so that the rest is still shown.
 pub(super) async fn detail_page(site: &Site, fields: &Fields) -> Result<Page, Failure> {
     let cx = &site.cx;
     let topic = fields.required("name")?;
@@ -98,9 +100,9 @@ pub(super) async fn detail_page(site: &Site, fields: &Fields) -> Result<Page, Fa
     groups_without_lag.retain(|other| {
         lag::is_user_group(other) && groups.iter().all(|group| group.group != *other)
     });
-    let lists = ["name", "groups", "queues"];
+    let kept_params = ["name", "groups", "queues"];
     let (groups, other_groups) =
-        paginate_section(Some("groups"), &groups, fields, "/topic", &lists);
+        paginate_section(Some("groups"), &groups, fields, "/topic", &kept_params);
     let (retention, archive_notices) = super::retention::section(cx, topic).await?;
     notices.extend(archive_notices);
     let names = [topic.to_owned()];
@@ -109,9 +111,10 @@ pub(super) async fn detail_page(site: &Site, fields: &Fields) -> Result<Page, Fa
     let (newest, message_notices) = newest(site, topic, stats.offset_table.len()).await;
     notices.extend(message_notices);
     let brokers = cx.list_brokers(None).await?;
+    // Build the tables of queues and groups.
     let queues: Vec<_> = stats.offset_table.iter().collect();
     let (queues, other_queues) =
-        paginate_section(Some("queues"), &queues, fields, "/topic", &lists);
+        paginate_section(Some("queues"), &queues, fields, "/topic", &kept_params);
     let queues = Table::of(queues)
         .text("Queue", |(queue, _)| {
             let id = queue.queue_id.to_string();

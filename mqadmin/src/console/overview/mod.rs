@@ -24,11 +24,14 @@ pub(super) const FORGET_SERVERS_PATH: &str = "/forget-servers";
 
 pub(super) async fn page(site: &Rc<Site>) -> Result<Page, Failure> {
     let overview = Overview::read(site).await?;
+    // The roster lists the servers that the console has seen. If one has come or gone, the cached diagnosis is
+    // outdated.
     if site.roster.borrow_mut().take_change() {
         site.diagnoses.invalidate();
     }
     diagnosis::refresh_if_stale(site).await;
     let samples = site.samples.borrow();
+    // Each line has a name, a CSS class and its values.
     let rates = [
         ("in", "", &samples.incoming),
         ("out", "second", &samples.outgoing),

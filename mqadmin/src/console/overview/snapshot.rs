@@ -47,6 +47,7 @@ impl Overview {
         );
         let snapshot = snapshot?;
         let (mut state, roster) = (state?, site.roster.borrow());
+        // Add the brokers that the console has seen earlier, but that the name servers have forgotten.
         roster.amend(&mut state);
         Ok(Self {
             snapshot,

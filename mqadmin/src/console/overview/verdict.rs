@@ -28,6 +28,7 @@ fn server_problems(overview: &Overview) -> Vec<Problem> {
         };
         problems.push((finding.severity, text));
     }
+    // Warn of high disk usage, but only for nodes that report no problem themselves.
     for node in overview
         .state
         .nodes()
@@ -52,6 +53,8 @@ fn server_problems(overview: &Overview) -> Vec<Problem> {
     problems
 }
 
+/// A warning for a lagging group, if it has no members or its oldest message has waited `LATE_AFTER` and it is not
+/// catching up.
 fn group_warning(group: &GroupLag) -> Option<Markup> {
     let link = group_link(&group.group);
     if group.members.is_empty() {
