@@ -27,6 +27,7 @@ pub(crate) struct Handled {
     pub(crate) failures: Vec<String>,
 }
 
+/// Replays or discards the selected dead letters at each broker.
 pub(crate) async fn handle(
     cx: &Context,
     group: &str,
@@ -42,9 +43,12 @@ pub(crate) async fn handle(
         failures.extend(done.await.err().map(|failure| (&dlq.addr, failure)));
     }
     drop(bar);
+    // If nothing was handled, an error fails the whole command. Otherwise errors are listed in the result.
     if let Some((_, failure)) = failures.pop_if(|_| count == 0) {
         return Err(failure);
     }
+    // Report a selection that matches nothing, provided that all brokers were read. A dry run handles nothing either,
+    // but records planned requests for its matches.
     let is_planned = !cx.admin.planned().is_empty();
     if count == 0 && !is_planned && !selection.is_all() && dead_letters.failures.is_empty() {
         return Err(dead_letters.none_matches(group));
@@ -93,6 +97,7 @@ async fn handle_queue(
         bar.inc(dlq.count() as u64);
         return Ok(());
     }
+    // Collect consecutive offsets into ranges, and send them after every `BATCH_SIZE` letters.
     let (mut batch, mut size) = (Vec::<Range<i64>>::new(), 0);
     dlq.scan(cx, selection, bar, async |message| {
         let offset = message.queue_offset();
@@ -135,5 +140,6 @@ pub(crate) async fn send_again(
             }
         }
     }
+    // The letter was handled before, or its broker does not support replays: just deliver it again.
     Ok(cx.admin.deliver_again(group, letter).await?)
 }

@@ -121,6 +121,8 @@ impl GroupUpdate<'_> {
         full
     }
 
+    /// Reads the group's current settings at the masters (its "copies"), applies the update to them, and sends the
+    /// result.
     pub(crate) async fn run(&self, cx: &Context, target: &Target) -> Result<GroupUpdated, Failure> {
         let Self { name, patch, .. } = *self;
         let catalog = target.catalog(cx).await?;
@@ -129,11 +131,14 @@ impl GroupUpdate<'_> {
             None => target.masters(cx).await?,
         };
         let copies = &Copies::<FullGroup>::read(cx, &brokers, name).await;
+        // Refuse a patch if the only copy may be at a master that was not reached.
         if patch && catalog.is_none() {
             copies.refuse_blind_patch(&format!("group {name}"))?;
         }
         let (done, failures) = cx
             .fan_out(&brokers, |addr| async move {
+                // A patch starts from this master's copy, or else from any other. A full update starts from the
+                // defaults, unless the group exists only at masters outside the target.
                 let base = if patch {
                     copies.at(addr)?.or(copies.template())
                 } else {
@@ -177,6 +182,7 @@ pub(crate) struct GroupDeleted {
     pub(crate) failures: Vec<String>,
 }
 
+/// Deletes a group at each master of the target, and in a whole cluster also its retry and dead-letter topics.
 pub(crate) async fn delete_group(
     cx: &Context,
     target: &Target,
@@ -192,6 +198,7 @@ pub(crate) async fn delete_group(
         format!("no broker listed a group {group}; `mqadmin group list` shows the groups")
     });
     let catalog = target.catalog(cx).await?;
+    // The routes of the group's topics will be deleted at the name servers, so fail early if they refuse this account.
     if target.cluster.is_some() && catalog.is_none() {
         cx.admin.check_name_server_access().await?;
     }

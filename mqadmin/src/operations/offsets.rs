@@ -86,6 +86,7 @@ impl<'r> Reset<'r> {
             })
             .await?;
 
+        // `None` stands for a broker to which no member is connected.
         if done.iter().all(|(_, table)| table.is_some()) {
             let tables = done.into_iter().filter_map(|(_, table)| table);
             return Ok(ResetDone {
@@ -93,7 +94,7 @@ impl<'r> Reset<'r> {
                 failures,
             });
         }
-        // No member is connected, so change the offsets at the brokers.
+        // At least one broker has no connected member, so change the stored offsets at the brokers.
         let addrs: Vec<String> = done.iter().map(|(addr, _)| (*addr).to_owned()).collect();
         let route = cx.admin.topic_route(topic).await?;
         let (done, failed) = cx

@@ -61,6 +61,8 @@ impl<'p> Position<'p> {
             Err(error) if error.code() == Some(response::CONSUMER_NOT_ONLINE) => Vec::new(),
             other => other?.connection_set,
         };
+        // For a group that acknowledges messages one by one, the broker knows the position: the oldest unacknowledged
+        // message.
         let received = cx.admin.received_queues_at(&addr, group).await?;
         if let Some(progress) = received.iter().find(|progress| progress.queue == queue) {
             let (current, bounds) = (
@@ -76,6 +78,7 @@ impl<'p> Position<'p> {
                 receives: true,
             });
         }
+        // Otherwise ask all members, to find the one that owns the queue.
         let answers = cx.map_concurrently(&members, |member| {
             cx.admin.running_info(group, &member.client_id, false)
         });
@@ -93,11 +96,13 @@ impl<'p> Position<'p> {
                 )));
             }
             (Some(member_state), _) => member_state.commit_offset..=first_unfinished(&member_state),
+            // The member that did not answer may be the owner.
             (None, Some(error)) => {
                 return Err(Failure::Refused(format!(
                     "a member of group {group} does not tell where it is; stop it first: {error}"
                 )));
             }
+            // No member owns the queue, so the broker's stored offset is current.
             (None, None) => stored.consumer_offset..=stored.consumer_offset.max(min),
         };
         Ok(Self {

@@ -22,6 +22,7 @@ pub(crate) fn writable_queues(topic: &TopicConfig) -> i32 {
     }
 }
 
+/// Whether the topic is of type FIFO, or has an order configuration (a fixed list of queues) at the name servers.
 pub(super) async fn is_declared_ordered(
     cx: &Context,
     name: &str,
@@ -42,6 +43,7 @@ pub(super) async fn consumed_in_order(
     groups.retain(|_, group| group.extras.consume_message_orderly == Some(true));
     if !groups.is_empty() {
         let offsets = cx.admin.all_consumer_offsets(master).await?.offset_table;
+        // The keys are `TOPIC@GROUP`.
         let readers = offsets.keys().filter_map(|key| key.split_once('@'));
         topics.extend(
             readers
@@ -58,6 +60,7 @@ pub(crate) async fn warn_of_write_permission(cx: &Context, masters: &[String], i
     let tables = cx
         .map_concurrently(masters, |addr| cx.admin.full_topics(addr))
         .await;
+    // For each topic: its configuration, and its writable queues at these masters after the change.
     let mut topics = BTreeMap::new();
     for (addr, table) in masters.iter().zip(&tables) {
         for (name, topic) in table.iter().flat_map(|table| &table.topic_config_table) {

@@ -43,6 +43,7 @@ impl<T: Entry> Copies<T> {
         copies
     }
 
+    /// The copy at one target: `Ok(None)` if it has none, or the error of reading it.
     pub(super) fn at(&self, addr: &str) -> Result<Option<&T>, Error> {
         match self.at_targets.get(addr) {
             Some(answer) => answer.as_ref().map(Option::as_ref).map_err(Error::clone),
@@ -103,6 +104,7 @@ impl<T: Entry> Copies<T> {
                     .or_insert_with(|| value.clone());
             }
         }
+        // Keep a removal if this master has the key, or if no copy has it, so that the broker sees a mistyped key.
         changes.retain(|signed, _| {
             let Some(key) = signed.strip_prefix('-') else {
                 return true;

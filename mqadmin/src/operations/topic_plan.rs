@@ -55,11 +55,13 @@ impl TopicPlan<'_> {
                         "{risk}: if you mean that, use `mqadmin topic alter {name}`"
                     )));
                 }
+                // A resize keeps removed queues readable until they are consumed, so it makes the refusal unnecessary.
                 Reaction::Refuse if !resizes => {
                     return Err(Failure::Refused(format!(
                         "topic {name} is not changed: {risk}"
                     )));
                 }
+                // A risk to stored messages needs no warning if the topic is empty.
                 Reaction::Warn
                     if !risk.concerns_stored_messages() || self.may_have_messages(cx).await =>
                 {
@@ -74,8 +76,10 @@ impl TopicPlan<'_> {
         }
     }
 
+    /// The risks of the change: to the readability of queues, to retention, and to message order.
     pub(crate) async fn risks(&self, cx: &Context) -> Vec<Risk> {
         let mut risks = Vec::new();
+        // The number of queues that are written but not read.
         let unread = |topic: &TopicConfig| {
             writable_queues(topic)
                 .saturating_sub(topic.read_queue_nums)
@@ -101,6 +105,7 @@ impl TopicPlan<'_> {
         for (set, before) in self.before {
             risks.extend(self.shorter_retention(cx, set, before).await);
         }
+        // Users may expect a newly set -1 or 0 to mean "for ever", but both mean the broker's default.
         if let Some(hours @ (-1 | 0)) = self.hours
             && self
                 .before
@@ -123,6 +128,7 @@ impl TopicPlan<'_> {
         risks
     }
 
+    /// The address of a set's master. Without a catalog, the key `set` is that address already.
     fn master_of<'s>(&'s self, set: &'s String) -> Option<&'s String> {
         self.catalog
             .map_or(Some(set), |catalog| catalog.master_of(set))
@@ -156,6 +162,7 @@ impl TopicPlan<'_> {
         {
             return old_hours.map(|old_hours| Risk::ShorterRetention { old_hours });
         }
+        // The master could not be asked. The change is known to be safe only if it raises an explicit retention.
         let is_longer = reserve_hours(before).is_some_and(|old| (1..hours).contains(&old));
         (!is_longer).then(|| Risk::UnknownRetention { set: set.clone() })
     }
@@ -174,7 +181,8 @@ impl TopicPlan<'_> {
                 .is_some_and(|topic| !is_writable(topic.perm))
         };
         let open = Vec::from_iter(self.before.keys().filter(|set| was_open(set)));
-        // Closing the whole topic only pauses its producers.
+        // There is a risk only if some sets close and others stay open. Closing the whole topic only pauses its
+        // producers.
         if open.iter().all(|set| is_closed(set)) || !open.iter().any(|set| is_closed(set)) {
             return Vec::new();
         }
@@ -194,6 +202,7 @@ impl TopicPlan<'_> {
             .collect()
     }
 
+    /// Whether an unfinished resize has paused the topic's sends.
     async fn is_paused(&self, cx: &Context) -> bool {
         let Some(catalog) = self.catalog.filter(|_| !self.before.is_empty()) else {
             return false;
@@ -202,6 +211,7 @@ impl TopicPlan<'_> {
         matches!(entry, Ok(Some(entry)) if entry.is_paused())
     }
 
+    /// Whether the list of writable queues changes, so that producers map message keys to other queues.
     async fn moves_keys(&self, cx: &Context) -> bool {
         let before = self
             .before
@@ -226,6 +236,7 @@ impl TopicPlan<'_> {
             || may_have_messages(cx, self.name).await
     }
 
+    /// Whether the topic is declared as ordered, or a group consumes it in order at any master.
     async fn is_ordered(&self, cx: &Context) -> bool {
         let Ok(route) = cx.admin.topic_route(self.name).await else {
             return is_declared_ordered(cx, self.name, self.before.values().next()).await;

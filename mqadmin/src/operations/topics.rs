@@ -146,7 +146,12 @@ impl TopicUpdate<'_> {
         topic
     }
 
-    /// The configuration to send to the broker at `addr`.
+    /// The configuration to send to the broker at `addr`. `copies` are the topic's current configurations at the
+    /// masters.
+    ///
+    /// A patch starts from that broker's copy, or else from any other. A full update starts from the defaults, except
+    /// that a priority topic that exists only at other sets starts from their copy: each queue is one priority, so all
+    /// sets need the same number.
     fn planned(&self, copies: &Copies<FullTopic>, addr: &str) -> Result<TopicConfig, Error> {
         let base = if self.patch {
             copies.at(addr)?.or(copies.template())
@@ -204,6 +209,8 @@ impl TopicUpdate<'_> {
         }
     }
 
+    /// Plans the topic's configuration at each set, checks the risks, changes the catalog, and updates the order
+    /// configuration.
     async fn run_in_catalog(
         &self,
         cx: &Context,
@@ -237,6 +244,8 @@ impl TopicUpdate<'_> {
             Some(_) => before.attributes_now(cx, name).await,
             None => None,
         };
+        // The order configuration is replaced only after a complete change of the whole cluster. Otherwise the other
+        // sets keep their entries.
         let replaces = target.broker.is_none() && applied.failures.is_empty();
         // Leaves out the sets that are down.
         let stored = planned
@@ -258,7 +267,9 @@ impl TopicUpdate<'_> {
         Ok(done)
     }
 
+    /// The new configuration for each set of the target, by the same rules as `planned`.
     fn planned_in_catalog(&self, before: &PlacedTopic) -> Result<PlannedConfigs, Failure> {
+        // A patch needs the current settings, so it fails if the account may not read them.
         if let Some(denial) = before.denial.as_ref().filter(|_| self.patch) {
             return Err(denial.clone().into());
         }
@@ -282,7 +293,8 @@ impl TopicUpdate<'_> {
         Ok(planned)
     }
 
-    /// Refuses to take queues with messages from a topic that no group has read yet. Brokers protect only the groups that they know.
+    /// Refuses to remove read queues that hold messages if no group has read the topic yet. Brokers make this check
+    /// only for the groups that they know.
     async fn check_unread_queues(&self, cx: &Context, masters: &[String]) -> Result<(), Failure> {
         if self.patch && self.read_queues.is_none() {
             return Ok(());
@@ -362,6 +374,7 @@ impl TopicUpdate<'_> {
             None if self.patch && (self.write_queues.is_some() || adds_sets) => OrderStep::Set,
             None => return Ok(None),
         };
+        // Only an explicit `order` creates a configuration; the other steps need an existing one.
         if self.order != Some(true) && cx.admin.order_config(self.name).await?.is_none() {
             return Ok(None);
         }
@@ -375,6 +388,8 @@ impl TopicUpdate<'_> {
         Ok(Some(step))
     }
 
+    /// The update without a catalog: reads the topic from the masters, checks the risks, sends each master its new
+    /// configuration, and updates the order configuration.
     async fn run_at_each_master(
         &self,
         cx: &Context,
@@ -398,6 +413,7 @@ impl TopicUpdate<'_> {
         )?;
         self.check_unread_queues(cx, &brokers).await?;
         if patch {
+            // Refuse a patch if the only copy may be at a master that was not reached.
             copies.refuse_blind_patch(&format!("topic {name}"))?;
         }
         self.check_risks_at(cx, copies, &brokers).await?;
@@ -408,6 +424,7 @@ impl TopicUpdate<'_> {
             .map(attribute_changes)
             .transpose()
             .map_err(Failure::Usage)?;
+        // An order configuration names sets, so the addresses will have to be mapped to names.
         let registered = match step {
             Some(OrderStep::Set) => cx.list_brokers(None).await?,
             _ => Vec::new(),
@@ -528,7 +545,8 @@ fn hours_in(changes: Option<&str>) -> Option<i64> {
         .ok()
 }
 
-/// In Kafka a retention of -1 keeps messages for ever, and in NATS one of 0 does. Here both would delete the topic's archive.
+/// Refuses a `reserve.time` of -1 or 0 for a topic that has its own retention. In Kafka -1 keeps messages for ever, and
+/// in NATS 0 does, but here both mean the broker's default, and would delete the topic's archive.
 fn refuse_unlimited_retention<'t>(
     changes: Option<&str>,
     mut known: impl Iterator<Item = &'t FullTopic>,
@@ -579,6 +597,7 @@ pub(crate) async fn delete_topic(
     Ok(TopicDeleted { warning, ..deleted })
 }
 
+/// Deletes a topic through the catalog, or else at each master and then at the name servers.
 pub(super) async fn delete_in_cluster(
     cx: &Context,
     topic: &str,
@@ -598,15 +617,15 @@ pub(super) async fn delete_in_cluster(
             failures: applied.failures,
         });
     }
-    let (done, mut missing) = cx
+    let (done, mut errors) = cx
         .fan_out(masters, |addr| {
             cx.admin.delete_topic_with_trouble(addr, topic)
         })
         .await?;
-    let is_complete = missing.is_empty() && cx.reach.unreached_count() == 0;
+    let is_complete = errors.is_empty() && cx.reach.unreached_count() == 0;
     let mut at_name_servers = false;
-    // A master that still has the topic would register it again.
-    if missing.is_empty() {
+    // Delete the route only if all masters have succeeded: one that still has the topic would register it again.
+    if errors.is_empty() {
         let servers = cx.admin.name_servers();
         let deleted = cx
             .fan_out(&servers, |server| {
@@ -615,7 +634,7 @@ pub(super) async fn delete_in_cluster(
             })
             .await;
         at_name_servers = deleted.is_ok();
-        missing = match deleted {
+        errors = match deleted {
             Ok((_, failures)) => failures,
             Err(failure) => vec![format!(
                 "the route of topic {topic} stays: {}",
@@ -623,7 +642,8 @@ pub(super) async fn delete_in_cluster(
             )],
         };
     }
-    missing.extend(
+    // Add the clean-up that a master has reported as unfinished.
+    errors.extend(
         done.iter()
             .filter_map(|(addr, problem)| Some(format!("{addr}: {}", problem.as_ref()?))),
     );
@@ -633,6 +653,6 @@ pub(super) async fn delete_in_cluster(
         whole_cluster: is_complete.then(|| cluster.to_owned()),
         at_name_servers,
         warning: None,
-        failures: missing,
+        failures: errors,
     })
 }

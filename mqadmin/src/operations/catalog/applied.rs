@@ -31,6 +31,7 @@ pub(crate) enum ChangedEntries<'n> {
 }
 
 impl ChangedEntries<'_> {
+    /// Whether the change affects this catalog key. For a topic, that includes its tombstone (`Kind::Mark`).
     fn covers(self, key: &str) -> bool {
         Kind::split(key).is_some_and(|(kind, name)| match self {
             Self::Topic(topic) => matches!(kind, Kind::Topic | Kind::Mark) && name == topic,
@@ -67,13 +68,16 @@ pub(crate) async fn wait_until_applied(
     changed: ChangedEntries<'_>,
 ) -> Applied {
     let mut applied = Applied::default();
+    // Sets that are down get the change from the catalog, so the command need not report them as unreached.
     cx.reach.forget(catalog.sets.keys());
     let target_revision = match cx.admin.catalog_standing(&catalog.proposer).await {
         Ok(report) if !cx.dry_run => revision(&report),
         answer => {
+            // In a dry run, or if the proposer cannot be asked, there is no revision to wait for.
             match answer {
                 Ok(_) => {}
-                // The proposer has just accepted this account, so the refusal shows that it has the change.
+                // The proposer accepted these credentials for the change and refuses them now, so the change was to the
+                // caller's own account.
                 Err(error) if error.kind() == ErrorKind::Unauthenticated => {
                     if catalog.sets.len() > 1 {
                         cx.reach.warn("your own account has changed, so the other sets could not be checked: run `mqadmin cluster status` with valid credentials".to_owned());
@@ -148,6 +152,7 @@ impl Wait<'_> {
         loop {
             let report = match self.cx.admin.catalog_standing(addr).await {
                 Ok(report) => report,
+                // An error with a response code is a refusal; without one, the broker did not answer.
                 Err(error) if error.code().is_some() => return Some(NotApplied::Unknown(error)),
                 Err(error) => {
                     return Some(NotApplied::Unavailable(Failure::describe_error_at(
@@ -183,6 +188,8 @@ impl Wait<'_> {
         }
     }
 
+    /// Checks a broker that has reached the target revision for a changed entry that it reports as pending, which means
+    /// received but not fully applied.
     fn pending(&self, report: &MembershipReport) -> Option<NotApplied> {
         let (key, reason) = report
             .pending

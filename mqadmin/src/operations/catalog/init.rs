@@ -47,6 +47,8 @@ pub(crate) struct Initialized {
 
 /// The state of the cluster before the run.
 struct InitSnapshot {
+    /// The sets whose masters have answered. Each has its settings in force (`settings.own`) and its copy of an earlier
+    /// catalog, if any (`settings.copy`).
     sets: Vec<Candidate>,
     /// The sets that the name servers know.
     registered: Vec<String>,
@@ -54,6 +56,8 @@ struct InitSnapshot {
 }
 
 impl Init<'_> {
+    /// Builds the catalog, publishes it at the name servers, and admits each set: makes it follow the catalog. If an
+    /// intact catalog exists, only admits the remaining sets.
     pub(crate) async fn run(&self, cx: &Context) -> Result<Initialized, Failure> {
         let snapshot = self.take_snapshot(cx).await?;
         self.check_names(&snapshot)?;
@@ -62,6 +66,7 @@ impl Init<'_> {
                 .finish(cx, &snapshot.sets, catalog.version.clone())
                 .await);
         }
+        // Build the entries: from a set's copy of a lost catalog if there is one, else from the sets' local settings.
         let (origin, mut merge) = match snapshot.newest_copy() {
             Some(newest) => snapshot.rebuild(newest, self.prefer)?,
             None => (
@@ -100,6 +105,7 @@ impl Init<'_> {
         for (set, outcome) in snapshot.sets.iter().zip(admitted.await) {
             result.record(set.name(), outcome);
         }
+        // Report the entries that a joined set could not fully apply.
         for set in set_statuses(cx, self.cluster)
             .await?
             .iter()
@@ -127,6 +133,7 @@ impl Init<'_> {
             .await
         {
             match answer {
+                // Skip a set that does not answer. `refuse_absent_sets` checks for those before a catalog is written.
                 Err(failure) if failure.is_unanswered() => {}
                 answer => sets.extend(answer?),
             }
@@ -148,6 +155,7 @@ impl Init<'_> {
         })
     }
 
+    /// Fails if `--prefer` or `--without` names an unknown set.
     fn check_names(&self, snapshot: &InitSnapshot) -> Result<(), Failure> {
         let read = Vec::from_iter(snapshot.sets.iter().map(Candidate::name));
         if let Some(name) = self
@@ -213,6 +221,7 @@ impl Init<'_> {
         }
     }
 
+    /// Uploads the entries to the name servers as a draft, and then makes the draft the catalog.
     async fn publish(
         &self,
         cx: &Context,
@@ -250,6 +259,7 @@ impl Init<'_> {
             failures: Vec::new(),
         };
         for set in sets.iter().filter(|set| !set.is_member()) {
+            // A non-member still serves clients only if it has not been restarted since the catalog was created.
             let outcome = if set.settings.report.serves {
                 set.join(cx, self.prefer).await
             } else {
@@ -289,6 +299,7 @@ impl InitSnapshot {
         self.registered.iter().map(String::as_str).chain(in_catalog)
     }
 
+    /// The set whose copy of the catalog has the highest revision, the first one in a tie.
     fn newest_copy(&self) -> Option<&Candidate> {
         let with_copy = self
             .sets
@@ -305,9 +316,12 @@ impl InitSnapshot {
         let version = &catalog.version;
         let is_followed = self.sets.iter().any(|set| set.has_copy_of(version));
         let is_outdated = match self.newest_copy() {
+            // Sets follow this catalog: it is outdated if one has changes that the name servers have lost.
             Some(_) if is_followed => self.sets.iter().any(|set| set.is_ahead_of(version)),
+            // The sets have only copies of another catalog: the higher revision wins.
             Some(newest) => revision_of(newest.applied_version()) > version.revision,
-            // A first run was killed before any set had joined, and sets may have changed since.
+            // No set has a copy. Start over if a first run was killed before any set had joined, because the sets'
+            // settings may have changed since.
             None => {
                 version.revision == FIRST_REVISION
                     && self.sets.iter().all(|set| set.settings.report.serves)
@@ -336,6 +350,8 @@ impl InitSnapshot {
         ))
     }
 
+    /// Rebuilds the entries from the copy at `newest`, or from the name servers if theirs is newer. Sets without any
+    /// copy have their settings merged in; for the others, differences are only recorded.
     fn rebuild(&self, newest: &Candidate, prefer: &[String]) -> Result<(Origin, Merge), Failure> {
         let (source, mut values) = match &self.catalog {
             Some(remaining)
@@ -345,7 +361,8 @@ impl InitSnapshot {
             }
             _ => (newest.name(), values_of(&newest.settings.copy)),
         };
-        // Drop the tombstones of deleted topics: after a rebuild, nobody can tell which messages they applied to.
+        // Drop the tombstones of deleted topics (`Mark`, `DroppedMarks`): after a rebuild, nobody can tell which
+        // messages they applied to. Users are chosen separately, because a set's copy has none.
         values.retain(|key, _| {
             !matches!(
                 Kind::split(key),
@@ -393,6 +410,7 @@ fn is_user(key: &str) -> bool {
     matches!(Kind::split(key), Some((Kind::User, _)))
 }
 
+/// The revision, or `ABSENT`, which is below all revisions.
 fn revision_of(version: Option<&Version>) -> i64 {
     version.map_or(ABSENT, |version| version.revision)
 }
@@ -422,6 +440,8 @@ fn record_outdated(merge: &mut Merge, set: &Candidate) {
             }
             continue;
         };
+        // `Some(None)`: both have the same value. `Some(Some(_))`: they differ. `None`: the rebuilt catalog lacks the
+        // key.
         match Variant::at(catalog, key).map(|shared| shared.compare(&local)) {
             Some(None) => {}
             Some(Some(detail)) => merge.record_difference(key, detail, Some("taken from catalog")),

@@ -25,7 +25,8 @@ use crate::queries::catalog::client;
 /// Long, because the master applies the whole catalog and waits for its slaves before it answers.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A set, with the settings that its master had when it was asked.
+/// A set, with the settings that its master had when it was asked: those in force (`settings.own`), and its copy of the
+/// catalog, if any (`settings.copy`).
 pub(crate) struct Candidate {
     pub(crate) master: BrokerAddress,
     pub(crate) settings: SetSettings,
@@ -67,6 +68,7 @@ impl Candidate {
                         "{broker_name} at {addr} knows no catalog: upgrade all brokers to mini-MQ 0.1.4 or later first"
                     )));
                 }
+                // A slave that does not answer causes only a warning.
                 Err(error) if error.code().is_none() && *id != 0 => cx.reach.warn(
                     unchecked_broker_warning(&format!("{broker_name} ({id}) at {addr}")),
                 ),
@@ -119,6 +121,7 @@ impl Candidate {
     /// skips its pending topic deletions, which it has held back because it has later messages.
     pub(crate) async fn join(&self, cx: &Context, prefer: &[String]) -> Result<Joined, Failure> {
         let cluster = &self.master.cluster;
+        // If the set uses access control, first check with a read of no keys that the name servers do too.
         if self.settings.report.checks_access {
             let mut empty_read = Read::default();
             empty_read.keys = Some(BTreeSet::new());
@@ -152,6 +155,8 @@ impl Candidate {
         })
     }
 
+    /// The catalog's entries with this set's settings merged in, and the differences to show. Fails on a conflict that
+    /// `prefer` does not resolve.
     fn merged_into(&self, content: &Content, prefer: &[String]) -> Result<Merge, Failure> {
         let name = self.name();
         if self.is_ahead_of(&content.version) {
@@ -164,6 +169,7 @@ impl Candidate {
             ..Merge::default()
         };
         if self.is_member() {
+            // Nothing is merged. Only list the topics whose tombstone (`Kind::Mark`) the set has not applied.
             for key in self.settings.report.pending.keys() {
                 if let Some((Kind::Mark, topic)) = Kind::split(key) {
                     merge.record_difference(
@@ -175,6 +181,7 @@ impl Candidate {
             }
         } else {
             merge.add(self.source(), prefer)?;
+            // List the topics that the set still has because it has not seen their deletion.
             for tombstone in content.of_kind(Kind::Mark) {
                 let topic = Kind::Topic.key(tombstone.name());
                 if self.settings.own.contains_key(&topic) && !self.settings.copy.contains(tombstone)
@@ -255,26 +262,30 @@ fn carry_over(
 ) -> Result<(), Failure> {
     for key in before.keys().chain(set.values.keys()) {
         let (old, new) = (before.get(key), set.values.get(key));
+        // Skip unchanged settings, and new groups with default settings, which brokers create automatically.
         if old == new
             || old.is_none() && Variant::at(set, key).is_some_and(|group| group.is_default_group())
         {
             continue;
         }
         let mut value = new.cloned();
+        // A topic's entry is shared by all sets, so merge this set's part into it instead of replacing it.
         if let (Some((Kind::Topic, _)), Some(entry)) = (Kind::split(key), content.entries.get(key))
         {
             let mut topic = decode_topic(key, &entry.value)?;
             match new.map(|new| decode_topic(key, new)).transpose()? {
                 Some(local) => {
+                    // A topic that is new at this set and has no attributes must not clear the entry's attributes.
                     let is_first_use = old.is_none() && local.attributes.is_empty();
                     merge_topic(&mut topic, local, set.name, !is_first_use);
                 }
                 None => drop(topic.sets.remove(set.name)),
             }
+            // Remove the entry if this set has deleted the topic and no other set has it.
             value = (new.is_some() || !topic.sets.is_empty()).then(|| topic.encode());
         }
         if let (Some((Kind::User, _)), None) = (Kind::split(key), new) {
-            // Sets detect the deletion of a user by this counter.
+            // Sets detect the deletion of a user by this counter. It is a single entry, whose name is empty.
             let mut deletions: UserDeletions = content.get("")?.unwrap_or_default();
             deletions.count += 1;
             edits.set("", &deletions);

@@ -61,6 +61,7 @@ impl Merge {
         let mut merge = Self::default();
         for key in BTreeSet::from_iter(sets.iter().flat_map(|set| set.values.keys())) {
             let mut holders = Vec::from_iter(sets.iter().filter_map(|set| Variant::at(*set, key)));
+            // A group that an operator has configured at one set overrides the automatic default ones at others.
             if holders.iter().any(|holder| !holder.is_default_group()) {
                 holders.retain(|holder| !holder.is_default_group());
             }
@@ -69,6 +70,8 @@ impl Merge {
             };
             let mut value = winner.value.clone();
             if winner.is_placed_topic() {
+                // Take the winner's attributes, but the placements of all sets. `left` lists the sets whose placement
+                // was removed.
                 let mut topic = winner.topic()?;
                 for holder in &holders {
                     let local = holder.topic()?;
@@ -116,6 +119,7 @@ impl Merge {
         Ok(())
     }
 
+    /// Handles a setting that the set has and the catalog lacks. An outcome of `None` is a conflict.
     fn add_entry(&mut self, local: Variant<'_>, prefer: &[String]) {
         // A group with default settings gets an entry only when an operator changes it.
         if local.is_default_group() {
@@ -141,6 +145,7 @@ impl Merge {
         self.record_difference(local.key, format!("only at {}", local.source), outcome);
     }
 
+    /// Handles a setting that both the catalog (`shared`) and the set (`local`) have.
     fn add_to_entry(
         &mut self,
         shared: Variant<'_>,
@@ -154,6 +159,7 @@ impl Merge {
             return Ok(());
         }
         let mut variants = [shared, local];
+        // If the catalog already has a placement for this set, a different local one is a conflict too.
         if local.is_placed_topic() && shared.topic()?.sets.contains_key(local.source) {
             variants = variants.map(|variant| Variant {
                 compared_set: Some(local.source),
@@ -273,6 +279,7 @@ impl<'v> Variant<'v> {
         decode_topic(self.key, self.value)
     }
 
+    /// Whether this is a topic with placements. System, retry and dead-letter topics have none.
     pub(super) fn is_placed_topic(&self) -> bool {
         matches!(Kind::split(self.key), Some((Kind::Topic, name)) if has_placements(name))
     }
@@ -300,7 +307,8 @@ impl<'v> Variant<'v> {
         if self.value == other.value {
             return None;
         }
-        let (left, right) = (self.settings(), other.settings());
+        let (left, right) = (self.comparable_settings(), other.comparable_settings());
+        // Print values only for the kinds that are known to hold no secrets.
         let has_secrets = !matches!(
             self.kind(),
             Some(Kind::Topic | Kind::Group | Kind::AccountQuota | Kind::Filter | Kind::BrokerKey)
@@ -320,7 +328,8 @@ impl<'v> Variant<'v> {
         Some(Vec::from_iter(parts).join("; ")).filter(|text| !text.is_empty())
     }
 
-    fn settings(&self) -> Settings {
+    /// The value as a flat map for `compare`, without bookkeeping fields.
+    fn comparable_settings(&self) -> Settings {
         let mut settings: Settings = serde_json::from_str(&self.value.0).unwrap_or_default();
         if let Some(Value::Object(attributes)) = settings.remove("attributes") {
             settings.extend(attributes);
@@ -342,8 +351,10 @@ impl<'v> Variant<'v> {
                     settings.extend(numbers.map(|(key, number)| (key.to_owned(), number.into())));
                 }
             }
+            // `at` is the time at which the key was set.
             Some(Kind::BrokerKey) => _ = settings.remove("at"),
             Some(Kind::Group) => {
+                // Compare a group's consume modes, and its settings with defaults filled in. Its name does not matter.
                 if let Ok(group) =
                     GroupEntry::decode(self.value).and_then(|entry| entry.settings(""))
                 {

@@ -80,6 +80,7 @@ impl PlacedTopic {
             .collect()
     }
 
+    /// Reads the topic's attributes from the catalog. `None` if the request fails or there is no entry.
     pub(crate) async fn attributes_now(&self, cx: &Context, name: &str) -> Option<Attributes> {
         Some(
             cx.admin
@@ -119,6 +120,7 @@ impl PlacedTopic {
                     .push(set.as_str());
             }
         }
+        // If no placement changes, one request without sets still carries the attribute changes.
         if requests.is_empty() {
             return vec![Vec::new()];
         }
@@ -134,14 +136,14 @@ impl PlacedTopic {
         attributes: Option<&str>,
     ) -> Result<Applied, Failure> {
         let requested = planned.clone();
-        let any = requested.values().next().ok_or_else(no_active_set)?;
-        let mut last_asked = None;
+        let any_config = requested.values().next().ok_or_else(no_active_set)?;
+        let mut last_accepting_master = None;
         let mut failures = Vec::new();
         for sets in self.requests(&requested) {
             let topic = sets
                 .first()
                 .and_then(|set| requested.get(*set))
-                .unwrap_or(any);
+                .unwrap_or(any_config);
             let addr = match sets.is_empty() {
                 true => self
                     .catalog
@@ -149,20 +151,21 @@ impl PlacedTopic {
                 false => self.catalog.proposer_among(sets.iter().copied()),
             };
             match cx.admin.place_topic(addr, topic, attributes, &sets).await {
-                Ok(()) => last_asked = Some(addr),
+                Ok(()) => last_accepting_master = Some(addr),
                 Err(error) => {
                     planned.retain(|set, _| !sets.contains(&set.as_str()));
                     failures.push(Failure::from(error));
                 }
             }
         }
-        let Some(addr) = last_asked else {
+        // If every request has failed, return the first error.
+        let Some(addr) = last_accepting_master else {
             return Err(failures.remove(0));
         };
         let mut applied = wait_until_applied(
             cx,
             &self.catalog.with_proposer(addr),
-            ChangedEntries::Topic(&any.topic_name),
+            ChangedEntries::Topic(&any_config.topic_name),
         )
         .await;
         applied
@@ -179,12 +182,13 @@ pub(crate) fn no_active_set() -> Failure {
     )
 }
 
+/// Deletes a topic at all sets, and waits until they have applied that and its route is gone.
 pub(crate) async fn delete(
     cx: &Context,
     catalog: &CatalogView,
     topic: &str,
 ) -> Result<Applied, Failure> {
-    let problem = cx
+    let unfinished_cleanup = cx
         .admin
         .delete_topic_at_all_sets(&catalog.proposer, topic)
         .await?;
@@ -201,7 +205,7 @@ pub(crate) async fn delete(
     }
     applied
         .failures
-        .extend(problem.map(|problem| format!("{}: {problem}", catalog.proposer)));
+        .extend(unfinished_cleanup.map(|problem| format!("{}: {problem}", catalog.proposer)));
     Ok(applied)
 }
 

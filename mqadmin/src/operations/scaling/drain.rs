@@ -33,7 +33,8 @@ impl Direction {
         }
     }
 
-    /// Whether an ordered topic with these placements needs no change.
+    /// Whether these placements are already as this direction leaves an ordered topic: without write queues at `set`
+    /// after a drain, and with some after a resume.
     fn is_reached(self, set: &str, placements: &Placements) -> bool {
         placements.get(set).is_some_and(|local| local.write > 0) == (self == Self::Resume)
     }
@@ -46,6 +47,8 @@ pub(crate) async fn drain_or_resume(
     direction: Direction,
 ) -> Result<Vec<TopicMove>, Failure> {
     check_sets(session, set, direction)?;
+    // If an interrupted run in the opposite direction has paused topics but not yet switched their queues, cancel those
+    // pauses.
     if !session.cx.dry_run {
         session
             .unpause_unswitched(&|_, resize| {
@@ -54,6 +57,7 @@ pub(crate) async fn drain_or_resume(
             .await?;
     }
     session.wait_for_set(set).await?;
+    // A retired set may have given up messages. Make them readable again.
     if direction == Direction::Resume && session.set_entry(set)?.state == SetState::Retired {
         reopen(session, set).await?;
     }
@@ -89,10 +93,12 @@ pub(super) fn is_only_set(session: &Session<'_>, set: &str, placements: &Placeme
         let mut others = placements
             .iter()
             .filter(|(other, _)| *other != set && session.is_active(other));
+        // If the topic takes no sends at `set` anyway, any other active set that has it is enough.
         !others.any(|(_, placement)| takes_sends(placement) || !takes_sends(local))
     })
 }
 
+/// Fails if the set is unknown, or for a drain if it is retired or no other set is active.
 fn check_sets(session: &Session<'_>, set: &str, direction: Direction) -> Result<(), Failure> {
     let state = session.set_entry(set)?.state;
     if direction == Direction::Resume {
@@ -131,12 +137,14 @@ fn check_pause(set: &str, topic: &str, entry: &TopicEntry) -> Result<(), Failure
     }
 }
 
+/// Plans a move for each topic that needs another set or a pause.
 async fn plan(
     session: &Session<'_>,
     set: &str,
     direction: Direction,
 ) -> Result<Vec<TopicMove>, Failure> {
     let snapshot = TopicsSnapshot::take(session).await?;
+    // Check the names of the topics that the user has declared as ordered.
     if let Some(topic) = session
         .ordered_topics
         .iter()
@@ -146,6 +154,7 @@ async fn plan(
             "no topic {topic}: `mqadmin topic list` shows the topics"
         )));
     }
+    // Wait for the stopped sets on which some topic's sends will depend.
     if direction == Direction::Drain && session.is_active(set) {
         session
             .wait_until_applied(&stopped_alternative_sets(session, set, &snapshot), &[])
@@ -210,6 +219,7 @@ struct Planner<'p> {
 }
 
 impl Planner<'_> {
+    /// Plans one topic's move. `None` if changing the set's state is enough for this topic.
     fn plan(&mut self, topic: &str, entry: &TopicEntry) -> Result<Option<TopicMove>, Failure> {
         let Self {
             session,
@@ -220,12 +230,14 @@ impl Planner<'_> {
         let Some(local) = entry.sets.get(set).copied() else {
             return Ok(None);
         };
+        // Continue from the target of an interrupted run, if one has left the topic paused.
         let unfinished = entry.resize.as_ref().filter(|_| entry.is_paused());
         let mut to = unfinished.map_or(&entry.sets, |resize| &resize.to).clone();
         let needs_other_set = direction == Direction::Drain && is_only_set(session, set, &to);
         if needs_other_set {
             self.place_elsewhere(topic, entry, local, &mut to)?;
         }
+        // An ordered topic is paused if its keys move to other queues. A paused topic stays paused.
         let pauses = unfinished.is_some()
             || self.snapshot.is_ordered(topic)
                 && (needs_other_set || self.moves_keys(topic, entry, local));
@@ -235,21 +247,25 @@ impl Planner<'_> {
         let mut change = TopicMove::new(session, topic, entry, to, pauses)?;
         let resize = &mut change.resize;
         resize.for_set = Some(set.to_owned());
+        // If the interrupted run went in the opposite direction, abort it: its old placements are the goal now.
         if unfinished.is_some()
             && !direction.is_reached(set, &resize.to)
             && direction.is_reached(set, &resize.from)
         {
             resize.step = ResizeStep::Aborting;
         } else if pauses {
+            // An interrupted abort is turned around, and goes forward again.
             if resize.step == ResizeStep::Aborting {
                 resize.step = ResizeStep::Switched;
             }
-            // `updateTopic -c` may have given a draining set write queues, which no producer has seen.
+            // Record an inactive set as starting without write queues. `updateTopic -c` may have given it some, but no
+            // producer has seen them.
             if unfinished.is_none() && !session.is_active(set) {
                 resize
                     .from
                     .insert(set.to_owned(), Placement { write: 0, ..local });
             }
+            // A drain takes the set's write queues away. A resume makes all its readable queues writable.
             if !direction.is_reached(set, &resize.to) {
                 let write = if direction == Direction::Drain {
                     0
@@ -274,10 +290,13 @@ impl Planner<'_> {
                     .order_configs
                     .get(topic)
                     .map_or("", String::as_str);
+                // Producers use the set if the route offers it, or if the topic's order configuration (its fixed list
+                // of queues) names it.
                 is_active && local.write > 0
                     || parse_order_config(config).any(|(set, count)| set == self.set && count > 0)
             }
             Direction::Resume => {
+                // The set gets write queues back, unless a resize is removing it from the topic.
                 let is_leaving = entry
                     .resize
                     .as_ref()
@@ -287,6 +306,8 @@ impl Planner<'_> {
         }
     }
 
+    /// Adds a placement like `local` at another set. Prefers a set that supports the topic's retention and filters,
+    /// then one that lacks the topic, then the one with the fewest write queues.
     fn place_elsewhere(
         &mut self,
         topic: &str,
@@ -309,6 +330,9 @@ impl Planner<'_> {
     }
 }
 
+/// Switches the topics to their new queues, changes the set's state, waits for producers to get the new routes, seals
+/// or unseals the set, and unpauses the topics. A draining set is only read-only in the routes; a sealed one also
+/// refuses sends.
 async fn execute_moves(
     session: &Session<'_>,
     set: &str,
@@ -317,7 +341,8 @@ async fn execute_moves(
 ) -> Result<(), Failure> {
     session.switch(moves).await?;
     set_state(session, set, direction).await?;
-    // Each set has a topic of its own name with one queue, which shows whether a name server knows its state.
+    // Wait until all name servers know the new state. Each set has a topic of its own name, whose route has one write
+    // queue while the set is active, and none otherwise.
     let own_queues = BTreeMap::from_iter((direction == Direction::Resume).then_some((set, 1)));
     wait_for_routes(session, &BTreeMap::from([(set, own_queues)])).await?;
     // A sealed set refuses sends, so producers must have the new routes first.
@@ -332,6 +357,7 @@ async fn execute_moves(
                 return Err(taken_over(set));
             }
             entry.sealed = direction == Direction::Drain;
+            // An urgent edit may use the reserved space of a full catalog.
             edits.is_urgent = true;
             edits.set(set, &entry);
             Ok(())
@@ -341,6 +367,7 @@ async fn execute_moves(
     session.unpause(moves).await
 }
 
+/// Stores the set's new state in the catalog, after repeating the checks on the current catalog.
 async fn set_state(session: &Session<'_>, set: &str, direction: Direction) -> Result<(), Failure> {
     session
         .edit_catalog(&|edits| {
@@ -352,6 +379,7 @@ async fn set_state(session: &Session<'_>, set: &str, direction: Direction) -> Re
             for (topic, entry) in session.all::<TopicEntry>()? {
                 check_pause(set, &topic, &entry)?;
             }
+            // The checks have read other entries, so any concurrent change must cause a retry.
             edits.needs_same_revision = true;
             edits.is_urgent = true;
             edits.set(

@@ -64,6 +64,7 @@ impl TopicMove {
         })
     }
 
+    /// Whether the move pauses sends. A move that does not begins at the last step, `Shrinking`.
     pub(crate) fn pauses(&self) -> bool {
         self.resize.step != ResizeStep::Shrinking
     }
@@ -124,6 +125,7 @@ impl TopicMove {
             && (entry.sets == self.base_entry.sets || entry.sets == self.widened())
     }
 
+    /// Whether old queues remain to be removed after the switch.
     pub(super) fn shrinks(&self) -> bool {
         self.switched() != *self.target()
     }
@@ -136,16 +138,18 @@ impl TopicMove {
         })
     }
 
+    /// The write queues to which producers are to map keys after the move.
     fn key_mapping(&self, session: &Session<'_>) -> KeyMapping<'_> {
         let Resize {
             from, to, for_set, ..
         } = &self.resize;
         let mut queues = session.write_queues(self.target());
-        // A set that is resumed becomes active only after the switch.
-        let local = for_set
+        // `write_queues` omits inactive sets. Add the set that is being resumed (`for_set`), which becomes active only
+        // after the switch.
+        let resumed_set = for_set
             .as_deref()
             .and_then(|set| Some((set, self.target().get(set)?.write)));
-        queues.extend(local.filter(|(_, count)| *count > 0));
+        queues.extend(resumed_set.filter(|(_, count)| *count > 0));
         let loses_a_set = from
             .keys()
             .chain(to.keys())
@@ -197,10 +201,12 @@ pub(super) fn replace_placements(entry: &mut TopicEntry, placements: &Placements
 impl Session<'_> {
     /// Pauses the ordered topics, and gives all topics their new write counts.
     pub(super) async fn switch(&self, moves: &[TopicMove]) -> Result<(), Failure> {
+        // Prepare: wait until the sets are up to date with the catalog, and until a pause would be short.
         self.wait_until_applied(&sets_of(moves), &[]).await?;
         self.retry(async || self.check_preconditions(moves).await)
             .await?;
         self.prepare_broadcasters(moves).await?;
+        // Pause the ordered topics, and wait until the sets have applied that.
         self.claim(moves).await?;
         let paused = Vec::from_iter(moves.iter().filter(|topic_move| topic_move.pauses()));
         for topic_move in paused.iter().filter(|topic_move| !topic_move.aborts()) {
@@ -211,7 +217,8 @@ impl Session<'_> {
         }
         let topics = Vec::from_iter(moves.iter().map(|topic_move| topic_move.topic.as_str()));
         self.wait_until_applied(&sets_of(moves), &[]).await?;
-        // From here on, producers may have seen the new queues, and an abort has to wait for them too.
+        // Record `Switched` before changing the queues: from here on, producers may have seen the new ones, so an abort
+        // has to wait for producers too.
         self.edit_owned(&paused, &|_, entry| {
             if let Some(resize) = entry
                 .resize
@@ -303,7 +310,8 @@ impl Session<'_> {
         }
     }
 
-    /// Fails if these changes cannot begin yet.
+    /// Fails if these moves cannot begin yet: a name server is down, a set cannot host a topic, or unconsumed messages
+    /// would make a pause long. The caller retries on a `not_yet` error.
     async fn check_preconditions(&self, moves: &[TopicMove]) -> Result<(), Failure> {
         let mut unpaused = Vec::from_iter(
             moves
@@ -316,33 +324,36 @@ impl Session<'_> {
         }
         self.check_capabilities(&unpaused).await?;
         unpaused.retain(|topic_move| topic_move.pauses());
-        let (mut running, lag): (Vec<_>, Vec<_>) = self
+        // Groups with members may lag by up to `--max-lag`. Any other lag would never be consumed during the pause.
+        let (mut running_lag, stalled_lag): (Vec<_>, Vec<_>) = self
             .lag(&unpaused)
             .await?
             .into_iter()
             .partition(|item| item.has_members);
-        running.retain(|item| item.count > self.args.max_lag.into());
-        if !running.is_empty() {
+        running_lag.retain(|item| item.count > self.args.max_lag.into());
+        if !running_lag.is_empty() {
             return not_yet(format!(
                 "the pause would be long, so it waits for a smaller lag (see --max-lag): {}",
-                summary(&running)
+                summary(&running_lag)
             ));
         }
-        if lag.is_empty() {
+        if stalled_lag.is_empty() {
             return Ok(());
         }
-        if lag.iter().all(|item| item.group.is_none()) {
+        if stalled_lag.iter().all(|item| item.group.is_none()) {
             return not_yet(format!(
                 "no group reads these messages yet, so start one or add --ignore-unread: {}",
-                summary(&lag)
+                summary(&stalled_lag)
             ));
         }
         not_yet(format!(
             "stopped groups would hold up the pause, so start them or name them in --ignore-group: {}",
-            summary(&lag)
+            summary(&stalled_lag)
         ))
     }
 
+    /// Fails if a set cannot keep a topic's messages for their retention time, or gains queues but cannot run the
+    /// topic's filters.
     async fn check_capabilities(&self, moves: &[&TopicMove]) -> Result<(), Failure> {
         let mut by_set = BTreeMap::new();
         for topic_move in moves {
@@ -363,7 +374,9 @@ impl Session<'_> {
         Ok(())
     }
 
-    /// A broadcasting member starts at the end of a queue that it does not know, so it has to find the new ones while they are empty.
+    /// For topics with broadcasting groups, adds the new queues as read-only and waits for the members to find them. A
+    /// broadcasting member starts at the end of a queue that it does not know, so it has to find the new ones while
+    /// they are empty.
     async fn prepare_broadcasters(&self, moves: &[TopicMove]) -> Result<(), Failure> {
         let mut growing = Vec::from_iter(
             moves
@@ -418,6 +431,8 @@ impl Session<'_> {
                     replace_placements(&mut entry, &topic_move.switched());
                     entry.resize = topic_move.remaining_resize();
                 }
+                // `edit_catalog` repeats this closure until nothing changes, so the entry may already be this run's own
+                // edit.
                 if current != entry && !topic_move.is_based_on(&current) {
                     return Err(taken_over(&topic_move.topic));
                 }
@@ -448,6 +463,7 @@ impl Session<'_> {
                 let mut entry: TopicEntry = self
                     .get(&topic_move.topic)?
                     .ok_or_else(|| taken_over(&topic_move.topic))?;
+                // An entry that this run does not own is acceptable only if its resize has ended at this move's target.
                 if self.owns(&entry) {
                     edit(topic_move, &mut entry);
                     edits.set(&topic_move.topic, &entry);
@@ -504,6 +520,7 @@ impl Session<'_> {
     /// Counts unconsumed messages at the topics' old sets. Aborted moves are skipped, because each key returns to its
     /// old queue.
     async fn unconsumed(&self, moves: &[&TopicMove]) -> Result<Remains, Failure> {
+        // For each set: its topics, each with the first queue id to count. 0 counts all queues.
         let mut by_set = BTreeMap::<&str, BTreeMap<String, i32>>::new();
         for topic_move in moves.iter().filter(|topic_move| !topic_move.aborts()) {
             for set in topic_move.resize.from.keys() {

@@ -33,6 +33,8 @@ pub(super) async fn reopen(session: &Session<'_>, set: &str) -> Result<(), Failu
     for (topic, entry) in session.all::<TopicEntry>()? {
         let may_belong =
             |item: &RemainingMessages| item.topic.as_ref().is_none_or(|name| *name == topic);
+        // Find the topics that the set has left and may have messages of. Their largest queue count at another set is
+        // the first guess for this one.
         if entry.left.contains(set)
             && abandoned.iter().any(may_belong)
             && let Some(template) = entry.sets.values().max_by_key(|other| other.read)

@@ -45,12 +45,14 @@ pub(crate) struct Resized {
 }
 
 impl Resized {
+    /// A message for the user if old queues could not be removed yet.
     pub(crate) fn unfinished(&self) -> Option<String> {
         let (topic, left) = (&self.change.topic, summary(&self.remains));
         (!self.remains.is_empty()).then(|| format!("the old queues stay readable, so repeat `mqadmin topic resize {topic}` when these are gone: {left}"))
     }
 }
 
+/// Starts or continues the requested resize, after checking that the named sets exist and are active.
 pub(crate) async fn resize(
     session: &Session<'_>,
     request: &ResizeRequest,
@@ -102,6 +104,7 @@ pub(crate) async fn resize_to(
         );
         TopicMove::new(session, topic, entry, to, true)
     });
+    // Old queues that could not be removed yet count as a failure here.
     resized
         .await?
         .unfinished()
@@ -109,6 +112,7 @@ pub(crate) async fn resize_to(
         .map_or(Ok(()), Err)
 }
 
+/// Lets `plan` build the move from the topic's current state, and runs it. Undoes the pause if the run fails.
 async fn plan_and_run(
     session: &Session<'_>,
     topic: &str,
@@ -131,6 +135,8 @@ async fn plan_and_run(
     })?;
     let change = plan(&snapshot, entry)?;
     let to = &change.resize.to;
+    // If an earlier resize has paused the topic, continue it only if it has the same target, is not part of a set's
+    // drain or resume (`for_set`), and is not being aborted.
     if let Some(resize) = entry.resize.as_ref().filter(|_| entry.is_paused())
         && (resize.to != *to || resize.for_set.is_some() || resize.step == ResizeStep::Aborting)
     {
@@ -181,6 +187,7 @@ fn warn_of_priorities(topic: &str, entry: &TopicEntry, to: &Placements) {
     }
 }
 
+/// Undoes a resize that has paused the topic: restores the old placements, and resumes sends.
 pub(crate) async fn abort(session: &Session<'_>, topic: &str) -> Result<Resized, Failure> {
     let entry = session.get::<TopicEntry>(topic)?.unwrap_or_default();
     let Some(resize) = entry.resize.as_ref().filter(|_| entry.is_paused()) else {
@@ -193,6 +200,8 @@ pub(crate) async fn abort(session: &Session<'_>, topic: &str) -> Result<Resized,
     }
     let mut change = TopicMove::new(session, topic, &entry, resize.to.clone(), true)?;
     change.resize.step = ResizeStep::Aborting;
+    // At `Closed`, sends are paused but no queue has changed, so ending the pause is enough. If the resize has advanced
+    // meanwhile, go on to the full abort.
     if resize.step == ResizeStep::Closed && !session.cx.dry_run {
         session
             .unpause_unswitched(&|name, current| name == topic && current == resize)
@@ -213,6 +222,7 @@ pub(crate) async fn abort(session: &Session<'_>, topic: &str) -> Result<Resized,
         .map_err(|failure| session.with_paused_topics(failure, &undo))
 }
 
+/// The placements that the request asks for. Without `--queues` and `--sets`, those of the resize in progress.
 fn target_placements(
     session: &Session<'_>,
     entry: &TopicEntry,
@@ -233,6 +243,7 @@ fn target_placements(
         };
     }
     let old = to.clone();
+    // The template for sets that have no write queues of the topic yet.
     let largest = old
         .values()
         .copied()
@@ -269,6 +280,8 @@ fn target_placements(
     Ok(to)
 }
 
+/// The steps of a resize: switch the write queues (pausing an ordered topic), wait for producers to get the new routes,
+/// resume sends, and remove the old queues.
 async fn run(session: &Session<'_>, change: TopicMove) -> Result<Resized, Failure> {
     let moves = std::slice::from_ref(&change);
     let mut remains = Vec::new();
@@ -292,6 +305,8 @@ async fn shrink(
     session: &Session<'_>,
     change: &TopicMove,
 ) -> Result<Vec<RemainingMessages>, Failure> {
+    // The current placements: the target, plus the old queues as read-only. Those at a set skipped by `--without`
+    // cannot be checked.
     let switched = change.switched();
     if let Some(set) = session
         .skipped_sets
@@ -308,6 +323,7 @@ async fn shrink(
             for (set, placement) in switched.iter() {
                 let kept = change.target().get(set).map_or(0, |kept| kept.read);
                 if kept < placement.read {
+                    // Count the messages in the queues from id `kept` on, which are to be removed.
                     let mut query = RemainsQuery::default();
                     query.first_queues = Some(BTreeMap::from([(change.topic.clone(), kept)]));
                     remains.extend(session.remains(set, &query).await?.items);

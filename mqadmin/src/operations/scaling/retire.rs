@@ -20,6 +20,8 @@ pub(crate) async fn retire(
     abandoned: &BTreeSet<RemainsKind>,
 ) -> Result<Vec<RemainingMessages>, Failure> {
     let was_retired = session.set_entry(set)?.state == SetState::Retired;
+    // Without a master, nothing can be counted, so all kinds of messages must be abandoned. The set is then drained
+    // here, without waiting for it.
     if !session.masters().await?.contains_key(set) {
         if !was_retired && abandoned.len() < RemainsKind::ALL.len() {
             return Err(Failure::Unreached(format!(
@@ -52,6 +54,7 @@ pub(crate) async fn retire(
         // Count again: until it was retired, the set accepted messages that consumers sent back for a retry.
         remains = count_remains(session, set).await?;
     }
+    // If messages are still needed, leave the set draining, or put it back to that.
     if let Err(failure) = check_abandoned(set, &remains, abandoned) {
         set_state(session, set, SetState::Draining).await?;
         return Err(failure);
@@ -60,6 +63,8 @@ pub(crate) async fn retire(
     Ok(remains)
 }
 
+/// Fails unless the drain has finished: the set refuses sends (is sealed), none of its topics is paused, and none
+/// depends on it alone.
 fn check_drained(session: &Session<'_>, set: &str) -> Result<(), Failure> {
     let undrained = |why: String| {
         Err(Failure::Refused(format!(
@@ -95,6 +100,7 @@ pub(crate) async fn count_remains(
         .await
 }
 
+/// Fails if `remains` has messages of a kind that the user has not abandoned.
 fn check_abandoned(
     set: &str,
     remains: &[RemainingMessages],
@@ -121,6 +127,7 @@ async fn set_state(session: &Session<'_>, set: &str, state: SetState) -> Result<
     session
         .edit_catalog(&|edits| {
             check_drained(session, set)?;
+            // The check has read other entries, so any concurrent change must cause a retry.
             edits.needs_same_revision = true;
             edits.set(
                 set,
@@ -134,14 +141,17 @@ async fn set_state(session: &Session<'_>, set: &str, state: SetState) -> Result<
         .await
 }
 
+/// Removes the set's queues from all topics, and from the targets of their unfinished resizes.
 async fn remove_placements(session: &Session<'_>, set: &str) -> Result<(), Failure> {
     session
         .edit_catalog(&|edits| {
             if session.set_entry(set)?.state != SetState::Retired {
                 return Err(taken_over(set));
             }
+            // An urgent edit may use the reserved space of a full catalog.
             edits.is_urgent = true;
-            // Clear `wiped`: whatever an earlier, lost store of this set held is given up now.
+            // Clear `wiped`, which says that the set's store was replaced by an empty one: whatever the lost store held
+            // is given up now.
             edits.set(
                 set,
                 &SetEntry {
@@ -157,6 +167,7 @@ async fn remove_placements(session: &Session<'_>, set: &str) -> Result<(), Failu
                         // Take over the resize: a command that is still waiting on it would put the set's queues back.
                         resize.owner = session.owner;
                     }
+                    // End a resize that has thereby reached its target.
                     entry.resize.take_if(|resize| resize.to == entry.sets);
                     edits.set(&topic, &entry);
                 }

@@ -34,11 +34,14 @@ pub(super) struct KeyMapping<'m> {
 impl KeyMapping<'_> {
     /// The new order configuration. `None` if the topic needs none.
     fn order_config(&self, old: Option<&String>) -> Option<String> {
+        // A topic without a configuration gets one, starting from empty, only if it loses a set.
         let old = old.map(String::as_str).or(self.loses_a_set.then_some(""))?;
         Some(with_queues(old, self.queues.clone(), OtherSets::Remove))
     }
 }
 
+/// Fails unless every name server serves routes. The probe asks for the empty topic name; "not found" counts as
+/// success.
 pub(super) async fn check_name_servers(session: &Session<'_>) -> Result<(), Failure> {
     for server in name_servers(session).await {
         route_at(session, &server, "").await?;
@@ -64,7 +67,8 @@ async fn order_configs_at(session: &Session<'_>, server: &str) -> Result<OrderCo
     )
 }
 
-/// Waits until all name servers give out the new order configurations. Returns whether one had to be changed.
+/// Stores the new order configurations at each working name server, and retries until all return them. Returns whether
+/// one had to be changed.
 pub(super) async fn store_order_configs(
     session: &Session<'_>,
     mappings: &[KeyMapping<'_>],
@@ -131,7 +135,7 @@ async fn check_route(
         .queue_datas
         .iter()
         .map(|queues| (queues.broker_name.as_str(), queues.write_queue_nums));
-    // Another cluster may have a topic of this name.
+    // Count only the sets of this cluster: another cluster may have a topic of this name.
     let mut found: WriteQueues<'_> = counts
         .filter(|(set, count)| *count > 0 && session.set_entry(set).is_ok())
         .collect();
@@ -175,6 +179,7 @@ async fn working_name_servers(session: &Session<'_>) -> Result<Vec<String>, Fail
     }
 }
 
+/// The addresses of the given name servers, and of the peers that they report (as `ID-ADDRESS;...`).
 async fn name_servers(session: &Session<'_>) -> BTreeSet<String> {
     let mut servers = BTreeSet::from_iter(session.cx.admin.name_servers());
     let mut members = BTreeSet::new();

@@ -81,9 +81,10 @@ pub(crate) struct Session<'c> {
     pub(super) owned_topics: RefCell<BTreeSet<String>>,
     /// Sets without a master that no step waits for, such as those of `--without`.
     pub(super) skipped_sets: BTreeSet<String>,
-    /// The topics that count as ordered even if nothing shows it.
+    /// The topics that the user has declared as ordered, in addition to those that are detected.
     pub(crate) ordered_topics: &'c [String],
     client: CatalogClient,
+    /// The cached catalog.
     content: RefCell<Content>,
 }
 
@@ -93,6 +94,7 @@ pub(super) fn not_yet<T>(why: String) -> Result<T, Failure> {
 }
 
 impl<'c> Session<'c> {
+    /// Reads the catalog, and checks that each set of `--without` exists and has no master.
     pub(crate) async fn begin(cx: &'c Context, args: &'c ScalingArgs) -> Result<Self, Failure> {
         let cluster = match &args.cluster {
             Some(cluster) => cx
@@ -127,6 +129,7 @@ impl<'c> Session<'c> {
     /// Updates the cached catalog. Fails if another command has taken over a resize of this run.
     pub(super) async fn refresh(&self) -> Result<(), Failure> {
         let mut read = Read::default();
+        // Name the cached version, to get only the changes since. Revision 0 means that nothing is cached yet.
         read.known =
             Some(self.content.borrow().version.clone()).filter(|version| version.revision > 0);
         let update = self.client.read(&read).await?;
@@ -204,6 +207,7 @@ impl<'c> Session<'c> {
             for proposal in &proposals {
                 match self.client.propose(proposal).await {
                     Ok(_) => {}
+                    // After a conflict or an unknown outcome, read the catalog again and redo the edit.
                     Err(refusal)
                         if matches!(refusal.reason, Reason::Conflict | Reason::Uncertain) =>
                     {
@@ -253,6 +257,7 @@ impl<'c> Session<'c> {
         }
     }
 
+    /// Sleeps for `time`. Keeps refreshing the catalog, so that a takeover by another command ends the wait.
     pub(super) async fn wait_for_clients(
         &self,
         time: Duration,
@@ -313,6 +318,7 @@ impl<'c> Session<'c> {
                         .unwrap_or_default();
                     return not_yet(format!("set {set} is behind the catalog{why}"));
                 }
+                // A master can have the revision and still report single entries as pending: not fully applied.
                 let mut keys = topics
                     .iter()
                     .map(|topic| Kind::Topic.key(topic))
