@@ -39,7 +39,7 @@ impl View {
 /// Deeper levels are not indented further, so a small body cannot become a huge text.
 const MAX_INDENT_DEPTH: usize = 16;
 
-/// Changes only the white space between tokens. Parsing would reorder members and round numbers.
+/// Indents JSON by changing only the white space between tokens. Parsing would reorder members and round numbers.
 fn indented(json: &str) -> String {
     let mut out = String::new();
     let (mut depth, mut in_string, mut is_escaped) = (0usize, false, false);
@@ -56,6 +56,8 @@ fn indented(json: &str) -> String {
         }
         let (has_opened, closes) = (matches!(last, '{' | '['), matches!(c, '}' | ']'));
         depth = (depth + usize::from(has_opened)).saturating_sub(usize::from(closes));
+        // Break the line after a comma, after an opening bracket and before a closing one, but keep `{}` and `[]`
+        // together.
         if last == ',' || has_opened != closes {
             out.push('\n');
             out.extend(std::iter::repeat_n("  ", depth.min(MAX_INDENT_DEPTH)));

@@ -59,7 +59,8 @@ pub(crate) async fn find<T: Entry>(
         return Ok(T::list(cx, addr).await?.remove(name));
     }
     match get(cx, addr, name).await {
-        // Getting and listing are separate rights.
+        // Getting and listing are separate rights, so try the list. If it lacks the name, return the denial: the entry
+        // may be hidden.
         Err(error) if is_denied(&error) => {
             T::list(cx, addr).await?.remove(name).map(Some).ok_or(error)
         }

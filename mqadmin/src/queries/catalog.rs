@@ -59,6 +59,8 @@ pub(crate) async fn set_statuses(cx: &Context, cluster: &str) -> Result<Vec<SetS
         )
     });
     let mut reports = BTreeMap::from_iter(answers.await);
+    // Take the sets' states from the best copy of the catalog: that of a master which follows it, with the highest
+    // revision.
     let newest = reports.values().flatten().max_by_key(|report| {
         (
             report.standing == CatalogMembership::Member,

@@ -93,18 +93,19 @@ impl DeadLetterQueue {
         bar: &ProgressBar,
         mut visit: impl AsyncFnMut(Delivery) -> Result<bool, Failure>,
     ) -> Result<(), Failure> {
-        let first_from = |offset: i64| {
+        let first_unhandled_from = |offset: i64| {
             let at = self.unhandled.partition_point(|range| range.end <= offset);
             self.unhandled.get(at).map(|range| range.start.max(offset))
         };
         let mut next = 0;
-        while let Some(offset) = first_from(next) {
+        while let Some(offset) = first_unhandled_from(next) {
             let pulled = cx
                 .admin
                 .pull(&self.queue, "*", offset, PULL_BATCH_SIZE)
                 .await?;
             for message in pulled.messages {
-                if first_from(message.queue_offset()) != Some(message.queue_offset()) {
+                // A pull also returns the handled letters between two ranges. Skip them.
+                if first_unhandled_from(message.queue_offset()) != Some(message.queue_offset()) {
                     continue;
                 }
                 bar.inc(1);
@@ -182,6 +183,7 @@ impl DeadLetters {
         for ((_, addr), answer) in brokers.iter().zip(answers.await) {
             match answer {
                 Ok(dlq) => queues.push(dlq),
+                // Fail only if every broker has failed.
                 Err(error) if failures.len() + 1 == brokers.len() => return Err(error.into()),
                 Err(error) => failures.push(Failure::describe_error_at(addr, &error)),
             }
@@ -229,6 +231,7 @@ impl DeadLetters {
     ) -> Result<Vec<T>, Failure> {
         let mut letters = Vec::new();
         for dlq in &self.queues {
+            // Read up to `max` letters from each queue, and keep the oldest `max` overall.
             let enough = letters.len() + max;
             let visit = async |message: Delivery| {
                 letters.push((message.stored_ms(), extract(&message)));

@@ -151,6 +151,7 @@ impl Limits {
     };
 }
 
+/// Parses a duration such as `90s` or `5m`, which must be a whole number of seconds from 1 to `MAX`.
 fn whole_seconds<const MAX: u64>(text: &str) -> Result<u64, WrongValue> {
     within(1..=MAX)(&seconds(text)?.as_secs_f64().to_string())
 }
@@ -163,6 +164,7 @@ pub(crate) async fn diagnose_cluster(
 ) -> Result<Diagnosis, Failure> {
     let state = ClusterState::read(cx, cluster).await?;
     let mut found = server_findings(&state);
+    // Check each registered broker that answers.
     let mut nodes = state.registered();
     let addresses = Vec::from_iter(nodes.iter().map(|node| node.broker.address.clone()));
     nodes.retain(|node| node.broker_answers());
@@ -175,11 +177,13 @@ pub(crate) async fn diagnose_cluster(
     replicas::accounts(cx, &alive, state.layout, &mut found).await;
     check_records_and_subscriptions(cx, &alive, &mut found).await;
     quotas::examine(cx, &alive, &addresses, &mut found).await;
+    // Check each catalog (a cluster's shared settings), which the name servers serve only while they have a majority.
     for view in &state.topology.catalogs {
         if cluster.is_none_or(|name| name == view.cluster) && !causes::lacks_quorum(&state) {
             catalog::examine(cx, view, &state, &mut found).await;
         }
     }
+    // Check and compare the settings of the masters, which have broker id 0.
     let masters = Vec::from_iter(alive.iter().filter(|address| address.id == 0));
     let masters = cx
         .map_concurrently(&masters, |address| Master::read(cx, address))
@@ -189,7 +193,8 @@ pub(crate) async fn diagnose_cluster(
     drift::examine(cx, &masters, &mut found).await;
     check_unread_queues(&masters, &mut found);
     deployed::examine(cx, &masters, &mut found).await;
-    // Groups are found through routes, which nodes without a majority withhold.
+    // Check the consumer groups, unless the name servers lack a majority: they then withhold the routes through which
+    // groups are found.
     let failures = if masters.is_empty() || causes::lacks_quorum(&state) {
         Vec::new()
     } else {
@@ -201,6 +206,7 @@ pub(crate) async fn diagnose_cluster(
             other => other?,
         }
     };
+    // Join the findings that several servers report for one cause.
     let mut findings = causes::merge_shared(found);
     findings
         .sort_by(|a, b| (a.severity, a.kind, &a.subject).cmp(&(b.severity, b.kind, &b.subject)));

@@ -26,7 +26,8 @@ pub(crate) async fn failure_outcome(
         return None;
     }
     let (id, record) = (message.id(), message.record());
-    // The highest retry count among the message's copies in a topic.
+    // The highest retry count among the message's later copies in `topic`. `RETRY_TOPIC` holds a copy's original topic.
+    // All groups share the delay and timer topics, so there `real_topic` selects the copies bound for this group.
     let max_retries_in = async |topic: &str, real_topic: Option<&str>| {
         // Most groups have no dead letters, and so no such topic.
         let copies = cx

@@ -34,6 +34,7 @@ pub(crate) struct KeySearch<'s> {
 pub(crate) struct Located {
     pub(crate) broker: BrokerAddress,
     pub(crate) message: Delivery,
+    /// What the broker reports about the message: its stage (queue, timer and so on) and its state in each group.
     pub(crate) location: Location,
 }
 
@@ -57,6 +58,7 @@ impl KeySearch<'_> {
             ));
         }
         if let Some(topic) = self.topic {
+            // Fail for an unknown topic.
             cx.admin.topic_route(topic).await?;
         }
         let mut query = LocateQuery::default();
@@ -116,16 +118,18 @@ async fn ask_each_set(
         unsearched,
         ..KeyMatches::default()
     };
-    let mut failures = Vec::new();
+    let mut failed_deliveries = Vec::new();
     for broker in &brokers {
         let set = &broker.broker_name;
+        // `Some(None)`: the broker does not support the request. `None`: the request failed, which `unsearched` already
+        // says.
         match answers.remove(broker.addr.as_str()) {
             Some(Some(answer)) => {
                 found.is_truncated |= answer.is_cut;
                 found
                     .unsearched
                     .extend(answer.gaps.iter().map(|gap| format!("{set}: {gap}")));
-                failures.extend(answer.failures);
+                failed_deliveries.extend(answer.failures);
                 for location in answer.messages {
                     found.add(cx, broker, location);
                 }
@@ -142,7 +146,7 @@ async fn ask_each_set(
     found
         .messages
         .sort_by_key(|located| Reverse(located.message.stored_ms()));
-    apply_failures(&mut found.messages, failures);
+    apply_failures(&mut found.messages, failed_deliveries);
     Ok(found)
 }
 
@@ -160,8 +164,8 @@ impl KeyMatches {
     }
 }
 
-/// Corrects the states of messages that a group has failed to consume. Its offset passes those too, so only the newest
-/// retry or dead-letter copy shows the outcome.
+/// Corrects the states of messages that a group has failed to consume. The group's offset advances past those too, so
+/// only the newest retry or dead-letter copy shows the outcome.
 fn apply_failures(messages: &mut [Located], mut failures: Vec<FailedDelivery>) {
     failures.sort_by_key(|failure| Reverse(failure.stored_ms));
     for Located {
@@ -208,12 +212,14 @@ async fn apply_filters(cx: &Context, messages: &mut [Located]) {
     });
     let mut verdicts = verdicts.await.into_iter();
     for state in states {
+        // `None` if the filter could not be run, or the state is beyond `MAX_FILTER_RUNS`.
         let trial = verdicts.next().flatten();
         match (
             trial.as_ref().and_then(|trial| trial.is_delivered),
             state.state,
         ) {
             (Some(false), _) => state.state = Consumption::FilteredOut,
+            // Without a verdict, it is only known that the group's offset has passed the message.
             (None, Consumption::Consumed) => state.state = Consumption::Passed,
             (_, Consumption::Waiting) => {
                 state.blocking_filter = trial.and_then(|trial| trial.blocking_filter)

@@ -67,7 +67,9 @@ pub(crate) fn queue_lag(offsets: &OffsetWrapper) -> i64 {
 /// A member's client library, ordered from old to new.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ClientSoftware {
+    /// The protocol's version number.
     number: i32,
+    /// The numeric parts of `version`, so that 1.10 sorts after 1.9.
     parts: Vec<u64>,
     pub(crate) language: String,
     pub(crate) version: String,

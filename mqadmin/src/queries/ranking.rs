@@ -18,7 +18,8 @@ use crate::failure::Failure;
 use crate::options::values::choice;
 use crate::output::text;
 
-/// Only a topic's route says whether a failed broker set has a part of it. With more topics than this, a notice replaces the lookups.
+/// Maximum number of routes that are read to find the topics affected by a failed broker set. With more topics, a
+/// general notice is shown instead.
 const MAX_ROUTE_LOOKUPS: usize = 200;
 
 /// The footnote for each table of sizes.
@@ -189,6 +190,7 @@ type Totals = (BTreeMap<String, TopicTotal>, Vec<String>);
 /// such as internal ones without a route.
 pub(crate) async fn totals(cx: &Context, topics: &[String]) -> Result<Totals, Failure> {
     let mut query = UsageQuery::default();
+    // The query takes one topic, or none for all.
     query.topic = topics.first().filter(|_| topics.len() == 1).cloned();
     // The master comes first. A set without one is read from a slave.
     let mut sets = cx.list_brokers(None).await?;
@@ -199,7 +201,7 @@ pub(crate) async fn totals(cx: &Context, topics: &[String]) -> Result<Totals, Fa
         })
         .await;
     let (mut totals, mut failures) = Totals::default();
-    let mut failed = Vec::new();
+    let mut failed_sets = Vec::new();
     for (set, answer) in sets.iter().zip(answers) {
         match answer {
             Ok(report) => {
@@ -212,7 +214,7 @@ pub(crate) async fn totals(cx: &Context, topics: &[String]) -> Result<Totals, Fa
             }
             Err(error) => {
                 failures.push(cx.reach.describe(&set.addr, &error.into()));
-                failed.push(set.broker_name.as_str());
+                failed_sets.push(set.broker_name.as_str());
             }
         }
     }
@@ -220,13 +222,13 @@ pub(crate) async fn totals(cx: &Context, topics: &[String]) -> Result<Totals, Fa
     for topic in topics.iter().filter(|topic| is_broker_topic(topic, &sets)) {
         totals.entry(topic.clone()).or_default();
     }
-    if failed.is_empty() {
+    if failed_sets.is_empty() {
         return Ok((totals, failures));
     }
     if totals.len() > MAX_ROUTE_LOOKUPS {
         failures.push(format!(
             "the topics' totals leave out {}",
-            failed.join(", ")
+            failed_sets.join(", ")
         ));
     } else {
         // Drop the topics that have queues at a failed set, so that a partial sum is not shown as a total.
@@ -235,7 +237,11 @@ pub(crate) async fn totals(cx: &Context, topics: &[String]) -> Result<Totals, Fa
             .map_concurrently(&reported, |topic| cx.admin.topic_route(topic))
             .await;
         for (topic, route) in reported.iter().zip(routes) {
-            if route.is_ok_and(|route| route.each_broker().any(|(set, _)| failed.contains(&set))) {
+            if route.is_ok_and(|route| {
+                route
+                    .each_broker()
+                    .any(|(set, _)| failed_sets.contains(&set))
+            }) {
                 totals.remove(topic);
             }
         }
@@ -308,6 +314,7 @@ pub(crate) async fn topics<'t>(
                 .unwrap_or_default(),
         }
     }));
+    // A topic of unknown size gets -1, and so comes after the empty ones.
     order.sort(&mut list, |topic| {
         (
             topic.total.map_or(-1, |total| total.rank_by_size()),

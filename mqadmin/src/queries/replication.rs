@@ -24,6 +24,8 @@ pub(crate) async fn leader(cx: &Context, controllers: Option<&str>) -> Result<St
     let mut reasons = Vec::new();
     for server in &servers {
         match cx.admin.leading_name_server(server).await {
+            // The leader's address may lead to another cluster from this machine, so check one that the user has not
+            // given.
             Ok(Some(leader)) if !servers.contains(&leader) && have_disjoint_brokers(cx, server, &leader).await => reasons.push(format!(
                 "{server} names the leader {leader}, but from here that address leads to another cluster: give -n the address of the gateway (port 8081)"
             )),
@@ -64,6 +66,7 @@ pub(super) async fn elected_sets(
             .as_ref()
             .is_err_and(|error| error.code() == not_leader)
     });
+    // Only the leader answers. If the servers say "not the leader", find the leader and ask it.
     Ok(match answers.into_iter().flatten().next() {
         Some(sets) => sets,
         None if has_elections => cx.admin.in_sync_sets(&leader(cx, None).await?, &[]).await?,
@@ -86,6 +89,7 @@ pub(crate) async fn absent_members(
     let mut absent = Vec::new();
     for (name, set) in &sets.replicas_info_table {
         let registered = || brokers.iter().filter(|broker| broker.broker_name == *name);
+        // Skip the sets that were taken out of use, and those of other clusters.
         if topology.is_retired(name)
             || registered()
                 .any(|broker| cluster.is_some_and(|requested| requested != broker.cluster))

@@ -16,7 +16,7 @@ const FIRST_CHUNK: i64 = 32;
 const MAX_CHUNK: i64 = 4096;
 /// Maximum number of chunks whose matches are in memory at the same time.
 const MAX_CONCURRENT_CHUNKS: usize = 16;
-/// The end of a queue whose broker has not answered.
+/// The end offset of a queue that has not been looked up yet, or whose broker has not answered.
 const UNKNOWN_END: i64 = i64::MAX;
 
 pub(crate) struct Search<'s> {
@@ -54,7 +54,7 @@ pub(crate) struct Found<T> {
     pub(crate) errors: Vec<String>,
 }
 
-/// What is still to be searched in a queue.
+/// The queue offsets `from..to` that are still to be searched. The search lowers `to`.
 struct RemainingRange {
     from: i64,
     to: i64,
@@ -79,6 +79,7 @@ fn write_resume(queues: &[MessageQueue], ranges: &[RemainingRange]) -> String {
     let pairs = queues.iter().zip(ranges);
     for (queue, range) in pairs.filter(|(_, range)| range.to > range.from) {
         let ends = brokers.entry(&queue.broker_name).or_default();
+        // The position in the list is the queue id, so fill in 0 for finished queues.
         ends.resize(queue.queue_id as usize, "0".to_owned());
         ends.push(match range.to {
             UNKNOWN_END => "end".to_owned(),
@@ -105,6 +106,8 @@ fn read_resume(text: &str) -> Option<BTreeMap<&str, Vec<i64>>> {
 }
 
 impl Search<'_> {
+    /// For each queue, the offsets within the selected period and below the cursor. A queue that cannot be read is
+    /// marked as stopped, and its error goes to `failures`.
     async fn remaining_ranges(
         &self,
         cx: &Context,
@@ -122,6 +125,8 @@ impl Search<'_> {
                 "the search cannot resume, because broker {broker} has no queue of the topic now: wait until it is back, or search anew"
             )));
         }
+        // Without a cursor, each queue is searched from its end. A queue that a cursor omits is finished, which 0
+        // stands for.
         let end_of = |queue: &MessageQueue| match resume.get(&*queue.broker_name) {
             None if resume.is_empty() => UNKNOWN_END,
             None => 0,
@@ -186,6 +191,7 @@ impl Search<'_> {
         // The matches so far, keyed by time, queue index and offset.
         let mut newest = BTreeMap::new();
         let (mut examined, mut size) = (0, FIRST_CHUNK);
+        // Each round reads one more chunk of every unfinished queue.
         loop {
             let round = next_chunks(&ranges, size, self.limit - examined);
             for chunks in round.chunks(MAX_CONCURRENT_CHUNKS) {
@@ -197,7 +203,8 @@ impl Search<'_> {
                 for (&(index, (from, to)), answer) in chunks.iter().zip(answers) {
                     let range = &mut ranges[index];
                     match answer {
-                        // Newer matches of other queues have displaced one of this queue meanwhile.
+                        // Discard the chunk: the eviction below has stopped this queue while earlier answers were
+                        // processed.
                         Ok(_) if range.stop.is_some() => {}
                         Ok(matches) => {
                             examined += to - from;
@@ -212,6 +219,8 @@ impl Search<'_> {
                             failures.push(failure);
                         }
                     }
+                    // Evict the oldest matches beyond `max`. The rest of such a match's queue is older still, so stop
+                    // that queue, and set its end so that a resumed search finds the match again.
                     while newest.len() > self.max
                         && let Some(((_, index, offset), _)) = newest.pop_first()
                     {
@@ -229,6 +238,8 @@ impl Search<'_> {
         }
         let mut errors: Vec<String> = failures.iter().map(Failure::describe).collect();
         errors.dedup();
+        // An unfinished queue without a reason was stopped by the limit or the caller. If reasons differ, `Limit` is
+        // reported before `Max`, and `Max` before `Error`.
         let unfinished = ranges.iter().filter(|range| range.to > range.from);
         let stops: Vec<Stop> = unfinished
             .map(|range| range.stop.unwrap_or(Stop::Limit))
@@ -254,6 +265,7 @@ fn next_chunks(ranges: &[RemainingRange], size: i64, mut allowed: i64) -> Vec<(u
         let all = ranges.iter().enumerate();
         all.filter(|(_, range)| range.stop.is_none() && range.len() > 0)
     };
+    // Share `allowed` equally among the queues.
     let size = size.min(allowed / open().count().max(1) as i64).max(1);
     open()
         .map_while(|(index, range)| {

@@ -25,6 +25,7 @@ pub(crate) async fn waiting(
     for (broker, answer) in brokers.iter().zip(answers.await) {
         match answer {
             Ok(found) => messages.extend(found),
+            // Every broker has failed.
             Err(failure) if failures.len() + 1 == brokers.len() => return Err(failure),
             Err(failure) => {
                 failures.push(format!("{}: {}", broker.broker_name, failure.describe()))

@@ -23,6 +23,8 @@ pub(super) struct Sources<'s> {
 }
 
 impl Sources<'_> {
+    /// Groups the `registered` nodes into sets, adds the unregistered members, and queries those that may be running. A
+    /// retired set (taken out of use) appears only with its registered nodes.
     pub(super) async fn sets(
         &self,
         cx: &Context,
@@ -56,6 +58,8 @@ impl Sources<'_> {
             .filter_map(|server| server.deployment.as_ref())
     }
 
+    /// A set without nodes for each name in any source. The election state names no cluster, so a set known only from
+    /// there has an empty cluster name.
     fn empty_sets(&self) -> Vec<BrokerSet> {
         let mut clusters =
             BTreeMap::from_iter(self.elected.replicas_info_table.keys().map(|set| (set, "")));
@@ -75,6 +79,8 @@ impl Sources<'_> {
         sets
     }
 
+    /// Adds the members that the election state or `--peers` lists, and links each peer to the name server in its
+    /// process.
     fn add_absent_members(&self, set: &mut BrokerSet) {
         if let Some(elected) = self.elected.replicas_info_table.get(&set.name) {
             add_elected(set, elected);
@@ -88,7 +94,8 @@ impl Sources<'_> {
             .iter()
             .filter_map(Node::deployment)
             .chain(of_name_servers);
-        // The lists differ while a set grows or shrinks.
+        // Take the longest `--peers` list: the lists differ while a set grows or shrinks. A peer's position is its
+        // broker id.
         let longest_list = lists
             .max_by_key(|list| list.peers.len())
             .unwrap_or_default();
@@ -143,7 +150,8 @@ fn advertised_addr<'s>(set: &'s BrokerSet, list: &Deployment, id: i64) -> Option
             .iter()
             .find(|node| node.peer.is_none() && id_of(node) == id)
     };
-    // Without a leader, the id of an unreachable broker is unknown. Match it anyway, so that it is not counted twice.
+    // Fall back to a node whose id is unknown, so that it is not counted twice. That is the case for an unreachable
+    // broker while the name servers have no leader.
     unmatched_with_id(Some(id))
         .or_else(|| unmatched_with_id(None))
         .map(Node::addr)

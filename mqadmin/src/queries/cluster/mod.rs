@@ -100,6 +100,8 @@ impl ClusterState {
             .iter()
             .map(|server| server.group_size)
             .max()?;
+        // Count the name servers that cannot vote: from the nodes' `--peers` lists if there are any, else among those
+        // that `mqadmin` was given.
         let lost = if self.nodes().any(|node| node.name_server_addr().is_some()) {
             self.nodes().filter(|node| node.has_lost_vote()).count()
         } else {
@@ -108,6 +110,7 @@ impl ClusterState {
                 .filter(|server| !server.can_vote())
                 .count()
         };
+        // A majority is `total / 2 + 1`.
         total.checked_sub(lost + total / 2 + 1)
     }
 }
@@ -123,7 +126,8 @@ fn lack_majority(name_servers: &[NameServer]) -> bool {
         .iter()
         .filter(|server| server.elections != Elections::Unknown)
         .peekable();
-    // Count the unreachable servers too: a survivor still reports its old leader for some seconds.
+    // The majority is lost if each voter knows no leader, or at least half of its group is unreachable. The second test
+    // is needed because a survivor still reports its old leader for some seconds.
     voters.peek().is_some()
         && voters.all(|server| {
             server.elections == Elections::NoLeader

@@ -140,6 +140,8 @@ impl Node {
         self.broker.stat(flag).is_some()
     }
 
+    /// Whether the node has a name server that cannot vote in elections. If that server was not queried, it is assumed
+    /// to vote while the node runs.
     pub(super) fn has_lost_vote(&self) -> bool {
         self.name_server_addr().is_some()
             && !self
@@ -173,6 +175,7 @@ impl Node {
         self.failure(ProblemKind::Disk).is_some() && self.broker.log_end().is_none()
     }
 
+    /// Whether the broker answers and is among its set's in-sync replicas. `None` without election state.
     pub(crate) fn is_in_sync(&self) -> Option<bool> {
         self.membership
             .map(|member| member.is_in_sync && self.broker_answers())
@@ -198,6 +201,7 @@ impl Node {
             .problems()
             .any(|problem| problem.impact != Impact::Warning);
         match self.broker.state {
+            // The node's name server answers, but its broker does not.
             Health::Unreachable(_) if self.is_running() => ("TROUBLE", Some(Colour::Red)),
             Health::Unreachable(_) if !self.is_registered && self.peer.is_none() => {
                 ("MISSING", Some(Colour::Red))
@@ -215,6 +219,7 @@ impl Node {
             .or(self.broker.stat("brokerVersionDesc"))
     }
 
+    /// The typical duration of the broker's recent fsyncs.
     pub(crate) fn sync_micros(&self) -> Option<u64> {
         self.broker.stat(SYNC_MICROS)?.parse().ok()
     }

@@ -14,8 +14,11 @@ enum SendAvailability {
     Doubtful(&'static str),
     /// Unknown, because reading the master's state needs an admin account.
     NeedsAccount,
+    /// Sends work, but no slave is in sync. This and the later variants count as working.
     OneCopy,
+    /// Sends are replicated, but no new master would be elected.
     NoFailover,
+    /// Sends would go on after `losses` more node failures.
     Survive {
         losses: usize,
     },
@@ -46,6 +49,7 @@ impl ClusterState {
             names_with(&|sends| sends == worst),
             names_with(&|sends| *sends >= SendAvailability::OneCopy),
         );
+        // Describe the worst state, and name its sets unless all are in it.
         let scope = if affected.len() < sets.len() {
             format!(" to {}", affected.join(", "))
         } else {
@@ -73,6 +77,7 @@ impl ClusterState {
     fn running_count_text(&self) -> String {
         let noun = self.noun();
         let running: usize = self.sets.iter().map(BrokerSet::running_count).sum();
+        // A set whose members are unknown has at least one.
         let total: usize = self.sets.iter().map(|set| set.nodes.len().max(1)).sum();
         let verb = if running == 1 { "runs" } else { "run" };
         let is_total_unknown = self.sets.iter().any(|set| set.nodes.is_empty())
@@ -132,6 +137,7 @@ impl ClusterState {
         let Some(master) = set.master() else {
             return SendAvailability::Refused("no master answers".to_owned());
         };
+        // The slaves in sync. Without a replication report, assume that all other running members are.
         let slaves = master
             .replication
             .as_ref()
@@ -147,6 +153,8 @@ impl ClusterState {
             None if slaves == 0 => SendAvailability::OneCopy,
             None if !master.uses_elections() => SendAvailability::NoFailover,
             None => {
+                // The set can lose the healthy members beyond those that a send needs, but no more nodes than the name
+                // servers can lose while keeping their majority.
                 let members = set.nodes.iter().filter(|node| node.is_dependable()).count();
                 let spare = members.saturating_sub(required.max(1 + usize::from(needs_slave)));
                 SendAvailability::Survive {
@@ -175,6 +183,7 @@ fn obstacle(master: &Node) -> Option<SendAvailability> {
         ))
     } else if master.failure(ProblemKind::Sends).is_some() {
         SendAvailability::Refused(format!("the master {name} reports a problem"))
+    // Unlike `master.is_disk_full()`, this estimates from the usage if the broker does not report a full disk itself.
     } else if broker.is_disk_full() {
         SendAvailability::Doubtful("the master's disk is nearly full")
     } else if is_unready || master.failure(ProblemKind::Server).is_some() {

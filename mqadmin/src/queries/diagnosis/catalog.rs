@@ -57,6 +57,7 @@ pub(super) async fn examine(
 /// Finds sets whose release does not support a catalog. Such a broker reports itself as healthy.
 async fn too_old_sets(cx: &Context, catalog: &CatalogView, findings: &mut Vec<Finding>) {
     for (name, set) in &catalog.sets {
+        // A set without a state has not joined the catalog.
         if let Some(master) = set.master().filter(|_| set.state.is_none())
             && let Err(error) = cx.admin.catalog_standing(master).await
             && is_unsupported_request(&error)
@@ -74,6 +75,7 @@ async fn too_old_sets(cx: &Context, catalog: &CatalogView, findings: &mut Vec<Fi
     }
 }
 
+/// Asks the leading name server for lagging sets, the catalog's size, and partly deleted topics.
 async fn examine_at_leader(
     cx: &Context,
     catalog: &CatalogView,
@@ -81,6 +83,7 @@ async fn examine_at_leader(
     findings: &mut Vec<Finding>,
 ) -> Result<(), Failure> {
     let client = catalog_client(&cx.admin, &catalog.cluster);
+    // Wait only for the sets that have joined, have a master, and are not stopped by the loss of nodes.
     let running = state.sets.iter().filter(|set| {
         catalog.state_of(&set.name).is_some()
             && set.master().is_some()

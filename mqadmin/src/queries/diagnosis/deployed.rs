@@ -21,6 +21,8 @@ pub(super) async fn examine(cx: &Context, masters: &[Master<'_>], findings: &mut
     filters
         .brokers
         .retain(|broker| is_examined(&broker.broker_name));
+    // Compare the masters that have answered, and those that do not support deployed filters, which count as having
+    // none.
     let unsupported = filters
         .missed
         .iter()
@@ -36,6 +38,8 @@ pub(super) async fn examine(cx: &Context, masters: &[Master<'_>], findings: &mut
         )
         .join(", ")
     };
+    // Attachments: for each group and topic, describe each variant and the masters without any. More than one part is a
+    // difference.
     for variants in attachments(&filters).chunk_by(|a, b| {
         let [a, b] = [a, b].map(|entry| &entry.totals.attachment);
         (&a.group, &a.topic) == (&b.group, &b.topic)
@@ -77,6 +81,8 @@ pub(super) async fn examine(cx: &Context, masters: &[Master<'_>], findings: &mut
                 .brokers_of(&attachment.topic)
                 .await
                 .unwrap_or_default();
+            // It is an error if it affects messages now: the variants differ, or a broker of the topic lacks the
+            // attachment.
             let (severity, why) = match variants.len() > 1
                 || serving.iter().any(|(name, _)| !holders.contains(&&**name))
             {
@@ -93,6 +99,7 @@ pub(super) async fn examine(cx: &Context, masters: &[Master<'_>], findings: &mut
             findings.push(finding(severity, KIND, what, why, remedy).with_group(&attachment.group));
         }
     }
+    // Versions: report each that some master lacks.
     for entry in versions(&filters)
         .iter()
         .filter(|entry| entry.brokers.len() < names.len())

@@ -31,6 +31,7 @@ pub(super) fn examine(node: &Node) -> Option<Finding> {
             FREE_SPACE_REMEDY,
         ));
     }
+    // The worst impact sorts first.
     let impact = problems.iter().map(|problem| problem.impact).min()?;
     let mut found = reported::of_problem(
         &node.title(),

@@ -76,6 +76,8 @@ pub(super) async fn examine(cx: &Context, masters: &[Master<'_>], findings: &mut
 }
 
 impl Drift {
+    /// Compares each item with its settings at the first set that has it. `tables` has one table for each of `sets`. A
+    /// set that lacks the item is not reported.
     fn compare(
         &self,
         sets: &[&BrokerAddress],
@@ -144,6 +146,7 @@ fn groups(master: &Master<'_>) -> SettingsTable {
     Some(groups.keys().cloned().zip(settings).collect())
 }
 
+/// Each set's account quotas. Every table lists all accounts, so that a missing quota shows as a difference.
 async fn quotas(cx: &Context, sets: &[&BrokerAddress]) -> Vec<SettingsTable> {
     let answers = cx
         .map_concurrently(sets, |set| account_quotas(cx, &set.addr))

@@ -48,7 +48,8 @@ pub(super) async fn examine(
         )
         .with_group(group)
     }));
-    // Brokers that cannot be reached were already reported.
+    // Keep only the errors that name one of `masters`, which have answered before. Unreachable brokers were already
+    // reported.
     let failures = failures
         .into_iter()
         .filter(|text| {
@@ -180,6 +181,7 @@ async fn check_members(
     stuck: Duration,
     findings: &mut Vec<Finding>,
 ) {
+    // Ask push consumers (`ConsumePassively`) and POP consumers, but not pull consumers.
     let asked: Vec<&GroupProgress> = groups
         .iter()
         .filter(|group| {
@@ -197,6 +199,7 @@ async fn check_members(
     let mut reports = Vec::new();
     for (group, answer) in asked.iter().zip(answers) {
         match answer {
+            // Receiving members own no queues, so such a group is checked only for members that pull as well.
             Ok(members) if members.values().any(receives) => {
                 let pulls = members.values().any(|info| !info.mq_table.is_empty());
                 findings.extend(pulls.then(|| {
@@ -224,8 +227,8 @@ async fn check_members(
             ),
         }
     }
-    without_owner(cx, &reports, received, findings).await;
-    without_progress(cx, &reports, stuck, findings).await;
+    check_unowned_queues(cx, &reports, received, findings).await;
+    check_stuck_members(cx, &reports, stuck, findings).await;
 }
 
 fn receives(member: &ConsumerRunningInfo) -> bool {
@@ -314,7 +317,7 @@ fn subscribed_topics(members: &MemberReports) -> BTreeSet<&str> {
 }
 
 /// Finds queues of subscribed topics that no member consumes.
-async fn without_owner(
+async fn check_unowned_queues(
     cx: &Context,
     reports: &[(&GroupProgress, MemberReports)],
     received: &ReceivedByGroup<'_>,
@@ -367,7 +370,8 @@ fn queue_name(queue: &MessageQueue) -> String {
     format!("{}-{}-{}", queue.topic, queue.broker_name, queue.queue_id)
 }
 
-/// The queues of which a member has messages.
+/// The queues of which a member holds unfinished messages: waiting ones (`cached_msg_count`), or those in an ordered
+/// consumer's handler (`transaction_msg_count`).
 fn queues_with_messages(
     info: &ConsumerRunningInfo,
 ) -> impl Iterator<Item = (&MessageQueue, &ProcessQueueInfo)> {
@@ -386,7 +390,7 @@ fn is_stalled(before: &ProcessQueueInfo, after: &ProcessQueueInfo, is_ordered: b
 
 /// Finds members that have messages and finish none. This takes two reports, because the messages may have just
 /// arrived.
-async fn without_progress(
+async fn check_stuck_members(
     cx: &Context,
     reports: &[(&GroupProgress, MemberReports)],
     stuck: Duration,
@@ -398,6 +402,8 @@ async fn without_progress(
         let ordered = info.properties.get(ConsumerRunningInfo::CONSUME_ORDERLY);
         ordered.is_some_and(|word| word == "true")
     };
+    // Suspect the members that hold messages and have consumed none for `stuck`. Ordered ones are always suspects: see
+    // `is_stalled`.
     let mut suspects = Vec::new();
     for (group, members) in reports {
         suspects.extend(members.iter().filter_map(|(id, info)| {
@@ -412,6 +418,7 @@ async fn without_progress(
     if suspects.is_empty() {
         return;
     }
+    // Ask the suspects again after `stuck`, and compare the two reports.
     tokio::time::sleep(stuck).await;
     let answers = cx
         .map_concurrently(&suspects, |(group, id, _)| {

@@ -31,6 +31,7 @@ const MASTER_KEYS: [&str; 2] = ["flushDiskType", "minInSyncReplicas"];
 const KEY_OF_MINIMQ: &str = "maxHeldPulls";
 
 pub(super) fn examine(nodes: &[&Node], findings: &mut Vec<Finding>) {
+    // For each set and key, the value at each member's address.
     let mut values: BTreeMap<(&str, &str), BTreeMap<&str, &str>> = BTreeMap::new();
     for node in nodes {
         let (member, config) = (&node.broker.address, &node.config);
@@ -55,6 +56,7 @@ fn is_compared(key: &str, config: &BTreeMap<String, String>) -> bool {
     let is_elected = config
         .get("enableControllerMode")
         .is_some_and(|value| value == "true");
+    // `cluster_key` succeeds for the keys that can be set cluster-wide.
     STATIC_KEYS.contains(&key)
         || is_elected && MASTER_KEYS.contains(&key)
         || cluster_key(key).is_ok() && !MAY_DIFFER.contains(&key)

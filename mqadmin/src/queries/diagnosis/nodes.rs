@@ -39,6 +39,7 @@ pub(super) fn examine(state: &ClusterState) -> Vec<Finding> {
     findings
 }
 
+/// The finding for a node that is entirely down. Its set is "halted" if it now has no master or too few members.
 fn lost(state: &ClusterState, set: &BrokerSet, node: &Node) -> Finding {
     let is_halted = causes::is_halted(state, set);
     let effect = if set.running_count() == 0 {
@@ -96,6 +97,8 @@ fn unregistered(node: &Node) -> Finding {
     )
 }
 
+/// The findings for the problems that a node reports, without those that follow from its disk or from the loss of other
+/// nodes.
 fn problems(state: &ClusterState, set: &BrokerSet, node: &Node) -> Vec<Finding> {
     // Skip the replication error: the replication check reports it with a better remedy.
     let replication_error = node

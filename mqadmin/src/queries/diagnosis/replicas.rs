@@ -26,7 +26,7 @@ const FAILOVER_KEYS: [&str; 4] = [
 
 /// The [`FAILOVER_KEYS`] in which a member of an elected set differs from its master.
 fn differing_keys(master: &Node, slave: &Node) -> Vec<Finding> {
-    // An earlier release does not know all of these keys.
+    // Compare only brokers that have `quickFailover`: an earlier release does not know all of these keys.
     let is_comparable =
         |node: &Node| node.uses_elections() && node.config.contains_key("quickFailover");
     if !is_comparable(master) || !is_comparable(slave) {
@@ -55,6 +55,8 @@ fn differing_keys(master: &Node, slave: &Node) -> Vec<Finding> {
     differences.collect()
 }
 
+/// Checks each set and its slaves. Skips sets that are halted by the loss of nodes, and slaves with a failed disk:
+/// other checks report those causes.
 pub(super) fn examine(state: &ClusterState) -> Vec<Finding> {
     let mut findings = Vec::new();
     for set in state
@@ -82,6 +84,7 @@ pub(super) fn examine(state: &ClusterState) -> Vec<Finding> {
     findings
 }
 
+/// The finding for a set that has no registered master.
 fn without_master(state: &ClusterState, set: &BrokerSet) -> Option<Finding> {
     if set.nodes.iter().any(Node::is_master) {
         return None;
@@ -140,6 +143,7 @@ fn without_master(state: &ClusterState, set: &BrokerSet) -> Option<Finding> {
     ))
 }
 
+/// The finding for a master that cannot accept slaves, or that should have one and has none.
 fn without_slaves(layout: Layout, set: &BrokerSet, master: &Node) -> Option<Finding> {
     let info = master.replication.as_ref();
     let severity = if master.needs_slave() {
@@ -165,12 +169,16 @@ fn without_slaves(layout: Layout, set: &BrokerSet, master: &Node) -> Option<Find
             remedy,
         ));
     }
+    // Nothing is wrong if a slave is connected. Without a replication report, assume that all other running members
+    // are.
     if info.map_or(set.running_count() - 1, |info| {
         info.ha_connection_info.len()
     }) > 0
     {
         return None;
     }
+    // `NEEDS_NO_SLAVE` marks a master that acknowledges sends without a slave. That deserves a warning, unless it is
+    // configured without peers (`IS_LONE_NODE`).
     let reason = if master.needs_slave() {
         "no slave copies this SYNC_MASTER: its messages are on one disk only, and sends are refused or answered with SLAVE_NOT_AVAILABLE"
     } else if master.has_stat(NEEDS_NO_SLAVE) && !master.has_stat(IS_LONE_NODE) {
@@ -233,10 +241,12 @@ fn same_set(member: &BrokerAddress, other: &BrokerAddress) -> bool {
     (&member.cluster, &member.broker_name) == (&other.cluster, &other.broker_name)
 }
 
+/// A digest of a broker's accounts. `None` if it does not answer or reports none.
 async fn accounts_digest(cx: &Context, broker: &BrokerAddress) -> Option<String> {
     let request = Command::request(request::GET_BROKER_CLUSTER_ACL_INFO);
     let answer = cx.admin.raw(&broker.addr, request).await.ok()?;
-    // A broker that refuses the account, or has no access control, differs from one that answers.
+    // A broker that refuses the account, or has no access control, gets an empty digest, so that it differs from one
+    // that answers.
     match answer.code {
         response::SYSTEM_ERROR | response::NO_PERMISSION => Some(String::new()),
         _ => answer.ext.get(DIGEST_FIELD).map(str::to_owned),

@@ -18,6 +18,8 @@ pub(super) fn examine(state: &ClusterState) -> Vec<Finding> {
                 .as_ref()
                 .is_some_and(|name_server| name_server.addr == server.addr)
         });
+        // A node's findings cover its name server if that answers, or if the whole node is down. Each unmatched lost
+        // node accounts for one unreachable server.
         let is_covered = match node {
             Some(node) => server.brokers.is_ok() || !node.is_running(),
             None => server.state.is_unreachable() && unmatched.next().is_some(),
@@ -57,7 +59,7 @@ fn name_server(layout: Layout, server: &NameServer) -> Vec<Finding> {
             remedy,
         )];
     }
-    // A name server with a failing disk would not be helped by starting others.
+    // Report a missing leader, unless the server's disk is failing: starting other servers would not help then.
     if server.elections == Elections::NoLeader && server.state.disk_failure().is_none() {
         return vec![finding(
             Severity::Error,
@@ -120,6 +122,7 @@ fn filter_server(state: &ClusterState, server: &FilterServerState) -> Vec<Findin
         Layout::SeparateRoles => {
             "see that it runs, and that clients reach the address that it advertises"
         }
+        // The filter server runs as part of its broker's node, whose finding covers it.
         _ if is_broker_silent => return Vec::new(),
         Layout::Nodes | Layout::OneProcess => "open this port",
     };

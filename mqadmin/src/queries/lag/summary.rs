@@ -43,6 +43,8 @@ pub(crate) struct Lag {
 }
 
 impl Lag {
+    /// Adds the lag of one topic at one broker. `part.flow` has its rates, once the broker has observed the group for
+    /// some seconds.
     pub(super) fn add(&mut self, part: &TopicLag) {
         self.messages = self.messages.saturating_add(part.messages);
         self.queues += usize::try_from(part.queues).unwrap_or(0);
@@ -51,6 +53,7 @@ impl Lag {
         if let Some(flow) = part.flow.filter(|_| !part.is_unsubscribed) {
             *self.in_rate.get_or_insert(0.0) += flow.in_rate;
         }
+        // An age of exactly 0 means that no unconsumed message passes the group's filter.
         if part.messages > 0 && !part.is_unsubscribed && part.time_ms != Some(0) {
             self.waiting = self.waiting.saturating_add(part.messages);
             self.has_deployed_filter |= part.has_deployed_filter;
@@ -59,6 +62,8 @@ impl Lag {
             let time = part
                 .time_ms
                 .map(|ms| Duration::from_millis(ms.unsigned_abs()));
+            // Keep the greatest age. A zero from earlier parts only means that nothing waited there, and must not hide
+            // an unknown age.
             self.time = self.time.filter(|time| !time.is_zero()).max(time);
         } else if self.waiting == 0 {
             self.time = Some(Duration::ZERO);
