@@ -100,6 +100,7 @@ impl SigningKey {
         body: &[u8],
         signature: &str,
     ) -> bool {
+        // The Base64 decoder may need a few more bytes of room than it writes.
         let mut decoded = [0; SIGNATURE_LEN + 4];
         let Ok(len) = STANDARD.decode_slice(signature, &mut decoded) else {
             return false;
@@ -109,6 +110,7 @@ impl SigningKey {
         if self.mac(&fields, None, body).verify_slice(decoded).is_ok() {
             return true;
         }
+        // Try again without `_UNIQUE_KEY_QUERY`, for clients that did not sign it.
         fields.iter().any(|(name, _)| *name == UNIQUE_KEY_QUERY)
             && self
                 .mac(&fields, Some(UNIQUE_KEY_QUERY), body)

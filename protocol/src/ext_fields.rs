@@ -23,10 +23,12 @@ const INLINE_FIELDS: usize = 20;
 /// counts.
 #[derive(Clone, Default)]
 pub struct ExtFields {
+    /// The header bytes of the received frame.
     head: Bytes,
     arena: Arena,
     fields: SmallVec<[Field; INLINE_FIELDS]>,
     empty_is_absent: bool,
+    /// Whether the peer's JSON header had an `extFields` object, even an empty one.
     present: bool,
 }
 
@@ -135,7 +137,8 @@ impl ExtFields {
         }
     }
 
-    /// Removes the fields read so far, because a JSON header has a second `extFields`. Spans stay valid.
+    /// Called for each `extFields` member of a JSON header. Removes the fields read so far, so that the last such
+    /// member counts. `present` is false if the member is null. Spans stay valid.
     pub(crate) fn reset(&mut self, present: bool) {
         self.fields.clear();
         self.present = present;
@@ -348,8 +351,8 @@ impl Arena {
 
     pub(crate) fn text_mut(&mut self) -> &mut String {
         if self.0.capacity() == 0 {
-            let pool = POOL.try_with(|pool| pool.borrow_mut().take());
-            self.0 = pool.ok().flatten().unwrap_or_default();
+            let pooled_buffer = POOL.try_with(|pooled_buffer| pooled_buffer.borrow_mut().take());
+            self.0 = pooled_buffer.ok().flatten().unwrap_or_default();
         }
         &mut self.0
     }

@@ -98,6 +98,7 @@ pub fn check(buf: &[u8], max_frame_len: usize) -> Result<Check, FrameError> {
         Ok(length) if length >= 4 => length,
         _ => return Err(FrameError::BadLength { length: word }),
     };
+    // `length` counts the bytes after the 4-byte length field, and `len` counts the whole frame.
     let len = length + 4;
     if len > max_frame_len {
         return Err(FrameError::TooLarge {

@@ -60,6 +60,7 @@ pub(crate) fn read(head: Bytes, command: &mut Command) -> Result<(), FrameError>
         let at = reader.at;
         let key = reader.read_i16_prefixed("key longer than the ext fields")?;
         let value = reader.read_i32_prefixed("value longer than the ext fields")?;
+        // ASCII is valid UTF-8, so one check of the whole block usually replaces a check of each field.
         let (key, value) = if all_ascii {
             (key, value)
         } else {
@@ -72,6 +73,7 @@ pub(crate) fn read(head: Bytes, command: &mut Command) -> Result<(), FrameError>
             });
         }
     }
+    // The spans are ranges of `head`, so the fields must keep these bytes.
     ext.attach(head);
     Ok(())
 }
@@ -101,6 +103,8 @@ impl Reader<'_> {
         self.read_prefixed(4, word, what)
     }
 
+    /// Skips the length prefix and returns the span of the `len` bytes after it. `len` is `None` if the prefix itself
+    /// is incomplete.
     fn read_prefixed(
         &mut self,
         prefix_len: usize,

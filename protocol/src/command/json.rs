@@ -4,6 +4,9 @@
 //! It accepts more than JSON: member names in any case, with `_`, unquoted or in single quotes; numbers as strings
 //! and strings as numbers; additional commas in objects; the additional escapes of fastjson; invalid UTF-8, which is
 //! replaced.
+//!
+//! The ext fields are the header's request-specific key-value pairs. Text is returned as a `Span`: a range of the
+//! header bytes or, if the text had to be unescaped or repaired, of the command's arena (a side buffer).
 
 use std::ops::Range;
 
@@ -32,6 +35,7 @@ pub(crate) fn read(head: Bytes, command: &mut Command) -> std::result::Result<()
     read_header(head, command, true)
 }
 
+/// Implements `read`. `use_fast_path` lets tests compare the fast paths with the general parser.
 fn read_header(
     head: Bytes,
     command: &mut Command,
@@ -52,6 +56,7 @@ fn read_header(
         let (at, what) = reader.failure;
         return Err(FrameError::Json { at, what });
     }
+    // The remark is a slice of the frame if possible, and is otherwise copied out of the arena.
     command.remark = members.remark.map(|span| {
         let in_frame = span
             .is_in_head()
@@ -145,8 +150,11 @@ fn member_of(name: &[u8]) -> Member {
 struct Reader<'h, 'c> {
     text: &'h [u8],
     at: usize,
+    /// How many enclosing values are being skipped or kept as raw JSON. Above 0, strings are neither unescaped nor
+    /// checked for UTF-8.
     depth: u32,
-    /// Whether to read names and numbers in one step if they are in the usual form. The result is the same.
+    /// Whether to read names and numbers in one step if they have the compact form that Java writes. The result is the
+    /// same.
     use_fast_path: bool,
     /// The whole header, if it is valid UTF-8. Then its parts need no check.
     utf8_text: Option<&'h str>,
@@ -157,17 +165,19 @@ struct Reader<'h, 'c> {
 }
 
 impl Reader<'_, '_> {
+    /// Reads the whole header object into `members` and `self.ext`.
     fn header(&mut self, members: &mut Members) -> Result<()> {
         self.skip_whitespace();
         self.expect(b'{', "no opening brace")?;
         while self.member(|reader, name| members.read(reader, name))? {
+            // Fast path: read all remaining members at once, if they have exactly the order and form that Java writes.
             if self.use_fast_path
-                && let Some(end) = self.text.get(self.at..).and_then(HeaderTail::read)
+                && let Some(tail) = self.text.get(self.at..).and_then(HeaderTail::read)
             {
-                members.flag = end.flag;
-                members.language = Language::from_name(end.language);
-                members.opaque = end.opaque;
-                members.version = end.version;
+                members.flag = tail.flag;
+                members.language = Language::from_name(tail.language);
+                members.opaque = tail.opaque;
+                members.version = tail.version;
                 return Ok(());
             }
         }
@@ -178,6 +188,8 @@ impl Reader<'_, '_> {
         Ok(())
     }
 
+    /// Reads the value of `extFields`, an object or null. If the member is repeated, the last one counts: `reset`
+    /// discards the earlier fields, and its argument records whether there is an object.
     fn ext_fields(&mut self) -> Result<()> {
         if self.peek() == Some(b'{') {
             self.ext.reset(true);
@@ -200,6 +212,7 @@ impl Reader<'_, '_> {
     /// other forms and the closing brace to [`member`](Self::member).
     fn fast_fields(&mut self) {
         let text = self.text;
+        // The three bytes at `name.end` are `":"`, so the value starts at `name.end + 3`. It ends at `end`.
         while self.use_fast_path
             && let Some(name) = fast_name(text, self.at)
             && text.get(name.end + 2) == Some(&b'"')
@@ -208,12 +221,14 @@ impl Reader<'_, '_> {
         {
             let value = Span::in_head(name.end + 3..end);
             if !self.ext.push_spans(Span::in_head(name), value) {
+                // Too many fields. The general parser reads this field again, and reports the error.
                 return;
             }
             self.at = end + 1 + usize::from(*next == b',');
         }
     }
 
+    /// Reads a field's value and stores the field. A field whose value is null is left out.
     fn ext_field(&mut self, name: Span) -> Result<()> {
         match self.value()? {
             Some(value) if !self.ext.push_spans(name, value) => {
@@ -223,7 +238,8 @@ impl Reader<'_, '_> {
         }
     }
 
-    /// Reads the ordinal or the name, in any case. Any other value is an error.
+    /// Reads the sender's language: an unquoted number from 0 to 255 is its code, and any other value is looked up as
+    /// its name.
     fn language(&mut self) -> Result<Language> {
         let quoted = matches!(self.peek(), Some(b'"' | b'\''));
         let Some(span) = self.value()? else {
@@ -264,6 +280,7 @@ impl Reader<'_, '_> {
         }
         let name = match fast_name(self.text, self.at) {
             Some(name) if self.use_fast_path => {
+                // Skip the closing quote and the colon.
                 self.at = name.end + 2;
                 Span::in_head(name)
             }

@@ -86,6 +86,7 @@ pub(super) fn find_quote_or_escape(text: &[u8], start: usize, quote: u8) -> Opti
     let mut at = start;
     while let Some((chunk, tail)) = rest.split_first_chunk::<8>() {
         let word = u64::from_le_bytes(*chunk);
+        // XOR turns each byte that equals the searched byte into zero.
         let found = zero_bytes(word ^ quotes) | zero_bytes(word ^ BACKSLASHES);
         if found != 0 {
             return Some(at + found.trailing_zeros() as usize / 8);
@@ -102,7 +103,8 @@ pub(super) fn find_quote_or_escape(text: &[u8], start: usize, quote: u8) -> Opti
 const ONES: u64 = 0x0101_0101_0101_0101;
 const BACKSLASHES: u64 = ONES * b'\\' as u64;
 
-/// The high bit of the lowest byte that is zero. Bits of higher bytes may be wrong.
+/// Sets the high bit of the lowest zero byte of `word`; returns 0 if no byte is zero. Bits of higher bytes may be
+/// wrong.
 fn zero_bytes(word: u64) -> u64 {
     word.wrapping_sub(ONES) & !word & (ONES << 7)
 }
@@ -185,7 +187,8 @@ impl Unescaper<'_> {
                 return Ok(());
             }
             match ascii_escape(&self.text[end..]) {
-                // The separators of properties, which are the most frequent escapes.
+                // Fast path for `\u00XX`, six bytes. It is the most frequent escape, because U+0001 and U+0002 separate
+                // a message's properties.
                 Some(control) => {
                     out.push(control);
                     self.at = end + 6;

@@ -3,6 +3,9 @@
 //! This is a fast path for the form that the Java client and the client crate write. Every other frame, valid or not,
 //! is left to [`crate::frame::parse`], which gives the same result for the frames that both accept. A JSON send
 //! that takes the general parser costs the broker about a quarter more processor time.
+//!
+//! That form is `{"code":310,"extFields":{"a":"…","b":"…",…},"flag":0,…}`, without whitespace. The ext fields of a send
+//! have one-letter names. `i` holds the message's properties, and is the only value that may contain escapes.
 
 use std::ops::Range;
 
@@ -65,12 +68,12 @@ pub struct UsualSend {
 #[doc(hidden)]
 pub struct FieldTexts<'f>([Option<&'f str>; NAMES.len()]);
 
-/// The parsed header fields. The ranges point into `texts`.
+/// The parsed header fields. The ranges point into `arena`, a buffer with copies of the string values.
 #[derive(Debug, Default)]
 struct Fields {
     /// Holds the numeric and boolean fields. Its string fields are empty.
     numbers: SendMessageRequest<'static>,
-    texts: Arena,
+    arena: Arena,
     producer_group: Range<usize>,
     topic: Range<usize>,
     default_topic: Range<usize>,
@@ -88,6 +91,7 @@ impl UsualSend {
     /// As [`UsualSend::read`]. Fills `texts`, which must be empty, for [`UsualSend::ext_fields`].
     #[doc(hidden)]
     pub fn read_with_texts<'f>(frame: &'f Bytes, texts: &mut FieldTexts<'f>) -> Option<Self> {
+        // The frame's prefix ends with one byte for the header's encoding, and three bytes for the header's length.
         let (&[.., serialize, a, b, c], rest) = frame.split_first_chunk::<PREFIX_LEN>()?;
         let head = rest.get(..u32::from_be_bytes([0, a, b, c]) as usize)?;
         let rest = head.strip_prefix(b"{\"code\":")?;
@@ -100,16 +104,17 @@ impl UsualSend {
         let rest = rest.get(len..)?.strip_prefix(b",\"extFields\":{")?;
         let mut fields = Fields::default();
         let len = fields.read(simdutf8::basic::from_utf8(rest).ok()?, texts)?;
-        let end = HeaderTail::read(rest.get(len..)?)?;
-        (end.flag & FLAG_RESPONSE == 0).then(|| Self {
+        // The members after `extFields`: flag, language, opaque and version.
+        let tail = HeaderTail::read(rest.get(len..)?)?;
+        (tail.flag & FLAG_RESPONSE == 0).then(|| Self {
             id: RequestId {
-                opaque: end.opaque,
+                opaque: tail.opaque,
                 serialize: SerializeType::Json,
-                oneway: end.flag & FLAG_ONEWAY != 0,
+                oneway: tail.flag & FLAG_ONEWAY != 0,
             },
             code,
-            version: end.version,
-            flag: end.flag,
+            version: tail.version,
+            flag: tail.flag,
             body: frame.slice(PREFIX_LEN + head.len()..),
             fields,
             frame: frame.clone(),
@@ -120,6 +125,7 @@ impl UsualSend {
     #[doc(hidden)]
     pub fn ext_fields<'s>(&'s self, texts: &FieldTexts<'s>) -> SmallVec<[(&'s str, &'s str); 20]> {
         let mut texts = texts.0;
+        // `texts` lacks the field `i`, so add the unescaped properties.
         texts[FIRST_LETTER + usize::from(b'i' - b'a')] = self.header().properties;
         let fields = NAMES.into_iter().zip(texts);
         fields
@@ -136,14 +142,14 @@ impl UsualSend {
     /// The access key of the sender's account, if the request has one.
     pub fn access_key(&self) -> Option<&str> {
         let range = self.fields.access_key.clone()?;
-        self.fields.texts.text().get(range)
+        self.fields.arena.text().get(range)
     }
 
     /// The request's typed header.
     #[inline]
     pub fn header(&self) -> SendMessageRequest<'_> {
         let fields = &self.fields;
-        let text = |range: &Range<usize>| fields.texts.text().get(range.clone());
+        let text = |range: &Range<usize>| fields.arena.text().get(range.clone());
         SendMessageRequest {
             producer_group: text(&fields.producer_group).unwrap_or_default(),
             topic: text(&fields.topic).unwrap_or_default(),
@@ -161,6 +167,7 @@ impl Fields {
         let bytes = text.as_bytes();
         let (mut at, mut seen) = (0, 0);
         loop {
+            // Read the name: one letter, or one of the three access control fields, for which `letter` is `None`.
             let (index, letter) = match *bytes.get(at..)? {
                 [b'"', letter @ b'a'..=b'n', b'"', b':', b'"', ..] => {
                     (FIRST_LETTER + usize::from(letter - b'a'), Some(letter))
@@ -179,6 +186,7 @@ impl Fields {
                 return None;
             }
             seen |= 1 << index;
+            // Read the value. The 4 bytes are the quotes around the name, the colon and the value's opening quote.
             let start = at + NAMES.get(index)?.len() + 4;
             let end = find_quote_or_escape(bytes, start, b'"')?;
             at = if letter == Some(b'i') {
@@ -193,6 +201,7 @@ impl Fields {
                 }
                 end + 1
             } else {
+                // An escape outside the properties is left to the general parser.
                 return None;
             };
             match bytes.get(at)? {
@@ -228,24 +237,24 @@ impl Fields {
     }
 
     fn store_text(&mut self, value: &str) -> Range<usize> {
-        let texts = self.texts.text_mut();
-        texts.push_str(value);
-        texts.len() - value.len()..texts.len()
+        let arena = self.arena.text_mut();
+        arena.push_str(value);
+        arena.len() - value.len()..arena.len()
     }
 
     /// Reads the one value that usually has escapes. It starts at `start`; `end` is its first backslash or its closing
     /// quote. Returns the position after that quote.
     fn read_properties(&mut self, text: &str, start: usize, end: usize) -> Option<usize> {
-        let mut value = Unescaper {
+        let mut unescaper = Unescaper {
             text: text.as_bytes(),
             utf8_text: Some(text),
             at: start,
             quote: b'"',
         };
-        let texts = self.texts.text_mut();
-        let from = texts.len();
-        value.run(texts, end).ok()?;
-        self.properties = Some(from..texts.len());
-        Some(value.at)
+        let arena = self.arena.text_mut();
+        let from = arena.len();
+        unescaper.run(arena, end).ok()?;
+        self.properties = Some(from..arena.len());
+        Some(unescaper.at)
     }
 }

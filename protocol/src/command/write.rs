@@ -77,8 +77,9 @@ pub(super) fn head_with_ext(out: &mut BytesMut, head: &Head<'_>, ext: &ExtFields
     finish(out, start, head, fits);
 }
 
-/// Writes length field and header word. If the header is too long to be sent, replaces it by a small one that says
-/// so.
+/// Fills in the prefix that was reserved at `start`: the frame's length, and the header word (the header's encoding and
+/// length). `fits` is false if a field was too long for its length prefix. In that case, or if the whole header is too
+/// long, the header is replaced by a small one that reports the error.
 fn finish(out: &mut BytesMut, start: usize, head: &Head<'_>, fits: bool) {
     let header_len = out.len() - start - PREFIX_LEN;
     if !fits || header_len > MAX_HEADER_LEN {
@@ -102,6 +103,7 @@ fn finish(out: &mut BytesMut, start: usize, head: &Head<'_>, fits: bool) {
             None::<&NoHeader>,
         );
     }
+    // The length field counts the 4-byte header word, but not itself.
     let length = 4 + header_len + head.body_len;
     let length = u32::try_from(length).unwrap_or(u32::MAX);
     let word = head.serialize.header_word(header_len as u32);
@@ -115,7 +117,7 @@ fn json_before_fields(out: &mut BytesMut, head: &Head<'_>) {
     put_int(out, head.code);
 }
 
-/// Always succeeds, because JSON can contain every number and text.
+/// Writes the members after `extFields`. Returns whether all values fit the encoding, which in JSON they always do.
 #[inline]
 fn json_after_fields(out: &mut BytesMut, head: &Head<'_>) -> bool {
     out.put_slice(b",\"flag\":");
@@ -146,6 +148,7 @@ struct JsonSink<'o> {
     out: &'o mut BytesMut,
     /// What the first field begins with.
     opening: &'static [u8],
+    /// Only compared with 0, to detect the first field. Later fields need not be counted.
     field_count: usize,
 }
 
@@ -169,6 +172,8 @@ impl<'o> JsonSink<'o> {
         self.field_count += 1;
     }
 
+    /// Writes a field up to the opening quote of its value. The pre-encoded name starts with a separator, which the
+    /// first field replaces with `opening`.
     #[inline]
     fn begin_named(&mut self, name: &FieldName) {
         if self.field_count == 0 {
@@ -260,6 +265,8 @@ impl EncodedFields {
 
 impl FieldSink for EncodedFields {
     fn put(&mut self, key: &str, value: &str) {
+        // Encode the field both ways. The sink that later copies these bytes adds the JSON opening or the binary block
+        // length.
         let mut json = JsonSink {
             out: &mut self.json,
             opening: b"",
@@ -303,6 +310,8 @@ fn put_escaped(out: &mut BytesMut, text: &str) {
 fn first_escaped(text: &[u8]) -> Option<usize> {
     const ONES: u64 = u64::MAX / 255;
     const HIGH: u64 = ONES << 7;
+    // `zero`, `is_control` and `equal` each yield a word that has a `HIGH` bit if any byte is, respectively, zero,
+    // below 0x20, or equal to the given byte.
     let zero = |bytes: u64| bytes.wrapping_sub(ONES) & !bytes;
     let is_clean = |chunk: &[u8; 8]| {
         let chunk = u64::from_ne_bytes(*chunk);
@@ -319,7 +328,9 @@ fn first_escaped(text: &[u8]) -> Option<usize> {
 /// Writes a binary header with its block of fields.
 struct BinarySink<'o> {
     out: &'o mut BytesMut,
+    /// The position of the block's 4-byte length, which `close` fills in.
     block_start: usize,
+    /// False once a remark, key or value was too long to encode.
     fits: bool,
 }
 

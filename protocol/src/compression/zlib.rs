@@ -37,9 +37,11 @@ pub(super) fn inflate(body: &[u8], limit: usize) -> Result<Vec<u8>, &'static str
             out.truncate(max_len);
             return Ok(out);
         }
+        // The decompressor stopped although the output had room, so the input ended before the stream did.
         if out.len() < out.capacity() {
             return Err("it ends too early");
         }
+        // Double the buffer, up to `max_len`.
         out.reserve_exact(out.len().min(max_len - out.len()));
     }
 }

@@ -84,6 +84,7 @@ macro_rules! header_fields {
 macro_rules! field_name {
     ($key:literal) => {{
         use $crate::header::macros::{joined, key_text};
+        // Pre-encode the name: `","name":"` for JSON, and with a 16-bit length prefix for the binary header.
         const JSON: &[u8] = &joined::<{ $key.len() + 6 }>(&[b"\",\"", $key, b"\":\""]);
         const BINARY: &[u8] = &joined::<{ $key.len() + 2 }>(&[&[0, $key.len() as u8], $key]);
         const NAME: &$crate::header::FieldName =

@@ -139,6 +139,8 @@ impl fmt::Display for ReceiptHandle<'_> {
             queue_id,
             offset,
         } = self;
+        // Writes the format that `parse` reads, with the message's own offset as `startOffset` and 0 as `retry`.
+        // `parse` skips both.
         write!(
             f,
             "{offset} {pop_time} {invisible_time} {revive_qid} 0 {broker_name} {queue_id} {offset}"

@@ -233,7 +233,8 @@ impl Owner {
                 None if self == Self::Topic => {
                     return Err(AttributeError::NoSign(prefixed_key.clone()));
                 }
-                // Tools write back the settings of a group as they have read them.
+                // Except for topics, a key without a sign sets the attribute, because tools write back the settings of
+                // a group as they have read them.
                 None => prefixed_key,
             };
             self.check(key, value)?;

@@ -146,6 +146,8 @@ body! {
 pub fn original_message_key(topic: &str, record: &MessageView) -> String {
     // An orderly Java consumer names the topic of its retries without the namespace.
     let topic = name::without_any_namespace(topic);
+    // Prefer the id that the producer assigned. Without one, use the id that the broker gave the original, which its
+    // copies carry as a property.
     let first_id = record.properties().get(property::ORIGIN_MESSAGE_ID);
     match record.unique_key().or(first_id) {
         Some(id) => format!("{topic}#{id}"),

@@ -36,8 +36,8 @@ pub enum Trait {
     ToNameServer,
     /// A gateway relays the request to the master's filter server.
     ToFilterServer,
-    /// The request is meant for one particular server, so a gateway relays it only on a connection that has selected a
-    /// server.
+    /// The request is meant for one particular server, so a gateway relays it only if the client has bound its
+    /// connection to a server with `SELECT_SERVER`.
     ToSelectedServer,
     /// The request is a long poll, so a gateway that disconnects from the server does not wait for the answer.
     LongPoll,
@@ -69,6 +69,7 @@ impl Trait {
         self.fill(&mut [0; request::ALL.len()])
     }
 
+    /// Writes the codes that have this trait to the start of `codes`, and returns their number.
     const fn fill(self, codes: &mut [i32]) -> usize {
         let (mut all, mut count) = (request::ALL, 0);
         while let [(code, _), rest @ ..] = all {
@@ -94,6 +95,6 @@ pub fn untruncated_code(request: &Command) -> i32 {
     let is_binary = request.serialize == SerializeType::Rocketmq;
     large_codes
         .into_iter()
-        .find(|long| is_binary && i32::from(*long as i16) == request.code)
+        .find(|full_code| is_binary && i32::from(*full_code as i16) == request.code)
         .unwrap_or(request.code)
 }
