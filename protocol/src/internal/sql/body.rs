@@ -49,7 +49,7 @@ pub enum UnreadableBody {
     Number(usize),
 }
 
-/// The value at a path.
+/// The value at a path. Text is kept separately, because unescaping may allocate and a `Value` can only borrow.
 pub(super) enum Field<'b> {
     Text(Cow<'b, str>),
     Other(Value<'b>),
@@ -87,6 +87,7 @@ pub(super) struct Document<'b> {
 impl Document<'_> {
     /// Reads a value that [`children`] has found in this document.
     pub(super) fn field<'j>(&self, json: &'j str) -> Result<Field<'j>, UnreadableBody> {
+        // `json` is a slice of `self.text`, so the difference of their addresses is its position in the body.
         Field::parse(json)
             .ok_or_else(|| UnreadableBody::Number(json.as_ptr().addr() - self.text.as_ptr().addr()))
     }
@@ -135,7 +136,8 @@ pub(super) fn children(json: &str) -> impl Iterator<Item = Child<'_>> {
     })
 }
 
-/// Validates `body` and extracts the values of `paths`, which must not be empty.
+/// Validates `body` and extracts the values of `paths`, which must not be empty. `paths` is a trie: each node is a
+/// path, and comes after its parent, the path that is one step shorter.
 pub(super) fn read_document<'b>(
     body: &'b [u8],
     paths: &Paths,
@@ -148,7 +150,8 @@ pub(super) fn read_document<'b>(
         spans: smallvec![0..0; paths.nodes.len()],
     };
     scanner.document().map_err(|error| match error {
-        // ASCII characters in UTF-16 are valid UTF-8, with a zero in every other byte.
+        // Report a body that looks like UTF-16 as an encoding error. It has passed the UTF-8 check, because ASCII
+        // characters in UTF-16 only add a zero in every other byte.
         ScanError::Syntax(at) if matches!(body, [_, 0, _, 0, ..] | [0, _, 0, _, ..]) => {
             UnreadableBody::NotUtf8(at)
         }
@@ -158,7 +161,8 @@ pub(super) fn read_document<'b>(
     let mut spans = scanner.spans;
     let mut fields = Vec::with_capacity(spans.len());
     for (id, node) in paths.nodes.iter().enumerate() {
-        // If a member name is duplicated the last one wins, so discard what was found inside an earlier one.
+        // Discard a value that lies outside its parent's value. This happens if a member name is duplicated: the last
+        // member wins, but the value was found inside an earlier one.
         if !spans[node.parent].contains(&spans[id].start) {
             spans[id] = 0..0;
         }
@@ -210,7 +214,8 @@ impl Scanner<'_> {
             .ok_or(ScanError::Syntax(end))
     }
 
-    /// A value with the blanks around it. `path` is `None` if no path leads to it or through it.
+    /// Scans a value and the whitespace around it, and records its span under `path`. `path` is `None` if the
+    /// expression needs neither the value nor anything inside it.
     #[inline(always)]
     fn value(&mut self, at: usize, path: Option<PathId>, depth: usize) -> ScanResult {
         let at = self.skip_whitespace(at);
@@ -235,13 +240,13 @@ impl Scanner<'_> {
             return Ok(end);
         }
         loop {
-            let name = self.expect_bytes(self.skip_whitespace(at), b"\"")?;
-            at = self.rest_of_string(name)?;
-            let inner = path.and_then(|path| {
-                self.paths.nodes[path].member(&unescape(&self.text[name..at - 1]))
+            let name_start = self.expect_bytes(self.skip_whitespace(at), b"\"")?;
+            at = self.rest_of_string(name_start)?;
+            let child_path = path.and_then(|path| {
+                self.paths.nodes[path].member(&unescape(&self.text[name_start..at - 1]))
             });
             at = self.expect_bytes(self.skip_whitespace(at), b":")?;
-            at = self.value(at, inner, depth)?;
+            at = self.value(at, child_path, depth)?;
             if self.byte(at) != Some(b',') {
                 return self.expect_bytes(at, b"}");
             }
@@ -255,8 +260,8 @@ impl Scanner<'_> {
         }
         let mut index = 0;
         loop {
-            let inner = path.and_then(|path| self.paths.nodes[path].element(index));
-            at = self.value(at, inner, depth)?;
+            let child_path = path.and_then(|path| self.paths.nodes[path].element(index));
+            at = self.value(at, child_path, depth)?;
             if self.byte(at) != Some(b',') {
                 return self.expect_bytes(at, b"]");
             }
@@ -318,7 +323,8 @@ fn end_of_plain(bytes: &[u8], mut at: usize) -> usize {
     let below = |word: u64, limit: u8| word.wrapping_sub(splat(limit)) & !word & splat(0x80);
     while let Some(chunk) = bytes[at..].first_chunk() {
         let word = u64::from_le_bytes(*chunk);
-        // Flipping one bit swaps the quote with the blank, which puts it next to the control characters.
+        // The first XOR maps a quote to 0x20 and keeps control characters below that, so one comparison finds both. The
+        // second maps a backslash to 0.
         let found = below(word ^ splat(b'"' ^ b' '), b' ' + 1) | below(word ^ splat(b'\\'), 1);
         if found != 0 {
             return at + found.trailing_zeros() as usize / 8;

@@ -8,7 +8,7 @@ use super::paths::PathId;
 use super::report::{MAX_KINDS, MismatchCount, MismatchReport};
 use super::value::Value;
 
-/// What the evaluations so far have found at a body path.
+/// What the evaluations so far have found at a body path. A path only moves on to a later variant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Presence {
     NotReached,
@@ -20,7 +20,9 @@ enum Presence {
 /// expression.
 #[derive(Debug, Default)]
 pub struct MismatchCounter {
+    /// The number of messages evaluated.
     checked: i64,
+    /// The number of messages with at least one mismatch.
     mistyped: i64,
     /// Each mismatch with the number of messages that had it.
     counts: Vec<(Mismatch, i64)>,
@@ -33,6 +35,8 @@ pub struct MismatchCounter {
 }
 
 impl MismatchCounter {
+    /// Prepares for the next message. `tree` is the parsed expression, and `names` are the properties that it refers
+    /// to.
     pub(super) fn start_message(&mut self, tree: &Tree, names: &PropertyNames) {
         self.pending.clear();
         self.fields
@@ -40,7 +44,8 @@ impl MismatchCounter {
         self.properties.resize(names.iter().count(), false);
     }
 
-    /// A message counts once for each path and type, however many comparisons meet them.
+    /// Records a mismatch of the current message. It counts once for each path and type, however many comparisons run
+    /// into it.
     pub(super) fn record(&mut self, mismatch: Mismatch) {
         let is_same = |known: &Mismatch| {
             known.subject == mismatch.subject && known.found.name() == mismatch.found.name()
@@ -86,6 +91,8 @@ impl MismatchCounter {
             .map(|(name, _)| MismatchCount::missing_property(name, self.checked))
     }
 
+    /// Reports the type mismatches, and the properties that no message had. Optional properties, which the expression
+    /// tests with `IS NULL`, are not reported as missing.
     pub(super) fn report(&self, tree: &Tree, names: &PropertyNames) -> MismatchReport {
         let mistyped = self.counts.iter().map(|(mismatch, messages)| {
             let path = match mismatch.subject {
@@ -113,6 +120,8 @@ impl MismatchCounter {
 
     /// Describes each optional property and body field that was never found.
     pub(super) fn never_found(&self, tree: &Tree, names: &PropertyNames) -> Vec<String> {
+        // Leave out a path that is NULL because a value on the way to it has the wrong type, such as an array in place
+        // of an object. `report` covers that.
         let has_step_mismatch = |path: PathId| {
             self.counts
                 .iter()

@@ -39,7 +39,7 @@ impl<'t> Decimal<'t> {
             _ => false,
         };
         let significant = mantissa.trim_start_matches(['0', '.']);
-        let first = mantissa.len() - significant.len();
+        let first_significant = mantissa.len() - significant.len();
         let sign = if significant.is_empty() {
             Ordering::Equal
         } else if text.starts_with('-') {
@@ -51,7 +51,10 @@ impl<'t> Decimal<'t> {
             text,
             sign,
             digits: significant.trim_end_matches(['0', '.']),
-            exponent: i64::from(exponent) + point as i64 - first as i64 + i64::from(first > point),
+            // Add the distance from the first significant digit to the point: 123.4 is 0.1234e3, and 0.05 is 0.5e-1. If
+            // that digit follows the point, the point's own character must not count.
+            exponent: i64::from(exponent) + point as i64 - first_significant as i64
+                + i64::from(first_significant > point),
         })
     }
 

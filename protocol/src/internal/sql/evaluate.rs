@@ -36,6 +36,8 @@ pub(super) fn evaluate<'p>(
         | Expression::OneOf { .. }
         | Expression::AnyBetween { .. }
         | Expression::Like { .. } => None,
+        // A bare property used as a condition. Its value is text and never a boolean, so it is false if set, and
+        // unknown otherwise.
         Expression::AsBool(name) => lookup(name).map(|_| false),
         Expression::Not(inner) => evaluate(inner, lookup)?.map(|value| !value),
         Expression::Equal(left, right) => equal(left, right, lookup)?,
@@ -58,6 +60,7 @@ pub(super) fn evaluate<'p>(
             kind,
             negated,
         } => Some(search(within, needle, *kind, lookup)?.is_some_and(|found| found != *negated)),
+        // The last argument of `try_chain` is the operand value that short-circuits: false for AND, true for OR.
         Expression::And(operands) => {
             try_chain(operands.iter().map(|part| evaluate(part, lookup)), false)?
         }
@@ -101,6 +104,8 @@ fn value<'v, 'p: 'v>(
     })
 }
 
+/// Evaluates `=` as RocketMQ does. Unlike in standard SQL, two NULLs are equal, and the order of the operands matters
+/// for NULL and for booleans.
 fn equal<'p>(
     left: &Expression,
     right: &Expression,
@@ -119,7 +124,8 @@ fn equal<'p>(
     })
 }
 
-/// Orders two numbers or texts. Returns `None` if either is NULL. The compiler has refused booleans.
+/// Orders two values numerically; a text is parsed as a number. Returns `None` if either is NULL. The parser has
+/// refused booleans.
 fn compare(left: Value<'_>, right: Value<'_>) -> EvalResult<Option<Ordering>> {
     Ok(Some(match (left, right) {
         (Value::Text(left), Value::Text(right)) => double_order(double(left)?, double(right)?),

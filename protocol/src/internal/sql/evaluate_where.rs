@@ -1,6 +1,10 @@
 //! Evaluates a where expression (a SQL filter on a message's JSON body and properties) against one message. Also
 //! records mismatches, values whose type does not fit the operation, so that tools can point out mistakes in the
 //! expression.
+//!
+//! The expression's body paths, such as `$.items[*].price`, form a trie. A `PathId` is a node of it, with a `parent`
+//! and the `Step` from that parent: a member name, an array index, or the wildcard `[*]`. A *route* lists the nodes of
+//! a path from its first `[*]` to its end.
 
 use std::cell::{Cell, OnceCell, RefCell};
 
@@ -36,7 +40,8 @@ pub(super) struct Evaluation<'e, 'm> {
     pub(super) document: OnceCell<Option<Document<'m>>>,
     /// The first error. With one, the verdict means nothing.
     pub(super) error: OnceCell<UnreadableBody>,
-    pub(super) steps: Cell<usize>,
+    /// The work done so far, roughly in bytes scanned. The evaluation fails once this exceeds `MAX_STEPS`.
+    pub(super) work_done: Cell<usize>,
     pub(super) counter: RefCell<&'e mut MismatchCounter>,
 }
 
@@ -52,6 +57,8 @@ impl Evaluation<'_, '_> {
         }
     }
 
+    /// Evaluates a condition in SQL's three-valued logic. `chain(…, false)` is AND, and `chain(…, true)` is OR: the
+    /// flag is the value that short-circuits.
     fn truth(&self, condition: &Expression) -> Truth {
         match condition {
             Expression::Constant(Constant::Bool(value)) => Some(*value),
@@ -81,7 +88,8 @@ impl Evaluation<'_, '_> {
                 bounds,
                 negated,
             } => self.any_between(operand, bounds, *negated),
-            // As in a subscription, a search is never unknown.
+            // CONTAINS, STARTSWITH and ENDSWITH are never unknown. As in RocketMQ, with an empty needle or an operand
+            // that is not text, both the operator and its negation are false.
             Expression::Search { needle, .. } if needle.is_empty() => Some(false),
             Expression::Search {
                 within,
@@ -111,7 +119,8 @@ impl Evaluation<'_, '_> {
         }
     }
 
-    /// With `[*]`, the result says whether the test is true for any element, and is never unknown.
+    /// Applies `test` to the value of `expression`. With `[*]`, the result says whether the test is true for any
+    /// element, and is never unknown.
     fn test(&self, expression: &Expression, test: impl Fn(Operand<'_>) -> Truth) -> Truth {
         if !expression.has_wildcard() {
             return test(self.operand(expression));
@@ -121,7 +130,7 @@ impl Evaluation<'_, '_> {
         }))
     }
 
-    /// Evaluates the side without `[*]` only once.
+    /// Applies `test` to the values of both sides. At most one side has `[*]`; the other is evaluated only once.
     fn test_pair(
         &self,
         left: &Expression,
@@ -137,6 +146,7 @@ impl Evaluation<'_, '_> {
         }
     }
 
+    /// Evaluates `left [NOT] IN (values)`.
     fn one_of(&self, left: &Expression, values: &[Expression], negated: bool) -> Truth {
         let values = values.iter().map(|value| self.operand(value));
         if !left.has_wildcard() {
@@ -144,7 +154,8 @@ impl Evaluation<'_, '_> {
         }
         let values = Vec::from_iter(values);
         self.test(left, |left| {
-            self.charge_steps((values.len() - 1) * STEPS_PER_COMPARISON)?;
+            // `any_along` has already charged one comparison for this element.
+            self.charge_work((values.len() - 1) * STEPS_PER_COMPARISON)?;
             Some(self.equals_any(left, values.iter().copied())? != negated)
         })
     }
@@ -160,7 +171,8 @@ impl Evaluation<'_, '_> {
         })
     }
 
-    /// A list may mix types on purpose, so there is a mismatch only if no value in it fits.
+    /// Whether `left` equals any of `values`. A list may mix types on purpose, so a mismatch is recorded only if no
+    /// value has a comparable type.
     fn equals_any<'v>(
         &self,
         left: Operand<'_>,
@@ -169,6 +181,8 @@ impl Evaluation<'_, '_> {
         let mut has_comparable = false;
         let mut incomparable = None;
         let comparisons = values.into_iter().map(|right| {
+            // `equals` returns `None` for NULL and for incomparable types. `equals_across_types` then decides, mostly
+            // false or unknown.
             let is_equal = left.value.equals(right.value);
             has_comparable |= is_equal.is_some();
             is_equal.or_else(|| {
@@ -200,7 +214,7 @@ impl Evaluation<'_, '_> {
     fn searched_text<'v>(&self, operand: Operand<'v>) -> Option<&'v str> {
         let text = operand.value.text();
         if text.is_none() {
-            self.record(operand, Expected::Searchable);
+            self.record_mismatch(operand, Expected::Searchable);
         }
         text
     }
@@ -208,7 +222,7 @@ impl Evaluation<'_, '_> {
 
 /// Values.
 impl<'m> Evaluation<'_, 'm> {
-    /// `expression` has no `[*]`.
+    /// Evaluates an expression that has no `[*]`.
     fn operand<'v>(&'v self, expression: &'v Expression) -> Operand<'v> {
         let value = match expression {
             Expression::Constant(constant) => constant.value(),
@@ -224,6 +238,8 @@ impl<'m> Evaluation<'_, 'm> {
         Operand { expression, value }
     }
 
+    /// Whether `test` is true for any of the values of an operand with `[*]`. A negation or function is applied to each
+    /// element.
     fn any_value(&self, operand: &Expression, test: &dyn Fn(Value<'_>) -> bool) -> bool {
         match operand {
             Expression::Negate(expression) => self.any_value(expression, &|value| {
@@ -233,6 +249,7 @@ impl<'m> Evaluation<'_, 'm> {
                 test(self.call(*function, Operand { expression, value }))
             }),
             Expression::Elements { path, route } => {
+                // Start at the value just before the first `[*]`.
                 let array = self.field(self.paths.nodes[route[0]].parent, *path);
                 self.any_along(array, route, &|value| {
                     self.counter.borrow_mut().record_field(*path, value);
@@ -251,7 +268,7 @@ impl<'m> Evaluation<'_, 'm> {
         test: &dyn Fn(Value<'_>) -> bool,
     ) -> bool {
         let [next, rest @ ..] = route else {
-            return self.charge_steps(STEPS_PER_COMPARISON).is_some() && test(value);
+            return self.charge_work(STEPS_PER_COMPARISON).is_some() && test(value);
         };
         let descend = |child: Option<Child<'_>>| {
             let field =
@@ -259,11 +276,12 @@ impl<'m> Evaluation<'_, 'm> {
             self.any_along(field.as_ref().map_or(Value::Null, Field::value), rest, test)
         };
         match (&self.paths.nodes[*next].step, value) {
-            // A missing field is NULL, but a missing array has no elements.
+            // The path ends early. If no `[*]` remains, the field is missing and is tested as NULL. Otherwise an array
+            // is missing, so there is nothing to test.
             (_, Value::Null) => {
                 let is_wildcard =
                     |path: &PathId| self.paths.nodes[*path].step == Some(Step::Wildcard);
-                self.charge_steps(route.len()).is_some()
+                self.charge_work(route.len()).is_some()
                     && !route.iter().any(is_wildcard)
                     && self.any_along(value, &[], test)
             }
@@ -275,6 +293,7 @@ impl<'m> Evaluation<'_, 'm> {
             (Some(Step::Element(index)), Value::Array(json)) => {
                 descend(self.children(json).nth(*index))
             }
+            // If a member name is duplicated, the last one wins.
             (Some(Step::Member(name)), Value::Object(json)) => descend(
                 self.children(json)
                     .filter(|child| child.has_name(name))
@@ -287,11 +306,14 @@ impl<'m> Evaluation<'_, 'm> {
         }
     }
 
-    /// The value of `path`, which is `whole_path` up to its first `[*]`.
+    /// The value at `path`, which has no `[*]`. `whole_path` is the path as the expression writes it, for mismatch
+    /// hints; `path` is its part before the first `[*]`, if any.
     fn field(&self, path: PathId, whole_path: PathId) -> Value<'_> {
         let Some(Document { fields, .. }) = self.document() else {
             return Value::Null;
         };
+        // If the value is NULL, walk towards the root to find out why. A missing member or element is normal, but an
+        // ancestor of the wrong type (an array in place of an object, say) is a mismatch.
         let mut next = path;
         while next != ROOT && fields[next].value().is_null() {
             let node = &self.paths.nodes[next];
@@ -312,11 +334,12 @@ impl<'m> Evaluation<'_, 'm> {
 
     fn negate<'v>(&self, operand: Operand<'v>) -> Value<'v> {
         let negated = match operand.value {
+            // Only LENGTH yields a `Long`.
             Value::Long(length) => Some(Value::Long(-length)),
             value => value.decimal().map(Decimal::negated).map(Value::Decimal),
         };
         negated.unwrap_or_else(|| {
-            self.record(operand, Expected::ComparableWith(Type::Number));
+            self.record_mismatch(operand, Expected::ComparableWith(Type::Number));
             Value::Null
         })
     }
@@ -340,7 +363,7 @@ impl<'m> Evaluation<'_, 'm> {
             _ => None,
         };
         result.unwrap_or_else(|| {
-            self.record(argument, Expected::ArgumentOf(function));
+            self.record_mismatch(argument, Expected::ArgumentOf(function));
             Value::Null
         })
     }
@@ -355,14 +378,15 @@ impl<'m> Evaluation<'_, 'm> {
         self.charge_scan(json).into_iter().flat_map(children)
     }
 
-    /// Charges one pass over `text` to the step budget. `None` if the budget is exhausted.
+    /// Charges one pass over `text` to the work limit, and returns `text`. `None` if the limit is exceeded.
     fn charge_scan<'t>(&self, text: &'t str) -> Option<&'t str> {
-        self.charge_steps(text.len()).map(|()| text)
+        self.charge_work(text.len()).map(|()| text)
     }
 
-    fn charge_steps(&self, steps: usize) -> Option<()> {
-        self.steps.set(self.steps.get().saturating_add(steps));
-        if self.steps.get() > MAX_STEPS {
+    fn charge_work(&self, steps: usize) -> Option<()> {
+        self.work_done
+            .set(self.work_done.get().saturating_add(steps));
+        if self.work_done.get() > MAX_STEPS {
             return self.ok_or_record_error(Err(UnreadableBody::TooManySteps));
         }
         Some(())
@@ -379,6 +403,7 @@ impl<'m> Evaluation<'_, 'm> {
 impl Evaluation<'_, '_> {
     /// Records a mismatch for the operand that the expression's author more likely has to change.
     fn record_pair(&self, left: Operand<'_>, right: Operand<'_>) {
+        // In order of priority, blame a path or property, an array or object, and a value that is not a number.
         let blame_rank = |side: Operand<'_>| {
             (
                 side.expression.is_reference(),
@@ -392,11 +417,12 @@ impl Evaluation<'_, '_> {
             (left, right)
         };
         if let Some(other) = Type::of(other.value) {
-            self.record(blamed, Expected::ComparableWith(other));
+            self.record_mismatch(blamed, Expected::ComparableWith(other));
         }
     }
 
-    fn record(&self, operand: Operand<'_>, expected: Expected) {
+    /// Records that `operand` is not what was `expected`. Does nothing unless the operand is a path or a property.
+    fn record_mismatch(&self, operand: Operand<'_>, expected: Expected) {
         let subject = match operand.expression {
             Expression::Field(path) | Expression::Elements { path, .. } => {
                 Some(Subject::Path(*path))
@@ -416,7 +442,7 @@ impl Evaluation<'_, '_> {
     /// The step to `next` does not fit the type of `value`.
     fn record_step_mismatch(&self, value: Value<'_>, next: PathId, whole_path: PathId) {
         let expression = &Expression::Field(self.paths.nodes[next].parent);
-        self.record(
+        self.record_mismatch(
             Operand { expression, value },
             Expected::ParentOf { next, whole_path },
         );

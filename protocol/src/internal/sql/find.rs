@@ -68,6 +68,7 @@ pub(super) struct PropertyLookup<'n, 't> {
 impl<'t> PropertyLookup<'_, 't> {
     /// The value of a property, by the rules of [`crate::properties::Properties`].
     pub(super) fn get(&self, name: &str) -> Option<&'t str> {
+        // A linear search is quicker for a few names.
         let at = if self.names.len() <= MAX_CACHED {
             self.names
                 .iter()
@@ -91,6 +92,7 @@ impl<'t> PropertyLookup<'_, 't> {
 impl PropertyFinder {
     /// The value of the last pair with this name. Pairs with an empty value are ignored.
     fn last_value<'t>(&self, text: &'t [u8]) -> Option<&'t [u8]> {
+        // The first pair has no separator before it, so `finder` cannot match it.
         let first = text
             .strip_prefix(self.name.as_bytes())
             .and_then(|rest| rest.strip_prefix(&[NAME_SEPARATOR]));

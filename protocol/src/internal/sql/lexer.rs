@@ -73,7 +73,8 @@ const FOREIGN_SPELLINGS: [(&str, &str); 8] = [
 pub(super) struct Lexer<'t> {
     pub(super) text: &'t str,
     pub(super) dialect: Dialect,
-    /// The position of the first quoted name that has one of JSON's escapes.
+    /// The position of the first quoted name in a path that contains a JSON escape such as `\n`. The lexer takes the
+    /// backslash literally, and the caller may refuse the expression.
     pub(super) escaped_name_at: Option<usize>,
     at: usize,
 }
@@ -125,6 +126,7 @@ impl<'t> Lexer<'t> {
 
     fn refuse_foreign_spelling(&self) -> Result<(), SelectorError> {
         let rest = self.rest();
+        // `.5` is a number, not a misspelt path.
         let is_fraction = matches!(rest.as_bytes(), [b'.', b'0'..=b'9', ..]);
         match FOREIGN_SPELLINGS
             .iter()
@@ -176,7 +178,7 @@ impl<'t> Lexer<'t> {
         Ok(pieces.join(&quote.to_string()))
     }
 
-    /// `$name` is a property. In a subscription, so is a lone `$`.
+    /// Whether a body path starts here. `$name` is a property, not a path. In a subscription, so is a lone `$`.
     fn is_at_path(&self) -> bool {
         self.rest()
             .strip_prefix('$')
@@ -186,6 +188,7 @@ impl<'t> Lexer<'t> {
             })
     }
 
+    /// Reads a path into the JSON body, such as `$.items[0].price`.
     fn path(&mut self) -> Result<Vec<Step>, SelectorError> {
         if self.dialect == Dialect::Subscription {
             return Err(SelectorError::Semantic {
@@ -220,6 +223,7 @@ impl<'t> Lexer<'t> {
         }
     }
 
+    /// Reads one step of a path: a member name in quotes, or else what `unquoted` reads.
     fn quoted_member_or(
         &mut self,
         unquoted: fn(&mut Self) -> Result<Step, SelectorError>,
@@ -237,7 +241,8 @@ impl<'t> Lexer<'t> {
         }
     }
 
-    /// `$.items.0` is refused, because it would never find an array's element.
+    /// Reads an unquoted member name. Refuses a name that is empty or all digits: `$.items.0` would never find an
+    /// array's element.
     fn member(&mut self) -> Result<Step, SelectorError> {
         let name = self.peek_while(|c| c.is_alphanumeric() || is_name_start(c));
         if name.bytes().all(|byte| byte.is_ascii_digit()) {
@@ -311,36 +316,44 @@ fn word(rest: &str) -> (Token, usize) {
     )
 }
 
-/// The longer of an integer and a float that begin here.
+/// Reads the longest number at the start of `rest`, and returns its token and length. `at` is the position for errors.
 fn number_token(rest: &str, at: usize, dialect: Dialect) -> Result<(Token, usize), SelectorError> {
-    let digits = |from: usize| from + rest[from..].bytes().take_while(u8::is_ascii_digit).count();
+    let end_of_digits =
+        |from: usize| from + rest[from..].bytes().take_while(u8::is_ascii_digit).count();
     let byte = |i: usize| rest.as_bytes().get(i).copied();
     let out_of_range = |length: usize| SelectorError::Number {
         text: rest[..length].to_owned(),
         at,
     };
 
-    let whole = digits(0);
-    let point = byte(whole) == Some(b'.');
-    let mantissa = if point { digits(whole + 1) } else { whole };
-    if point && mantissa == 1 {
+    let integer_end = end_of_digits(0);
+    let has_point = byte(integer_end) == Some(b'.');
+    let mantissa_end = if has_point {
+        end_of_digits(integer_end + 1)
+    } else {
+        integer_end
+    };
+    // A lone `.` is not a number.
+    if has_point && mantissa_end == 1 {
         return Err(SelectorError::Character { character: '.', at });
     }
-    let mut end = mantissa;
-    if matches!(byte(mantissa), Some(b'e' | b'E')) {
-        let sign = usize::from(matches!(byte(mantissa + 1), Some(b'+' | b'-')));
-        let exponent = mantissa + 1 + sign;
-        end = if exponent <= rest.len() && digits(exponent) > exponent {
-            digits(exponent)
+    // An `e` belongs to the number only if digits follow it.
+    let mut end = mantissa_end;
+    if matches!(byte(mantissa_end), Some(b'e' | b'E')) {
+        let sign = usize::from(matches!(byte(mantissa_end + 1), Some(b'+' | b'-')));
+        let exponent_start = mantissa_end + 1 + sign;
+        end = if exponent_start <= rest.len() && end_of_digits(exponent_start) > exponent_start {
+            end_of_digits(exponent_start)
         } else {
-            mantissa
+            mantissa_end
         };
     }
     if dialect == Dialect::Where {
         Decimal::parse(&rest[..end]).ok_or_else(|| out_of_range(end))?;
         return Ok((Token::Decimal(rest[..end].into()), end));
     }
-    if point || end > mantissa {
+    if has_point || end > mantissa_end {
+        // Like RocketMQ, refuse a float that is infinite or zero.
         let value = number::double(&rest[..end]).filter(|v| v.is_finite() && *v > 0.0);
         return value
             .map(|v| (Token::Double(v), end))
@@ -348,7 +361,11 @@ fn number_token(rest: &str, at: usize, dialect: Dialect) -> Result<(Token, usize
     }
 
     // An integer with a leading zero is the zero alone; what follows it is the next token.
-    let length = if byte(0) == Some(b'0') { 1 } else { whole };
+    let length = if byte(0) == Some(b'0') {
+        1
+    } else {
+        integer_end
+    };
     let value = number::long(&rest[..length]).ok_or_else(|| out_of_range(length))?;
     let suffix = usize::from(matches!(byte(length), Some(b'l' | b'L')));
     let token = i32::try_from(value).map_or(Token::Long(value), Token::Int);

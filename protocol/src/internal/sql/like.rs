@@ -14,12 +14,13 @@ pub(super) struct Pattern {
     any_character: Positions,
     /// The positions of a `%`.
     any_text: Positions,
+    /// The position after the whole pattern. While parsing, the current position.
     end: Positions,
 }
 
 impl Pattern {
     pub(super) fn parse(text: &str, escape: Option<char>) -> Result<Self, &'static str> {
-        // Databases disagree on whether a backslash escapes by default.
+        // Refuse `\%` and `\_` without ESCAPE, because databases disagree on whether a backslash escapes by default.
         if escape.is_none() && (text.contains(r"\%") || text.contains(r"\_")) {
             return Err(
                 r"a backslash before % or _ needs ESCAPE '\', or another ESCAPE if it stands for itself",
@@ -57,11 +58,13 @@ impl Pattern {
     pub(super) fn matches(&self, text: &str) -> bool {
         let mut reached: Positions = 1;
         for character in text.chars() {
+            // The rest of the text does not matter if no position is left, or if a trailing `%` has been reached.
             let is_decided = reached == 0 || reached & self.end & self.any_text != 0;
             if is_decided {
                 break;
             }
             let matching = self.any_character | self.literals.get(&character).unwrap_or(&0);
+            // Advance each position that accepts this character. A position with `%` also stays where it is.
             reached = ((reached & matching) << 1) | (reached & self.any_text);
         }
         reached & self.end != 0

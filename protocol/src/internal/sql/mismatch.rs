@@ -110,6 +110,8 @@ impl Mismatch {
         }
     }
 
+    /// The hint for a path that cannot be followed: `whole_path` continues after `path` with `step` (a member name or
+    /// an index), which the value at `path` cannot have.
     fn step_mismatch_hint(self, path: &str, step: Option<&Step>, whole_path: &str) -> String {
         let rest = &whole_path[path.len()..];
         let means_length = matches!(rest, ".length" | ".size" | ".count");

@@ -33,6 +33,7 @@ pub(super) fn long(text: &str) -> Option<i64> {
     if digits.is_empty() {
         return None;
     }
+    // Fast path: a few ASCII digits, which cannot overflow.
     if digits.len() <= MAX_SAFE_DIGITS
         && let Some(n) = digits.bytes().try_fold(0, |sum: i64, byte| {
             let digit = byte.wrapping_sub(b'0');
@@ -41,6 +42,7 @@ pub(super) fn long(text: &str) -> Option<i64> {
     {
         return Some(if negative { -n } else { n });
     }
+    // A negative number is accumulated below zero, so that `i64::MIN` fits.
     digits.chars().try_fold(0i64, |sum, c| {
         let d = digit(c)?;
         let tens = sum.checked_mul(10)?;
@@ -71,8 +73,8 @@ pub(super) fn double(text: &str) -> Option<f64> {
         _ => {
             let body = rest.strip_suffix(['d', 'D', 'f', 'F']).unwrap_or(rest);
             match body.strip_prefix("0x").or_else(|| body.strip_prefix("0X")) {
-                // The suffix letters are hexadecimal digits too, but the exponent is obligatory
-                // and decimal, so a suffix can only stand behind it.
+                // Stripping `d` or `f` has not removed a hexadecimal digit: a valid hexadecimal float always ends with
+                // a decimal exponent.
                 Some(hexadecimal) => hex_magnitude(hexadecimal)?,
                 None => decimal_magnitude(body)?,
             }
@@ -119,6 +121,8 @@ fn hex_magnitude(body: &str) -> Option<f64> {
     if whole.len() + fraction.len() == 0 {
         return None;
     }
+    // Collect the digits so that the value is `significand · 2^scale`. Once the significand has over 58 bits, more than
+    // a double keeps, further digits are dropped, and `sticky` records whether any was non-zero.
     let mut significand = 0u64;
     let mut scale = i64::from(exponent);
     let mut sticky = false;
@@ -142,15 +146,17 @@ fn scale_to_double(significand: u64, sticky: bool, scale: i64) -> f64 {
     }
     let width = 64 - i64::from(significand.leading_zeros());
     let top = width + scale; // value lies in [2^(top-1), 2^top)
+    // Finite doubles are below 2^1024, and the smallest positive one is 2^-1074.
     if top > 1024 {
         return f64::INFINITY;
     }
     if top < -1074 {
         return 0.0;
     }
-    let kept = if top > -1021 { 53 } else { 53 - (-1021 - top) };
-    let dropped = width - kept;
-    let (rounded, unit) = if dropped <= 0 {
+    // A normal double has 53 significant bits. A subnormal one, below 2^-1022, loses one for each further halving.
+    let kept_bits = if top > -1021 { 53 } else { 53 - (-1021 - top) };
+    let dropped = width - kept_bits;
+    let (rounded, exponent) = if dropped <= 0 {
         (significand, scale)
     } else {
         let dropped = dropped as u32;
@@ -160,12 +166,15 @@ fn scale_to_double(significand: u64, sticky: bool, scale: i64) -> f64 {
             (significand >> dropped, significand & ((1 << dropped) - 1))
         };
         let half = 1u64 << (dropped - 1).min(63);
-        let up = tail > half || (tail == half && (sticky || head & 1 == 1));
-        (head + u64::from(up), scale + i64::from(dropped))
+        let rounds_up = tail > half || (tail == half && (sticky || head & 1 == 1));
+        (head + u64::from(rounds_up), scale + i64::from(dropped))
     };
-    // At most 53 significant bits are left, so the two exact multiplications do not round again.
-    let half_unit = (unit / 2) as i32;
-    rounded as f64 * 2f64.powi(half_unit) * 2f64.powi((unit - i64::from(half_unit)) as i32)
+    // Multiply by 2^exponent in two halves, because that power alone may be out of range. At most 53 significant bits
+    // are left, so the multiplications are exact.
+    let half_exponent = (exponent / 2) as i32;
+    rounded as f64
+        * 2f64.powi(half_exponent)
+        * 2f64.powi((exponent - i64::from(half_exponent)) as i32)
 }
 
 #[cfg(test)]

@@ -3,6 +3,10 @@
 //!
 //! It parses two dialects: selectors (consumers' subscriptions, over properties), and where expressions, which can also
 //! refer to a JSON body. Chains of AND and OR are flat, so that a long expression does not nest.
+//!
+//! Each precedence level is a method of `Parser`. From the loosest: `or`, `and`, `equality` (`=`, `<>`, IS NULL),
+//! `comparison` (`<`, BETWEEN, IN and the like), `unary` and `primary`. The methods for syntax that only where
+//! expressions have are in `where_syntax`.
 
 use std::cmp::Ordering;
 
@@ -128,8 +132,10 @@ pub(super) enum Expression {
     And(Vec<Expression>),
     Or(Vec<Expression>),
     // The remaining variants occur only in where expressions.
+    /// A path into the JSON body without `[*]`, such as `$.order.total`.
     Field(PathId),
-    /// A path with `[*]`. See [`Paths::route_from_wildcard`].
+    /// A path with the wildcard `[*]`. `route` lists the path's prefixes, from the one that ends at the first `[*]` to
+    /// the whole path.
     Elements {
         path: PathId,
         route: Vec<PathId>,
@@ -249,7 +255,7 @@ impl Node {
         }
     }
 
-    /// Whether the value is statically known to be a boolean (a bare property is not).
+    /// Whether this is a condition, or the constant TRUE, FALSE or NULL. A bare property does not count.
     fn is_boolean(&self) -> bool {
         !matches!(
             self.expression,
@@ -274,7 +280,7 @@ impl Node {
 pub(super) struct Tree {
     pub(super) root: Expression,
     pub(super) paths: Paths,
-    /// See [`Lexer::escaped_name_at`].
+    /// The position of the first quoted name in a path that contains a backslash escape, which is taken literally.
     pub(super) escaped_name_at: Option<usize>,
 }
 
@@ -309,7 +315,7 @@ pub(super) fn parse(text: &str, dialect: Dialect) -> Result<Tree, SelectorError>
     }
 }
 
-/// How deep the parser may recurse at most for this text.
+/// An upper bound on the parser's nesting for this text: each level needs a `NOT`, a parenthesis or a sign.
 fn possible_depth(text: &str) -> usize {
     let nots = text
         .as_bytes()
@@ -349,7 +355,7 @@ fn parse_inline(text: &str, dialect: Dialect) -> Result<Tree, SelectorError> {
         return Err(parser.unexpected("a comparison, AND, OR or the end"));
     }
     Ok(Tree {
-        root: parser.boolean(node)?.expression,
+        root: parser.require_condition(node)?.expression,
         paths: parser.paths,
         escaped_name_at: parser.lexer.escaped_name_at,
     })
@@ -440,6 +446,7 @@ impl Parser<'_> {
         }
     }
 
+    /// Makes a node one level deeper than its deepest child, within the depth limit.
     fn node(&self, expression: Expression, child_depth: usize) -> Parsed {
         if child_depth >= MAX_DEPTH {
             return Err(SelectorError::TooDeep(self.at));
@@ -450,7 +457,7 @@ impl Parser<'_> {
         })
     }
 
-    fn pair(
+    fn binary_node(
         &self,
         left: Node,
         right: Node,
@@ -463,14 +470,15 @@ impl Parser<'_> {
         )
     }
 
-    /// Refuses what can never be a boolean; a bare property or path is read as one.
-    fn boolean(&self, node: Node) -> Parsed {
+    /// Converts a node to a condition, or refuses it if it can never be a boolean. In a where expression, a bare
+    /// property or path `x` means `x = TRUE`.
+    fn require_condition(&self, node: Node) -> Parsed {
         match node.expression {
             Expression::Property(_) | Expression::Field(_) | Expression::Elements { .. }
                 if self.lexer.dialect == Dialect::Where =>
             {
                 let truth = Node::leaf(Expression::Constant(Constant::Bool(true)));
-                self.pair(node, truth, Expression::Equal)
+                self.binary_node(node, truth, Expression::Equal)
             }
             Expression::Property(name) => Ok(Node::leaf(Expression::AsBool(name))),
             _ if node.is_boolean() => Ok(node),
@@ -486,6 +494,7 @@ impl Parser<'_> {
         self.chain(Keyword::And, Self::equality, Expression::And)
     }
 
+    /// Parses operands that are separated by `keyword` into one flat node. A single operand is returned as it is.
     fn chain(
         &mut self,
         keyword: Keyword,
@@ -496,12 +505,12 @@ impl Parser<'_> {
         if self.token != Token::Keyword(keyword) {
             return Ok(first);
         }
-        let first = self.boolean(first)?;
+        let first = self.require_condition(first)?;
         let mut child_depth = first.depth;
         let mut operands = vec![first.expression];
         while self.take_keyword(keyword)? {
             let next = operand(self)?;
-            let next = self.boolean(next)?;
+            let next = self.require_condition(next)?;
             child_depth = child_depth.max(next.depth);
             operands.push(next.expression);
         }
@@ -537,7 +546,7 @@ impl Parser<'_> {
         join: fn(Box<Expression>, Box<Expression>) -> Expression,
     ) -> Parsed {
         let right = self.equal_operand(&left)?;
-        self.pair(left, right, join)
+        self.binary_node(left, right, join)
     }
 
     /// The right side of `=`, or a value in the list of IN.
@@ -569,7 +578,7 @@ impl Parser<'_> {
             left = if let Some(order) = order {
                 self.advance()?;
                 let right = self.unary()?;
-                self.ordered(order, left, right)?
+                self.compare_node(order, left, right)?
             } else {
                 let negated = self.take_keyword(Keyword::Not)?;
                 if self.take_keyword(Keyword::Between)? {
@@ -596,6 +605,7 @@ impl Parser<'_> {
         }
     }
 
+    /// Checks that the operands can be compared with `<`, `<=`, `>` or `>=`.
     fn check_ordered(&self, left: &Node, right: &Node) -> Result<(), SelectorError> {
         for (side, other) in [(left, right), (right, left)] {
             if side.is_boolean() {
@@ -611,7 +621,7 @@ impl Parser<'_> {
         self.check_comparable(left, right)
     }
 
-    fn ordered(&self, order: CompareOp, left: Node, right: Node) -> Parsed {
+    fn compare_node(&self, order: CompareOp, left: Node, right: Node) -> Parsed {
         self.check_ordered(&left, &right)?;
         let child_depth = left.depth.max(right.depth);
         self.node(
@@ -620,6 +630,7 @@ impl Parser<'_> {
         )
     }
 
+    /// Parses the bounds of `value [NOT] BETWEEN low AND high`, and rewrites it as two comparisons.
     fn between(&mut self, value: Node, negated: bool) -> Parsed {
         let low = self.unary()?;
         self.expect(
@@ -633,12 +644,14 @@ impl Parser<'_> {
         {
             return Err(self.semantic_error("the lower bound of BETWEEN is above the upper one"));
         }
+        // `value` is copied below, so its depth is limited. Only a condition can be this deep, hence the message.
         if value.depth > MAX_COPIED_DEPTH {
             return Err(self.semantic_error("BETWEEN needs a number on its left, not a condition"));
         }
         if low.expression.has_wildcard() || high.expression.has_wildcard() {
             return Err(self.semantic_error("[*] must stand on the left of BETWEEN"));
         }
+        // With `[*]`, two separate comparisons could be satisfied by different elements.
         if value.expression.has_wildcard() {
             return self.any_between(value, low, high, negated);
         }
@@ -651,8 +664,8 @@ impl Parser<'_> {
         } else {
             (CompareOp::GreaterOrEqual, CompareOp::LessOrEqual)
         };
-        let first = self.ordered(first, value, low)?;
-        let second = self.ordered(second, copy, high)?;
+        let first = self.compare_node(first, value, low)?;
+        let second = self.compare_node(second, copy, high)?;
         let child_depth = first.depth.max(second.depth);
         let halves = vec![first.expression, second.expression];
         self.node(
@@ -702,7 +715,7 @@ impl Parser<'_> {
         found.map(|(_, kind)| *kind)
     }
 
-    /// The current token is the operator.
+    /// Parses CONTAINS, STARTSWITH or ENDSWITH and the text to search for. The current token is the operator.
     fn search(&mut self, within: Node, kind: SearchKind, negated: bool) -> Parsed {
         self.check_searchable(&within)?;
         self.advance()?;
@@ -734,11 +747,12 @@ impl Parser<'_> {
             self.enter_nesting()?;
             let inner = match self.lexer.dialect {
                 Dialect::Subscription => self.unary()?,
-                // As in standard SQL. RocketMQ reads `NOT a = 'x'` as `(NOT a) = 'x'`, which no message matches.
+                // NOT applies to the whole comparison, as in standard SQL. RocketMQ reads `NOT a = 'x'` as
+                // `(NOT a) = 'x'`, which no message matches.
                 Dialect::Where => self.equality()?,
             };
             self.nesting -= 1;
-            match self.boolean(inner)? {
+            match self.require_condition(inner)? {
                 // NOT NOT x is x in three-valued logic too.
                 Node {
                     expression: Expression::Not(twice),
@@ -754,7 +768,8 @@ impl Parser<'_> {
         }
     }
 
-    /// Simplifies `- - - x` to `- x`. A double negation is kept, because it turns a non-number into NULL.
+    /// Applies a unary minus to `inner`, and simplifies `- - - x` to `- x`. A double negation is kept, because it turns
+    /// a non-number into NULL.
     fn negate(&self, inner: Node) -> Parsed {
         match inner {
             Node {

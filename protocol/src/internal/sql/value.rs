@@ -53,6 +53,7 @@ impl<'v> Value<'v> {
 
     pub(super) fn number_order(self, other: Self) -> Option<Ordering> {
         match (self, other) {
+            // Compare an integer by converting it to a `Decimal`, which is made from text.
             (Self::Long(length), _) => {
                 let mut digits = itoa::Buffer::new();
                 Value::Decimal(Decimal::parse(digits.format(length))?).number_order(other)

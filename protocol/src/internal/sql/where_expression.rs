@@ -90,7 +90,7 @@ impl WhereExpression {
             },
             document: OnceCell::new(),
             error: OnceCell::new(),
-            steps: Cell::new(0),
+            work_done: Cell::new(0),
             counter: RefCell::new(counter),
         };
         let is_kept = evaluation.is_true(&self.tree.root);

@@ -16,6 +16,7 @@ const CAST_TYPES: [(&str, Function); 8] = [
 ];
 
 impl Parser<'_> {
+    /// Consumes the current token if it is `word`, in any case. Returns whether it did.
     pub(super) fn take_word(&mut self, word: &str) -> Result<bool, SelectorError> {
         let is_next = matches!(&self.token, Token::Name(name) if name.eq_ignore_ascii_case(word));
         if is_next {
@@ -24,12 +25,15 @@ impl Parser<'_> {
         Ok(is_next)
     }
 
+    /// Refuses a comparison with the wildcard `[*]` on both sides, or of a function's result with a value of another
+    /// type.
     pub(super) fn check_comparable(&self, left: &Node, right: &Node) -> Result<(), SelectorError> {
         let (left, right) = (&left.expression, &right.expression);
         // Comparing all pairs would take quadratic time.
         if left.has_wildcard() && right.has_wildcard() {
             return Err(self.semantic_error("only one side of a comparison can have [*]"));
         }
+        // A reference (a path or a property) can have any type, depending on the message.
         let may_be_comparable = left.is_reference()
             || right.is_reference()
             || left.is_text() && right.is_text()
@@ -102,7 +106,7 @@ impl Parser<'_> {
                     self.semantic_error("[*] cannot stand in the list of IN: compare it with =")
                 );
             }
-            // The list is a level of its own.
+            // The list's parentheses count as one more level towards the depth limit.
             child_depth = child_depth.max(value.depth + 1);
             values.push(value.expression);
         }
@@ -119,6 +123,7 @@ impl Parser<'_> {
         )
     }
 
+    /// Builds BETWEEN for a left side with `[*]`. It is true if any single element meets both bounds.
     pub(super) fn any_between(&self, left: Node, low: Node, high: Node, negated: bool) -> Parsed {
         self.check_ordered(&left, &low)?;
         self.check_ordered(&left, &high)?;
