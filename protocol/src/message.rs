@@ -263,14 +263,16 @@ impl<B: AsRef<[u8]>> MessageView<B> {
         }
     }
 
-    fn host(&self, at: usize, v6: i32) -> SocketAddr {
-        let (bytes, v6) = (self.bytes(), self.sys_flag() & v6 != 0);
-        let ip = if v6 {
+    /// Reads the IP address and the 4-byte port at `at`. `v6_flag` is the bit of the flag word that marks this address
+    /// as IPv6.
+    fn host(&self, at: usize, v6_flag: i32) -> SocketAddr {
+        let (bytes, is_v6) = (self.bytes(), self.sys_flag() & v6_flag != 0);
+        let ip = if is_v6 {
             IpAddr::from(read::<16>(bytes, at))
         } else {
             IpAddr::from(read::<4>(bytes, at))
         };
-        let port = read_i32(bytes, at + host_len(v6) - 4);
+        let port = read_i32(bytes, at + host_len(is_v6) - 4);
         // Parsing has checked the port.
         SocketAddr::new(ip, u16::try_from(port).unwrap_or_default())
     }

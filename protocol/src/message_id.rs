@@ -52,6 +52,7 @@ impl OffsetId {
         hex::write(bytes.get(..len).unwrap_or_default(), buffer).unwrap_or_default()
     }
 
+    /// The binary id and its length: the IP address, the port in 4 bytes, and the offset in 8.
     fn bytes(&self) -> ([u8; MAX_ID_LEN / 2], usize) {
         let mut bytes = [0; MAX_ID_LEN / 2];
         let address_len = match self.host.ip() {
@@ -82,17 +83,17 @@ impl FromStr for OffsetId {
     type Err = MessageIdError;
 
     fn from_str(id: &str) -> Result<Self, MessageIdError> {
-        let digit = || MessageIdError::Digit { id: id.to_owned() };
+        let bad_digit = || MessageIdError::Digit { id: id.to_owned() };
         let (ip, rest) = match id.len() {
             32 => {
                 let mut bytes = [0; 16];
-                hex::decode_into(id, &mut bytes).ok_or_else(digit)?;
+                hex::decode_into(id, &mut bytes).ok_or_else(bad_digit)?;
                 let [a, b, c, d, rest @ ..] = bytes;
                 (IpAddr::V4(Ipv4Addr::new(a, b, c, d)), rest)
             }
             56 => {
                 let mut bytes = [0; 28];
-                hex::decode_into(id, &mut bytes).ok_or_else(digit)?;
+                hex::decode_into(id, &mut bytes).ok_or_else(bad_digit)?;
                 let (mut ip, mut rest) = ([0; 16], [0; 12]);
                 ip.copy_from_slice(&bytes[..16]);
                 rest.copy_from_slice(&bytes[16..]);

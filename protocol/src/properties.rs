@@ -296,6 +296,7 @@ impl<'a> Iterator for Pairs<'a> {
                 return None;
             };
             let (name, after) = split_around(self.rest, at);
+            // Skip an item that has no name separator.
             if self.rest.get(at) == Some(&PAIR_SEPARATOR) {
                 self.rest = after;
                 continue;

@@ -65,14 +65,16 @@ impl UniqueKeyGenerator {
 
     /// As [`next`](Self::next), but writes into a buffer without allocating.
     pub fn write<'a>(&self, now: i64, buffer: &'a mut [u8; MAX_ID_LEN]) -> &'a str {
-        let since = match now.saturating_sub(self.month_start(now)) {
+        // The difference is negative only if the clock was set back to before the cached month. A small step counts as
+        // 0; after a larger one, the value wraps when it is cut to 32 bits.
+        let since_month_start = match now.saturating_sub(self.month_start(now)) {
             since @ 0.. => since,
             since if since > -CLOCK_STEP_MS => 0,
             since => since,
         };
         let counter = self.counter.fetch_add(1, Ordering::Relaxed);
         let mut key = [0; MAX_ID_LEN / 2];
-        let (address, tail) = match self.ip {
+        let (address_len, tail) = match self.ip {
             IpAddr::V4(ip) => {
                 let (address, tail) = key.split_at_mut(4);
                 address.copy_from_slice(&ip.octets());
@@ -87,11 +89,12 @@ impl UniqueKeyGenerator {
         tail[..2].copy_from_slice(&self.pid.to_be_bytes());
         tail[2..6].copy_from_slice(&self.salt.to_be_bytes());
         // The low 32 bits are sufficient: a month has at most 2,678,400,000 ms.
-        tail[6..10].copy_from_slice(&(since as u32).to_be_bytes());
+        tail[6..10].copy_from_slice(&(since_month_start as u32).to_be_bytes());
         tail[10..TAIL_LEN].copy_from_slice(&counter.to_be_bytes());
-        hex::write(&key[..address + TAIL_LEN], buffer).unwrap_or_default()
+        hex::write(&key[..address_len + TAIL_LEN], buffer).unwrap_or_default()
     }
 
+    /// The start of the cached month, which is advanced once `now` has passed its end. It never moves back.
     fn month_start(&self, now: i64) -> i64 {
         let month = *self
             .month

@@ -59,7 +59,7 @@ pub fn name(version: i32) -> Cow<'static, str> {
     if let Some(name) = FIRST.get(index) {
         return Cow::Borrowed(name);
     }
-    // Each release has two numbers, first that of its SNAPSHOT. Continue with the number of the release.
+    // Each release has two numbers: an even one for its SNAPSHOT, and the following odd one. Round up to the odd one.
     let release = version + (1 - version % 2);
     let (major, minor, patch) = match release {
         ..47 => (3, 0, (release - 15) / 2),

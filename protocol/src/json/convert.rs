@@ -1,6 +1,9 @@
 //! Conversions between Rust values and JSON, as lenient as Java's fastjson (`RemotingSerializable` of RocketMQ 4.9.8).
 //! Numbers are read from strings and strings from numbers, and booleans from both. A map key may be an object, or a
 //! string that holds an object's JSON.
+//!
+//! `Value::Reference` is a fastjson `{"$ref":…}` that could not be resolved, and is read as null. A writer's *flavour*
+//! is standard JSON, or fastjson's dialect, in which keys need not be strings.
 
 use super::error::BodyError;
 use super::value::Value;
@@ -181,14 +184,14 @@ impl<K: MapKey, T: FromValue> FromValue for BTreeMap<K, T> {
         }
         let mut map = BTreeMap::new();
         for (key, item) in value.members()?.iter() {
-            let inside = |error: BodyError| match String::from_value(key) {
+            let add_key_to_path = |error: BodyError| match String::from_value(key) {
                 Ok(Some(key)) => error.with_parent(&key),
                 _ => error,
             };
-            let Some(key) = K::from_key(key).map_err(inside)? else {
+            let Some(key) = K::from_key(key).map_err(add_key_to_path)? else {
                 continue;
             };
-            if let Some(item) = T::from_value(item).map_err(inside)? {
+            if let Some(item) = T::from_value(item).map_err(add_key_to_path)? {
                 map.insert(key, item);
             }
         }

@@ -61,6 +61,7 @@ pub fn read_with(text: &str, limits: Limits) -> Result<Value<'_>, JsonError> {
     if reader.at < reader.bytes.len() {
         return Err(reader.error(Problem::Trailing));
     }
+    // Replace each `{"$ref":"path"}` with a copy of the value at that path.
     if reader.saw_reference {
         reference::resolve(&mut value, limits);
     }
@@ -162,6 +163,7 @@ impl<'a> Reader<'a> {
         }
     }
 
+    /// Skips an opening bracket or brace and calls `read`, within the depth limit.
     fn nested(
         &mut self,
         read: fn(&mut Self) -> Result<Value<'a>, JsonError>,
@@ -214,6 +216,8 @@ impl<'a> Reader<'a> {
         }
     }
 
+    /// Turns the members into a value. `{"$ref":"path"}` becomes a reference: fastjson writes one when an object occurs
+    /// twice.
     fn object_or_reference(&mut self, mut members: Vec<(Value<'a>, Value<'a>)>) -> Value<'a> {
         let is_reference = match members.as_slice() {
             [(key, Value::Text(_))] => key.as_text() == Some("$ref"),
@@ -408,7 +412,8 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Adds the digits that JSON requires before and after the decimal point, so that the number can be written again.
+/// Rewrites a number as valid JSON, so that it can be written again: `.5` becomes `0.5`, `1.` becomes `1.0`, and `01.5`
+/// becomes `1.5`.
 fn normalize_number(text: &str) -> Cow<'_, str> {
     let (sign, digits) = match text.strip_prefix('-') {
         Some(digits) => ("-", digits),
@@ -416,16 +421,16 @@ fn normalize_number(text: &str) -> Cow<'_, str> {
     };
     let end = digits.find(['.', 'e', 'E']).unwrap_or(digits.len());
     let (whole, rest) = digits.split_at(end);
-    let no_fraction = rest == "." || rest.starts_with(".e") || rest.starts_with(".E");
-    if !no_fraction && !whole.is_empty() && (whole == "0" || !whole.starts_with('0')) {
+    let has_bare_point = rest == "." || rest.starts_with(".e") || rest.starts_with(".E");
+    if !has_bare_point && !whole.is_empty() && (whole == "0" || !whole.starts_with('0')) {
         return Cow::Borrowed(text);
     }
     let whole = match whole.trim_start_matches('0') {
         "" => "0",
         whole => whole,
     };
-    let fraction = if no_fraction { ".0" } else { "" };
-    let rest = rest.get(usize::from(no_fraction)..).unwrap_or_default();
+    let fraction = if has_bare_point { ".0" } else { "" };
+    let rest = rest.get(usize::from(has_bare_point)..).unwrap_or_default();
     Cow::Owned(format!("{sign}{whole}{fraction}{rest}"))
 }
 

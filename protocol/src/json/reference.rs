@@ -14,8 +14,8 @@ const MAX_REFERENCES: usize = 10_000;
 pub(super) fn resolve(root: &mut Value<'_>, limits: Limits) {
     let mut positions = Vec::new();
     find_references(root, &mut Vec::new(), &mut positions);
-    // Searching and copying share one budget, so that many references to a large table cost no more than reading a
-    // text of the allowed size.
+    // The number of nodes that may still be visited. Searching and copying share this budget, so that many references
+    // to a large table cost no more than reading a text of the allowed size.
     let mut budget = limits.nodes;
     for position in positions {
         let Some(Value::Reference(path)) = value_at(root, &position) else {

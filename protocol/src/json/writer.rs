@@ -122,6 +122,7 @@ impl Writer {
         match character {
             '"' | '\\' | '\0'..='\u{1f}' | '\u{7f}' => false,
             ' '..='~' => true,
+            // Control characters, and the line and paragraph separators, are escaped in both flavours.
             '\u{80}'..='\u{9f}' | '\u{2028}' | '\u{2029}' => false,
             _ => self.flavour == Flavour::Fastjson,
         }

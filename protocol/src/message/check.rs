@@ -22,7 +22,8 @@ pub enum VerifyBody {
 pub enum Verdict<'a> {
     /// A valid record.
     Whole(RecordRef<'a>),
-    /// The filler at the end of a commit-log file. Bytes after its first 8 have no meaning.
+    /// The filler: padding that takes up the rest of a commit-log file when the next record does not fit. Only its
+    /// first 8 bytes, size and magic, have a meaning.
     Blank {
         /// Number of bytes up to the end of the file, as stated in the filler.
         size: i32,
@@ -67,7 +68,8 @@ pub enum Damage {
     Properties(Soundness),
 }
 
-// A broken seal has no variant of its own, because programs match this enum exhaustively.
+// A seal mismatch is encoded as `BodyCrc` with two equal numbers. A new variant would break programs that match this
+// enum exhaustively.
 impl Damage {
     fn broken_seal(record: &RecordRef<'_>) -> Self {
         Self::BodyCrc {
@@ -116,6 +118,8 @@ pub fn check(bytes: &[u8], verify_body: VerifyBody) -> Verdict<'_> {
         layout,
     };
     let damage = match verify_body {
+        // Verify the seal. If it does not match, the body's checksum shows whether the corruption is in the body or
+        // elsewhere. Without a seal, topic and properties can only be checked for plausibility.
         VerifyBody::Crc => match ChecksumStatus::of(&record) {
             ChecksumStatus::Valid => None,
             ChecksumStatus::Mismatch => {
@@ -123,6 +127,7 @@ pub fn check(bytes: &[u8], verify_body: VerifyBody) -> Verdict<'_> {
             }
             ChecksumStatus::Absent => body_corruption(&record).or_else(|| text_corruption(&record)),
         },
+        // Suspicious text is not corrupt if the seal is valid: the producer wrote it that way.
         VerifyBody::Skip => text_corruption(&record)
             .filter(|_| ChecksumStatus::of(&record) != ChecksumStatus::Valid),
     };
@@ -130,6 +135,7 @@ pub fn check(bytes: &[u8], verify_body: VerifyBody) -> Verdict<'_> {
         None => Verdict::Whole(record),
         Some(damage) => Verdict::Damaged {
             size,
+            // With a broken seal any field may be wrong, so the record is withheld.
             record: (!damage.is_broken_seal()).then_some(record),
             damage,
         },
@@ -143,6 +149,7 @@ fn body_corruption(record: &RecordRef<'_>) -> Option<Damage> {
     })
 }
 
+/// Looks for signs of corruption in topic and properties: zero bytes, or invalid UTF-8.
 fn text_corruption(record: &RecordRef<'_>) -> Option<Damage> {
     if record.topic().as_bytes().contains(&0) {
         return Some(Damage::TopicZeroByte);

@@ -47,16 +47,22 @@ pub(super) enum ChecksumStatus {
 }
 
 impl ChecksumStatus {
+    /// Verifies the record's seal. No flag says whether a record has a seal, and the seal itself may be corrupt, so it
+    /// is recognised by how closely the last 20 bytes resemble one.
     pub(super) fn of(record: &RecordRef<'_>) -> Self {
         let Some((before, found)) = record.stored_properties().split_last_chunk() else {
             return Self::Absent;
         };
+        // If fewer than half of the constant bytes match, these are ordinary properties, and the record need not be
+        // hashed.
         let fixed_bytes = matching_fixed_bytes(found);
         if fixed_bytes < FIXED_LEN / 2 {
             return Self::Absent;
         }
         let covered = record.raw().get(..record.size() - SEAL_LEN);
         let expected = encode_seal(crc32fast::hash(covered.unwrap_or_default()));
+        // The seal is stale if it was written for a deferred message, but this record is a copy of it: one delivered to
+        // its real topic, or one in the topic of abandoned transactions.
         let is_stale = || {
             before.ends_with(&DEFERRED_MARKER)
                 && (record.properties().get(name::REAL_TOPIC) == Some(record.topic())
@@ -65,7 +71,8 @@ impl ChecksumStatus {
         if *found == expected {
             Self::Valid
         } else if digits(found) == digits(&expected) || fixed_bytes == FIXED_LEN && !is_stale() {
-            // Matching digits or intact fixed bytes each prove that this was written as a seal.
+            // A seal that does not match: either its digits are right and a constant byte is corrupt, or it is
+            // well-formed and not stale, but has other digits.
             Self::Mismatch
         } else {
             Self::Absent
@@ -112,6 +119,8 @@ impl RecordFields<'_> {
     /// How many bytes a seal and its separators add. 0 if the properties, or a record of `max_len` bytes, have no room for them.
     #[must_use]
     pub fn seal_len(&self, max_len: usize) -> usize {
+        // Deferred messages get `DEFERRED_MARKER` before the seal. Others get one separator, unless their properties
+        // are empty or already end with one.
         let last = self.appended_properties.last().or(self.properties.last());
         let (separators, reserve) = match self.topic {
             SCHEDULE_TOPIC | TIMER_TOPIC | TRANS_HALF_TOPIC => {
@@ -137,6 +146,7 @@ impl RecordFields<'_> {
     ) -> Result<usize, EncodeError> {
         let len = self.encode_with_gap(out, seal_len)?;
         let record = out.get_mut(..len).unwrap_or_default();
+        // A `seal_len` of 0 means that there is no room for a seal.
         if let Some(separators) = seal_len.checked_sub(SEAL_LEN)
             && let Some((covered, seal)) = record.split_last_chunk_mut()
         {
@@ -148,7 +158,8 @@ impl RecordFields<'_> {
         Ok(len)
     }
 
-    /// The CRC-32 of these fields as they are encoded in `covered`. A long body is not read, since the caller holds a lock.
+    /// The CRC-32 of `covered`, the encoded record up to the seal. A long body is not read again, since the caller
+    /// holds a lock: its precomputed hash is combined with that of the other bytes.
     fn crc_of(&self, covered: &[u8], body: BodyHash) -> u32 {
         let body_len = self.body.len();
         if body_len <= MAX_REHASHED_BODY {

@@ -92,6 +92,7 @@ impl RecordFields<'_> {
     /// Bytes of the record.
     #[must_use]
     pub fn encoded_len(&self) -> usize {
+        // `MIN_RECORD_LEN` assumes two IPv4 hosts (flag word 0). Replace that head's length with this record's.
         let fixed = MIN_RECORD_LEN - body_at(0) + body_at(self.written_sys_flag());
         fixed
             + self.body.len()
@@ -159,7 +160,7 @@ impl RecordFields<'_> {
         Ok(out.into())
     }
 
-    /// Everything before the body.
+    /// Encodes everything before the body, for a record of `len` bytes. Returns the buffer and how much of it is used.
     fn head(&self, len: usize) -> ([u8; MAX_HEAD_LEN], usize) {
         let mut head = [0; MAX_HEAD_LEN];
         let (fixed, rest) = head.split_at_mut(BORN_HOST_AT);

@@ -9,7 +9,8 @@ use crate::sys_flag::message::{BORN_HOST_V6, STORE_HOST_V6};
 pub const MAGIC_V1: i32 = 0xDAA3_20A7_u32.cast_signed();
 /// Magic of a record whose topic has a length field of two bytes (5.x). Such records are read but not written.
 pub const MAGIC_V2: i32 = 0xDAA3_20AB_u32.cast_signed();
-/// Magic of the filler that ends a commit-log file.
+/// Magic of a filler ("blank" in RocketMQ): padding that takes up the rest of a commit-log file when the next record
+/// does not fit.
 pub const MAGIC_BLANK: i32 = 0xCBD4_3194_u32.cast_signed();
 /// Length of the part of a filler that has a meaning: size and magic.
 pub const BLANK_LEN: usize = 8;
@@ -97,6 +98,7 @@ pub fn patch(record: &mut [u8], queue_offset: i64, physical_offset: i64, store_t
     }
 }
 
+/// The `N` bytes at `at`, or zeros if `bytes` is too short.
 #[inline]
 pub(crate) fn read<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {
     bytes
@@ -215,8 +217,8 @@ impl Layout {
             part,
         };
 
-        // The sum cannot overflow: each length has at most 31 bits and is checked against the size before the next is
-        // added.
+        // Walk over body, topic and properties, each of which follows its length field. The positions cannot overflow:
+        // each length has at most 31 bits and is checked against the size before the next is added.
         let body_at = body_at(read_i32(record, SYS_FLAG_AT));
         let body_len =
             u32::try_from(read_i32(record, body_at - 4)).map_err(|_| bad_length("body"))?;
@@ -267,6 +269,7 @@ impl Layout {
             return Err(MessageError::TopicNotUtf8 { size });
         }
         let sys_flag = read_i32(bytes, SYS_FLAG_AT);
+        // A host's port is its last 4 bytes, just before the next field.
         for (host, end) in [
             ("born host", store_timestamp_at(sys_flag)),
             ("store host", reconsume_times_at(sys_flag)),
