@@ -97,7 +97,7 @@ impl<'a> Answers<'a> {
         DeferredAnswers {
             connection: self.connection.clone(),
             requests: SmallVec::new(),
-            reserved: 0,
+            promised: 0,
             codes: SmallVec::new(),
             frames: FrameBuffer::new(),
             latency: self.recorder.deferred(),
@@ -194,9 +194,9 @@ impl Drop for Responder {
 pub struct DeferredAnswers {
     connection: Connection,
     requests: SmallVec<[RequestId; 4]>,
-    /// Answers that count as in flight and are not prepared yet.
-    reserved: usize,
-    /// Codes of the answers, each with the number of consecutive answers that have it.
+    /// The number of requests that `promise` has counted as in flight, and whose answers are not prepared yet.
+    promised: usize,
+    /// For the latency metrics: the codes of the answers, each with the number of consecutive answers that have it.
     codes: SmallVec<[(i32, u64); 1]>,
     frames: FrameBuffer,
     latency: DeferredLatency,
@@ -223,7 +223,7 @@ impl DeferredAnswers {
     pub fn promise(&mut self, to: RequestId) {
         if !to.oneway {
             self.connection.begin_in_flight(1);
-            self.reserved += 1;
+            self.promised += 1;
         }
     }
 
@@ -255,10 +255,11 @@ impl DeferredAnswers {
     }
 
     fn track_answer(&mut self, to: RequestId, code: i32) {
-        // Only the total matters, so any answer may stand for a request that `promise` has counted.
-        match self.reserved {
+        // Count the request as in flight, unless `promise` already has. Only the total matters, so any answer may use
+        // up any promise.
+        match self.promised {
             0 => self.connection.begin_in_flight(1),
-            _ => self.reserved -= 1,
+            _ => self.promised -= 1,
         }
         self.requests.push(to);
         match self.codes.last_mut() {
@@ -289,6 +290,7 @@ impl DeferredAnswers {
     }
 
     fn finish(&mut self) {
+        // The latencies of a batch are all recorded as not one-way (`false`).
         for (code, count) in self.codes.drain(..) {
             self.latency.answered(code, false, count);
         }
@@ -303,12 +305,14 @@ impl Drop for DeferredAnswers {
         if !self.requests.is_empty() {
             self.refuse_all(response::SYSTEM_ERROR, DROPPED_REMARK);
         }
-        if self.reserved > 0 {
-            self.connection.end_in_flight(self.reserved);
+        if self.promised > 0 {
+            self.connection.end_in_flight(self.promised);
         }
     }
 }
 
+/// Encodes `answer` into `frames`, or an error in its place if it exceeds the frame limit. A one-way request gets
+/// nothing.
 fn push_command(
     frames: &mut FrameBuffer,
     connection: &Connection,
@@ -331,6 +335,7 @@ fn push_command(
     }
 }
 
+/// As `push_command`, for an answer that is given by its parts.
 fn push_head<'h>(
     frames: &mut FrameBuffer,
     connection: &Connection,
@@ -394,6 +399,7 @@ fn send_or_busy(connection: &Connection, frames: &mut FrameBuffer, to: &[Request
         push_refusal(frames, connection, *to, response::SYSTEM_BUSY, &remark);
     }
     let outbox_limit = connection.limits().outbox_bytes;
+    // `true` marks the refusals as urgent, which exempts them from the memory limit that all connections share.
     if connection
         .queue(frames, outbox_limit + BUSY_SLACK, true)
         .is_err()

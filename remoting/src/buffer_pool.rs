@@ -39,6 +39,8 @@ pub(crate) fn recycle(mut buffer: BytesMut) {
     if buffer.capacity() > 2 * CLASSES[LARGEST].0 {
         return;
     }
+    // Find the largest class that fits. `try_reclaim` recovers the space of frames that were split off, which may raise
+    // the capacity, so the limit is checked again.
     for class in (0..CLASSES.len()).rev() {
         let (size, keep) = CLASSES[class];
         if buffer.try_reclaim(size) {

@@ -50,9 +50,9 @@ struct Table {
     /// Calls without an outcome.
     waiting: usize,
     last_opaque: i32,
-    /// When the first call after the last received bytes began.
+    /// When the first call after the last received bytes began, in microseconds after `Calls::base`.
     unanswered_since: u64,
-    /// Set when a call has timed out: nothing has been received since this time.
+    /// Set when a call has timed out: the time from which the peer's silence is measured, in the same unit.
     silent_since: Option<u64>,
     close_reason: Option<CloseReason>,
 }
@@ -187,6 +187,7 @@ impl Calls {
         if table.occupied >= limit {
             return Err(BeginError::TooMany);
         }
+        // If the peer has sent anything since that time, a new unanswered period starts with this call.
         if table.unanswered_since <= self.last_received.load(Ordering::Relaxed) {
             table.unanswered_since = self.micros(now);
         }
@@ -254,6 +255,8 @@ impl Calls {
             for answer in answers.drain(..) {
                 match table.end(answer.opaque, Ok(answer)) {
                     Ok(waker) => wakers.extend(waker),
+                    // No call waits for this answer, so `end` has handed back the `Ok(answer)`. The last arm cannot
+                    // occur.
                     Err(Ok(answer)) => stray(&answer),
                     Err(Err(_)) => {}
                 }
@@ -292,6 +295,7 @@ impl Calls {
         let mut wakers = Vec::new();
         let dead = {
             let mut table = self.table.lock();
+            // End the calls that are due, and find the earliest deadline of the others.
             let (mut ended, mut next) = (0, NEVER);
             let waiting = table.slots.iter_mut().flatten();
             for call in waiting.filter(|call| call.outcome.is_none()) {
@@ -305,6 +309,8 @@ impl Calls {
             }
             table.waiting -= ended;
             self.waiting.store(table.waiting, Ordering::Relaxed);
+            // Track the peer's silence. An earlier silence continues if nothing has arrived since. Otherwise a timeout
+            // starts a new one, counted from the first unanswered call or the last received bytes, whichever is later.
             let last_received = self.last_received.load(Ordering::Relaxed);
             let still_silent = table.silent_since.filter(|since| last_received <= *since);
             let newly_silent = (ended > 0).then(|| table.unanswered_since.max(last_received));
@@ -313,6 +319,7 @@ impl Calls {
                 since.saturating_add(u64::try_from(silence.as_micros()).unwrap_or(NEVER))
             });
             let dead = dead_at.is_some_and(|dead_at| dead_at <= self.micros(now));
+            // If the peer is silent but not yet dead, the timer must also fire at the moment when it would be.
             let next = next.min(dead_at.filter(|_| !dead).unwrap_or(NEVER));
             self.earliest.store(next, Ordering::Release);
             dead

@@ -172,7 +172,8 @@ impl CatalogClient {
         .await
     }
 
-    /// Stages a new catalog, in as many commands as it takes. See [`Staging`].
+    /// Uploads a whole new catalog as a draft, split into as many requests as its size needs. It takes effect with
+    /// `publish`. See [`Staging`].
     ///
     /// # Errors
     /// [`Refusal`].
@@ -208,6 +209,7 @@ impl CatalogClient {
         self.send_step(Step::Publish, &mut draft.0).await
     }
 
+    /// Sends one step of a draft with the entries collected in `staging`, and clears them.
     async fn send_step(&self, step: Step, staging: &mut Staging) -> Result<Version, Refusal> {
         staging.step = Some(step);
         let body = staging.to_wire();
@@ -246,6 +248,8 @@ impl CatalogClient {
         }
     }
 
+    /// Sends a request to the cached leader. If there is none, or it no longer leads, finds the leader and sends the
+    /// request there.
     async fn ask_leader(&self, request: &Command, kind: RequestKind) -> Result<Command, Refusal> {
         let last_leader = self.leader.lock().clone();
         if let Some(leader) = last_leader {
@@ -295,8 +299,9 @@ impl CatalogClient {
         }
     }
 
-    /// Queries all name servers concurrently, and also the leaders that they name. As long as one has not answered, the
-    /// followers are queried again, because they may be electing its successor.
+    /// Finds the name server that says it is the leader. Queries all name servers concurrently, and also the leaders
+    /// that they name. Gives up when each has answered or failed once. Until then the followers are queried repeatedly:
+    /// the silent server may be a dead leader, whose successor they are electing.
     async fn find_leader(&self) -> Result<Leader, Refusal> {
         let ask = |address: String, is_repeat: bool| async move {
             if is_repeat {
@@ -307,16 +312,18 @@ impl CatalogClient {
             (address, answer)
         };
         let addresses = self.servers.addresses();
-        let mut pending: BTreeSet<String> = addresses.iter().cloned().collect();
+        let mut awaiting_first_answer: BTreeSet<String> = addresses.iter().cloned().collect();
         let mut calls: FuturesUnordered<_> = addresses
             .into_iter()
             .map(|address| ask(address, false))
             .collect();
+        // `causes` says for each address why it was not taken as the leader, for the error message.
         let (mut causes, mut has_raft_member, mut has_unsupported) =
             (BTreeMap::new(), false, false);
-        while !pending.is_empty()
+        while !awaiting_first_answer.is_empty()
             && let Some((address, answer)) = calls.next().await
         {
+            // The outer result is that of the call, and the inner one that of parsing its header.
             let cause = match answer
                 .as_ref()
                 .map(Command::header::<GetMetaDataResponse<'_>>)
@@ -326,10 +333,12 @@ impl CatalogClient {
                     return Ok(Leader { address, id });
                 }
                 Ok(Ok(metadata)) => {
+                    // A follower. Query the leader that it names, if that address is new, and query the follower again
+                    // after a backoff.
                     has_raft_member = true;
                     if let Some(named) = metadata.controller_leader_address.map(String::from)
                         && !causes.contains_key(&named)
-                        && pending.insert(named.clone())
+                        && awaiting_first_answer.insert(named.clone())
                     {
                         calls.push(ask(named, false));
                     }
@@ -342,10 +351,11 @@ impl CatalogClient {
                     refusal.remark.clone()
                 }
             };
-            pending.remove(&address);
+            awaiting_first_answer.remove(&address);
             causes.insert(address, cause);
         }
         let causes = Vec::from_iter(causes.into_values()).join("; ");
+        // Report that catalogs are unsupported only if no name server has answered as a Raft member.
         if has_unsupported && !has_raft_member {
             return Err(Refusal::new(Reason::Unsupported, causes));
         }
@@ -355,6 +365,7 @@ impl CatalogClient {
         Err(Refusal::new(Reason::NoLeader, remark))
     }
 
+    /// Makes one call, and converts any failure into a `Refusal`.
     async fn call(
         &self,
         address: &str,
@@ -375,6 +386,8 @@ impl CatalogClient {
                 "the name server {address} keeps no catalog: start `minimq` with --catalog, or `mqnamesrv` (0.1.4 or later) with enableControllerInNamesrv=true"
             );
         }
+        // This server may no longer lead, so drop it from the cache. `Uncertain` means that a change may or may not
+        // have been applied.
         if [Reason::NoLeader, Reason::Unsupported, Reason::Uncertain].contains(&refusal.reason) {
             self.leader
                 .lock()

@@ -73,11 +73,15 @@ pub struct Client {
 
 struct Inner {
     config: ClientConfig,
-    side: Arc<ClientService>,
+    service: Arc<ClientService>,
+    /// Tracks the open connections, and closes those that are idle or stalled.
     registry: Arc<Registry>,
+    /// Performs TLS handshakes. `None` if TLS is off.
     connector: Option<Connector>,
     /// Opens in-process pipes. It is tried before TCP.
     dialer: Option<Dialer>,
+    /// An optional hook that takes over connecting, for example to go through a gateway. It calls back into
+    /// `Client::dial`.
     opener: OnceLock<Box<dyn Opener>>,
     peers: DashMap<Arc<str>, Arc<Peer>>,
 }
@@ -94,7 +98,8 @@ struct Peer {
 
 #[derive(Default)]
 struct ConnectState {
-    consecutive_failures: u32,
+    /// Consecutive failed attempts, not counting the first: how often the backoff has doubled.
+    backoff_doublings: u32,
     lookups: DnsLookups,
 }
 
@@ -116,6 +121,7 @@ impl DnsLookup {
         if let Ok(numeric) = addr.parse() {
             return Ok(vec![numeric]);
         }
+        // Wait for the lookup that an earlier attempt left behind, or start one. Repeat if its result is too old.
         loop {
             let running = self.0.get_or_insert_with(|| {
                 let addr = addr.clone();
@@ -158,7 +164,7 @@ impl Client {
         let connector = Connector::new(&config.tls)?;
         tokio::spawn(Registry::watch(Arc::downgrade(&registry)));
         let inner = Inner {
-            side: Arc::new(ClientService(requests)),
+            service: Arc::new(ClientService(requests)),
             registry,
             connector,
             dialer,
@@ -221,14 +227,16 @@ impl Client {
             return Ok(connection);
         }
         let mut state = peer.connecting.lock().await;
+        // Another caller may have connected while this one waited for the lock.
         if let Some(connection) = peer.live() {
             return Ok(connection);
         }
+        // During the backoff after a failure, fail at once instead of waiting.
         if let Some((at, reason)) = &*peer.last_failure.lock() {
             let config = &self.inner.config;
             let wait = config
                 .backoff_min
-                .saturating_mul(1 << state.consecutive_failures.min(16))
+                .saturating_mul(1 << state.backoff_doublings.min(16))
                 .min(config.backoff_max);
             let wait = wait.saturating_sub(at.elapsed());
             if !wait.is_zero() {
@@ -249,8 +257,8 @@ impl Client {
             Err(reason) => {
                 let failure = (Instant::now(), reason.clone());
                 let previous = peer.last_failure.lock().replace(failure);
-                state.consecutive_failures = state
-                    .consecutive_failures
+                state.backoff_doublings = state
+                    .backoff_doublings
                     .saturating_add(u32::from(previous.is_some()));
                 Err(CallError::Connect {
                     addr: peer.addr.clone(),
@@ -260,6 +268,7 @@ impl Client {
         }
     }
 
+    /// Opens a connection through the `Opener` hook if there is one, and otherwise directly.
     async fn open(&self, addr: &str, lookups: &mut DnsLookups) -> Result<Connection, Arc<str>> {
         let Some(opener) = self.inner.opener.get() else {
             return self.dial(addr, lookups).await;
@@ -271,6 +280,7 @@ impl Client {
         opener.open(addr, attempt).await.map(NewConnection::accept)
     }
 
+    /// Connects directly to `addr`, without the hook or the backoff.
     pub(crate) async fn dial(
         &self,
         addr: &str,
@@ -278,7 +288,7 @@ impl Client {
     ) -> Result<Connection, Arc<str>> {
         let addr: Arc<str> = addr.into();
         let lookup = lookups.0.entry(addr.clone()).or_default();
-        self.inner.connect(&addr, lookup).await
+        self.inner.establish(&addr, lookup).await
     }
 
     pub(crate) fn connect_timeout(&self) -> Duration {
@@ -374,6 +384,8 @@ impl Inner {
         })
     }
 
+    /// If a server of this same process advertises `addr`, the address on which it really listens. The `Opener` can
+    /// turn this shortcut off.
     fn local_address(&self, addr: &str) -> Option<SocketAddr> {
         match self.opener.get() {
             Some(opener) if !opener.uses_local_addresses() => None,
@@ -381,7 +393,8 @@ impl Inner {
         }
     }
 
-    async fn connect(
+    /// Opens an in-process pipe or a socket (with TLS, if enabled), registers the connection, and spawns its I/O task.
+    async fn establish(
         &self,
         addr: &Arc<str>,
         lookup: &mut DnsLookup,
@@ -439,7 +452,7 @@ impl Inner {
             )
             .into());
         };
-        let task = Task::new(connection.clone(), self.side.clone(), stream);
+        let task = Task::new(connection.clone(), self.service.clone(), stream);
         tokio::spawn(async move {
             task.run().await;
             drop(registration);

@@ -49,6 +49,7 @@ pub(crate) struct ConnectionParams {
     pub(crate) local: SocketAddr,
     pub(crate) listener: usize,
     pub(crate) limits: Arc<Limits>,
+    /// Memory limits that all connections of the server or client share. `budgets.queued` counts their unwritten bytes.
     pub(crate) budgets: Arc<Budgets>,
     pub(crate) serialize: RequestEncoding,
     /// A peer that sends nothing for this long after a request is considered dead. `None`, on the server side: no
@@ -80,7 +81,7 @@ pub(crate) struct Shared {
     pub(crate) gateway_client: OnceLock<GatewayClient>,
     /// Frames queued by other tasks. Lock it before `close_reason`, and never together with `calls`.
     outbox: Mutex<FrameBuffer>,
-    /// Bytes that the connection's task still has to write.
+    /// Bytes in the task's own write buffer, which are no longer (or never were) in the outbox.
     pub(crate) unwritten: AtomicUsize,
     /// Wakes the connection's task. `notified` says that there is something for it to do.
     pub(crate) waker: AtomicWaker,
@@ -99,8 +100,10 @@ pub(crate) struct Shared {
     /// Encoding of the peer's last request.
     peer_serialize: AtomicU8,
     pub(crate) calls: Calls,
+    /// Set once a close was requested or the task is ending. No more frames are accepted.
     closing: AtomicBool,
     close_reason: Mutex<Option<CloseReason>>,
+    /// Set once the task has finished and the socket is closed. `end` then wakes the waiters.
     ended: AtomicBool,
     end: Notify,
 }
@@ -214,7 +217,8 @@ impl Connection {
         self.queue(frames, self.shared.params.limits.outbox_bytes, false)
     }
 
-    /// `urgent` frames are not refused when the budget of all connections is used up.
+    /// Moves `frames` into the outbox, unless more than `limit` bytes would then be unwritten. `urgent` frames are not
+    /// refused when the budget of all connections is used up.
     pub(crate) fn queue(
         &self,
         frames: &mut FrameBuffer,
@@ -244,6 +248,7 @@ impl Connection {
             return Err(self.closed_error());
         }
         let queued = waiting + self.shared.unwritten.load(Ordering::Relaxed);
+        // Neither limit applies while nothing is queued, so that every connection can make progress.
         if queued > 0 && queued + more > limit {
             return Err(SendError::OutboxFull {
                 peer: self.peer(),
@@ -318,6 +323,7 @@ impl Connection {
         let serialize = self.request_encoding(code).unwrap_or_default();
         let limits = &params.limits;
         {
+            // The frame's length is known only after encoding, so encode first and roll back if it is refused.
             let mut outbox = self.shared.outbox.lock();
             let before = outbox.len();
             let len = outbox.push_request(serialize, code, pending.opaque, header, body);
@@ -442,8 +448,9 @@ impl Connection {
         &self.shared.params.budgets
     }
 
-    /// Whether this side opened the connection. A client reads even while much waits to be written: those bytes are
-    /// its own requests, and if both sides stopped reading until the other reads, they would wait for ever.
+    /// Whether this side opened the connection; only such connections have a dead-peer timeout. A client's task keeps
+    /// reading even while much waits to be written: if both sides stopped reading until the other reads, they would
+    /// wait for ever.
     pub(crate) fn is_client(&self) -> bool {
         self.shared.params.dead_peer_timeout.is_some()
     }
@@ -484,6 +491,7 @@ impl Connection {
 
     pub(crate) fn end_in_flight(&self, requests: usize) {
         let before = self.shared.in_flight.fetch_sub(requests, Ordering::AcqRel);
+        // That was the last unanswered request, so a draining connection can now end.
         if before == requests && self.shared.draining.load(Ordering::Acquire) {
             self.notify();
         }

@@ -45,6 +45,7 @@ impl Credentials {
     /// Whether the given keys match these credentials. The secret is compared in constant time.
     #[doc(hidden)]
     pub fn are(&self, access_key: &str, secret_key: &str) -> bool {
+        // The secret itself is not stored. Two secrets are equal if they produce the same signature.
         let signature = SigningKey::new(secret_key).sign([], access_key.as_bytes());
         let same = self.key.verify([], access_key.as_bytes(), &signature);
         same && self.access_key == access_key

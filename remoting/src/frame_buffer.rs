@@ -21,19 +21,21 @@ const MAX_GROWABLE_LEN: usize = buffer_pool::size_of_class(buffer_pool::SMALLEST
 /// Room reserved for one head.
 const TYPICAL_HEAD_LEN: usize = 768;
 
+/// A contiguous run of output bytes, which becomes one slice of a vectored write.
 enum Piece {
-    /// This many bytes from the front of `heads`.
+    /// The next this many bytes of `FrameBuffer::heads`.
     Heads(usize),
-    /// A full buffer of heads, or a part of one.
-    Full(BytesMut),
+    /// Bytes of an earlier `heads` buffer, which has been replaced and is no longer appended to.
+    Detached(BytesMut),
+    /// A large body, shared without copying.
     Body(Bytes),
 }
 
 /// Frames to be written, in order.
 #[derive(Default)]
 pub struct FrameBuffer {
-    /// The buffer into which heads are encoded. Its length is the sum of all [`Piece::Heads`], which come after every
-    /// [`Piece::Full`].
+    /// The buffer into which heads are encoded and short bodies are copied. Its length is the sum of all
+    /// [`Piece::Heads`], which come after every [`Piece::Detached`].
     heads: BytesMut,
     pieces: VecDeque<Piece>,
     len: usize,
@@ -126,7 +128,7 @@ impl FrameBuffer {
                     *n -= removed;
                     (removed, *n == 0)
                 }
-                Some(Piece::Full(buffer)) => {
+                Some(Piece::Detached(buffer)) => {
                     let removed = excess.min(buffer.len());
                     buffer.truncate(buffer.len() - removed);
                     (removed, buffer.is_empty())
@@ -153,8 +155,9 @@ impl FrameBuffer {
             std::mem::swap(self, other);
             return;
         }
-        let full = |piece: &Piece| matches!(piece, Piece::Full(_));
-        if other.pieces.iter().any(full) || other.heads.len() > MAX_GROWABLE_LEN {
+        // If `other` has many head bytes, take over its buffer instead of copying it.
+        let is_detached = |piece: &Piece| matches!(piece, Piece::Detached(_));
+        if other.pieces.iter().any(is_detached) || other.heads.len() > MAX_GROWABLE_LEN {
             self.detach_heads();
             self.pieces.append(&mut other.pieces);
             std::mem::swap(&mut self.heads, &mut other.heads);
@@ -162,6 +165,7 @@ impl FrameBuffer {
             other.clear();
             return;
         }
+        // Otherwise copy its head bytes, and merge adjacent `Heads` pieces.
         self.heads_mut(other.heads.len())
             .extend_from_slice(&other.heads);
         for piece in other.pieces.drain(..) {
@@ -178,7 +182,7 @@ impl FrameBuffer {
     pub fn clear(&mut self) {
         self.len = 0;
         for piece in self.pieces.drain(..) {
-            if let Piece::Full(buffer) = piece {
+            if let Piece::Detached(buffer) = piece {
                 buffer_pool::recycle(buffer);
             }
         }
@@ -201,7 +205,7 @@ impl FrameBuffer {
                     heads = later;
                     IoSlice::new(now)
                 }
-                Piece::Full(buffer) => IoSlice::new(buffer),
+                Piece::Detached(buffer) => IoSlice::new(buffer),
                 Piece::Body(body) => IoSlice::new(body),
             };
             used += 1;
@@ -227,7 +231,7 @@ impl FrameBuffer {
                     written -= part;
                     *n == 0
                 }
-                Some(Piece::Full(buffer)) => {
+                Some(Piece::Detached(buffer)) => {
                     let part = written.min(buffer.len());
                     bytes::Buf::advance(buffer, part);
                     written -= part;
@@ -264,7 +268,7 @@ impl FrameBuffer {
         &mut self.heads
     }
 
-    /// Moves the content of `heads` into `Piece::Full` pieces, so that `heads` can be replaced.
+    /// Moves the content of `heads` into `Piece::Detached` pieces, so that `heads` can be replaced.
     fn detach_heads(&mut self) {
         let mut rest = std::mem::take(&mut self.heads);
         for piece in &mut self.pieces {
@@ -274,11 +278,13 @@ impl FrameBuffer {
                 } else {
                     rest.split_to(*n)
                 };
-                *piece = Piece::Full(part);
+                *piece = Piece::Detached(part);
             }
         }
     }
 
+    /// Lets `encode` append a head, and returns the head's length. `body_len` serves only to reserve room for a short
+    /// body.
     fn push_head(&mut self, body_len: usize, encode: impl FnOnce(&mut BytesMut)) -> usize {
         let copied = if body_len < COPY_BELOW { body_len } else { 0 };
         let heads = self.heads_mut(TYPICAL_HEAD_LEN + copied);

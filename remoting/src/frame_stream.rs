@@ -82,7 +82,8 @@ impl FrameQueue {
         self.frames.is_empty()
     }
 
-    /// Whether the source of the frames has to pause.
+    /// Whether the source of the frames has to pause: this queue is long, or the shared budget is used up. An empty
+    /// queue is never congested, so that every stream can make progress.
     pub fn is_congested(&self) -> bool {
         self.frames.len() >= Self::HIGH_WATERMARK
             || !self.is_empty() && self.budgets.queued.is_full()
@@ -162,6 +163,7 @@ impl FrameStream {
                 Poll::Ready(0) => return Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into())),
                 Poll::Ready(read) => self.reader.record_read(read, room),
                 Poll::Pending => {
+                    // Release unused buffer memory. Fails if a partly received frame does not fit the budget.
                     self.reader.shrink_when_idle()?;
                     return Poll::Pending;
                 }

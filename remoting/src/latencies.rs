@@ -88,6 +88,8 @@ fn name(table: &[(i32, &'static str)], index: usize) -> &'static str {
 
 impl Default for Latencies {
     fn default() -> Self {
+        // Each table gets one more index for unknown codes. The 4 are the combinations of the two flags, one-way and
+        // long poll.
         let kinds = (request::ALL.len() + 1) * (response::ALL.len() + 1) * 4;
         Self {
             histograms: (0..kinds).map(|_| OnceLock::new()).collect(),
@@ -105,9 +107,10 @@ impl Latencies {
         };
         let histogram = histogram.get_or_init(Box::default);
         let micros = u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
-        let class = CLASS_ENDS_MS.iter().filter(|end| micros > **end * 1000);
-        if let Some(class) = histogram.buckets.get(class.count()) {
-            class.fetch_add(count, Ordering::Relaxed);
+        // The bucket's index is the number of bounds that the latency exceeds.
+        let exceeded_bounds = CLASS_ENDS_MS.iter().filter(|end| micros > **end * 1000);
+        if let Some(bucket) = histogram.buckets.get(exceeded_bounds.count()) {
+            bucket.fetch_add(count, Ordering::Relaxed);
         }
         let sum = micros.saturating_mul(count);
         histogram.sum_micros.fetch_add(sum, Ordering::Relaxed);
@@ -117,6 +120,7 @@ impl Latencies {
     pub fn list(&self) -> Vec<Latency> {
         let snapshot = |(at, histogram): (usize, &OnceLock<Box<Histogram>>)| {
             let histogram = histogram.get()?;
+            // Invert the index computation of `add`.
             let pair = at / 4;
             Some(Latency {
                 request: name(request::ALL, pair / (response::ALL.len() + 1)),

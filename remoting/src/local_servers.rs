@@ -44,6 +44,8 @@ impl LocalServer {
         if !self.listening.ip().is_unspecified() {
             return self.listening;
         }
+        // The server listens on all interfaces. Binding `acl_ip` (`reserve`) succeeds only if this machine has that
+        // address.
         let ip = self
             .acl_ip
             .filter(|ip| reserve(SocketAddr::new(*ip, 0)).is_ok())

@@ -23,6 +23,7 @@ pub fn is_machine_name(host: &str) -> bool {
 /// The addresses of `host:port`. Empty if the name is unknown at the moment.
 pub async fn look_up(address: &str) -> Vec<IpAddr> {
     let found = tokio::time::timeout(LOOKUP_TIMEOUT, tokio::net::lookup_host(address)).await;
+    // A timeout and a failed lookup both give no addresses.
     let found = found.into_iter().flatten().flatten();
     found.map(|address| address.ip()).collect()
 }
@@ -42,6 +43,7 @@ pub async fn own_ip_towards(servers: &[String]) -> IpAddr {
     let remote = found.into_iter().flatten().filter(|ip| !ip.is_loopback());
     let source_ips = remote.filter_map(|ip| {
         let any = if ip.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
+        // This only asks the kernel for a route and sends nothing, so the port is arbitrary.
         source_ip_for(any, &SocketAddr::new(ip, 9).to_string())
     });
     source_ips

@@ -58,12 +58,14 @@ impl Reader {
         let spare = self.buffer.capacity() - buffered;
         let missing = self.next_frame_len.saturating_sub(buffered).max(1);
         if self.next_frame_len > buffer_pool::size_of_class(buffer_pool::LARGEST) {
-            // For a frame larger than any pooled buffer, memory grows with the received bytes: a peer that only
-            // announces a large frame gets none.
+            // For a frame larger than any pooled buffer, quadruple the buffer (to at least 1 MiB) only when it is full.
+            // A peer that merely announces a large frame therefore gets no memory for it.
             if spare == 0 {
                 self.grow_to(self.next_frame_len.min((4 * buffered).max(1 << 20)))?;
             }
         } else if spare < missing || buffered < size / 4 && spare < size / 2 {
+            // The rest of the frame does not fit, or little room is left and the buffered bytes are cheap to copy. Move
+            // them to a fresh buffer, one class larger if the frame exceeds this class.
             let class = if self.next_frame_len > size {
                 self.class + 1
             } else {
@@ -103,7 +105,8 @@ impl Reader {
         Ok(())
     }
 
-    /// Chooses the size of later buffers: `read` bytes arrived where there was room for `room`.
+    /// Adapts the size of later buffers, after `read` bytes arrived where there was room for `room`. A read that fills
+    /// the buffer raises the class, and many small reads in a row lower it.
     pub(crate) fn record_read(&mut self, read: usize, room: usize) {
         if read == room {
             self.class = (self.class + 1).min(buffer_pool::LARGEST);
@@ -153,6 +156,7 @@ impl Reader {
             }
             return Ok(());
         }
+        // A partial frame remains. If it uses little of a pooled buffer, copy it out and return the buffer to the pool.
         if !self.is_unpooled && buffered <= capacity / 4 {
             let compact = BytesMut::from(&self.buffer[..]);
             self.replace(compact);

@@ -70,6 +70,7 @@ pub struct Server<S: Service> {
 
 /// A running server. It continues when this handle is dropped; end it with [`shutdown`](Self::shutdown).
 pub struct ServerHandle {
+    /// Accepts connections from within this process, over in-memory pipes.
     pub(crate) pipes: PipeListener,
     registry: Arc<Registry>,
     counters: Arc<Counters>,
@@ -233,7 +234,7 @@ impl ServerHandle {
         }
         let tasks = std::mem::take(&mut *self.tasks.lock());
         tasks.iter().for_each(JoinHandle::abort);
-        // The tasks own the listeners.
+        // Wait for the aborted tasks: they own the listeners, so only then are the ports free.
         for task in tasks {
             let _ = task.await;
         }

@@ -50,6 +50,7 @@ pub(crate) struct Task<S: Service> {
 struct Io {
     stream: SocketOrPipe,
     reader: Reader,
+    /// The output that the socket has not accepted yet: immediate answers, and frames taken from the outbox.
     writing: FrameBuffer,
     recorder: LatencyRecorder,
     /// Answers of one read on their way to their calls, and the wakers of these calls. Kept to reuse the memory;
@@ -59,11 +60,11 @@ struct Io {
     wakers: Vec<Waker>,
     /// Set to the earliest deadline of a call. Made at the first call.
     timer: Option<Pin<Box<Sleep>>>,
-    /// The part of `writing` that is counted in the budget.
+    /// How many bytes of `writing` are charged to the budget, the limit on unwritten bytes that all connections share.
     accounted: usize,
     /// Whether the stream may hold back written bytes until it is flushed.
     unflushed: bool,
-    /// Bytes read since the socket last had none.
+    /// Bytes read since the task last waited or yielded.
     bytes_since_yield: usize,
     /// Whether other callers have had a chance to run since the outbox was last taken.
     has_yielded: bool,
@@ -109,7 +110,9 @@ impl<S: Service> Task<S> {
     )]
     pub(crate) fn run(mut self) -> impl Future<Output = ()> {
         async move {
-            // In case this process crashes: only a reset makes the Java client of 4.9 give up its pulls before their timeout of 30 s.
+            // On a server, make the kernel reset the connection if this process crashes. Only a reset makes the Java
+            // client of 4.9 give up its pulls before their timeout of 30 s. An orderly close turns this off again
+            // below.
             set_reset_on_close(&self.io.stream, !self.connection.is_client());
             let mut session = self.service.open(&self.connection);
             // If the service panics, only this connection ends, and the service still learns of it.
@@ -120,6 +123,7 @@ impl<S: Service> Task<S> {
             let connection = self.connection;
             set_reset_on_close(&self.io.stream, false);
             self.io.flush_before_close(&connection).await;
+            // After a graceful shutdown, as opposed to a forced `close`, give the client time to read the last answers.
             let is_drained = matches!(reason, CloseReason::Shutdown) && !connection.is_closed();
             if is_drained && !connection.is_client() {
                 let _ = timeout(LINGER, self.io.linger()).await;
@@ -130,6 +134,8 @@ impl<S: Service> Task<S> {
         }
     }
 
+    /// The main loop: writes and waits for input, dispatches the frames that were read, and yields now and then.
+    /// Returns why the connection must end.
     async fn serve(&mut self, session: &mut S::Session) -> CloseReason {
         loop {
             let mut written = || self.service.answers_written(session);
@@ -137,6 +143,8 @@ impl<S: Service> Task<S> {
             if let Err(reason) = polled.await {
                 return reason;
             }
+            // Dispatch the buffered frames as a batch. If too much output piles up, wait until the peer has read some,
+            // and continue with another batch.
             loop {
                 self.service.begin_of_read(session);
                 self.io.recorder.begin();
@@ -185,12 +193,14 @@ impl<S: Service> Task<S> {
         let limits = connection.limits();
         let mut frames = 0;
         let outcome = loop {
+            // Only a server applies backpressure. If both sides stopped reading, they could deadlock.
             if io.writing.len() >= limits.pause_bytes && !connection.is_client() {
                 break DispatchOutcome::Paused;
             }
             let is_busy = connection.in_flight() >= limits.in_flight;
             let command = match io.reader.next_frame() {
                 Ok(None) => break DispatchOutcome::Done,
+                // Fast path: the service may take a request unparsed. It only takes those with a JSON header.
                 Ok(Some(bytes)) if !is_busy && service.take_frame(session, &bytes) => {
                     frames += 1;
                     connection.set_peer_serialize(SerializeType::Json);
@@ -216,6 +226,8 @@ impl<S: Service> Task<S> {
             } else if command.code == request::INTRODUCE_CLIENT
                 && frames + connection.shared.frames.load(Ordering::Relaxed) == 1
             {
+                // A gateway (a relaying proxy) passes on its client's address. This is valid only as the connection's
+                // first frame.
                 introduction::accept(&**service, &command, &mut answers);
             } else {
                 service.request(session, command, &mut answers);
@@ -283,12 +295,13 @@ impl Io {
                 }
                 self.take_outbox(connection);
             }
-            let silent = self.poll_deadlines(connection, cx);
+            let dead_after = self.poll_deadlines(connection, cx);
             if let Poll::Ready(Err(error)) = self.poll_write(connection, cx) {
                 return Poll::Ready(Err(io_close_reason(error)));
             }
             written();
             self.update_budget(connection);
+            // A graceful shutdown is complete once everything is answered and written.
             if shared.draining.load(Ordering::Acquire) && self.is_done(connection) {
                 return Poll::Ready(Err(CloseReason::Shutdown));
             }
@@ -297,17 +310,16 @@ impl Io {
                     Poll::Ready(result) => return Poll::Ready(result),
                     // Read once more before the peer is considered dead: if this process was suspended, answers may
                     // have arrived meanwhile.
-                    Poll::Pending => match silent {
+                    Poll::Pending => match dead_after {
                         Some(after) => return Poll::Ready(Err(CloseReason::Silent { after })),
                         None => self
                             .reader
                             .shrink_when_idle()
-                            .map_err(|room| no_room(connection, &room))?,
+                            .map_err(|exhausted| no_room(connection, &exhausted))?,
                     },
                 }
             }
-            // The flag may have been set by this task itself, by a service that sent on its own connection. Then
-            // there is more to write.
+            // Loop again if more frames were queued meanwhile, for example by the service's `written` callback.
             if !shared.notified.load(Ordering::Acquire) {
                 self.bytes_since_yield = 0;
                 return Poll::Pending;
@@ -320,11 +332,12 @@ impl Io {
     fn should_yield_for_batching(&mut self, connection: &Connection) -> bool {
         let shared = &connection.shared;
         let several = shared.calls.len() > 1 && shared.notified.load(Ordering::Acquire);
+        // Yield at most every other time, so that the write does follow.
         self.has_yielded = several && !self.has_yielded;
         self.has_yielded
     }
 
-    /// Returns when less than half of the limit waits to be written. Calls `written` as [`Io::poll`] does.
+    /// Writes without reading, until less than half of `pause_bytes` is left. Calls `written` as [`Io::poll`] does.
     fn poll_backpressure(
         &mut self,
         connection: &Connection,
@@ -336,7 +349,8 @@ impl Io {
         if connection.is_closed() {
             return Poll::Ready(Err(close_reason_of(connection)));
         }
-        // If the peer accepts nothing, the registry closes the connection.
+        // Expire calls, but ignore whether the peer seems dead: if it accepts no bytes, the write-stall timeout closes
+        // the connection.
         self.poll_deadlines(connection, cx);
         let wrote = self.poll_write(connection, cx);
         written();
@@ -375,7 +389,8 @@ impl Io {
     /// Updates the budget and the other tasks' view of how much waits to be written.
     fn update_budget(&mut self, connection: &Connection) {
         let unwritten = self.writing.len();
-        // Set even if `accounted` is unchanged: `take_outbox` has stored another value.
+        // Store this before the early return below: `Connection::take_outbox` also writes this counter, so it may be
+        // stale even if `accounted` is right.
         connection
             .shared
             .unwritten
@@ -400,7 +415,7 @@ impl Io {
         let buffer = self
             .reader
             .prepare_read()
-            .map_err(|room| no_room(connection, &room))?;
+            .map_err(|exhausted| no_room(connection, &exhausted))?;
         let room = buffer.capacity() - buffer.len();
         match ready!(poll_read_buf(Pin::new(&mut self.stream), cx, buffer)) {
             Ok(0) => Poll::Ready(Err(CloseReason::Peer)),
@@ -510,7 +525,7 @@ impl Io {
         connection: &Connection,
         cx: &mut Context<'_>,
     ) -> Option<Duration> {
-        let silence = connection.dead_peer_timeout();
+        let dead_peer_timeout = connection.dead_peer_timeout();
         let mut dead = false;
         while let Some(deadline) = connection.shared.calls.next_deadline() {
             let timer = match &mut self.timer {
@@ -528,19 +543,19 @@ impl Io {
             dead |= connection
                 .shared
                 .calls
-                .expire_calls(silence, |due| CallError::Timeout {
+                .expire_calls(dead_peer_timeout, |due| CallError::Timeout {
                     peer: connection.peer().to_string().into(),
                     code: due.code,
                     timeout: due.timeout,
                 });
         }
-        silence.filter(|_| dead)
+        dead_peer_timeout.filter(|_| dead)
     }
 }
 
-fn no_room(connection: &Connection, room: &BudgetExhausted) -> CloseReason {
+fn no_room(connection: &Connection, exhausted: &BudgetExhausted) -> CloseReason {
     CloseReason::NoRoom {
-        frame_len: room.frame_len,
+        frame_len: exhausted.frame_len,
         limit: connection.budgets().partial_frames.limit(),
     }
 }

@@ -35,10 +35,10 @@ impl<T> Reloadable<T> {
 
     /// Calls `make` if a file has changed. If the new files cannot be used, the old result stays.
     pub(super) fn get(&self, make: impl FnOnce() -> Result<Arc<T>, TlsError>) -> Arc<T> {
-        let now = modification_times(&self.files);
+        let current_times = modification_times(&self.files);
         let (seen, loaded) = &mut *self.loaded.lock();
-        if *seen != now {
-            *seen = now;
+        if *seen != current_times {
+            *seen = current_times;
             match make() {
                 Ok(new) => {
                     *loaded = new;
@@ -66,7 +66,8 @@ fn modification_times(files: &[PathBuf]) -> Vec<Option<SystemTime>> {
 /// PEM.
 fn read_pem(setting: &'static str, path: &Path, convert: &str) -> Result<String, TlsError> {
     let mut bytes = std::fs::read(path).map_err(|error| TlsError::file(setting, path, error))?;
-    // PEM is ASCII. Editors add a byte order mark, and the zeros of UTF-16.
+    // Keep only non-zero ASCII bytes, which is all that PEM has. This removes a byte order mark, and turns UTF-16 into
+    // ASCII.
     bytes.retain(|byte| (1..0x80).contains(byte));
     let text = String::from_utf8_lossy(&bytes).replace("\r\n", "\n");
     match text.find("-----BEGIN") {
@@ -129,7 +130,8 @@ fn not_after(certificate: &[u8]) -> Option<DateTime> {
         let mut members = SliceReader::new(outer.value()).ok()?;
         std::iter::from_fn(|| AnyRef::decode(&mut members).ok()).nth(at)
     }
-    // Version, serial number, algorithm and issuer come before the validity.
+    // Descend to `tbsCertificate` (member 0), its `validity` (4, after version, serial number, algorithm and issuer),
+    // and `notAfter` (1).
     let end = member(
         member(member(AnyRef::from_der(certificate).ok()?, 0)?, 4)?,
         1,
@@ -170,6 +172,7 @@ pub(super) fn read_key(
         ))
     };
     let private = match (pem.find("-----BEGIN ENCRYPTED PRIVATE KEY"), password) {
+        // OpenSSL's legacy PEM encryption, which is not supported.
         _ if pem.contains("Proc-Type: 4,ENCRYPTED") => {
             return Err(encrypt_again(&"it is not in PKCS #8"));
         }
@@ -181,6 +184,7 @@ pub(super) fn read_key(
             decrypt(&pem[at..], password).map_err(|why| encrypt_again(&why))?
         }
     };
+    // Load the key once, so that an unsupported algorithm is reported with the file's name.
     match provider()
         .key_provider
         .load_private_key(private.clone_key())

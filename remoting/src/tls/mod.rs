@@ -179,6 +179,7 @@ impl ClientTls {
                 (server.cert_path, server.key_path, server.key_password);
         }
         Self {
+            // A server that accepts only TLS also uses TLS for its own connections.
             enable: client.enable || server.mode == TlsMode::Enforcing,
             test_mode: false,
             trust_cert_path: client.trust_cert_path.or(server.trust_cert_path),
@@ -282,6 +283,7 @@ impl TlsError {
         }
     }
 
+    /// The error for a setting that needs a Cargo feature which this build lacks.
     #[cfg(not(feature = "generated-certificate"))]
     fn without(key: &'static str, feature: &str) -> Self {
         Self::unusable(

@@ -48,7 +48,7 @@ fn read_records<Side>(
     cx: &mut Context<'_>,
     plaintext: &mut ReadBuf<'_>,
 ) -> io::Result<()> {
-    // The first new byte may complete a record that began in an earlier read.
+    // Keep room for one more record: the first new byte may complete a record that began in an earlier read.
     let room = plaintext.remaining().saturating_sub(MAX_RECORD_LEN);
     if room < MAX_RECORD_LEN || !session.wants_read() {
         return Ok(());

@@ -40,8 +40,9 @@ pub struct Acceptor {
 
 struct Configs {
     standard: Arc<ServerConfig>,
-    /// For gRPC clients that send an invalid server name (SNI), which rustls would refuse. The name is masked in the
-    /// ClientHello, and this configuration unmasks it for the transcript hash.
+    /// Only on a gRPC port, for clients that send an invalid server name (SNI), which rustls would refuse. The name is
+    /// masked: its extension in the ClientHello gets a type that rustls ignores. This configuration restores the type
+    /// when it hashes the handshake, so that both sides hash the same bytes.
     unmasking: Option<Arc<ServerConfig>>,
 }
 
@@ -52,12 +53,14 @@ impl Configs {
                 .accept(stream)
                 .await;
         };
+        // Read the first record, the ClientHello, before rustls sees it.
         let mut record = server_name::read_record(&mut stream).await?;
         let config = if server_name::mask_if_invalid(&mut record) {
             unmasking
         } else {
             &self.standard
         };
+        // That record is gone from the socket, so feed it to rustls by hand.
         let mut refusal = None;
         let accept = TlsAcceptor::from(config.clone()).accept_with(stream, |connection| {
             let mut rest = &record[..];
@@ -67,7 +70,7 @@ impl Configs {
         match refusal {
             None => accept.await,
             Some(error) => {
-                // One poll sends the alert.
+                // Poll the handshake once (a zero timeout), which sends the TLS alert to the client.
                 let _ = tokio::time::timeout(Duration::ZERO, accept).await;
                 Err(io::Error::new(io::ErrorKind::InvalidData, error))
             }
@@ -138,7 +141,7 @@ impl Acceptor {
             canonical_addr(stream.peer_addr()?),
             stream.local_addr()?.port(),
         );
-        // `minimq probe` tries a plain GET before it uses TLS.
+        // Do not log the local health check (`minimq probe`), which tries a plain HTTP GET before it uses TLS.
         let is_probe = first_byte == b'G' && peer.ip().is_loopback();
         if !is_probe && is_due(&self.plain_client_logged, PLAIN_CLIENT_LOG_INTERVAL) {
             tracing::warn!(
@@ -182,7 +185,7 @@ fn configure(settings: &ServerTls, is_grpc: bool) -> Result<Arc<Configs>, TlsErr
     };
     if is_grpc {
         let mut config = build_config(server_name::unmasking_provider())?;
-        // Resuming a session takes the hash of a part of the ClientHello, which is not unmasked.
+        // Disable session resumption: it hashes a part of the ClientHello in a way that bypasses the unmasking.
         config.session_storage = Arc::new(NoServerSessionStorage {});
         configs.unmasking = Some(Arc::new(config));
     }
@@ -216,6 +219,7 @@ fn made_up() -> Result<(Chain, PrivateKeyDer<'static>), TlsError> {
 }
 
 fn client_verifier(settings: &ServerTls) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
+    // Test mode ignores the setting: it asks for a certificate, and accepts any or none.
     let auth = if settings.test_mode {
         ClientAuth::Optional
     } else {

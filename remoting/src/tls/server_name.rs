@@ -40,6 +40,8 @@ pub(super) fn mask_if_invalid(record: &mut [u8]) -> bool {
     let Some((at, [_, _, _, _, _, name @ ..])) = find_extension(hello, SERVER_NAME) else {
         return false;
     };
+    // If the client itself uses the type `MASKED`, unmasking could restore the wrong extension, so leave the record
+    // alone.
     if ServerName::try_from(name).is_ok() || find_extension(hello, MASKED).is_some() {
         return false;
     }
@@ -66,6 +68,7 @@ fn find_extension(message: &[u8], extension_type: [u8; 2]) -> Option<(usize, &[u
     }
 }
 
+/// Takes a TLS vector from `rest`: a big-endian length of `prefix_len` bytes, then that many bytes.
 fn take_vector<'a>(rest: &mut &'a [u8], prefix_len: usize) -> Option<&'a [u8]> {
     let prefix = rest.split_off(..prefix_len)?;
     let len = prefix
