@@ -37,7 +37,7 @@ impl SideEffects {
         }
     }
 
-    /// Records the result of a mutating request, and returns it with `error` applied.
+    /// Records the result of a mutating request, and returns it with `wrap_error` applied.
     pub(crate) fn track<T>(&mut self, result: Result<T>) -> Result<T> {
         self.record(&result);
         result.map_err(|error| self.wrap_error(error))
