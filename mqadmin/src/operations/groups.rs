@@ -41,7 +41,7 @@ pub(crate) struct GroupUpdate<'u> {
     /// Queues of the retry topic [default: 1]
     #[arg(short = 'q', long = "retryQueueNums", value_parser = integer::<i32>)]
     pub(crate) retry_queue_nums: Option<i32>,
-    /// Deliveries before a message is a dead letter [default: 16]
+    /// Retries before a message is a dead letter [default: 16]
     #[arg(short, long = "retryMaxTimes", value_parser = integer::<i32>)]
     pub(crate) retry_max_times: Option<i32>,
     /// Broker id to read from [default: 0]

@@ -20,7 +20,7 @@ body! {
         group_name: String = "groupName";
         /// Members are told when the membership changes.
         notify_consumer_ids_changed_enable: bool = "notifyConsumerIdsChangedEnable", default true;
-        /// Deliveries before a message goes to the dead-letter topic.
+        /// Retries before a message goes to the dead-letter topic.
         retry_max_times: i32 = "retryMaxTimes", default 16;
         /// Queues of the retry topic.
         retry_queue_nums: i32 = "retryQueueNums", default 1;
