@@ -37,7 +37,8 @@ fn success_reply() -> Vec<u8> {
     })
 }
 
-/// The reply to a receive. Ids and handles are about as long as the proxy's, because the acknowledgements repeat them.
+/// The reply to `ReceiveMessage`. Its ids and receipt handles are about as long as the real proxy's, so that the
+/// client's acknowledgements, which contain them, have a realistic size.
 fn receive_reply() -> Vec<u8> {
     let system = wire::SystemProperties {
         message_id: "0".repeat(34),
@@ -86,6 +87,7 @@ pub(crate) async fn serve(listener: TcpListener) -> anyhow::Result<()> {
             let reply = if is_receive { &messages } else { &success };
             answer(request.into_body(), reply.clone())
         });
+        // `run_with_calls` drives the connection and its calls together in this task.
         tokio::spawn(run_with_calls(|executor| {
             http2::Builder::new(executor)
                 .auto_date_header(false)

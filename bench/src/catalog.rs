@@ -330,5 +330,6 @@ pub fn run(options: &CatalogOptions) -> anyhow::Result<()> {
     let failovers = after.into_iter().zip(before).map(Into::into).collect();
     print_comparison(("failover, ms", "no catalog", failovers))?;
     print_line(format_args!(""))?;
+    // "8×32" means 8 connections with 32 requests in flight each.
     print_median_ratios("a set without a catalog", [("send 1 KiB, 8×32", sends)])
 }

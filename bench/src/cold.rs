@@ -57,8 +57,8 @@ impl<'l> Reader<'l> {
     }
 
     fn send_first_pulls(&mut self) -> anyhow::Result<()> {
-        for id in 0..i32::from(self.options.common.queues) {
-            let (position, out) = ((id, 0), &mut self.peer.output);
+        for queue_id in 0..i32::from(self.options.common.queues) {
+            let (position, out) = ((queue_id, 0), &mut self.peer.output);
             enqueue_pull(&self.requests, &self.topic, position, self.options.max, out);
         }
         self.peer.flush()
@@ -74,9 +74,9 @@ impl<'l> Reader<'l> {
             messages_read,
             finished_queues,
         } = self;
-        let open = peer.read_frames(|frame, out| {
+        let is_open = peer.read_frames(|frame, out| {
             let (answer, body) = head_and_body(frame)?;
-            let id = answer.opaque.wrapping_sub(FIRST_OPAQUE);
+            let queue_id = answer.opaque.wrapping_sub(FIRST_OPAQUE);
             let header = answer.header::<PullMessageResponse>();
             let offset = match answer.code {
                 response::SUCCESS => {
@@ -93,12 +93,13 @@ impl<'l> Reader<'l> {
                 }
                 code => bail!("a pull was answered {code}: {}", answer.remark()),
             };
-            enqueue_pull(requests, topic, (id, offset), options.max, out);
+            enqueue_pull(requests, topic, (queue_id, offset), options.max, out);
             Ok(())
         })?;
-        if !open {
+        if !is_open {
             bail!("the server closed a connection");
         }
+        // After each pass over all queues, evict the files again, so that the next pass also reads from the disk.
         if self.finished_queues >= self.options.common.queues {
             self.finished_queues = 0;
             if let Some(store) = &self.options.store {
@@ -109,16 +110,17 @@ impl<'l> Reader<'l> {
     }
 }
 
-/// Appends a pull of queue `id` to `out`. The opaque (request id) encodes the queue, so that the answer identifies it.
+/// Appends a pull request to `out`. Its opaque (request id) encodes the queue id, so that the answer identifies the
+/// queue.
 fn enqueue_pull(
     requests: &RequestFactory,
     topic: &str,
-    (id, offset): (i32, i64),
+    (queue_id, offset): (i32, i64),
     max: u16,
     out: &mut Vec<u8>,
 ) {
-    let mut command = requests.pull(topic, id, offset, max, None);
-    command.opaque = FIRST_OPAQUE + id;
+    let mut command = requests.pull(topic, queue_id, offset, max, None);
+    command.opaque = FIRST_OPAQUE + queue_id;
     out.extend_from_slice(&command.to_frame());
 }
 
@@ -209,6 +211,7 @@ fn read_until(options: &ColdOptions, topic: String, stop: &AtomicBool) -> anyhow
 }
 
 fn send_options(common: &CommonOptions, topic: &str, rate: Option<u32>) -> SendOptions {
+    // Up to 256 sends in flight.
     let mut options = SendOptions::plain(common, 256);
     (options.common.topic, options.rate) = (topic.to_owned(), rate);
     options

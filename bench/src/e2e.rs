@@ -39,11 +39,12 @@ pub fn run(options: &E2eOptions) -> anyhow::Result<Report> {
     };
     let mut poller = Poller::new()?;
     let mut consumers = Vec::new();
-    for id in 0..i32::from(common.queues) {
+    for queue_id in 0..i32::from(common.queues) {
         let mut peer = Peer::connect(common.addr)?;
         poller.add_peer(&peer, consumers.len())?;
-        // Starts after the existing messages: the answer to an offset beyond the end contains the end.
-        enqueue_pull(&requests, common, id, i64::MAX / 2, &mut peer.output);
+        // To start after the existing messages, first pull at a huge offset. The broker answers with the queue's end
+        // offset, where the next pull then starts.
+        enqueue_pull(&requests, common, queue_id, i64::MAX / 2, &mut peer.output);
         peer.flush()?;
         consumers.push(peer);
     }
@@ -53,17 +54,18 @@ pub fn run(options: &E2eOptions) -> anyhow::Result<Report> {
     let origin = Instant::now();
     let delay = Duration::from_millis(common.delay_ms.unwrap_or(0).into());
     let mut send_meter = Meter::new(None)?;
-    let mut meter = Meter::new(common.pid)?;
+    let mut receive_meter = Meter::new(common.pid)?;
     let mut schedule = Schedule::new(options.rate);
     let mut phases = Phases::new(common);
     let mut connection = 0;
     let mut ready = Vec::new();
     loop {
         let now = Instant::now();
-        if !phases.should_continue(now, &mut meter)? {
+        if !phases.should_continue(now, &mut receive_meter)? {
             break;
         }
-        // Send the messages that are due. The timestamp includes a timed message's delay, so only its lateness counts.
+        // Send the messages that are due. If they have a delivery delay, add it to the timestamp, so that the delay
+        // does not count as latency.
         while let Some(scheduled_at) = schedule.pop_due(now) {
             connection = (connection + 1) % senders.len();
             let stamp = (scheduled_at + delay)
@@ -92,8 +94,14 @@ pub fn run(options: &E2eOptions) -> anyhow::Result<Report> {
                 continue;
             };
             let open = peer.read_frames(|frame, out| {
-                let next_position = receive(frame, origin, &mut meter)?;
-                enqueue_pull(&requests, common, next_position.0, next_position.1, out);
+                let queue_and_offset = handle_pull_answer(frame, origin, &mut receive_meter)?;
+                enqueue_pull(
+                    &requests,
+                    common,
+                    queue_and_offset.0,
+                    queue_and_offset.1,
+                    out,
+                );
                 Ok(())
             })?;
             if !open {
@@ -102,13 +110,17 @@ pub fn run(options: &E2eOptions) -> anyhow::Result<Report> {
             peer.flush()?;
         }
     }
-    meter.failures += send_meter.failures;
-    meter.first_failure = meter.first_failure.or(send_meter.first_failure);
-    meter.report("end to end")
+    receive_meter.failures += send_meter.failures;
+    receive_meter.first_failure = receive_meter.first_failure.or(send_meter.first_failure);
+    receive_meter.report("end to end")
 }
 
 /// Handles the answer to a pull. Returns its queue and the next offset.
-fn receive(frame: &[u8], origin: Instant, meter: &mut Meter) -> anyhow::Result<(i32, i64)> {
+fn handle_pull_answer(
+    frame: &[u8],
+    origin: Instant,
+    meter: &mut Meter,
+) -> anyhow::Result<(i32, i64)> {
     let answer = frame::parse(Bytes::copy_from_slice(frame))?;
     let now = origin.elapsed();
     match answer.code {
@@ -136,22 +148,22 @@ fn receive(frame: &[u8], origin: Instant, meter: &mut Meter) -> anyhow::Result<(
     ))
 }
 
-/// Appends a long poll of queue `id` to `out`. The opaque (request id) encodes the queue, so that the answer identifies
-/// it.
+/// Appends a long poll of a queue to `out`. The opaque (request id) encodes the queue id, so that the answer identifies
+/// its queue.
 fn enqueue_pull(
     requests: &RequestFactory,
     common: &CommonOptions,
-    id: i32,
+    queue_id: i32,
     offset: i64,
     out: &mut Vec<u8>,
 ) {
     let mut command = requests.pull(
         &common.topic,
-        id,
+        queue_id,
         offset,
         MAX_MESSAGES_PER_PULL,
         Some(SUSPEND_MS),
     );
-    command.opaque = FIRST_OPAQUE + id;
+    command.opaque = FIRST_OPAQUE + queue_id;
     out.extend_from_slice(&command.to_frame());
 }

@@ -25,9 +25,10 @@ pub struct AppendEcho {
     listener: TcpListener,
     file: File,
     fdatasync: bool,
-    /// The fixed answers to a send and to a pull, with JSON headers. `binary` has them with binary headers.
-    json: [Template; 2],
-    binary: [Template; 2],
+    /// The fixed answers with JSON headers, as `[send, pull]`.
+    json_answers: [Template; 2],
+    /// The same with binary headers.
+    binary_answers: [Template; 2],
 }
 
 impl AppendEcho {
@@ -50,8 +51,8 @@ impl AppendEcho {
             listener,
             file,
             fdatasync: options.fdatasync,
-            json: answers(SerializeType::Json)?,
-            binary: answers(SerializeType::Rocketmq)?,
+            json_answers: answers(SerializeType::Json)?,
+            binary_answers: answers(SerializeType::Rocketmq)?,
         })
     }
 
@@ -64,8 +65,8 @@ impl AppendEcho {
 
     fn answer(&self, request: &FrameSummary<'_>, out: &mut Vec<u8>) {
         let [send, pull] = match request.serialize {
-            SerializeType::Json => &self.json,
-            SerializeType::Rocketmq => &self.binary,
+            SerializeType::Json => &self.json_answers,
+            SerializeType::Rocketmq => &self.binary_answers,
         };
         let template = if request.code == request::PULL_MESSAGE {
             pull
@@ -75,7 +76,7 @@ impl AppendEcho {
         template.put_with_opaque(request.opaque, out);
     }
 
-    /// Serves until `stop`.
+    /// Serves connections until `stop` is set.
     pub fn run(self, stop: &AtomicBool) -> anyhow::Result<()> {
         let mut poller = Poller::new()?;
         poller.add(&self.listener, LISTENER)?;

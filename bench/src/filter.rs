@@ -150,7 +150,7 @@ fn pull_request(group: &str, topic: &str, queue: i32, offset: i64, max: i32) -> 
 }
 
 /// An order in JSON, filled with items up to `size` bytes. It is larger only if its other fields do not fit.
-fn order(total: u32, size: usize) -> String {
+fn order_json(total: u32, size: usize) -> String {
     const ITEM: &str =
         r#"{"sku":"A-1042","name":"Desk lamp, brushed steel","count":2,"price":19.9}"#;
     let with_items = |items: &str| {
@@ -162,7 +162,7 @@ fn order(total: u32, size: usize) -> String {
 }
 
 /// Fills the queues with numbered messages. Of their properties, the filters read only `SequenceId` and `price`.
-fn fill(options: &FilterOptions, broker: SocketAddr) -> anyhow::Result<()> {
+fn fill_queues(options: &FilterOptions, broker: SocketAddr) -> anyhow::Result<()> {
     let requests = RequestFactory {
         serialize: SerializeType::Rocketmq,
         queues: options.queues,
@@ -170,7 +170,7 @@ fn fill(options: &FilterOptions, broker: SocketAddr) -> anyhow::Result<()> {
     };
     call_once(broker, &requests.create_topic(&options.topic))?;
     // Only the first of these ten bodies has a total above 100, so the expression keeps one message in ten.
-    let bodies = Vec::from_iter((0..10).map(|n| order(101 - n, options.size)));
+    let bodies = Vec::from_iter((0..10).map(|n| order_json(101 - n, options.size)));
     let per_queue = options.messages.div_ceil(u64::from(options.queues));
     let batch = (MAX_BODY / (options.size + 1024)).clamp(1, MAX_BATCH_MESSAGES) as u64;
     for queue in 0..i32::from(options.queues) {
@@ -180,6 +180,7 @@ fn fill(options: &FilterOptions, broker: SocketAddr) -> anyhow::Result<()> {
             let mut records = Vec::new();
             let end = per_queue.min(number + batch);
             for n in number..end {
+                // In RocketMQ's properties, U+0001 separates name and value, and U+0002 separates properties.
                 let properties = format!(
                     "KEYS\u{1}order-{n}\u{2}UNIQ_KEY\u{1}7F0000010A2B0000{n:016X}\u{2}WAIT\u{1}true\u{2}TAGS\u{1}TagA\
                      \u{2}region\u{1}eu-west\u{2}SequenceId\u{1}{n}\u{2}price\u{1}{}.25",
@@ -299,7 +300,7 @@ fn drain(
 }
 
 /// Times from the start of an upload to the answer with the first match, for new modules; ms, sorted.
-fn first_matches(options: &FilterOptions, addr: SocketAddr) -> anyhow::Result<Vec<f64>> {
+fn upload_to_first_match_ms(options: &FilterOptions, addr: SocketAddr) -> anyhow::Result<Vec<f64>> {
     let mut times = Vec::new();
     for number in 0..5 {
         let module = module_of_20_kb(number)?;
@@ -366,7 +367,7 @@ fn latencies(
     Ok(times)
 }
 
-/// A group's latencies alone, and while others' filters loop without end.
+/// One group's pull latencies: first on an otherwise idle server, then while other groups' filters loop forever.
 fn latencies_with_looping_filters(
     options: &FilterOptions,
     addr: SocketAddr,
@@ -389,11 +390,11 @@ fn latencies_with_looping_filters(
             }
         }));
     }
-    let beside = latencies(options, &mut caller)?;
+    let with_looping = latencies(options, &mut caller)?;
     for thread in looping_threads {
         let _ = thread.join();
     }
-    Ok((alone, beside))
+    Ok((alone, with_looping))
 }
 
 /// Formats samples as "median (min to max)".
@@ -460,7 +461,7 @@ fn measure_deployed_filters(options: &FilterOptions, servers: &Servers) -> anyho
     Ok(())
 }
 
-/// Gives the group `Where` an expression whose fields are at the end of an [`order`].
+/// Gives the group `Where` an expression on the last fields of `order_json`, so that the whole body has to be parsed.
 fn attach_expression(servers: &Servers, topic: &str) -> anyhow::Result<()> {
     let text = "$.order.total > 100 AND $.country IN ('DE', 'FR')";
     let attachment = FilterAttachment::of_expression(text, "Where", topic);
@@ -503,7 +504,7 @@ fn expression_by_size(options: &FilterOptions, servers: &Servers) -> anyhow::Res
             size,
             ..options.clone()
         };
-        fill(&options, servers.broker.addr)?;
+        fill_queues(&options, servers.broker.addr)?;
         attach_expression(servers, &options.topic)?;
         let micros_per_kib = |_| {
             let drained = drain(&options, servers, (&servers.broker, "Where"))?;
@@ -528,7 +529,7 @@ pub fn run(options: &FilterOptions) -> anyhow::Result<()> {
         "filter server ready: {:.0} ms",
         servers.filter_server.startup_time.as_secs_f64() * 1e3
     ))?;
-    fill(options, servers.broker.addr)?;
+    fill_queues(options, servers.broker.addr)?;
     let mut uploader = BlockingClient::connect(servers.filter_server.addr)?;
     for (group, divisor, name) in [("Tenth", 10, "one in ten passes"), ("All", 1, "all pass")] {
         uploader.upload(group, &options.topic, property_filter(divisor).as_bytes())?;
@@ -547,7 +548,7 @@ pub fn run(options: &FilterOptions) -> anyhow::Result<()> {
     measure_deployed_filters(options, &servers)?;
     measure_expression(options, &servers)?;
     expression_by_size(options, &servers)?;
-    let first = first_matches(options, servers.filter_server.addr)?;
+    let first = upload_to_first_match_ms(options, servers.filter_server.addr)?;
     print_line(format_args!(
         "from the upload of a module of {} bytes to its first match: {:.1} ms (median of {}, longest {:.1})",
         module_of_20_kb(0)?.len(),
@@ -555,14 +556,15 @@ pub fn run(options: &FilterOptions) -> anyhow::Result<()> {
         first.len(),
         first.last().unwrap_or(&0.0)
     ))?;
-    let (alone, beside) = latencies_with_looping_filters(options, servers.filter_server.addr)?;
+    let (alone, with_looping) =
+        latencies_with_looping_filters(options, servers.filter_server.addr)?;
     let ms = |times: &Histogram<u64>, quantile| times.value_at_quantile(quantile) as f64 / 1e6;
     print_line(format_args!(
         "a pull alone: p50 {:.2} ms, p99 {:.2} ms; beside {LOOPING_GROUPS} groups whose filters loop: p50 {:.2} ms, p99 {:.2} ms",
         ms(&alone, 0.5),
         ms(&alone, 0.99),
-        ms(&beside, 0.5),
-        ms(&beside, 0.99)
+        ms(&with_looping, 0.5),
+        ms(&with_looping, 0.99)
     ))?;
     let (before, after, seconds) = many_filters(options, &servers)?;
     print_line(format_args!(

@@ -14,7 +14,8 @@ use minimq_protocol::message::RecordFields;
 use minimq_protocol::sys_flag::pull as pull_flag;
 use minimq_protocol::{Command, RequestId, SerializeType};
 
-/// The first opaque. All opaques have ten digits, so that they can be replaced in JSON.
+/// The first opaque. All opaques have ten digits, so that one can overwrite another in a JSON header without changing
+/// its length.
 pub const FIRST_OPAQUE: i32 = 1_000_000_000;
 
 /// Offset of the opaque in a frame with a binary header: lengths, code, language, version.
@@ -193,7 +194,7 @@ impl RequestFactory {
     }
 }
 
-/// The fixed answer of the reference server (append-echo) to a send.
+/// The fixed answer to a send, used by the minimal reference server against which brokers are compared.
 pub fn send_answer(serialize: SerializeType) -> anyhow::Result<Template> {
     let header = SendMessageResponse {
         msg_id: "7F00000100002A9F0000000000000000",
@@ -203,7 +204,7 @@ pub fn send_answer(serialize: SerializeType) -> anyhow::Result<Template> {
         msg_region: Some("DefaultRegion"),
         trace_on: Some(true),
     };
-    Template::new(answer(serialize).with_header(&header))
+    Template::new(success_response(serialize).with_header(&header))
 }
 
 /// The fixed answer of the reference server to a pull: 32 messages with bodies of `body_len` bytes.
@@ -237,13 +238,13 @@ pub fn pull_answer(serialize: SerializeType, body_len: usize) -> anyhow::Result<
     let mut encoded = vec![0; record.encoded_len()];
     record.encode_into(&mut encoded)?;
     Template::new(
-        answer(serialize)
+        success_response(serialize)
             .with_header(&header)
             .with_body(encoded.repeat(32)),
     )
 }
 
-fn answer(serialize: SerializeType) -> Command {
+fn success_response(serialize: SerializeType) -> Command {
     let id = RequestId {
         opaque: FIRST_OPAQUE,
         serialize,

@@ -26,9 +26,9 @@ const WINDOW: u32 = 1 << 30;
 pub(crate) struct Channel {
     socket: BufReader<TcpStream>,
     output: Vec<u8>,
-    /// The headers common to all calls, in HPACK (RFC 7541): as literals for the first call, and as table indexes for
-    /// later calls.
-    headers: (Vec<u8>, Vec<u8>),
+    /// The headers common to all calls, in two HPACK (RFC 7541) encodings: `.0` as literals, for the first call, and
+    /// `.1` as table indexes, for later calls.
+    common_headers: (Vec<u8>, Vec<u8>),
     next_stream: u32,
     /// Bytes that connection-level flow control still allows this client to send.
     send_window: i64,
@@ -56,7 +56,7 @@ impl Channel {
         let socket = TcpStream::connect(addr)?;
         socket.set_nodelay(true)?;
         socket.set_read_timeout(Some(Duration::from_secs(60)))?;
-        let shared = [
+        let common_headers = [
             (":method", "POST"),
             (":scheme", "http"),
             (":authority", "proxy"),
@@ -70,7 +70,7 @@ impl Channel {
             ("x-mq-date-time", "20260101T000000Z"),
         ];
         let mut literals = Vec::new();
-        shared
+        common_headers
             .into_iter()
             .for_each(|header| encode_literal_header(&mut literals, 0x40, header));
         let mut channel = Self {
@@ -78,9 +78,9 @@ impl Channel {
             output: b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec(),
             // 0x80 marks an indexed header. HPACK's dynamic table starts at index 62 with its newest entry, so the
             // indexes descend.
-            headers: (
+            common_headers: (
                 literals,
-                (0..shared.len() as u8)
+                (0..common_headers.len() as u8)
                     .rev()
                     .map(|at| 0x80 | (62 + at))
                     .collect(),
@@ -107,7 +107,7 @@ impl Channel {
     }
 
     /// Whether the server's window has room for another request, which is at most one frame of 16 KiB.
-    pub(crate) fn has_room(&self) -> bool {
+    pub(crate) fn can_send_request(&self) -> bool {
         self.send_window >= 1 << 14
     }
 
@@ -119,9 +119,9 @@ impl Channel {
         let mut headers = Vec::with_capacity(256);
         encode_literal_header(&mut headers, 0, (":path", &format!("{SERVICE}{method}")));
         headers.extend_from_slice(if stream == 1 {
-            &self.headers.0
+            &self.common_headers.0
         } else {
-            &self.headers.1
+            &self.common_headers.1
         });
         encode_literal_header(
             &mut headers,
@@ -148,7 +148,7 @@ impl Channel {
 
     /// Reads one frame, first writing the queued output if the read buffer is empty. If the frame ends a call, returns
     /// the stream id and the response messages.
-    pub(crate) fn read(&mut self) -> anyhow::Result<Option<(u32, Vec<Bytes>)>> {
+    pub(crate) fn read_frame(&mut self) -> anyhow::Result<Option<(u32, Vec<Bytes>)>> {
         if self.socket.buffer().is_empty() && !self.output.is_empty() {
             self.socket.get_mut().write_all(&self.output)?;
             self.output.clear();
@@ -182,7 +182,7 @@ impl Channel {
             // The trailers, which end the call.
             HEADERS if flags & END_OR_ACK != 0 => {
                 return split_messages(self.responses.remove(&stream).unwrap_or_default().into())
-                    .map(|all| Some((stream, all)));
+                    .map(|messages| Some((stream, messages)));
             }
             _ => {}
         }
@@ -201,7 +201,7 @@ impl Channel {
     ) -> anyhow::Result<Vec<Bytes>> {
         self.start_call(method, request);
         loop {
-            if let Some((_, messages)) = self.read()? {
+            if let Some((_, messages)) = self.read_frame()? {
                 return Ok(messages);
             }
         }
@@ -211,11 +211,11 @@ impl Channel {
 /// Splits a response body into gRPC messages, each prefixed by a compression flag and a length.
 fn split_messages(mut response: Bytes) -> anyhow::Result<Vec<Bytes>> {
     ensure!(!response.is_empty(), "a call has ended without a response");
-    let mut all = Vec::new();
+    let mut messages = Vec::new();
     while response.try_get_u8().is_ok() {
         let len = response.try_get_u32()? as usize;
         ensure!(len <= response.len(), "a response is cut");
-        all.push(response.split_to(len));
+        messages.push(response.split_to(len));
     }
-    Ok(all)
+    Ok(messages)
 }

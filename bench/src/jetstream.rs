@@ -12,7 +12,8 @@ use crate::measure::{Meter, Report};
 use crate::member::GroupMember;
 use crate::options::JetstreamOptions;
 
-/// Sends messages, 256 at a time, and consumes them in pulls of 256 without acknowledgements. Returns both reports.
+/// Sends messages, 256 at a time, and consumes them in pulls of 256 without acknowledgements. Returns the report of the
+/// sends, then that of the pulls.
 pub fn run(options: &JetstreamOptions) -> anyhow::Result<[Report; 2]> {
     let mut sending = Meter::new(options.pid)?;
     Nats::fill(options.addr, "Bench", options.messages)?;
@@ -83,7 +84,7 @@ impl Nats {
         Ok(self.output.flush()?)
     }
 
-    /// Sends a message of 1 KiB that begins with `stamp`.
+    /// Sends a message of 1 KiB whose first eight bytes are the timestamp `stamp`.
     pub(crate) fn publish(&mut self, stream: &str, stamp: u64) -> anyhow::Result<()> {
         let mut body = [b'x'; 1024];
         body[..size_of::<u64>()].copy_from_slice(&stamp.to_be_bytes());
@@ -123,7 +124,8 @@ impl Nats {
         }
     }
 
-    /// Reads the next message into `payload`. Returns its reply subject, which answers and status messages lack.
+    /// Reads the next message into `payload`. Returns the reply subject of a delivered message, or `None` for an API
+    /// answer or a status message.
     fn read(&mut self) -> anyhow::Result<Option<String>> {
         loop {
             // Flush only before a read that may block, so that requests are batched.
@@ -181,14 +183,14 @@ impl Nats {
     }
 
     /// Connects to a durable consumer with explicit acknowledgements. Unacknowledged messages are redelivered after
-    /// `invisible`.
-    pub(crate) fn member(
+    /// `ack_wait`.
+    pub(crate) fn acking_consumer(
         addr: SocketAddr,
         stream: &str,
         group: &str,
-        invisible: Duration,
+        ack_wait: Duration,
     ) -> anyhow::Result<Self> {
-        let config = json!({ "ack_policy": "explicit", "ack_wait": invisible.as_nanos() as u64, "max_ack_pending": -1 });
+        let config = json!({ "ack_policy": "explicit", "ack_wait": ack_wait.as_nanos() as u64, "max_ack_pending": -1 });
         Self::consumer(addr, stream, group, config)
     }
 

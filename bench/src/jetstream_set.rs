@@ -22,13 +22,15 @@ const IN_FLIGHT_AT_RATE: usize = 4096;
 /// How long new servers may take to form their cluster.
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Sends as fast as the stream confirms. With a rate, measures when the messages reach a consumer.
+/// Without `options.rate`, measures throughput: publishes as fast as the stream confirms. With a rate, publishes at
+/// that rate and measures the latency until a consumer has each message.
 pub fn run(options: &JetstreamSetOptions) -> anyhow::Result<Report> {
     let leader = create_stream(&options.servers)?;
     let mut producer = Nats::connect(leader)?;
     let mut meter = Meter::new(None)?;
-    let mut phases = Phases::of(options.warmup, options.seconds);
+    let mut phases = Phases::with_durations(options.warmup, options.seconds);
     let Some(rate) = options.rate else {
+        // The second argument of `publish` is a timestamp for the body, which this mode does not use.
         (0..IN_FLIGHT).try_for_each(|_| producer.publish(STREAM, 0))?;
         while phases.should_continue(Instant::now(), &mut meter)? {
             producer.read_confirmation()?;
@@ -70,6 +72,7 @@ fn create_stream(servers: &[SocketAddr]) -> anyhow::Result<SocketAddr> {
             Err(_) => std::thread::sleep(Duration::from_millis(200)),
         }
     };
+    // NATS reports the leader by name. The benchmark requires each server to be named after its port.
     let leader = &stream["cluster"]["leader"];
     let port = leader.as_str().and_then(|name| name.parse().ok());
     let found = servers

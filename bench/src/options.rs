@@ -1,7 +1,14 @@
 //! The command line of `minimq-bench`. The doc comments on the clap types are its `--help` text.
 //!
-//! A "load" is a benchmark workload. The "yardstick" is append-echo, a minimal reference server with which brokers are
-//! compared.
+//! Terms in the help texts:
+//! - A *load* is a benchmark workload. Its *measured part* is the time after the warm-up.
+//! - The *yardstick* is append-echo, a minimal reference server with which brokers are compared.
+//! - A *pair* is a load and its baseline, run alternately. A *round* is one repetition.
+//! - A *drain* pulls prefilled queues until they are empty. To *receive* is to consume by POP, acknowledging each
+//!   message.
+//! - A *set* is a master and its slaves, which are its *members*. A *start* is a broker's startup.
+//! - The *catalog* is the cluster-wide metadata, and the *archive* is long-term message storage.
+//! - The *scrub* verifies the commit log in the background. A *timer* is a message scheduled for later delivery.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;

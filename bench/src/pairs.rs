@@ -40,8 +40,9 @@ impl<'o> Bench<'o> {
         Ok(Self { options, broker })
     }
 
-    /// Runs `load`, a subcommand of `minimq-bench` with its arguments. Returns its report, and the old messages a
-    /// second that were consumed concurrently (zero unless the subcommand is `cold`).
+    /// Runs `load`, a subcommand of `minimq-bench` with its arguments. Returns its report, and the messages a second
+    /// that its background consumer has read. Only the subcommand `cold` has such a consumer; otherwise the rate is
+    /// zero.
     fn run_load(&self, load: &str) -> anyhow::Result<(Report, f64)> {
         let warmup = self.options.warmup.as_secs_f64();
         // A pull run ends when the queues are drained, so its duration is only a timeout.
@@ -64,13 +65,14 @@ impl<'o> Bench<'o> {
 
 fn large_pulls(options: &PairsOptions) -> anyhow::Result<Vec<Comparison>> {
     // (label, messages per pull, messages per send)
-    let lines = [
+    let rows = [
         ("pulls of 1,024, k/s", 1024, 1),
         ("pulls of 256, k/s", 256, 1),
         ("pulls of 256, of messages sent in batches, k/s", 256, 32),
     ];
     let measure_row = |(name, max, batch)| {
         let bench = Bench::start(options, &[])?;
+        // Fill the topic once. The measured runs use `--prefill 0`, and so read the same messages again.
         bench.run_load(&format!("pull --prefill {MESSAGES} --batch {batch}"))?;
         let drain = |side| {
             bench.thousands_per_second(&format!("pull --prefill 0 --max {}", [max, 32][side]))
@@ -81,7 +83,7 @@ fn large_pulls(options: &PairsOptions) -> anyhow::Result<Vec<Comparison>> {
             measure_alternately(options.rounds, drain)?,
         ))
     };
-    lines.into_iter().map(measure_row).collect()
+    rows.into_iter().map(measure_row).collect()
 }
 
 /// Reads the first `len` bytes of the files of a folder in order.
@@ -97,7 +99,8 @@ fn read_in_order(folder: &Path, mut len: u64) -> anyhow::Result<()> {
 
 /// Compares pulling a backlog from disk with reading the same commit log files sequentially.
 fn catching_up(options: &PairsOptions) -> anyhow::Result<Vec<Comparison>> {
-    let lines = [
+    // (label, messages per send)
+    let rows = [
         ("catching up from disk, k/s", 1),
         (
             "catching up from disk, with messages sent in batches, k/s",
@@ -106,12 +109,13 @@ fn catching_up(options: &PairsOptions) -> anyhow::Result<Vec<Comparison>> {
     ];
     let measure_row = |(name, batch)| {
         let bench = Bench::start(options, &[])?;
-        let pull = "pull --topic BenchCold --max 256 --prefill";
-        let (filled, _) = bench.run_load(&format!("{pull} {MESSAGES} --batch {batch}"))?;
+        let pull_with_prefill = "pull --topic BenchCold --max 256 --prefill";
+        let (filled, _) =
+            bench.run_load(&format!("{pull_with_prefill} {MESSAGES} --batch {batch}"))?;
         let len = log_end(bench.broker.addr)?;
         let pairs = measure_alternately(options.rounds, |side| {
             if side == 0 {
-                return bench.thousands_per_second(&format!("{pull} 0"));
+                return bench.thousands_per_second(&format!("{pull_with_prefill} 0"));
             }
             let started = Instant::now();
             read_in_order(&bench.broker.folder().join("commitlog"), len)?;
@@ -119,7 +123,7 @@ fn catching_up(options: &PairsOptions) -> anyhow::Result<Vec<Comparison>> {
         })?;
         Ok((name, "reading the files in order", pairs))
     };
-    lines.into_iter().map(measure_row).collect()
+    rows.into_iter().map(measure_row).collect()
 }
 
 /// Measures how a producer and a consumer of old messages slow each other. The subcommand `cold` runs both, or with

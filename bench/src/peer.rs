@@ -62,8 +62,8 @@ impl Peer {
         })
     }
 
-    /// Reads the available data and calls `on_frame` for each whole frame, with the output for its answer. Returns false if
-    /// the other side has closed the connection.
+    /// Reads the available data, and calls `on_frame` with each complete frame and the output buffer, to which it may
+    /// append a reply. Returns false if the other side has closed the connection.
     pub fn read_frames(
         &mut self,
         mut on_frame: impl FnMut(&[u8], &mut Vec<u8>) -> anyhow::Result<()>,
@@ -92,7 +92,7 @@ impl Peer {
                 Err(error) => return Err(error).context("cannot read"),
             };
             self.filled += read;
-            let (whole_frames_len, next_frame_len) = self.whole_frames()?;
+            let (whole_frames_len, next_frame_len) = self.frame_lengths()?;
             let frames = Frames(self.input.get(..whole_frames_len).unwrap_or_default());
             on_frames(frames, &mut self.output)?;
             self.input.copy_within(whole_frames_len..self.filled, 0);
@@ -109,7 +109,7 @@ impl Peer {
     }
 
     /// Length of the whole frames at the start of the input, and of the frame after them.
-    fn whole_frames(&self) -> anyhow::Result<(usize, usize)> {
+    fn frame_lengths(&self) -> anyhow::Result<(usize, usize)> {
         let mut at = 0;
         loop {
             let rest = self.input.get(at..self.filled).unwrap_or_default();
@@ -160,10 +160,10 @@ impl<'f> Iterator for Frames<'f> {
     type Item = &'f [u8];
 
     fn next(&mut self) -> Option<&'f [u8]> {
-        let word = self.0.first_chunk::<4>()?;
+        let length_prefix = self.0.first_chunk::<4>()?;
         let (frame, rest) = self
             .0
-            .split_at_checked(u32::from_be_bytes(*word) as usize + 4)?;
+            .split_at_checked(u32::from_be_bytes(*length_prefix) as usize + 4)?;
         self.0 = rest;
         Some(frame)
     }

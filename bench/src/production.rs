@@ -1,9 +1,9 @@
 //! Benchmarks of production conditions: a broker set (a master and its slaves) that fsyncs, clients that wait for each
 //! send, the scrub (the background check of the commit log for corruption), and startup with a long log.
 //!
-//! `measure_alternately` runs each workload (`side` 0) and its baseline (`side` 1) in turn. One baseline is
-//! append-echo, a reference server that only appends requests to a file. In the labels, "8×32" means 8 connections with
-//! 32 requests in flight each.
+//! `measure_alternately` runs each workload (`side` 0) and its baseline (`side` 1) in turn. A `Comparison` is a table
+//! row: the workload's label, the baseline's label, and their results. One baseline is append-echo, a reference server
+//! that only appends requests to a file. In the labels, "8×32" means 8 connections with 32 requests in flight each.
 
 use std::path::Path;
 
@@ -18,8 +18,8 @@ use crate::ratios::{
 use crate::replication::{BrokerSet, log_end};
 use crate::suite::{Server, TempFolder, run_command_line};
 
-const MEMBERS: usize = 3;
-/// 256 sends in flight.
+const BROKERS_PER_SET: usize = 3;
+// The workloads, as subcommands of `minimq-bench`.
 const PIPELINED: &str = "send --connections 8 --in-flight 32";
 const ONE_SEND_PER_CONNECTION: &str = "send --connections 256 --in-flight 1";
 const SEQUENTIAL_SENDS: &str = "send --connections 1 --in-flight 1";
@@ -63,22 +63,23 @@ impl Bench<'_> {
                 port: self.0.port,
                 settings: &[flush],
             };
-            let master = set.master("SYNC_MASTER")?;
-            let _slaves = set.slaves_in_sync(&master, MEMBERS - 1)?;
+            let master = set.start_master("SYNC_MASTER")?;
+            let _slaves = set.start_slaves_and_sync(&master, BROKERS_PER_SET - 1)?;
             self.run_load(&master, load)
         })
     }
 
     /// The rate of the slowest of three reference servers that write to one disk at the same time, as the brokers of
     /// the set do.
-    fn slowest_reference_rate(&self, syncs: bool) -> anyhow::Result<f64> {
+    fn slowest_reference_rate(&self, with_fsync: bool) -> anyhow::Result<f64> {
         let rate = |number: usize| {
-            let server = Server::append_echo(&self.0.folder.join(number.to_string()), syncs)?;
+            let server = Server::append_echo(&self.0.folder.join(number.to_string()), with_fsync)?;
             anyhow::Ok(self.run_load(&server, PIPELINED)?.rate())
         };
         std::thread::scope(|scope| {
-            let threads =
-                Vec::from_iter((0..MEMBERS).map(|number| scope.spawn(move || rate(number))));
+            let threads = Vec::from_iter(
+                (0..BROKERS_PER_SET).map(|number| scope.spawn(move || rate(number))),
+            );
             threads.into_iter().try_fold(f64::MAX, |slowest, thread| {
                 Ok(slowest.min(thread.join().expect("a load does not panic")?))
             })
@@ -99,31 +100,31 @@ impl Bench<'_> {
                 SEQUENTIAL_SENDS,
             )
         })?;
-        let without = "without syncs";
+        let baseline_label = "without syncs";
         Ok(vec![
             (
                 "three members with syncs, 8×32, k/s",
-                without,
+                baseline_label,
                 extract_metric(&rates, thousands_per_second),
             ),
             (
                 "three append-echo with syncs, 8×32 each, k/s",
-                without,
+                baseline_label,
                 reference_rates,
             ),
             (
                 "three members with syncs, 20,000/s: p50 end to end, µs",
-                without,
+                baseline_label,
                 extract_metric(&latencies, median_latency_micros),
             ),
             (
                 "three members with syncs, 1×1: p50, µs",
-                without,
+                baseline_label,
                 extract_metric(&sequential_sends, median_latency_micros),
             ),
             (
                 "append-echo with syncs, 1×1: p50, µs",
-                without,
+                baseline_label,
                 extract_metric(&reference_sequential_sends, median_latency_micros),
             ),
         ])
@@ -136,11 +137,11 @@ impl Bench<'_> {
                 _ => self.run_load(&Server::append_echo(&self.0.folder, false)?, load),
             })
         };
-        let bare = "append-echo";
+        let baseline_label = "append-echo";
         Ok(vec![
             (
                 "a lone broker, 256×1, k/s",
-                bare,
+                baseline_label,
                 extract_metric(
                     &compare_with_reference(ONE_SEND_PER_CONNECTION)?,
                     thousands_per_second,
@@ -148,14 +149,14 @@ impl Bench<'_> {
             ),
             (
                 "a lone broker, 8×32: p99.9, µs",
-                bare,
+                baseline_label,
                 extract_metric(&compare_with_reference(PIPELINED)?, |report| {
                     report.latency_micros(99.9)
                 }),
             ),
             (
                 "a lone broker, 1×1: p50, µs",
-                bare,
+                baseline_label,
                 extract_metric(
                     &compare_with_reference(SEQUENTIAL_SENDS)?,
                     median_latency_micros,

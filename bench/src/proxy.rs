@@ -41,7 +41,7 @@ pub(crate) struct System {
     pub(crate) pids: Vec<u32>,
 }
 
-/// What a round measures.
+/// The headings of the result table, in the order of the values that `System::round` returns.
 const COLUMNS: [&str; 5] = [
     "sends, 1000/s",
     "CPU s a million",
@@ -73,7 +73,7 @@ fn send(channel: &mut Channel, count: u64) -> anyhow::Result<()> {
     // A random prefix keeps the message ids unique.
     let id_prefix = std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), 0);
     while completed < count {
-        while started < count.min(completed + MAX_IN_FLIGHT) && channel.has_room() {
+        while started < count.min(completed + MAX_IN_FLIGHT) && channel.can_send_request() {
             let system = wire::SystemProperties {
                 message_id: format!("01{id_prefix:016X}{started:016X}"),
                 message_type: wire::message_type::NORMAL,
@@ -97,7 +97,7 @@ fn send(channel: &mut Channel, count: u64) -> anyhow::Result<()> {
             );
             started += 1;
         }
-        if let Some((_, response)) = channel.read()? {
+        if let Some((_, response)) = channel.read_frame()? {
             ensure_success(&response[0])?;
             completed += 1;
         }
@@ -145,31 +145,31 @@ fn receive_request(max_messages: u64) -> Vec<u8> {
 /// Receives and acknowledges `count` messages. The next receive starts once the previous one has returned and at most
 /// `MAX_IN_FLIGHT` acknowledgements are outstanding.
 fn receive(channel: &mut Channel, count: u64) -> anyhow::Result<()> {
-    let (mut got, mut acknowledged, mut receive_stream, mut unsent_acks) =
+    let (mut received, mut acknowledged, mut receive_stream, mut unsent_acks) =
         (0, 0, None, VecDeque::<Vec<u8>>::new());
     let started = Instant::now();
     while acknowledged < count {
         ensure!(
             started.elapsed() < Duration::from_secs(600),
-            "only {got} of {count} messages have come"
+            "only {received} of {count} messages have come"
         );
-        while let Some(request) = unsent_acks.pop_front_if(|_| channel.has_room()) {
+        while let Some(request) = unsent_acks.pop_front_if(|_| channel.can_send_request()) {
             channel.start_call("AckMessage", &request);
         }
         if receive_stream.is_none()
-            && got < count
-            && got - acknowledged <= MAX_IN_FLIGHT
-            && channel.has_room()
+            && received < count
+            && received - acknowledged <= MAX_IN_FLIGHT
+            && channel.can_send_request()
         {
             receive_stream = Some(channel.start_call(
                 "ReceiveMessage",
-                &receive_request(MAX_IN_FLIGHT.min(count - got)),
+                &receive_request(MAX_IN_FLIGHT.min(count - received)),
             ));
         }
-        let Some((stream, response)) = channel.read()? else {
+        let Some((stream, response)) = channel.read_frame()? else {
             continue;
         };
-        // A call has ended. Unless it is the open receive, it is an acknowledgement.
+        // The finished call is not the pending receive, so it is an acknowledgement.
         if receive_stream
             .take_if(|receiving| *receiving == stream)
             .is_none()
@@ -200,7 +200,7 @@ fn receive(channel: &mut Channel, count: u64) -> anyhow::Result<()> {
                     entries: vec![entry],
                 };
                 unsent_acks.push_back(request.encode_to_vec());
-                got += 1;
+                received += 1;
             }
         }
     }
@@ -253,7 +253,7 @@ impl System {
     }
 
     /// Connects a consumer and sends its settings, without which RocketMQ's proxy delivers no messages.
-    fn consumer(&self, number: u64) -> anyhow::Result<Channel> {
+    fn connect_consumer(&self, number: u64) -> anyhow::Result<Channel> {
         let mut channel = Channel::connect(self.proxy, &format!("consumer@{number}"))?;
         if self.broker.is_none() {
             return Ok(channel);
@@ -285,7 +285,7 @@ impl System {
             .encode_to_vec(),
         );
         while !channel.has_answered(stream) {
-            channel.read()?;
+            channel.read_frame()?;
         }
         Ok(channel)
     }
@@ -337,7 +337,7 @@ impl System {
             .collect::<anyhow::Result<Vec<_>>>()?;
         let [sends, send_cpu] = self.measure(&mut producers, messages / CLIENTS, send)?;
         let mut consumers = (0..CLIENTS)
-            .map(|number| self.consumer(number))
+            .map(|number| self.connect_consumer(number))
             .collect::<anyhow::Result<Vec<_>>>()?;
         let [receives, receive_cpu] = self.measure(
             &mut consumers,
@@ -355,7 +355,7 @@ impl System {
         self.create_topic(broker)?;
         let status = status_of(
             &self
-                .consumer(0)?
+                .connect_consumer(0)?
                 .call_and_wait("ReceiveMessage", &receive_request(1))?[0],
         )?;
         ensure!(
@@ -389,7 +389,7 @@ fn start_embedded_proxy(
     Ok((server, system))
 }
 
-/// Runs everything, and prints a table.
+/// Starts the systems, measures them in alternating rounds, and prints the results.
 pub fn run(options: &ProxyOptions) -> anyhow::Result<()> {
     let start = |name: &str, folder: &str, arguments: &[&str]| {
         let (mut program, folder) = (
@@ -412,8 +412,8 @@ pub fn run(options: &ProxyOptions) -> anyhow::Result<()> {
         &["brokerName=broker-a", &namesrv_setting],
     )?;
     let proxy = start("mqproxy", "proxy", &["--set", &namesrv_setting])?;
-    let inner_name_server = start("mqnamesrv", "inner-name-server", &[])?;
-    let (_inner_server, inner) = start_embedded_proxy(options, inner_name_server.addr)?;
+    let embedded_name_server = start("mqnamesrv", "inner-name-server", &[])?;
+    let (_embedded_server, embedded) = start_embedded_proxy(options, embedded_name_server.addr)?;
     let mut program = Program::new(std::env::current_exe()?);
     program.arg("bare-grpc");
     let bare = Server::start(program, TempFolder(options.folder.join("bare-grpc")))?;
@@ -430,9 +430,9 @@ pub fn run(options: &ProxyOptions) -> anyhow::Result<()> {
             broker: None,
             pids: vec![bare.pid()],
         },
-        inner,
+        embedded,
     ];
-    let (bare_row, inner_row) = (1, 2);
+    let (bare_row, embedded_row) = (1, 2);
     if let (Some(proxy), Some(broker)) = (&options.also_proxy, &options.also_broker) {
         systems.push(System {
             name: proxy.name.clone(),
@@ -466,5 +466,5 @@ pub fn run(options: &ProxyOptions) -> anyhow::Result<()> {
         &names,
         &results,
     )?;
-    print_ratios(&names, &results, inner_row, bare_row)
+    print_ratios(&names, &results, embedded_row, bare_row)
 }

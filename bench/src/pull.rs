@@ -40,11 +40,11 @@ fn enqueue_pull(
 pub fn run(options: &PullOptions) -> anyhow::Result<Report> {
     let common = &options.common;
     if options.prefill > 0 {
-        let filling = SendOptions {
+        let fill_options = SendOptions {
             batch: options.batch,
             ..SendOptions::plain(common, 64_u32.div_ceil(options.batch))
         };
-        send::fill(&filling, options.prefill)?;
+        send::fill(&fill_options, options.prefill)?;
     }
     let requests = RequestFactory {
         serialize: common.headers.into(),
@@ -84,7 +84,7 @@ pub fn run(options: &PullOptions) -> anyhow::Result<Report> {
             let Some(peer) = peers.get_mut(*number) else {
                 continue;
             };
-            let open = peer.read_frames(|frame, out| {
+            let is_open = peer.read_frames(|frame, out| {
                 let (answer, body) = head_and_body(frame)?;
                 let queue = usize::try_from(answer.opaque.wrapping_sub(FIRST_OPAQUE)).ok();
                 let queue = queue
@@ -108,7 +108,7 @@ pub fn run(options: &PullOptions) -> anyhow::Result<Report> {
                 }
                 Ok(())
             })?;
-            if !open {
+            if !is_open {
                 bail!("the server closed a connection");
             }
             peer.flush()?;

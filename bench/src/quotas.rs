@@ -31,11 +31,16 @@ const PERIOD: Duration = Duration::from_secs(10);
 /// The flooding producer sleeps this long between writes. Busy-waiting would take a core from the broker.
 const TICK: Duration = Duration::from_millis(1);
 
-fn start(options: &QuotasOptions, program: &Path, settings: &[&str]) -> anyhow::Result<Server> {
+fn start_broker(
+    options: &QuotasOptions,
+    program: &Path,
+    settings: &[&str],
+) -> anyhow::Result<Server> {
     Server::broker(program, TempFolder(options.folder.join("quotas")), settings)
 }
 
-/// Sends ten times the quota, whatever the broker answers.
+/// Sends at ten times the quota's rate, ignoring refusals, on a single connection (index 0). `arguments` are
+/// command-line options of the send benchmark.
 fn flood(
     options: &QuotasOptions,
     addr: SocketAddr,
@@ -63,7 +68,7 @@ fn flood(
 
 /// Prints the achieved rate as a percentage of each kind of quota, starting with a full token bucket.
 fn measure_accuracy(options: &QuotasOptions) -> anyhow::Result<()> {
-    let server = start(options, &options.broker, &[])?;
+    let server = start_broker(options, &options.broker, &[])?;
     let addr = server.addr;
     let quota = options.quota;
     let print_percentage = |key: &str, report: Report| {
@@ -76,6 +81,7 @@ fn measure_accuracy(options: &QuotasOptions) -> anyhow::Result<()> {
         ("Rate", "send.rate", quota),
         ("Bytes", "send.bytes", quota * BODY_BYTES),
     ] {
+        // The topic has 8 queues. `+key=value` is RocketMQ's syntax for setting an attribute.
         create_topic(addr, topic, 8, &format!("+{key}={limit}"))?;
         let arguments = format!("--topic {topic} --size {BODY_BYTES}");
         let started = Instant::now();
@@ -122,16 +128,16 @@ fn measure_neighbour(
     folder.create()?;
     let file = folder.0.join("plain_acl.yml");
     std::fs::write(&file, ACCOUNTS)?;
-    let server = start(
+    let server = start_broker(
         options,
         &options.broker,
         &["aclEnable=true", &format!("aclFile={}", file.display())],
     )?;
-    let mut limit = Command::request(request::UPDATE_ACCOUNT_QUOTA)
+    let mut set_quota = Command::request(request::UPDATE_ACCOUNT_QUOTA)
         .with_ext("account", "flooding")
         .with_ext("attributes", &format!("+send.rate={}", options.quota));
-    Credentials::new("neighbour", "bench-secret").sign(&mut limit);
-    call_once(server.addr, &limit)?;
+    Credentials::new("neighbour", "bench-secret").sign(&mut set_quota);
+    call_once(server.addr, &set_quota)?;
     let load = measured_send_options(
         options,
         server.addr,
@@ -148,24 +154,31 @@ fn measure_neighbour(
     })
 }
 
-/// Thousands of unsigned sends per second at a new broker, to a topic with these attributes.
-fn full_speed(options: &QuotasOptions, program: &Path, attributes: &str) -> anyhow::Result<f64> {
-    let server = start(options, program, &[])?;
+/// Starts a broker without access control, and returns its maximum send rate, in thousands per second, to a topic with
+/// these attributes.
+fn measure_max_send_rate(
+    options: &QuotasOptions,
+    program: &Path,
+    attributes: &str,
+) -> anyhow::Result<f64> {
+    let server = start_broker(options, program, &[])?;
     create_topic(server.addr, "Bench", 8, attributes)?;
     let report = send::run(&measured_send_options(options, server.addr, "")?)?;
     Ok(report.without_failures()?.rate() / 1000.0)
 }
 
-/// Calls `measure(false)` and `measure(true)` in alternating order, and prints both results and their ratio.
+/// Calls `measure(false)`, the baseline, and `measure(true)`, the variant, in alternating order. Prints a table row
+/// with both results and their ratio.
 fn compare(
     options: &QuotasOptions,
-    what: &str,
+    label: &str,
     measure: impl Fn(bool) -> anyhow::Result<f64>,
 ) -> anyhow::Result<()> {
     let rounds = measure_alternately(options.rounds, |side| measure(side == 1))?;
-    let cell = |of: fn(&[f64; 2]) -> f64| median_and_range(rounds.iter().map(of).collect(), 1);
+    let cell =
+        |select: fn(&[f64; 2]) -> f64| median_and_range(rounds.iter().map(select).collect(), 1);
     print_line(format_args!(
-        "| {what} | {} → {}: {} % |",
+        "| {label} | {} → {}: {} % |",
         cell(|pair| pair[0]),
         cell(|pair| pair[1]),
         cell(|pair| pair[1] / pair[0] * 100.0)
@@ -198,14 +211,24 @@ pub fn run(options: &QuotasOptions) -> anyhow::Result<()> {
             } else {
                 ""
             };
-            full_speed(options, &options.broker, attributes)
+            measure_max_send_rate(options, &options.broker, attributes)
         },
     )?;
-    if let Some(before) = &options.before {
+    if let Some(earlier_broker) = &options.before {
         compare(
             options,
             "sends without a quota, the earlier broker → this one, k/s",
-            |is_new| full_speed(options, if is_new { &options.broker } else { before }, ""),
+            |is_new| {
+                measure_max_send_rate(
+                    options,
+                    if is_new {
+                        &options.broker
+                    } else {
+                        earlier_broker
+                    },
+                    "",
+                )
+            },
         )?;
     }
     Ok(())

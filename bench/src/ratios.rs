@@ -10,7 +10,7 @@ use crate::suite::median_and_range;
 /// A table row: the workload's label, the baseline's label, and `[workload, baseline]` results for each round.
 pub(crate) type Comparison = (&'static str, &'static str, Vec<[f64; 2]>);
 
-/// How many short rounds a pair of servers gets before it is replaced by a new one.
+/// The number of rounds after which the two servers under comparison are replaced by freshly started ones.
 pub(crate) const ROUNDS_PER_START: u32 = 10;
 
 /// Returns `[measure(0), measure(1)]` for each round. The side that runs first alternates between rounds.
@@ -21,7 +21,7 @@ pub(crate) fn measure_alternately<T>(
     let round = |round: u32| {
         let first = round as usize % 2;
         let mut pair = [measure(first)?, measure(1 - first)?];
-        // Restore the order by side.
+        // If side 1 ran first, swap the results, so that index 0 is always side 0.
         pair.rotate_left(first);
         Ok(pair)
     };
@@ -41,15 +41,15 @@ pub(crate) fn print_comparison_header() -> anyhow::Result<()> {
     ))
 }
 
-pub(crate) fn print_comparison((name, other, pairs): Comparison) -> anyhow::Result<()> {
+pub(crate) fn print_comparison((name, baseline_name, pairs): Comparison) -> anyhow::Result<()> {
     let summarize = |metric: fn(&[f64; 2]) -> f64, digits| {
         median_and_range(pairs.iter().map(metric).collect(), digits)
     };
     let value = summarize(|[value, _]| *value, 0);
-    let others = summarize(|[_, other]| *other, 0);
+    let baseline_value = summarize(|[_, other]| *other, 0);
     let ratio = summarize(|[value, other]| value / other, 2);
     print_line(format_args!(
-        "| {name} | {value} | {other} | {others} | {ratio} |"
+        "| {name} | {value} | {baseline_name} | {baseline_value} | {ratio} |"
     ))
 }
 
@@ -57,9 +57,12 @@ pub(crate) fn print_comparison((name, other, pairs): Comparison) -> anyhow::Resu
 fn median_with_confidence(mut numbers: Vec<f64>) -> String {
     numbers.sort_by(f64::total_cmp);
     let count = numbers.len();
-    // How many numbers lie below the true median is binomial, with a standard deviation of half the root of their count.
-    let outside = (count as f64 / 2.0 - 1.96 * (count as f64).sqrt() / 2.0).max(0.0) as usize;
-    let [low, middle, high] = [outside, count / 2, count - 1 - outside].map(|at| numbers[at]);
+    // The number of samples below the true median is binomial, with mean n/2 and standard deviation sqrt(n)/2. The
+    // interval extends 1.96 standard deviations to each side of the middle rank.
+    let excluded_per_side =
+        (count as f64 / 2.0 - 1.96 * (count as f64).sqrt() / 2.0).max(0.0) as usize;
+    let [low, middle, high] =
+        [excluded_per_side, count / 2, count - 1 - excluded_per_side].map(|at| numbers[at]);
     format!("{middle:.3} ({low:.3}–{high:.3})")
 }
 
@@ -82,7 +85,8 @@ pub(crate) fn print_median_ratios<const N: usize>(
     Ok(())
 }
 
-/// Calls `measure(system, round)` for each system in each round, and returns the results by system. Round 0 only warms up.
+/// Calls `measure(system, round)` for each system in each round, and returns the results by system. Round 0 is a
+/// warm-up, whose results are dropped. Before each measurement, waits until the server processes `pids` are idle.
 pub(crate) fn systems_in_turn<T>(
     systems: usize,
     rounds: u32,
@@ -106,16 +110,16 @@ pub(crate) fn systems_in_turn<T>(
 /// would slow the next system.
 pub(crate) fn wait_until_idle(pids: &[u32]) -> anyhow::Result<()> {
     let period = Duration::from_millis(200);
-    let used = || {
+    let total_cpu_seconds = || {
         pids.iter()
             .copied()
             .map(cpu_seconds)
             .sum::<anyhow::Result<f64>>()
     };
     for _ in 0..50 {
-        let before = used()?;
+        let before = total_cpu_seconds()?;
         std::thread::sleep(period);
-        if used()? - before < period.as_secs_f64() / 5.0 {
+        if total_cpu_seconds()? - before < period.as_secs_f64() / 5.0 {
             break;
         }
     }

@@ -1,6 +1,8 @@
 //! Benchmarks POP consumption, in which a received message stays invisible to the group until it is acknowledged or its
 //! invisible time expires. Measures throughput, the lateness of redeliveries, commit log growth, and memory and restart
 //! time with very many unacknowledged messages.
+//!
+//! An external RocketMQ-compatible broker and NATS JetStream can be measured alongside for comparison.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -39,7 +41,7 @@ struct PopConsumer {
     /// Whether one request acknowledges all messages of a receive.
     in_batches: bool,
     /// The encoded acknowledgements to send with the next request, and the number of unanswered acknowledgements.
-    acks: (Vec<u8>, usize),
+    output_and_unanswered_acks: (Vec<u8>, usize),
 }
 
 impl PopConsumer {
@@ -52,13 +54,13 @@ impl PopConsumer {
             answer.code,
             answer.remark()
         );
-        self.acks.1 -= usize::from(answer.opaque == 1);
+        self.output_and_unanswered_acks.1 -= usize::from(answer.opaque == 1);
         Ok((answer.opaque == 0).then_some(answer))
     }
 
     /// Queues the acknowledgements for all messages of a POP answer: one batch request, or one request for each
     /// message.
-    fn acknowledge(&mut self, header: &PopMessageResponse<'_>) -> anyhow::Result<()> {
+    fn enqueue_acks(&mut self, header: &PopMessageResponse<'_>) -> anyhow::Result<()> {
         let PopMessageResponse {
             pop_time,
             invisible_time,
@@ -122,8 +124,10 @@ impl PopConsumer {
         );
         for mut request in requests {
             request.opaque = 1;
-            self.acks.0.extend_from_slice(&request.to_frame());
-            self.acks.1 += 1;
+            self.output_and_unanswered_acks
+                .0
+                .extend_from_slice(&request.to_frame());
+            self.output_and_unanswered_acks.1 += 1;
         }
         Ok(())
     }
@@ -151,8 +155,11 @@ impl GroupMember for PopConsumer {
         };
         let mut request = Command::request_with(request::POP_MESSAGE, &header);
         request.opaque = 0;
-        self.acks.0.extend_from_slice(&request.to_frame());
-        self.client.send(&std::mem::take(&mut self.acks.0))?;
+        self.output_and_unanswered_acks
+            .0
+            .extend_from_slice(&request.to_frame());
+        self.client
+            .send(&std::mem::take(&mut self.output_and_unanswered_acks.0))?;
         let answer = loop {
             if let Some(answer) = self.read()? {
                 break answer;
@@ -160,14 +167,15 @@ impl GroupMember for PopConsumer {
         };
         let count = crate::frames::count_records(&answer.body);
         if acknowledges && count > 0 {
-            self.acknowledge(&answer.header()?)?;
+            self.enqueue_acks(&answer.header()?)?;
         }
         Ok(count)
     }
 
     fn finish(&mut self) -> anyhow::Result<()> {
-        self.client.send(&std::mem::take(&mut self.acks.0))?;
-        while self.acks.1 > 0 {
+        self.client
+            .send(&std::mem::take(&mut self.output_and_unanswered_acks.0))?;
+        while self.output_and_unanswered_acks.1 > 0 {
             self.read()?;
         }
         Ok(())
@@ -175,9 +183,9 @@ impl GroupMember for PopConsumer {
 }
 
 #[derive(Clone, Copy, PartialEq)]
-enum AckMode {
-    Batches,
-    Singles,
+enum ConsumerKind {
+    BatchAcks,
+    SingleAcks,
     JetStream,
 }
 
@@ -186,13 +194,13 @@ struct System {
     name: String,
     addr: SocketAddr,
     pid: u32,
-    kind: AckMode,
+    kind: ConsumerKind,
 }
 
 impl System {
     fn fill(&self, topic: &str, count: u64, arguments: &str) -> anyhow::Result<u64> {
         match self.kind {
-            AckMode::JetStream => Nats::fill(self.addr, topic, count).map(|()| count),
+            ConsumerKind::JetStream => Nats::fill(self.addr, topic, count).map(|()| count),
             _ => send::fill(
                 &parse_send_options(self.addr, &format!("--topic {topic} {arguments}"))?,
                 count,
@@ -205,8 +213,10 @@ impl System {
         (group, topic): (&str, &str),
         invisible: Duration,
     ) -> anyhow::Result<Box<dyn GroupMember>> {
-        if self.kind == AckMode::JetStream {
-            return Ok(Box::new(Nats::member(self.addr, topic, group, invisible)?));
+        if self.kind == ConsumerKind::JetStream {
+            return Ok(Box::new(Nats::acking_consumer(
+                self.addr, topic, group, invisible,
+            )?));
         }
         let (client, group_and_topic) = (
             BlockingClient::connect(self.addr)?,
@@ -216,8 +226,8 @@ impl System {
             client,
             group_and_topic,
             invisible,
-            in_batches: self.kind == AckMode::Batches,
-            acks: Default::default(),
+            in_batches: self.kind == ConsumerKind::BatchAcks,
+            output_and_unanswered_acks: Default::default(),
         }))
     }
 
@@ -232,14 +242,15 @@ impl System {
         let members: Vec<_> = (0..MEMBERS)
             .map(|_| self.member(group_and_topic, AN_HOUR))
             .collect::<anyhow::Result<_>>()?;
-        let (got, cpu, started) = (&AtomicU64::new(0), cpu_seconds(self.pid)?, Instant::now());
+        let (received, cpu_before, started) =
+            (&AtomicU64::new(0), cpu_seconds(self.pid)?, Instant::now());
         let work = |mut member: Box<dyn GroupMember>| {
-            while got.load(Ordering::Relaxed) < count {
+            while received.load(Ordering::Relaxed) < count {
                 ensure!(
                     started.elapsed() < Duration::from_secs(300),
-                    "only {got:?} of {count} messages have come"
+                    "only {received:?} of {count} messages have come"
                 );
-                got.fetch_add(
+                received.fetch_add(
                     member.receive(32, Duration::ZERO, acknowledges)?,
                     Ordering::Relaxed,
                 );
@@ -258,13 +269,13 @@ impl System {
         })?;
         Ok((
             count as f64 / started.elapsed().as_secs_f64() / 1e3,
-            (cpu_seconds(self.pid)? - cpu) * 1e6 / count as f64,
+            (cpu_seconds(self.pid)? - cpu_before) * 1e6 / count as f64,
         ))
     }
 
     /// Returns the median and 99th percentile of the lateness of redeliveries, in ms. A redelivery is due one invisible
     /// time after the first receive was requested.
-    fn lateness(&self, topic: &str) -> anyhow::Result<(f64, f64)> {
+    fn redelivery_lateness(&self, topic: &str) -> anyhow::Result<(f64, f64)> {
         self.fill(topic, REDELIVERY.0, "--connections 1 --in-flight 1")?;
         let (mut member, mut due_times, mut lateness_ms) = (
             self.member(("Late", topic), REDELIVERY.2)?,
@@ -312,7 +323,7 @@ fn log_end(addr: SocketAddr) -> anyhow::Result<f64> {
         .parse()?)
 }
 
-fn minimq_system(server: &Server, name: &str, kind: AckMode) -> System {
+fn minimq_system(server: &Server, name: &str, kind: ConsumerKind) -> System {
     System {
         name: name.to_owned(),
         addr: server.addr,
@@ -327,26 +338,27 @@ pub(crate) fn receive_rate(
     group_and_topic: (&str, &str),
     count: u64,
 ) -> anyhow::Result<f64> {
-    Ok(minimq_system(server, "", AckMode::Batches)
+    Ok(minimq_system(server, "", ConsumerKind::BatchAcks)
         .drain(group_and_topic, count, true)?
         .0)
 }
 
 /// Prints the broker's memory, and its startup time after a kill, with and without very many unacknowledged messages.
 fn measure_many_in_flight(options: &ReceiveOptions, mut server: Server) -> anyhow::Result<()> {
-    let mib = |server: &Server| anyhow::Ok(Memory::of(server.pid())?.rss_anon as f64 / 1024.0);
-    let count = minimq_system(&server, "", AckMode::Batches).fill(
+    let memory_mib =
+        |server: &Server| anyhow::Ok(Memory::of(server.pid())?.rss_anon as f64 / 1024.0);
+    let count = minimq_system(&server, "", ConsumerKind::BatchAcks).fill(
         "Many",
         options.in_flight,
         "--size 128",
     )?;
     server = server.kill_and_restart()?;
-    let (without, ready) = (mib(&server)?, server.startup_time);
-    minimq_system(&server, "", AckMode::Batches).drain(("Many", "Many"), count, false)?;
-    let with = mib(&server)?;
+    let (mib_before, startup_before) = (memory_mib(&server)?, server.startup_time);
+    minimq_system(&server, "", ConsumerKind::BatchAcks).drain(("Many", "Many"), count, false)?;
+    let mib_in_flight = memory_mib(&server)?;
     server = server.kill_and_restart()?;
     print_line(format_args!(
-        "{count} messages in flight: {with:.0} MiB (RssAnon), {without:.0} MiB before. Ready after a kill in {:.2?}, before in {ready:.2?}",
+        "{count} messages in flight: {mib_in_flight:.0} MiB (RssAnon), {mib_before:.0} MiB before. Ready after a kill in {:.2?}, before in {startup_before:.2?}",
         server.startup_time
     ))
 }
@@ -362,16 +374,16 @@ pub fn run(options: &ReceiveOptions) -> anyhow::Result<()> {
     };
     let server = start()?;
     let mut systems = vec![
-        minimq_system(&server, "mini-MQ", AckMode::Batches),
+        minimq_system(&server, "mini-MQ", ConsumerKind::BatchAcks),
         minimq_system(
             &server,
             "mini-MQ, a request for each acknowledgement",
-            AckMode::Singles,
+            ConsumerKind::SingleAcks,
         ),
     ];
     for (other, kind) in [
-        (&options.also, AckMode::Batches),
-        (&options.nats, AckMode::JetStream),
+        (&options.also, ConsumerKind::BatchAcks),
+        (&options.nats, ConsumerKind::JetStream),
     ] {
         systems.extend(other.iter().map(|external| System {
             name: external.name.clone(),
@@ -405,9 +417,9 @@ pub fn run(options: &ReceiveOptions) -> anyhow::Result<()> {
                 log_growth[index]
             ))?;
         }
-        let (median, high) = system.lateness(&format!("Late{index}"))?;
+        let (median, p99) = system.redelivery_lateness(&format!("Late{index}"))?;
         print_line(format_args!(
-            "{name}: a redelivery is late by {median:.1} ms (p50), {high:.1} ms (p99)"
+            "{name}: a redelivery is late by {median:.1} ms (p50), {p99:.1} ms (p99)"
         ))?;
     }
     drop(server);

@@ -49,7 +49,7 @@ impl<'a> BrokerSet<'a> {
         }
     }
 
-    fn member(&self, name: &str, member_settings: &[&str]) -> anyhow::Result<Server> {
+    fn start_member(&self, name: &str, member_settings: &[&str]) -> anyhow::Result<Server> {
         let folder = TempFolder(self.folder.join(name));
         Server::broker(
             self.program,
@@ -58,13 +58,13 @@ impl<'a> BrokerSet<'a> {
         )
     }
 
-    pub(crate) fn master(&self, role: &str) -> anyhow::Result<Server> {
+    pub(crate) fn start_master(&self, role: &str) -> anyhow::Result<Server> {
         let port = format!("listenPort={}", self.port);
-        self.member("master", &[&port, &format!("brokerRole={role}")])
+        self.start_member("master", &[&port, &format!("brokerRole={role}")])
     }
 
     /// Starts `count` slaves, and waits until they have caught up.
-    pub(crate) fn slaves_in_sync(
+    pub(crate) fn start_slaves_and_sync(
         &self,
         master: &Server,
         count: usize,
@@ -72,7 +72,7 @@ impl<'a> BrokerSet<'a> {
         let address = format!("haMasterAddress=127.0.0.1:{}", self.port + 1);
         let slave = |id| {
             let settings = ["brokerRole=SLAVE", &format!("brokerId={id}"), &address];
-            self.member(&format!("slave-{id}"), &settings)
+            self.start_member(&format!("slave-{id}"), &settings)
         };
         let slaves = (1..=count).map(slave).collect::<anyhow::Result<_>>()?;
         wait_for_slaves(master.addr, count)?;
@@ -133,19 +133,21 @@ fn send_to(options: &ReplicationOptions, addr: SocketAddr, pid: u32) -> anyhow::
     send::run(&send_options(options, addr, &format!(" --pid {pid}"))?)?.without_failures()
 }
 
-/// Returns the bytes a second at which a new slave catches up, and at which the master's log files are copied.
-fn catch_up(options: &ReplicationOptions) -> anyhow::Result<(f64, f64)> {
+/// Returns two rates in bytes a second: that of a new slave catching up, and that of a plain copy of the master's log
+/// files.
+fn measure_catch_up(options: &ReplicationOptions) -> anyhow::Result<(f64, f64)> {
     let set = BrokerSet::of(options);
-    let master = set.master("ASYNC_MASTER")?;
+    let master = set.start_master("ASYNC_MASTER")?;
     send::fill(
         &send_options(options, master.addr, " --batch 32")?,
         options.messages,
     )?;
     let started = Instant::now();
-    let slaves = set.slaves_in_sync(&master, 1)?;
+    let slaves = set.start_slaves_and_sync(&master, 1)?;
     let (catch_up_time, end) = (started.elapsed(), log_end(master.addr)?);
-    // Flush the slave's writes before timing the plain copy. Its files are kept, so that the copy needs fresh page
-    // cache too: on a virtual machine, memory that was just freed is several times faster.
+    // Flush the slave's writes before timing the plain copy. Do not delete its files yet: the copy would reuse their
+    // page cache, and on a virtual machine recently freed memory is several times faster than the fresh memory that the
+    // slave had to use.
     rustix::fs::syncfs(File::open(slaves[0].folder())?)?;
     let to = TempFolder(options.folder.join("copy"));
     to.create()?;
@@ -187,24 +189,25 @@ fn copy_files(from: &Path, to: &Path, mut left: u64) -> anyhow::Result<()> {
 /// Runs everything, and prints a table.
 pub fn run(options: &ReplicationOptions) -> anyhow::Result<()> {
     let names = SETUPS.map(|(name, ..)| name).into_iter();
-    let names = names.chain(options.also.iter().map(|also| &*also.name));
+    // `--also` names running servers that are measured for comparison.
+    let names = names.chain(options.also.iter().map(|external| &*external.name));
     let mut rows: Vec<(&str, Vec<Report>)> = names.map(|name| (name, Vec::new())).collect();
     let mut catch_up_rates = Vec::new();
     for _ in 0..options.rounds {
         let mut reports = Vec::new();
         for (_, role, slaves) in SETUPS {
             let set = BrokerSet::of(options);
-            let master = set.master(role)?;
-            let _slaves = set.slaves_in_sync(&master, slaves)?;
+            let master = set.start_master(role)?;
+            let _slaves = set.start_slaves_and_sync(&master, slaves)?;
             reports.push(send_to(options, master.addr, master.pid())?);
         }
-        for also in &options.also {
-            reports.push(send_to(options, also.addr, also.pid)?);
+        for external in &options.also {
+            reports.push(send_to(options, external.addr, external.pid)?);
         }
         for ((_, row), report) in rows.iter_mut().zip(reports) {
             row.push(report);
         }
-        catch_up_rates.push(catch_up(options)?);
+        catch_up_rates.push(measure_catch_up(options)?);
     }
     print_line(format_args!(
         "| send 1 KiB, 8×32 | % of the first | 1000 messages/s | CPU s a million | p50 µs | p99 µs | p99.9 µs |"

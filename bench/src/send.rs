@@ -38,10 +38,10 @@ pub struct Senders {
     /// Index of the next request's template. Queues and topics are used round-robin.
     next_template: usize,
     /// Messages per request.
-    batch: u64,
+    batch_size: u64,
     random_bodies: Option<RandomBodies>,
-    /// With `--distinct`: the numbers for the next bodies.
-    numbers: Option<RangeFrom<u64>>,
+    /// With `--distinct`: the counter whose next value is written into each body to make it unique.
+    body_counter: Option<RangeFrom<u64>>,
 }
 
 impl Senders {
@@ -58,6 +58,7 @@ impl Senders {
             queues: common.queues,
             size: common.size,
         };
+        // In RocketMQ's properties, U+0002 separates pairs, and U+0001 separates a name from its value.
         let timer_property = match (common.delay_ms, common.deliver_ms) {
             (Some(ms), _) => format!("\u{2}TIMER_DELAY_MS\u{1}{ms}"),
             (_, Some(ms)) => format!("\u{2}TIMER_DELIVER_MS\u{1}{ms}"),
@@ -112,8 +113,8 @@ impl Senders {
             templates,
             next_template: 0,
             random_bodies: options.random.then(|| RandomBodies::new(common.size)),
-            batch: u64::from(options.batch),
-            numbers: options.distinct.then_some(first_number..),
+            batch_size: u64::from(options.batch),
+            body_counter: options.distinct.then_some(first_number..),
         })
     }
 
@@ -153,11 +154,11 @@ impl Senders {
         let Some(slot) = sender.free_slots.pop() else {
             return false;
         };
-        if let Some(began) = sender.scheduled_times.get_mut(slot as usize) {
-            *began = scheduled_at;
+        if let Some(scheduled_time) = sender.scheduled_times.get_mut(slot as usize) {
+            *scheduled_time = scheduled_at;
         }
         // The slot number goes into the opaque (request id), by which `take_answers` finds the slot again.
-        match stamp.or_else(|| self.numbers.as_mut()?.next()) {
+        match stamp.or_else(|| self.body_counter.as_mut()?.next()) {
             Some(stamp) => template.put_stamped(slot, stamp, &mut sender.peer.output),
             None => template.put(slot, &mut sender.peer.output),
         }
@@ -186,14 +187,14 @@ impl Senders {
         };
         let now = Instant::now();
         let mut answered = 0;
-        let batch = self.batch;
+        let batch = self.batch_size;
         let open = peer.read_frames(|frame, _| {
             let answer = parse_summary(frame)?;
             let slot = answer.opaque.wrapping_sub(FIRST_OPAQUE as u32);
-            let Some(began) = scheduled_times.get(slot as usize) else {
+            let Some(scheduled_time) = scheduled_times.get(slot as usize) else {
                 bail!("an answer to no request: opaque {}", answer.opaque);
             };
-            meter.record_latency(now.saturating_duration_since(*began));
+            meter.record_latency(now.saturating_duration_since(*scheduled_time));
             free_slots.push(slot);
             match answer.code {
                 response::SUCCESS => answered += batch,
@@ -226,7 +227,7 @@ impl Senders {
 pub fn run(options: &SendOptions) -> anyhow::Result<Report> {
     let mut senders = Senders::connect(options)?;
     match options.rate {
-        Some(rate) => at_rate(&mut senders, options, rate),
+        Some(rate) => run_at_fixed_rate(&mut senders, options, rate),
         None => {
             let mut meter = Meter::new(options.common.pid)?;
             let mut phases = Phases::new(&options.common);
@@ -242,7 +243,7 @@ pub fn run(options: &SendOptions) -> anyhow::Result<Report> {
 #[derive(Debug)]
 pub struct Phases {
     warmup_end: Instant,
-    seconds: Duration,
+    measured_duration: Duration,
     /// The end of the measured part. `None` during the warm-up.
     end: Option<Instant>,
 }
@@ -250,13 +251,13 @@ pub struct Phases {
 impl Phases {
     /// Starts the warm-up now.
     pub fn new(common: &CommonOptions) -> Self {
-        Self::of(common.warmup, common.seconds)
+        Self::with_durations(common.warmup, common.seconds)
     }
 
-    pub(crate) fn of(warmup: Duration, seconds: Duration) -> Self {
+    pub(crate) fn with_durations(warmup: Duration, measured_duration: Duration) -> Self {
         Self {
             warmup_end: Instant::now() + warmup,
-            seconds,
+            measured_duration,
             end: None,
         }
     }
@@ -269,7 +270,7 @@ impl Phases {
             None => {
                 if now >= self.warmup_end {
                     meter.restart()?;
-                    self.end = Some(now + self.seconds);
+                    self.end = Some(now + self.measured_duration);
                 }
                 Ok(true)
             }
@@ -301,9 +302,9 @@ fn closed_loop(
 ) -> anyhow::Result<()> {
     let mut poller = Poller::new()?;
     senders.register(&poller, 0)?;
-    for number in 0..senders.len() {
-        senders.fill_slots(number);
-        senders.flush(number)?;
+    for connection in 0..senders.len() {
+        senders.fill_slots(connection);
+        senders.flush(connection)?;
     }
     let mut ready = Vec::new();
     let mut last_answer = Instant::now();
@@ -317,12 +318,12 @@ fn closed_loop(
         }
         ready.clear();
         ready.extend(poller.wait(Duration::from_millis(100))?);
-        for number in &ready {
-            if senders.take_answers(*number, meter)? > 0 {
+        for connection in &ready {
+            if senders.take_answers(*connection, meter)? > 0 {
                 last_answer = now;
             }
-            senders.fill_slots(*number);
-            senders.flush(*number)?;
+            senders.fill_slots(*connection);
+            senders.flush(*connection)?;
         }
     }
 }
@@ -332,7 +333,7 @@ fn closed_loop(
 pub struct Schedule {
     started: Instant,
     interval: Duration,
-    next: u32,
+    next_index: u32,
     /// Requests that should have been sent but for which no connection had room.
     late: VecDeque<Instant>,
 }
@@ -343,13 +344,13 @@ impl Schedule {
         Self {
             started: Instant::now(),
             interval: Duration::from_secs(1) / rate,
-            next: 0,
+            next_index: 0,
             late: VecDeque::new(),
         }
     }
 
     fn next_time(&self) -> Instant {
-        self.started + self.interval * self.next
+        self.started + self.interval * self.next_index
     }
 
     /// Takes the next request that is due, and returns its scheduled time.
@@ -359,7 +360,7 @@ impl Schedule {
         }
         let time = self.next_time();
         (time <= now).then(|| {
-            self.next += 1;
+            self.next_index += 1;
             time
         })
     }
@@ -393,7 +394,11 @@ impl Schedule {
 /// How long before a request's scheduled time the generator stops sleeping and busy-waits.
 const SPIN_TIME: Duration = Duration::from_micros(60);
 
-fn at_rate(senders: &mut Senders, options: &SendOptions, rate: u32) -> anyhow::Result<Report> {
+fn run_at_fixed_rate(
+    senders: &mut Senders,
+    options: &SendOptions,
+    rate: u32,
+) -> anyhow::Result<Report> {
     let mut meter = Meter::new(options.common.pid)?;
     let mut poller = Poller::new()?;
     senders.register(&poller, 0)?;
@@ -422,9 +427,9 @@ fn at_rate(senders: &mut Senders, options: &SendOptions, rate: u32) -> anyhow::R
                     .min(Duration::from_millis(100)),
             )?,
         );
-        for number in &ready {
-            senders.take_answers(*number, &mut meter)?;
-            senders.flush(*number)?;
+        for ready_connection in &ready {
+            senders.take_answers(*ready_connection, &mut meter)?;
+            senders.flush(*ready_connection)?;
         }
     }
 }

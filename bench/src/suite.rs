@@ -23,18 +23,18 @@ use crate::{cold, e2e, pull, send};
 /// A workload: its label in the table, and its `minimq-bench` subcommand with arguments.
 struct Row {
     name: &'static str,
-    load: &'static str,
+    command_line: &'static str,
     /// Whether the broker flushes synchronously, and the reference server calls fdatasync.
-    sync: bool,
+    sync_flush: bool,
     /// Whether the workload also runs against the reference server.
     runs_on_reference: bool,
 }
 
-const fn row(name: &'static str, load: &'static str) -> Row {
+const fn row(name: &'static str, command_line: &'static str) -> Row {
     Row {
         name,
-        load,
-        sync: false,
+        command_line,
+        sync_flush: false,
         runs_on_reference: true,
     }
 }
@@ -61,7 +61,7 @@ const ROWS: [Row; 13] = [
     ),
     row("pull drain 1 KiB", "pull --connections 8 --queues 8"),
     Row {
-        sync: true,
+        sync_flush: true,
         ..row(
             "synchronous flush 1 KiB, 64×8",
             "send --connections 64 --in-flight 8",
@@ -258,7 +258,7 @@ impl Server {
     }
 }
 
-/// Runs a row's load; `store`: where the server's files are, if that is known.
+/// Runs a row's workload against a server. `store` is the server's data folder, if known.
 fn run_row(
     row: &Row,
     options: &SuiteOptions,
@@ -267,27 +267,29 @@ fn run_row(
 ) -> anyhow::Result<Report> {
     let seconds = options.seconds.as_secs_f64();
     let warmup = options.warmup.as_secs_f64();
-    let drains = row.load.starts_with("pull");
+    let is_pull = row.command_line.starts_with("pull");
     let line = format!(
         "minimq-bench {} --addr {addr} --pid {pid} --warmup {warmup} --seconds {}",
-        row.load,
+        row.command_line,
         // A pull run ends when the queues are drained, so its duration is only a timeout.
-        if drains { 60.0 } else { seconds }
+        if is_pull { 60.0 } else { seconds }
     );
     // The reference server answers every pull with messages, so it needs no prefill and runs for a fixed time.
-    let line = match (drains, options.is_reference_server(addr)) {
+    let line = match (is_pull, options.is_reference_server(addr)) {
         (true, true) => line.replace("--seconds 60", &format!("--prefill 0 --seconds {seconds}")),
         _ => line,
     };
     Ok(run_command_line(&line, store)?.0)
 }
 
-/// Runs a `minimq-bench` command line in this process, and fails if a request fails. The number is how many old
-/// messages the subcommand `cold` has read beside its sends, and 0 for the others. `cold` evicts the files in `store`
-/// from the page cache.
+/// Runs a `minimq-bench` command line in this process, and fails if a request fails. Returns the report and the number
+/// of old messages read.
+///
+/// That number, and `store`, matter only for the subcommand `cold`: it evicts the files in `store` from the page cache,
+/// and reads old messages while it sends.
 pub(crate) fn run_command_line(line: &str, store: Option<&Path>) -> anyhow::Result<(Report, u64)> {
     let parsed = Options::try_parse_from(line.split(' ')).with_context(|| line.to_owned())?;
-    let (report, read) = match parsed.mode {
+    let (report, old_messages_read) = match parsed.mode {
         Mode::Send(load) => send::run(&load).map(|report| (report, 0)),
         Mode::Pull(load) => pull::run(&load).map(|report| (report, 0)),
         Mode::E2e(load) => e2e::run(&load).map(|report| (report, 0)),
@@ -299,7 +301,7 @@ pub(crate) fn run_command_line(line: &str, store: Option<&Path>) -> anyhow::Resu
     }
     .with_context(|| line.to_owned())?;
     let report = report.without_failures().with_context(|| line.to_owned())?;
-    Ok((report, read))
+    Ok((report, old_messages_read))
 }
 
 /// Formats samples as "median (min–max)", with `digits` decimal places.
@@ -349,7 +351,7 @@ pub fn run(options: &SuiteOptions) -> anyhow::Result<()> {
         };
         for _ in 0..options.rounds {
             if row.runs_on_reference {
-                let server = Server::append_echo(&options.folder, row.sync)?;
+                let server = Server::append_echo(&options.folder, row.sync_flush)?;
                 let options = SuiteOptions {
                     // Tells `run_row` that this address is the reference server.
                     yardstick: Some(server.addr),
@@ -358,7 +360,7 @@ pub fn run(options: &SuiteOptions) -> anyhow::Result<()> {
                 let report = run_row(&row, &options, (server.addr, server.pid()), None)?;
                 add("append-echo", report);
             }
-            let server = Server::broker_under_test(options, row.sync)?;
+            let server = Server::broker_under_test(options, row.sync_flush)?;
             add(
                 "mini-MQ",
                 run_row(
@@ -370,7 +372,11 @@ pub fn run(options: &SuiteOptions) -> anyhow::Result<()> {
             );
             drop(server);
             // An external broker (`--also`) runs only the rows that match its flush mode.
-            if let Some(also) = options.also.as_ref().filter(|also| also.sync == row.sync) {
+            if let Some(also) = options
+                .also
+                .as_ref()
+                .filter(|also| also.sync == row.sync_flush)
+            {
                 add(
                     &also.name,
                     run_row(&row, options, (also.addr, also.pid), None)?,
@@ -437,7 +443,7 @@ mod tests {
     #[test]
     fn every_command_of_the_table_can_be_parsed() {
         for row in ROWS {
-            let line = format!("minimq-bench {} --warmup 0.5 --seconds 2", row.load);
+            let line = format!("minimq-bench {} --warmup 0.5 --seconds 2", row.command_line);
             assert!(Options::try_parse_from(line.split(' ')).is_ok(), "{line}");
         }
     }

@@ -21,7 +21,7 @@ const ONE_HOUR_DELAY: &str = "--delay-ms 3600000";
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(600);
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
-fn parse_mode(addr: SocketAddr, line: &str) -> anyhow::Result<Mode> {
+fn parse_bench_command(addr: SocketAddr, line: &str) -> anyhow::Result<Mode> {
     let line = format!("minimq-bench {line} --addr {addr} --queues {QUEUES}");
     Ok(Options::try_parse_from(line.split_whitespace())
         .with_context(|| line.clone())?
@@ -29,7 +29,7 @@ fn parse_mode(addr: SocketAddr, line: &str) -> anyhow::Result<Mode> {
 }
 
 pub(crate) fn parse_send_options(addr: SocketAddr, line: &str) -> anyhow::Result<SendOptions> {
-    match parse_mode(addr, &format!("send {line}"))? {
+    match parse_bench_command(addr, &format!("send {line}"))? {
         Mode::Send(load) => Ok(load),
         _ => bail!("{line}: no send"),
     }
@@ -62,16 +62,20 @@ fn wait_until_stored(addr: SocketAddr, topic: &str, count: u64) -> anyhow::Resul
 }
 
 /// Measures the time from a timer's due time to its arrival at a waiting consumer.
-fn lateness(addr: SocketAddr, delay: Duration, seconds: Duration) -> anyhow::Result<Report> {
-    let (ms, warmup, seconds) = (
+fn measure_lateness(
+    addr: SocketAddr,
+    delay: Duration,
+    seconds: Duration,
+) -> anyhow::Result<Report> {
+    let (delay_ms, warmup, seconds) = (
         delay.as_millis(),
         (delay * 2).as_secs_f64(),
         seconds.as_secs_f64(),
     );
-    match parse_mode(
+    match parse_bench_command(
         addr,
         &format!(
-            "e2e --topic Late --rate 1000 --delay-ms {ms} --warmup {warmup} --seconds {seconds}"
+            "e2e --topic Late --rate 1000 --delay-ms {delay_ms} --warmup {warmup} --seconds {seconds}"
         ),
     )? {
         Mode::E2e(load) => e2e::run(&load)?.without_failures(),
@@ -79,14 +83,18 @@ fn lateness(addr: SocketAddr, delay: Duration, seconds: Duration) -> anyhow::Res
     }
 }
 
-/// Schedules `count` timers for the same instant. Returns their deliveries a second, and the report of another producer
-/// that sends during the burst. `timed_rate` is the expected rate of sending timers.
-fn burst(addr: SocketAddr, count: u64, timed_rate: f64) -> anyhow::Result<(f64, Report)> {
+/// Schedules `count` timers for the same instant. Returns (their delivery rate per second, the report of a producer
+/// that sends plain messages during the burst). `timer_send_rate` is how many timers can be sent per second.
+fn measure_burst(
+    addr: SocketAddr,
+    count: u64,
+    timer_send_rate: f64,
+) -> anyhow::Result<(f64, Report)> {
     // Leave time to send all timers before they are due: twice the expected time, plus 3 s.
-    let ahead = Duration::from_secs_f64(2.0 * count as f64 / timed_rate + 3.0);
+    let lead_time = Duration::from_secs_f64(2.0 * count as f64 / timer_send_rate + 3.0);
     let (due, due_ms) = (
-        Instant::now() + ahead,
-        (SystemTime::now() + ahead)
+        Instant::now() + lead_time,
+        (SystemTime::now() + lead_time)
             .duration_since(UNIX_EPOCH)?
             .as_millis(),
     );
@@ -115,32 +123,38 @@ fn burst(addr: SocketAddr, count: u64, timed_rate: f64) -> anyhow::Result<(f64, 
     })
 }
 
-/// Runs one round, and returns a value for each column of the table. `server` provides the broker for each measurement:
-/// its address, and its process if it was started for the purpose.
-fn measure(
+/// Runs one round. `server` provides the broker for each measurement: its address, and its process if it was started
+/// for the purpose.
+///
+/// Returns the columns of the table:
+/// - 0 to 2: the p50, p99 and maximum lateness in ms.
+/// - 3: plain sends, in thousands per second.
+/// - 4 and 5: the rates of timer sends and of burst deliveries, in percent of plain sends.
+/// - 6 and 7: the p99 latency in ms, and the failures, of sends during the burst.
+fn measure_round(
     options: &TimersOptions,
     mut server: impl FnMut() -> anyhow::Result<(SocketAddr, Option<Server>)>,
 ) -> anyhow::Result<[f64; 8]> {
     let seconds = options.seconds.as_secs_f64();
     let late = server().and_then(|(addr, _process)| {
-        lateness(addr, Duration::from_millis(1500), options.seconds * 3)
+        measure_lateness(addr, Duration::from_millis(1500), options.seconds * 3)
     })?;
     let mut rate = |extra_arguments: &str| {
         let (addr, _process) = server()?;
         let load = parse_send_options(addr, &format!("--seconds {seconds} {extra_arguments}"))?;
         anyhow::Ok(send::run(&load)?.without_failures()?.rate())
     };
-    let (plain, timed) = (rate("")?, rate(ONE_HOUR_DELAY)?);
-    let (delivered, concurrent_sends) =
-        server().and_then(|(addr, _process)| burst(addr, options.burst, timed))?;
+    let (plain_rate, timer_rate) = (rate("")?, rate(ONE_HOUR_DELAY)?);
+    let (burst_rate, concurrent_sends) =
+        server().and_then(|(addr, _process)| measure_burst(addr, options.burst, timer_rate))?;
     let ms = |report: &Report, percentile| report.latency_micros(percentile) / 1000.0;
     Ok([
         ms(&late, 50.0),
         ms(&late, 99.0),
         ms(&late, 100.0),
-        plain / 1000.0,
-        timed / plain * 100.0,
-        delivered / plain * 100.0,
+        plain_rate / 1000.0,
+        timer_rate / plain_rate * 100.0,
+        burst_rate / plain_rate * 100.0,
         ms(&concurrent_sends, 99.0),
         concurrent_sends.failures as f64,
     ])
@@ -155,7 +169,7 @@ fn measure_many_pending(options: &TimersOptions, mut server: Server) -> anyhow::
             "--topic Soon --delay-ms 1 --connections 1 --in-flight 1",
         )
     };
-    let idle = mib(&server)?;
+    let idle_mib = mib(&server)?;
     let count = send::fill(
         &parse_send_options(server.addr, &format!("--size 128 {ONE_HOUR_DELAY}"))?,
         options.waiting,
@@ -167,22 +181,23 @@ fn measure_many_pending(options: &TimersOptions, mut server: Server) -> anyhow::
         "Soon",
         send::fill(&probe_timer(server.addr)?, 1)?,
     )?;
-    let (filled, started) = (mib(&server)?, Instant::now());
+    let (filled_mib, started) = (mib(&server)?, Instant::now());
     server = server.kill_and_restart()?;
-    let (ready, before) = (started.elapsed(), count_stored(server.addr, "Soon")?);
+    let (time_to_ready, stored_before) = (started.elapsed(), count_stored(server.addr, "Soon")?);
     wait_until_stored(
         server.addr,
         "Soon",
-        before + send::fill(&probe_timer(server.addr)?, 1)?,
+        stored_before + send::fill(&probe_timer(server.addr)?, 1)?,
     )?;
-    let (first, again) = (started.elapsed(), mib(&server)?);
+    let (time_to_first_timer, restarted_mib) = (started.elapsed(), mib(&server)?);
     print_line(format_args!(
-        "\n{count} timers of 128 B wait: {filled:.0} MiB (RssAnon), {idle:.0} MiB before. After a kill: ready in {ready:.1?}, \
-         the next timer in {first:.1?}, {again:.0} MiB"
+        "\n{count} timers of 128 B wait: {filled_mib:.0} MiB (RssAnon), {idle_mib:.0} MiB before. After a kill: ready in {time_to_ready:.1?}, \
+         the next timer in {time_to_first_timer:.1?}, {restarted_mib:.0} MiB"
     ))
 }
 
-/// Runs everything, and prints a table.
+/// Runs all measurements against mini-MQ, and prints a table. If `options.also` names another running broker, it gets a
+/// row for comparison.
 pub fn run(options: &TimersOptions) -> anyhow::Result<()> {
     let start = || {
         Server::broker(
@@ -191,13 +206,13 @@ pub fn run(options: &TimersOptions) -> anyhow::Result<()> {
             &[],
         )
     };
-    let (mut minimq_rounds, mut other) = (Vec::new(), Vec::new());
+    let (mut minimq_rounds, mut comparison_rounds) = (Vec::new(), Vec::new());
     for _ in 0..options.rounds {
-        minimq_rounds.push(measure(options, || {
+        minimq_rounds.push(measure_round(options, || {
             start().map(|server| (server.addr, Some(server)))
         })?);
         if let Some(also) = &options.also {
-            other.push(measure(options, || Ok((also.addr, None)))?);
+            comparison_rounds.push(measure_round(options, || Ok((also.addr, None)))?);
         }
     }
     print_line(format_args!(
@@ -206,13 +221,16 @@ pub fn run(options: &TimersOptions) -> anyhow::Result<()> {
         options.burst
     ))?;
     let has_failed = minimq_rounds.iter().any(|[.., failures]| *failures > 0.0);
-    let also = options.also.as_ref().map(|also| (&*also.name, other));
+    let also = options
+        .also
+        .as_ref()
+        .map(|also| (&*also.name, comparison_rounds));
     for (name, rounds) in [("mini-MQ", minimq_rounds)].into_iter().chain(also) {
-        let cell = |at: usize| {
+        let cell = |column: usize| {
             median_and_range(
-                rounds.iter().map(|round| round[at]).collect(),
+                rounds.iter().map(|round| round[column]).collect(),
                 // One decimal place for the columns in milliseconds, none for the others.
-                usize::from(at < 3 || at == 6),
+                usize::from(column < 3 || column == 6),
             )
         };
         print_line(format_args!(

@@ -4,8 +4,9 @@
 //!
 //! Bodies are random, so compression saves nothing.
 //!
-//! `measure_alternately` calls its closure with `side` 0 for the workload and 1 for the baseline. A `Comparison` is a
-//! table row: the labels of both, and their results in each round.
+//! Each benchmark compares a workload with a baseline. `measure_alternately` runs its closure for both in each round,
+//! with `side` 0 for the workload and 1 for the baseline. A `Comparison` is a row of the printed table: the workload's
+//! label, the baseline's label, and both results of each round.
 
 mod prepare;
 mod relay;
@@ -33,7 +34,7 @@ const WARMUP_S: f64 = 0.5;
 const BODY_BYTES: f64 = 1024.0;
 
 impl ArchiveOptions {
-    fn plain_broker(&self, settings: &[&str]) -> anyhow::Result<Server> {
+    fn broker_without_archive(&self, settings: &[&str]) -> anyhow::Result<Server> {
         Server::broker(
             &self.broker,
             TempFolder(self.folder.join("plain")),
@@ -53,16 +54,16 @@ impl ArchiveOptions {
         Ok(broker)
     }
 
-    /// Runs `load`, a subcommand of `minimq-bench` with its arguments. Returns its report, and the MB/s of old messages
-    /// that were consumed concurrently. Only the subcommand `cold` has such a consumer beside its sends.
+    /// Runs `load`, a subcommand of `minimq-bench` with its arguments. Returns its report and a read throughput in
+    /// MB/s. The latter is meaningful only for the subcommand `cold`, which consumes old messages while it sends.
     fn run_load(&self, addr: SocketAddr, load: &str) -> anyhow::Result<(Report, f64)> {
         let seconds = self.seconds.as_secs_f64();
         let line =
             format!("minimq-bench {load} --addr {addr} --warmup {WARMUP_S} --seconds {seconds}");
-        let (report, read) = run_command_line(&line, None)?;
+        let (report, messages_read) = run_command_line(&line, None)?;
         Ok((
             report,
-            read as f64 * BODY_BYTES / 1e6 / (WARMUP_S + seconds),
+            messages_read as f64 * BODY_BYTES / 1e6 / (WARMUP_S + seconds),
         ))
     }
 
@@ -106,7 +107,7 @@ fn measure_sends(options: &ArchiveOptions) -> anyhow::Result<Vec<Comparison>> {
         let pairs = measure_alternately(options.rounds, |side| {
             let broker = match side {
                 0 => options.broker_with_folder_archive("archiving", settings)?,
-                _ => options.plain_broker(&[])?,
+                _ => options.broker_without_archive(&[])?,
             };
             fill(broker.addr, ARCHIVED_TOPIC, 1000)?;
             options.send_rate(broker.addr, topic)
@@ -119,7 +120,7 @@ fn measure_sends(options: &ArchiveOptions) -> anyhow::Result<Vec<Comparison>> {
 fn measure_folder_reads(options: &ArchiveOptions) -> anyhow::Result<Vec<Comparison>> {
     let brokers = [
         options.broker_with_folder_archive("archiving", &[SMALL_FILES])?,
-        options.plain_broker(&[])?,
+        options.broker_without_archive(&[])?,
     ];
     fill(brokers[1].addr, ARCHIVED_TOPIC, options.messages)?;
     fill_archive(brokers[0].addr, options.messages)?;
@@ -234,7 +235,7 @@ fn compare_with_tiered_store(
     options: &ArchiveOptions,
     rocketmq: SocketAddr,
 ) -> anyhow::Result<Vec<Comparison>> {
-    const OTHER: &str = "RocketMQ's tiered store";
+    const BASELINE_LABEL: &str = "RocketMQ's tiered store";
     fill(rocketmq, ARCHIVED_TOPIC, options.messages)?;
     let ours = options.broker_with_folder_archive("filled", &[SMALL_FILES])?;
     fill_archive(ours.addr, options.messages)?;
@@ -249,8 +250,8 @@ fn compare_with_tiered_store(
         options.send_rate([ours.addr, rocketmq][side], ARCHIVED_TOPIC)
     })?;
     Ok(vec![
-        ("drain from a folder, MB/s", OTHER, drains),
-        ("sends to an archived topic, k/s", OTHER, sends),
+        ("drain from a folder, MB/s", BASELINE_LABEL, drains),
+        ("sends to an archived topic, k/s", BASELINE_LABEL, sends),
     ])
 }
 

@@ -15,14 +15,15 @@ use crate::send;
 use crate::timers::parse_send_options;
 use crate::topic::create_topic;
 
-/// The topic with a long retention time. The `cold` benchmark reads a topic of this name by default.
+/// The topic with a long retention time. The name is the default of the `cold` benchmark, which reads old messages.
 pub(super) const ARCHIVED_TOPIC: &str = "BenchCold";
-/// Retention never deletes the last commit log file, so filler messages (sent to an unrelated topic) must start a new
-/// file. Small files need fewer of them.
+/// A broker setting for commit log files of 32 MiB. Retention never deletes the last file, so the log must be pushed
+/// into a new file with *filler*: messages sent to an unrelated topic. Small files need less of it.
 pub(super) const SMALL_FILES: &str = "mappedFileSizeCommitLog=33554432";
 const FILLER_MESSAGES: u64 = 40_000;
 const WAIT_TIMEOUT: Duration = Duration::from_secs(300);
 
+/// Creates the topic with 8 queues and a retention time of 720 hours.
 pub(super) fn create_archived_topic(broker: SocketAddr) -> anyhow::Result<()> {
     create_topic(broker, ARCHIVED_TOPIC, 8, "+reserve.time=720")
 }
@@ -44,7 +45,8 @@ pub(super) fn archive_status(broker: SocketAddr) -> anyhow::Result<TopicRetentio
         .context("the broker does not archive the topic")
 }
 
-/// Sends messages to a broker with [`SMALL_FILES`], and returns when they have left its log.
+/// Fills the archived topic, and waits until retention has deleted its messages from the commit log. The broker must
+/// run with [`SMALL_FILES`].
 pub(super) fn fill_archive(broker: SocketAddr, messages: u64) -> anyhow::Result<()> {
     create_archived_topic(broker)?;
     fill(broker, ARCHIVED_TOPIC, messages)?;
