@@ -1,6 +1,6 @@
-//! Implements `mqbroker --restore-archive`, which makes an archive's messages readable from an empty or outdated store.
-//! It builds a broker without sockets and background tasks, so that no producer or timer can take an offset that the
-//! archive has already used.
+//! Implements `mqbroker --restore-archive`. After a broker's store was lost or restored from an old backup, this makes
+//! the messages in its archive (long-term storage in S3 or a folder) readable again. It builds a broker without sockets
+//! and background tasks, so that no new message can take an offset that the archive has already used.
 
 use std::sync::Arc;
 
@@ -20,8 +20,8 @@ use crate::opening::Opener;
 use crate::requests::outgoing::RemotePeers;
 use crate::services::Broker;
 
-/// Gives a stopped broker's store all messages of its archive. `report` gets progress and results, line by line. Must run on a blocking
-/// thread of a runtime.
+/// Registers all archived messages in a stopped broker's store. `report` gets progress and results, line by line. Must
+/// run on a blocking thread of a runtime.
 pub fn restore_archive(
     config: Config<BrokerConfig>,
     environment: &Environment,
@@ -46,13 +46,14 @@ pub fn restore_archive(
     ));
     begin_empty_log(&settings, environment, inventory.log_end())?;
     let broker = standalone_master(config, environment, storage)?;
-    // Journal maintenance makes the journal, the broker's metadata log, writable for the restore.
+    // The restore writes to the journal, the broker's metadata log. `maintain_journal`, normally run by a background
+    // task, makes that writable.
     let restored = broker
         .replication
         .maintain_journal()
         .and_then(|()| Handle::current().block_on(broker.archiver.restore(inventory, report)))
-        // Record the retention settings now: the next start cannot tell that the store comes from a backup, whose
-        // messages may have a longer retention time.
+        // Messages from a backup may have been stored under a longer retention time, which they should keep. Record
+        // that now, because the next start can no longer tell that the store comes from a backup.
         .and_then(|()| broker.log.write_expiry_edits());
     // Save the metadata tables to their files and close the store, even after a failure.
     broker.log.export_all();
@@ -70,11 +71,12 @@ fn to_start_error(refusal: Refusal) -> StartError {
     StartError::Setting(refusal.remark.into_owned())
 }
 
-/// If the commit log is empty, makes it start above the offset `above`. That avoids padding it up to the archive's end.
+/// New records must get log offsets above `archive_end`. If the commit log is empty, makes it start there, so that the
+/// restore need not pad it up to that offset.
 fn begin_empty_log(
     settings: &BrokerConfig,
     environment: &Environment,
-    above: i64,
+    archive_end: i64,
 ) -> Result<(), StartError> {
     let config = StoreConfig {
         role: StoreRole::Slave,
@@ -88,7 +90,7 @@ fn begin_empty_log(
     )?;
     // An empty log has a negative minimum offset.
     if store.log().min_offset().get() < 0 {
-        internal::begin_log_above(&store, above, environment.clock.now_ms())?;
+        internal::begin_log_above(&store, archive_end, environment.clock.now_ms())?;
     }
     Ok(store.close()?)
 }
@@ -116,6 +118,7 @@ fn standalone_master(
         progress: &mut |_| {},
     };
     let parts = Parts {
+        // This broker listens on no ports.
         identity: Handle::current().block_on(identity(&settings, 0, 0))?,
         clock: environment.clock.clone(),
         timings: environment.timings,

@@ -1,5 +1,6 @@
-//! Wakes whatever waits for new messages when the store dispatches them: long polls (`broker.held`), groups in receive
-//! (pop) mode, and the thread that delivers delayed messages.
+//! Wakes whatever waits for new messages when the store dispatches them (adds them to the consume queues): long-polling
+//! pulls (`broker.held`), waiting receive requests (RocketMQ's POP consumption), and the thread that delivers delayed
+//! messages.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
@@ -20,9 +21,9 @@ struct Wakeups {
     /// Long polls to run again.
     pulls: Vec<LongPoll>,
     /// Messages whose properties must still be matched against the SQL filters of long polls.
-    arrivals: Vec<SqlArrival>,
-    /// Topics with new messages, for groups in receive mode.
-    topics: BTreeSet<Box<str>>,
+    sql_arrivals: Vec<SqlArrival>,
+    /// Topics with new messages, for waiting receive requests.
+    receive_topics: BTreeSet<Box<str>>,
     /// New messages in retry topics, as (retry topic, the message's original topic).
     retries: BTreeSet<(Box<str>, Box<str>)>,
 }
@@ -76,7 +77,8 @@ impl DispatchListener for ArrivalListener {
         let Some(broker) = self.broker.upgrade() else {
             return;
         };
-        // Collect wake-ups for receive mode. `origin_in` finds a retry's original topic.
+        // Collect wake-ups for receive requests. The journal topic is skipped: it holds the broker's metadata changes,
+        // not messages for consumers.
         if broker.receives.workers.has_waiters() && message.topic != name::JOURNAL_TOPIC {
             let mut wakeups = self.wakeups.lock();
             if let Some(origin) =
@@ -85,8 +87,8 @@ impl DispatchListener for ArrivalListener {
                 wakeups
                     .retries
                     .insert((message.topic.into(), origin.into()));
-            } else if !wakeups.topics.contains(message.topic) {
-                wakeups.topics.insert(message.topic.into());
+            } else if !wakeups.receive_topics.contains(message.topic) {
+                wakeups.receive_topics.insert(message.topic.into());
             }
         }
         // Collect wake-ups for long polls. SQL filters are evaluated later, off the dispatching thread.
@@ -102,7 +104,7 @@ impl DispatchListener for ArrivalListener {
             &mut wakeups.pulls,
         );
         if has_sql_waiters {
-            wakeups.arrivals.push(SqlArrival {
+            wakeups.sql_arrivals.push(SqlArrival {
                 topic: message.topic.into(),
                 queue_id: message.queue_id,
                 properties: message.properties.to_vec(),
@@ -112,13 +114,13 @@ impl DispatchListener for ArrivalListener {
 
     fn batch_end(&self) {
         let wakeups = std::mem::take(&mut *self.wakeups.lock());
-        let is_for_pulls = !wakeups.pulls.is_empty() || !wakeups.arrivals.is_empty();
-        let is_for_receives = !wakeups.topics.is_empty() || !wakeups.retries.is_empty();
+        let is_for_pulls = !wakeups.pulls.is_empty() || !wakeups.sql_arrivals.is_empty();
+        let is_for_receives = !wakeups.receive_topics.is_empty() || !wakeups.retries.is_empty();
         let broker = (is_for_pulls || is_for_receives).then(|| self.broker.upgrade());
         let Some(broker) = broker.flatten() else {
             return;
         };
-        for topic in &wakeups.topics {
+        for topic in &wakeups.receive_topics {
             broker.receives.workers.arrived(topic, None);
         }
         for (topic, origin) in &wakeups.retries {
@@ -130,14 +132,14 @@ impl DispatchListener for ArrivalListener {
         self.runtime.spawn(async move {
             let Wakeups {
                 mut pulls,
-                arrivals,
+                sql_arrivals,
                 ..
             } = wakeups;
-            for arrival in &arrivals {
+            for arrival in &sql_arrivals {
                 broker.held.arrived_for_selectors(arrival, &mut pulls);
             }
-            for held in pulls {
-                broker.pulls.resume_poll(held);
+            for poll in pulls {
+                broker.pulls.resume_poll(poll);
             }
         });
     }

@@ -1,5 +1,14 @@
 //! Dependency wiring: constructs the broker's services from the lowest layer up, and passes each the services that it
 //! uses. It opens no socket and starts no task.
+//!
+//! Names that are not obvious, each documented at its type:
+//!
+//! - `journal`: the metadata changes in the commit log, from which the `tables` (topics, groups, offsets, …) are built.
+//! - `catalog`: follows the cluster-wide settings on the name servers.
+//! - `waiting`: delayed, timed and half messages.
+//! - `held`: long polls. `positions`: consumer groups' positions in queues. `receives`: POP consumption.
+//! - `deployed`: server-side filters. `archived`: what the archive (tiered storage) holds.
+//! - `asker`: picks the producer for a transaction check. `start_again`: requests a restart of the broker.
 
 use std::sync::Arc;
 
@@ -51,7 +60,9 @@ pub(crate) struct Parts {
     pub(crate) timings: Timings,
     pub(crate) started_ms: i64,
     pub(crate) delay_levels: DelayLevels,
+    /// The open message store and its journal.
     pub(crate) opened: Opened,
+    /// The files in which the broker remembers its replication role.
     pub(crate) role_files: RoleFiles,
     pub(crate) access: Option<Arc<AccessControl>>,
     pub(crate) client: Client,
@@ -78,8 +89,7 @@ macro_rules! service {
     };
 }
 
-/// Builds all services. In this function, `keys` is a snapshot of the configuration, and `key_overlay` applies the
-/// cluster-wide settings on top of the local ones.
+/// Builds all services.
 pub(crate) fn assemble(parts: Parts, overrides: RemoteOverrides) -> Arc<Broker> {
     let Parts {
         config,
@@ -96,20 +106,21 @@ pub(crate) fn assemble(parts: Parts, overrides: RemoteOverrides) -> Arc<Broker> 
     } = parts;
     let config = Arc::new(config);
     let settings_changed = Arc::new(Notify::new());
+    // Applies the catalog's cluster-wide configuration keys on top of the local ones.
     let key_overlay = KeyOverlay::open(
         config.clone(),
         store.clone(),
         journal.tables().catalog.clone(),
         settings_changed.clone(),
     );
-    let keys = config.to_arc();
+    let config_snapshot = config.to_arc();
     let identity = Arc::new(identity);
-    let account = account_of(&keys);
+    let account = account_of(&config_snapshot);
     let stopping = CancellationToken::new();
     let start_again = CancellationToken::new();
     let tasks = TaskTracker::new();
     let stats = Arc::new(Stats::new(
-        &keys.broker.broker_cluster_name,
+        &config_snapshot.broker.broker_cluster_name,
         &delay_levels,
         started_ms,
     ));
@@ -118,15 +129,25 @@ pub(crate) fn assemble(parts: Parts, overrides: RemoteOverrides) -> Arc<Broker> 
     let newest_epoch = store
         .log_store()
         .epochs()
-        .map_or(0, |part| part.newest_seen);
-    let master = Arc::new(role_files.master(keys.store.ha_master_address.clone()));
-    let role = Arc::new(Role::new(role_files, &keys, newest_epoch, timings.lease));
+        .map_or(0, |epochs| epochs.newest_seen);
+    let master = Arc::new(role_files.master(config_snapshot.store.ha_master_address.clone()));
+    let role = Arc::new(Role::new(
+        role_files,
+        &config_snapshot,
+        newest_epoch,
+        timings.lease,
+    ));
     let lease = if role.quick_failover {
         SHORT_LEASE
     } else {
         timings.lease
     };
-    let slaves = Arc::new(Slaves::new(&store, &keys, WhenAlone::of(&config), lease));
+    let slaves = Arc::new(Slaves::new(
+        &store,
+        &config_snapshot,
+        WhenAlone::of(&config),
+        lease,
+    ));
     let log = Arc::new(Log::new(
         config.clone(),
         clock.clone(),
@@ -175,7 +196,7 @@ pub(crate) fn assemble(parts: Parts, overrides: RemoteOverrides) -> Arc<Broker> 
     // Services that store and deliver messages.
     let archive_reads = Arc::new(ArchiveReads::new(
         archive_storage.clone(),
-        &keys,
+        &config_snapshot,
         Arc::downgrade(&store),
         tables,
         stopping.clone(),
@@ -253,7 +274,7 @@ pub(crate) fn assemble(parts: Parts, overrides: RemoteOverrides) -> Arc<Broker> 
             stopping, start_again, tasks],
         starts_empty [machine_health, repair_problem, restore_offers],
         timings,
-        users: ReplicatedUsers::open(access.as_ref(), &log, &keys),
+        users: ReplicatedUsers::open(access.as_ref(), &log, &config_snapshot),
     });
     let registrar = service!(Registrar {
         uses [config, identity, clock, log, topics, filter_servers, registration, role, master,
@@ -283,8 +304,8 @@ pub(crate) fn assemble(parts: Parts, overrides: RemoteOverrides) -> Arc<Broker> 
         identity: Identity::clone(&identity),
         registered_filters: tables.filters.clone(),
         copies_waiting: CopiesWaiting,
-        admin_permits: Arc::new(Semaphore::new(keys.admin_concurrency)),
-        peer_permits: PeerPermits::new(keys.admin_concurrency),
+        admin_permits: Arc::new(Semaphore::new(config_snapshot.admin_concurrency)),
+        peer_permits: PeerPermits::new(config_snapshot.admin_concurrency),
         node_problems: std::sync::OnceLock::new(),
         proxy: std::sync::OnceLock::new(),
         timings,

@@ -1,4 +1,8 @@
-//! The program `mqbroker`: options, start, signals, stop.
+//! The program `mqbroker`. Parses the options, and either performs a one-off action or runs the broker, optionally with
+//! a gRPC proxy in the same process, until a signal stops it.
+//!
+//! In the options, the *journal* is the broker's metadata, kept as records in the commit log, and the *archive* is its
+//! long-term message storage.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -72,7 +76,7 @@ struct Arguments {
 #[doc(hidden)]
 pub type InnerProxy = (Arc<dyn Monitored>, Pin<Box<dyn Future<Output = ()> + Send>>);
 
-/// `Check` and `Start` take the broker's configuration and the proxy's JSON file (`-pc`, `--proxyConfigPath`).
+/// These two callbacks take the broker's configuration and the path of the proxy's JSON file (`--proxyConfigPath`).
 type Check = fn(&Config<BrokerConfig>, Option<&Path>) -> Result<(), String>;
 type Start = fn(&Config<BrokerConfig>, Option<&Path>, &LocalBrokers) -> Result<InnerProxy, String>;
 
@@ -111,7 +115,7 @@ pub fn run_with_proxy(
     }
     program::run(words, |mut arguments: Arguments| {
         apply_proxy_options(&mut arguments, proxy)?;
-        start(&arguments, proxy)
+        execute(&arguments, proxy)
     })
 }
 
@@ -127,21 +131,24 @@ fn apply_proxy_options(arguments: &mut Arguments, proxy: Option<StartProxy>) -> 
     if let Some(proxy) = proxy
         && arguments.options.config_file.is_none()
     {
-        let named = (proxy.broker_file)(json_file.as_deref())?;
-        arguments.options.config_file = arguments.broker_file.take().or(named);
+        let file_from_json = (proxy.broker_file)(json_file.as_deref())?;
+        arguments.options.config_file = arguments.broker_file.take().or(file_from_json);
     }
     Ok(())
 }
 
-fn load(options: &program::Options, access: StoreAccess) -> Result<Config<BrokerConfig>, String> {
-    let mut user = options.sources()?;
+fn load_config(
+    options: &program::Options,
+    access: StoreAccess,
+) -> Result<Config<BrokerConfig>, String> {
+    let mut user_sources = options.sources()?;
     if let Some(addresses) = &options.namesrv_addr {
-        user.set_key("namesrvAddr", addresses);
+        user_sources.set_key("namesrvAddr", addresses);
     }
     let sources = BrokerSources {
         program: Program::Broker,
         presets: Vec::new(),
-        user,
+        user: user_sources,
         fixed: Vec::new(),
         objection: &|_, _| None,
     };
@@ -152,18 +159,20 @@ fn load(options: &program::Options, access: StoreAccess) -> Result<Config<Broker
 
 /// Performs the one-off action that the options ask for (print, test, repair or restore), or else runs the broker until
 /// shutdown.
-fn start(arguments: &Arguments, proxy: Option<StartProxy>) -> Result<(), String> {
+fn execute(arguments: &Arguments, proxy: Option<StartProxy>) -> Result<(), String> {
     if arguments.help_keys {
         print!("{}", help::list());
         return Ok(());
     }
     let started = Instant::now();
-    let config = load(&arguments.options, StoreAccess::Read)?;
+    let config = load_config(&arguments.options, StoreAccess::Read)?;
     if arguments.options.print || arguments.options.print_important {
-        // Printing does not open the store, so defaults follow the configured role and not a role saved in the store.
+        // Some defaults depend on the broker's role. Printing does not open the store, which may have saved another
+        // role, so derive them from the configured role.
         let keys = config.to_arc();
         Role::derive_defaults(&config, keys.fails_over_quickly_as(keys.store.broker_role));
     }
+    // `prints` prints the configuration if an option asks for that, and returns whether it did.
     if arguments.options.prints(&config) {
         return Ok(());
     }
@@ -200,12 +209,13 @@ fn start(arguments: &Arguments, proxy: Option<StartProxy>) -> Result<(), String>
     if arguments.restore_archive {
         return restore(config);
     }
-    // Without a configuration file, run-time changes are saved in the store, so reload with write access. A store of
-    // RocketMQ's DLedger mode is unsupported and must not be modified.
+    // Without a configuration file, settings that are changed at run time are saved in the store folder, so reload the
+    // configuration with write access to it. Skip that for a store of RocketMQ's DLedger mode, which is unsupported and
+    // must not be modified.
     let config = match arguments.options.config_file.is_none()
         && start_check::refuse_dledger(&config.get()).is_ok()
     {
-        true => load(&arguments.options, StoreAccess::Write)?,
+        true => load_config(&arguments.options, StoreAccess::Write)?,
         false => config,
     };
     // All connections share one runtime: a runtime for each core is no faster, with one connection or with many.
@@ -223,7 +233,7 @@ fn start(arguments: &Arguments, proxy: Option<StartProxy>) -> Result<(), String>
         let (proxy_monitor, shutdown) = match proxy {
             Some(proxy) => {
                 let (proxy_monitor, stop) = (proxy.start)(&config, json_file, &local)?;
-                (Some(proxy_monitor), after_proxy(shutdown, stop))
+                (Some(proxy_monitor), shutdown_after_proxy(shutdown, stop))
             }
             None => (None, shutdown),
         };
@@ -231,7 +241,7 @@ fn start(arguments: &Arguments, proxy: Option<StartProxy>) -> Result<(), String>
         // Without a shutdown, `serve` has returned because the broker asked for a restart, for example to truncate a
         // slave's log.
         while !shutdown.is_requested() {
-            let config = load(&arguments.options, StoreAccess::Read)?;
+            let config = load_config(&arguments.options, StoreAccess::Read)?;
             port = serve(
                 config,
                 Instant::now(),
@@ -247,7 +257,7 @@ fn start(arguments: &Arguments, proxy: Option<StartProxy>) -> Result<(), String>
 
 /// Returns the broker's shutdown signal, which fires after the proxy has stopped. The proxy needs the broker to finish
 /// its last calls.
-fn after_proxy(
+fn shutdown_after_proxy(
     signalled: Shutdown,
     stop_proxy: impl Future<Output = ()> + Send + 'static,
 ) -> Shutdown {
@@ -262,9 +272,9 @@ fn after_proxy(
     broker_shutdown
 }
 
-fn repair(keys: Arc<BrokerConfig>) -> Result<(), String> {
+fn repair(config: Arc<BrokerConfig>) -> Result<(), String> {
     program::block_on("broker", 1, async {
-        let repaired = tokio::task::spawn_blocking(move || repair_journal(&keys)).await;
+        let repaired = tokio::task::spawn_blocking(move || repair_journal(&config)).await;
         let lines = repaired.map_err(|error| error.to_string())?;
         println!("{}", lines.map_err(|error| error.to_string())?.join("\n"));
         Ok(())
@@ -272,7 +282,7 @@ fn repair(keys: Arc<BrokerConfig>) -> Result<(), String> {
 }
 
 fn restore(config: Config<BrokerConfig>) -> Result<(), String> {
-    // The restore takes one blocking thread, and waits for others.
+    // Several threads are needed: the restore occupies one blocking thread while it waits for work on others.
     program::block_on("broker", 4, async {
         let restoring = move || {
             restore_archive(config, &Environment::default(), &mut |line| {
@@ -286,16 +296,16 @@ fn restore(config: Config<BrokerConfig>) -> Result<(), String> {
     })
 }
 
-/// Runs a broker until it has to stop or to restart. Returns its port. With `listenPort=0` it uses `port`, so that a restarted
-/// broker keeps its address.
+/// Runs a broker until it has to stop or to restart, and returns its port. With `listenPort=0` it binds `previous_port`
+/// (0 at the first start), so that a restarted broker keeps its address.
 async fn serve(
     config: Config<BrokerConfig>,
     started: Instant,
-    port: u16,
+    previous_port: u16,
     local: &LocalBrokers,
     (shutdown, proxy): (&Shutdown, &Option<Arc<dyn Monitored>>),
 ) -> Result<u16, String> {
-    let running = Broker::start_at(config, port, log_progress())
+    let running = Broker::start_at(config, previous_port, log_progress())
         .await
         .map_err(|error| error.to_string())?;
     local.add(&running);
@@ -352,7 +362,7 @@ mod tests {
         let file = file.display().to_string();
         let mut words = vec!["-c", &file];
         words.extend(more);
-        load(&arguments(&words).options, StoreAccess::None)
+        load_config(&arguments(&words).options, StoreAccess::None)
     }
 
     #[test]
@@ -435,9 +445,9 @@ mod tests {
         let store = folder.path().join("store");
         let set = format!("storePathRootDir={}", store.display());
         for what in ["-t", "-p", "-m"] {
-            start(&arguments(&[what, "--set", &set]), None).unwrap();
+            execute(&arguments(&[what, "--set", &set]), None).unwrap();
         }
         assert!(!store.exists());
-        assert!(start(&arguments(&["-t", "--set", "listenPort=x"]), None).is_err());
+        assert!(execute(&arguments(&["-t", "--set", "listenPort=x"]), None).is_err());
     }
 }

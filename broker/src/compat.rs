@@ -31,19 +31,19 @@ impl Broker {
         self.log.refuse_on_slave()
     }
 
-    /// Advances the offset up to which the log may be deleted, and returns whether the metadata journal has no periodic
-    /// work to do.
+    /// Returns whether the journal (the broker's metadata records in the commit log) needs no periodic maintenance. As
+    /// a side effect, advances the offset up to which retention may delete the commit log.
     pub fn is_journal_idle(&self) -> bool {
         self.waiting.advance_retention();
         !self.has_journal_work()
     }
 
-    /// A group's offset in a queue, or where it would start.
+    /// A group's committed offset in a queue or, without one, the offset at which it would start.
     pub fn position(&self, group: &str, topic: &str, queue_id: i32) -> i64 {
         self.positions.position(group, topic, queue_id)
     }
 
-    /// As [`Broker::position`], if that is known without looking at messages.
+    /// As [`Broker::position`], but returns `None` if finding the offset would require reading messages.
     pub fn known_position(&self, group: &str, topic: &str, queue_id: i32) -> Option<i64> {
         self.positions.known_position(group, topic, queue_id)
     }
@@ -59,12 +59,13 @@ impl Broker {
         name_servers_of(&self.config.get())
     }
 
-    /// The group. Created if it does not exist and may be created.
+    /// Returns a consumer group's settings, creating the group if it is missing and auto-creation is allowed.
     pub fn group_or_create(self: &Arc<Self>, group: &str) -> Option<Arc<SubscriptionGroupConfig>> {
         self.metadata.group_or_create(group)
     }
 
-    /// The topic of a send. Created if it does not exist and may be created.
+    /// Returns the configuration of the topic that a send names, creating the topic if it is missing and auto-creation
+    /// is allowed.
     pub fn topic_for_send(
         self: &Arc<Self>,
         wanted: Wanted<'_>,
@@ -72,7 +73,7 @@ impl Broker {
         self.metadata.topic_for_send(wanted)
     }
 
-    /// The topic. Created with these settings if it does not exist.
+    /// Returns a topic's configuration, creating the topic with these settings if it is missing.
     pub fn topic_or_create(
         self: &Arc<Self>,
         topic: &str,
@@ -88,7 +89,8 @@ impl Broker {
         self.metadata.any_queue(topic)
     }
 
-    /// The queue of a message that was delayed or part of a transaction.
+    /// The queue to which a delayed or transactional message is delivered now. `chosen` is the queue that it was sent
+    /// to, which the topic may no longer have.
     pub fn queue_now(&self, topic: &str, chosen: i32) -> i32 {
         self.metadata.queue_now(topic, chosen)
     }
@@ -134,8 +136,9 @@ pub mod topic {
     pub use crate::metadata::Wanted;
     pub use crate::state::TopicTable;
 
-    /// The most queues that a topic can have.
-    // Not a re-export, because `packaging/check-api` cannot follow one into another crate.
+    /// The maximum number of queues of a topic.
+    // Not a re-export: the constant comes from another crate, where the API compatibility check (`packaging/check-api`)
+    // cannot follow it.
     pub const MAX_QUEUES: i32 = crate::state::MAX_QUEUES;
 }
 

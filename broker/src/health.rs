@@ -1,6 +1,7 @@
 //! The broker's health check, used by `/readyz`, the metrics, `mqadmin` and the console. Each problem has an impact:
-//! `NotReady` fails the readiness probe, while `Degraded` and `Warning` are only reported. "Members" are the master and
-//! slaves of this broker's set.
+//! `NotReady` fails the readiness probe, while `Degraded` and `Warning` are only reported. A broker *set* is a master
+//! and its slaves, which are its *members*. The *catalog* is the cluster-wide metadata, and the *journal* is this
+//! broker's own metadata, kept in the commit log.
 
 use std::sync::atomic::Ordering;
 
@@ -21,7 +22,7 @@ impl Broker {
     /// Collects all current problems of this broker.
     pub(crate) fn check_health(&self) -> ProblemList {
         let mut problems = ProblemList::default();
-        // The other checks would wait for the disk too.
+        // Return early if the disk hangs, because the other checks would block on it.
         if self.replication.disk_hangs() {
             problems.extend([self.replication.describe_fault(MachineFault::HungDisk)]);
             return problems;
@@ -48,8 +49,9 @@ impl Broker {
 
         let is_healthy = problems.problems.is_empty();
         self.has_worked.fetch_or(is_healthy, Ordering::Relaxed);
-        // If there is a problem but the broker is still ready, it is waiting for the other members to start: see
-        // `impact_of_absent_members`. Their absence can cause further problems, which must not make it unready either.
+        // The only problem so far that leaves the broker ready is that it waits for other members to start (see
+        // `impact_of_absent_members`). Their absence can make the next checks fail too, so those must then leave it
+        // ready as well.
         let waits_for_others = !is_healthy && problems.is_ready();
         self.check_essential_parts(
             &mut problems,
@@ -57,6 +59,7 @@ impl Broker {
         );
         let fault = self.replication.machine_fault();
         problems.extend(fault.map(|fault| self.replication.describe_fault(fault)));
+        // Add the problems of the all-in-one `minimq node` process, if this broker runs in one.
         if let Some(node_problems) = self.node_problems.get() {
             problems.extend(node_problems.borrow().problems.clone());
         }
@@ -65,7 +68,8 @@ impl Broker {
         problems
     }
 
-    /// The runtime stats that tools show for this broker in their list of nodes. Does no disk I/O.
+    /// The extra fields that admin tools show for this broker: its deployment and its recent fsync time. Does no disk
+    /// I/O.
     pub(crate) fn node_fields(&self) -> Vec<(&'static str, String)> {
         let mut fields = Vec::new();
         if let Some(deployment) = self.role.deployment() {
@@ -122,7 +126,7 @@ impl Broker {
             (Kind::Archive, self.archive_reads.failure()),
             (Kind::Retention, self.retention.problem()),
             (Kind::Offsets, self.positions.new_sets.problem()),
-            // A filter server may be started only when its broker is ready.
+            // A deployment may start a filter server only once its broker is ready, so readiness must not depend on it.
             (Kind::Filters, self.filters.problem()),
             (Kind::Archive, self.archive_reads.cache_warning()),
             (Kind::Access, self.replication.users_warning()),
@@ -155,7 +159,7 @@ impl Broker {
     /// Why this broker cannot store messages: from producers or, on a slave, from its master. `None` if it can.
     pub(crate) fn write_problem(&self) -> Option<Problem> {
         let config = self.config.get();
-        // The store's write gate refuses appends while it is closed. `shut()` returns the cause.
+        // The gate decides whether the store accepts appends. `gate.shut()` is a getter for the reason why it does not.
         let gate = self.store.log_store().gate();
         let effect = if config.is_slave() {
             "copying has stopped"
@@ -210,8 +214,9 @@ impl Broker {
         if let Some(reason) = self.role.election_problem.lock().clone() {
             return Some(Problem::new(NotReady, Kind::Elections, reason));
         }
-        // A new set (no epoch yet) needs only broker 0 for its first election. So a missing role there is a real
-        // failure, and not a wait for other members.
+        // This broker has no role yet. A set that has had a master (an epoch) before may have to wait for other members
+        // to elect one. A new set needs only broker 0 for its first election, so there a missing role is a real
+        // failure.
         let epochs = self.store.log_store().epochs();
         let is_new = epochs.is_none_or(|part| part.newest_seen == 0);
         let impact = if is_new {
@@ -223,8 +228,8 @@ impl Broker {
         Some(Problem::new(impact, Kind::Elections, reason))
     }
 
-    /// Absent members make a broker unready only after it has been healthy once. Members may be started one at a time,
-    /// each when the previous one is ready.
+    /// The impact of a problem that is caused by absent members. A deployment may start members one at a time, each
+    /// when the previous one is ready. So their absence makes this broker unready only after it has been healthy once.
     fn impact_of_absent_members(&self) -> Impact {
         if self.has_worked.load(Ordering::Relaxed) {
             NotReady

@@ -24,7 +24,7 @@ pub use crate::local_brokers::LocalBrokers;
 pub use crate::log::journal::JournalCheck;
 pub use crate::opening::repair_journal;
 
-/// Waits until the broker has stopped delaying requests to catch up with the catalog.
+/// Waits until the broker no longer holds back requests, which it does while it catches up with the catalog.
 pub async fn until_caught_up(running: &Running) {
     let catch_up = &running.broker.log.catch_up;
     catch_up
@@ -32,7 +32,8 @@ pub async fn until_caught_up(running: &Running) {
         .await;
 }
 
-/// Starts the broker inside `minimq node`. The broker's health then includes `problems` and the problems of `proxy`.
+/// Starts the broker inside `minimq node`, the process that runs several server roles together. The broker's health
+/// report then includes that process's `problems` and those of its `proxy`.
 ///
 /// # Errors
 /// As [`Broker::start`].
@@ -71,35 +72,35 @@ pub struct Membership {
     /// The name servers count the broker as in sync.
     pub is_in_sync: bool,
     /// The broker has detected a problem with its disk or its network.
-    pub is_sick: bool,
+    pub has_machine_fault: bool,
     /// The number of members that the name servers count as in sync.
-    pub in_sync: usize,
+    pub in_sync_count: usize,
     /// `minInSyncReplicas`.
-    pub required: usize,
-    /// Whether the broker follows the catalog.
-    pub standing: CatalogMembership,
+    pub min_in_sync: usize,
+    /// Whether the broker takes its metadata from the catalog.
+    pub catalog_membership: CatalogMembership,
     /// The broker is the master, and follows a catalog that has never had a user.
     pub catalog_has_had_no_user: bool,
     /// The broker's users come from a catalog.
     pub has_users_of_catalog: bool,
 }
 
-/// See [`Membership`].
+/// The broker's current [`Membership`].
 pub fn membership(running: &Running) -> Membership {
     let broker = &running.broker;
-    let (keys, in_sync) = (broker.config.get(), broker.role.in_sync());
+    let (config, in_sync) = (broker.config.get(), broker.role.in_sync());
     let users = broker
         .access
         .as_ref()
         .and_then(|access| access.users().ok());
     Membership {
         has_role: broker.role.is_known() && broker.role.epoch() > 0,
-        is_master: !keys.is_slave(),
+        is_master: !config.is_slave(),
         is_in_sync: in_sync.contains(&broker.identity.id),
-        is_sick: broker.replication.machine_fault().is_some(),
-        in_sync: in_sync.len(),
-        required: keys.store.min_in_sync_replicas,
-        standing: broker.catalog.membership(),
+        has_machine_fault: broker.replication.machine_fault().is_some(),
+        in_sync_count: in_sync.len(),
+        min_in_sync: config.store.min_in_sync_replicas,
+        catalog_membership: broker.catalog.membership(),
         catalog_has_had_no_user: broker
             .catalog
             .latest()

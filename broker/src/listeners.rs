@@ -1,4 +1,4 @@
-//! The sockets on which a broker serves clients, and the addresses under which others know them.
+//! The sockets on which a broker serves clients, and its `Identity`: the names and addresses that it advertises.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::SocketAddr;
@@ -25,19 +25,22 @@ pub(crate) struct Listeners {
 }
 
 impl Listeners {
-    /// Chooses the addresses to listen on: `listenPort` and RocketMQ's VIP port, 2 below it. With `listenPort=0`,
-    /// reserves one free port instead, preferring `port`.
-    pub(crate) fn bind(keys: &BrokerConfig, port: u16) -> Result<Self, StartError> {
-        let ip = keys.bind_ip().map_err(StartError::Setting)?;
-        let main = SocketAddr::new(ip, keys.server.listen_port);
+    /// Chooses the addresses to listen on: `listenPort`, and `listenPort - 2`, which RocketMQ's clients use as their
+    /// "VIP channel". With `listenPort=0`, reserves one free port instead: `preferred_port` if it is free.
+    pub(crate) fn bind(settings: &BrokerConfig, preferred_port: u16) -> Result<Self, StartError> {
+        let ip = settings.bind_ip().map_err(StartError::Setting)?;
+        let main = SocketAddr::new(ip, settings.server.listen_port);
         if main.port() == 0 {
-            let probe = |port| {
+            let reserve = |port| {
                 let socket = minimq_remoting::address::reserve(SocketAddr::new(ip, port))?;
                 socket.local_addr().map(|addr| (addr, socket))
             };
-            let (addr, socket) = probe(port).or_else(|_| probe(0)).map_err(|error| {
-                StartError::Listen(minimq_remoting::cannot_listen(&main, &error))
-            })?;
+            let (addr, socket) =
+                reserve(preferred_port)
+                    .or_else(|_| reserve(0))
+                    .map_err(|error| {
+                        StartError::Listen(minimq_remoting::cannot_listen(&main, &error))
+                    })?;
             return Ok(Self {
                 addrs: vec![addr],
                 port: addr.port(),
@@ -55,10 +58,11 @@ impl Listeners {
     pub(crate) fn serve(
         self,
         broker: &Arc<Broker>,
-        keys: &BrokerConfig,
+        settings: &BrokerConfig,
         latencies: Option<Arc<Latencies>>,
     ) -> Result<ServerHandle, StartError> {
-        let idle = u64::try_from(keys.server.server_channel_max_idle_time_seconds).unwrap_or(120);
+        let idle_seconds =
+            u64::try_from(settings.server.server_channel_max_idle_time_seconds).unwrap_or(120);
         let mut config = ServerConfig::new(self.addrs[0]);
         config.addrs = self.addrs;
         let defaults = Limits::default();
@@ -66,11 +70,11 @@ impl Listeners {
             // Cap incomplete incoming frames and unsent answers at a quarter of the available memory each.
             begun_bytes_all: memory::at_most(defaults.begun_bytes_all, 4),
             outbox_bytes_all: memory::at_most(defaults.outbox_bytes_all, 4),
-            connections: keys.max_connections,
-            idle: Duration::from_secs(idle.max(1)),
+            connections: settings.max_connections,
+            idle: Duration::from_secs(idle_seconds.max(1)),
             ..defaults
         };
-        config.tls = keys.server_tls();
+        config.tls = settings.server_tls();
         let server = Server::bind(config, Arc::new(BrokerService::new(broker.clone())))
             .map_err(StartError::Listen)?;
         if let Some(latencies) = latencies {
@@ -80,17 +84,17 @@ impl Listeners {
     }
 }
 
-/// Determines the names and addresses that the broker advertises.
+/// Determines the names and addresses that the broker advertises. `ha_port` is the port for replication.
 pub(crate) async fn identity(
-    keys: &BrokerConfig,
+    settings: &BrokerConfig,
     port: u16,
     ha_port: u16,
 ) -> Result<Identity, StartError> {
-    let host = keys
+    let host = settings
         .broker
         .broker_ip1
         .clone()
-        .unwrap_or_else(|| match keys.bind_ip() {
+        .unwrap_or_else(|| match settings.bind_ip() {
             Ok(ip) if !ip.is_unspecified() => ip.to_string(),
             _ => address::own_ip().to_string(),
         });
@@ -100,30 +104,32 @@ pub(crate) async fn identity(
             "brokerIP1: the host \"{host}\" has no address; set it to one that clients reach"
         ))
     })?;
-    // Choose the IP address for message ids, to which clients on other machines connect. If the host is a name that
-    // resolves to loopback only on this machine, use the bound address, or else the interface that leads to the name
-    // servers.
-    let store_ip = match keys.bind_ip() {
+    // A message id contains the broker's IP address, and clients connect to it to look the message up. Normally that is
+    // the resolved address. But a host name may resolve to loopback only on this machine; then use the bound address,
+    // or else the interface that leads to the name servers.
+    let store_ip = match settings.bind_ip() {
         _ if !resolved.ip().is_loopback() || !is_loopback_alias(&address).await => resolved.ip(),
         Ok(ip) if !ip.is_unspecified() => ip,
-        _ => own_ip_towards(&[vec![address.clone()], name_servers_of(keys)].concat()).await,
+        _ => own_ip_towards(&[vec![address.clone()], name_servers_of(settings)].concat()).await,
     };
-    let ha_host = keys.broker.broker_ip2.clone().unwrap_or(host);
+    let ha_host = settings.broker.broker_ip2.clone().unwrap_or(host);
     Ok(Identity {
-        cluster: keys.broker.broker_cluster_name.clone(),
-        name: keys.broker.broker_name.clone(),
-        id: keys.broker.broker_id,
+        cluster: settings.broker.broker_cluster_name.clone(),
+        name: settings.broker.broker_name.clone(),
+        id: settings.broker.broker_id,
         address,
         store_host: SocketAddr::new(store_ip, port),
         resolved_ip: resolved.ip(),
         ha_address: format!("{}:{ha_port}", bracketed(&ha_host)),
-        fingerprint: fingerprint(&keys.store.store_path_root_dir),
+        fingerprint: fingerprint(&settings.store.store_path_root_dir),
     })
 }
 
-/// A hash that identifies this store folder on this machine, by which clients recognise the broker. Unlike a stored id,
-/// it differs in a copy of the store. Unlike a random id, it survives a restart, so clients can reconnect even while
-/// the name servers are down. If it changes, clients query the name servers again.
+/// A hash of this machine and this store folder. Clients get it from the name servers, and use it to check that an
+/// address leads to the expected broker; on a mismatch they query the name servers again.
+///
+/// An id saved in the store would be duplicated by copying the store. A random id would change at each restart, and
+/// clients could then not reconnect while the name servers are down.
 fn fingerprint(store: &Path) -> String {
     let mut hasher = DefaultHasher::new();
     rustix::system::uname().nodename().hash(&mut hasher);
@@ -146,9 +152,9 @@ mod tests {
         let mut sources = Sources::default();
         sources.set_key("bindAddress", "127.0.0.1");
         sources.set_key("listenPort", "0");
-        let keys = Config::<BrokerConfig>::load(&sources).unwrap().to_arc();
+        let settings = Config::<BrokerConfig>::load(&sources).unwrap().to_arc();
         let chosen: Vec<_> = (0..100)
-            .map(|_| Listeners::bind(&keys, 0).unwrap())
+            .map(|_| Listeners::bind(&settings, 0).unwrap())
             .collect();
         for _ in 0..2000 {
             let other = std::net::TcpListener::bind("127.0.0.1:0").unwrap();

@@ -21,12 +21,12 @@ struct Entry {
     config: Arc<Config<BrokerConfig>>,
     listener: PipeListener,
     source_ip: IpAddr,
-    /// Keeps the redirections of `register_ports` alive.
-    _ports: Vec<Arc<LocalServer>>,
+    /// Keeps the redirections to the broker's listening sockets alive.
+    _redirects: Vec<Arc<LocalServer>>,
 }
 
 impl LocalBrokers {
-    /// Call this after each start of a broker.
+    /// Adds a broker, or replaces the entry from its previous run. Call this after each start of a broker.
     pub fn add(&self, running: &Running) {
         let identity = running.broker.identity.clone();
         let mut entries = self.0.lock();
@@ -35,7 +35,7 @@ impl LocalBrokers {
             config: running.broker.config.clone(),
             listener: PipeListener::of(running.server()),
             source_ip: source_ip(identity.resolved_ip),
-            _ports: register_ports(running),
+            _redirects: register_redirects(running),
             identity,
         });
     }
@@ -57,25 +57,21 @@ impl LocalBrokers {
 }
 
 /// Redirects this process's connections for the advertised client and replication addresses to the listening sockets.
-fn register_ports(running: &Running) -> Vec<Arc<LocalServer>> {
+fn register_redirects(running: &Running) -> Vec<Arc<LocalServer>> {
     let (broker, listening) = (&running.broker, running.local_addr());
     let (identity, config) = (broker.identity.clone(), broker.config.clone());
-    let ip_in_rules = broker.access.is_some().then_some(identity.resolved_ip);
+    // Access rules may grant extra rights to loopback. So with access control, redirected connections prefer the
+    // broker's advertised IP.
+    let acl_ip = broker.access.is_some().then_some(identity.resolved_ip);
     let ha_address = identity.ha_address.clone();
-    let mut ports = vec![LocalServer::register(
-        listening,
-        ip_in_rules,
-        move |address| {
-            address == identity.address || address == identity.address_in_routes(&config.get())
-        },
-    )];
+    let mut ports = vec![LocalServer::register(listening, acl_ip, move |address| {
+        address == identity.address || address == identity.address_in_routes(&config.get())
+    })];
     if let Some(Ok(port)) = ha_address.rsplit(':').next().map(str::parse::<u16>) {
         let listening = SocketAddr::new(listening.ip(), port);
-        ports.push(LocalServer::register(
-            listening,
-            ip_in_rules,
-            move |address| address == ha_address,
-        ));
+        ports.push(LocalServer::register(listening, acl_ip, move |address| {
+            address == ha_address
+        }));
     }
     ports
 }

@@ -66,6 +66,7 @@ pub struct Broker {
     pub(crate) has_worked: AtomicBool,
     /// Progress and findings of the background scan for corruption.
     pub(crate) scrub: Scrub,
+    /// Recent samples of each consumer group's lag.
     pub(crate) lag_history: LagHistory,
     /// Whether requests are passed on to a new master.
     pub(crate) forwarding: Arc<Forwarding>,
@@ -93,7 +94,7 @@ pub struct Broker {
     /// Locks on queues.
     #[doc(hidden)]
     pub locks: Arc<QueueLocks>,
-    /// Positions of delayed messages.
+    /// How far each delay level's queue has been delivered.
     #[doc(hidden)]
     pub delay: Arc<DelayQueue>,
     /// Delay levels.
@@ -127,7 +128,7 @@ pub struct Broker {
     pub master: Arc<Master>,
     /// Whether this broker is a master or a slave.
     pub(crate) role: Arc<Role>,
-    /// Registration with the name servers.
+    /// Tracks which topic changes the name servers know. `registrar` sends them.
     #[doc(hidden)]
     pub registration: Arc<Registration>,
     /// The credentials with which this broker signs its requests to other servers.
@@ -141,8 +142,9 @@ pub struct Broker {
     pub admin_permits: Arc<Semaphore>,
     /// Limits the number of requests that wait for other processes.
     pub(crate) peer_permits: PeerPermits,
+    /// Limits the memory that waiting requests hold.
     pub(crate) pending_requests: Arc<PendingRequests>,
-    /// Notified when settings have changed, so that intervals start again.
+    /// Notified when settings have changed, so that periodic tasks pick up their new intervals.
     #[doc(hidden)]
     pub settings_changed: Arc<Notify>,
     /// Cancelled when the broker starts to stop.
@@ -158,16 +160,20 @@ pub struct Broker {
     >,
     /// The proxy in this process. Its metrics are served with the broker's.
     pub(crate) proxy: std::sync::OnceLock<Option<Arc<dyn minimq_common::monitoring::Monitored>>>,
+    /// Writes metadata changes to the commit log, and waits for writes to become durable.
     pub(crate) log: Arc<Log>,
+    /// Creates, changes and deletes topics and groups.
     pub(crate) metadata: Arc<Metadata>,
     /// Delivers delayed and timed messages.
     pub(crate) waiting: Arc<Waiting>,
     pub(crate) transactions: Arc<Transactions>,
     pub(crate) sends: Arc<Sends>,
     pub(crate) quotas: Arc<Quotas>,
+    /// Grants and releases the queue locks in `locks`.
     pub(crate) locking: Arc<Locking>,
     /// Commits and looks up consumer offsets.
     pub(crate) positions: Arc<Positions>,
+    /// Uploads messages to the archive, the long-term storage.
     pub(crate) archiver: Arc<Archiver>,
     pub(crate) archive_reads: Arc<ArchiveReads>,
     pub(crate) retention: Arc<Retention>,

@@ -1,4 +1,7 @@
 //! Starts and stops a broker: opens the store, binds the sockets, and starts the background tasks. Stopping is the reverse.
+//!
+//! The *journal* is the broker's metadata changes (topics, groups, offsets), stored in its commit log. The *VIP socket*
+//! is RocketMQ's second client port.
 
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -26,8 +29,8 @@ use crate::{archiver, ha, metrics, start_check};
 
 /// How long in-flight requests may take when the broker stops.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long sends may still wait for a slave during the drain. The rest of `DRAIN_TIMEOUT` must exceed the 2 s that a
-/// producer gets to read its last answers, or its connection would count as cut off.
+/// How long sends may still wait for a slave during the drain. It must be more than 2 s shorter than `DRAIN_TIMEOUT`: a
+/// producer then gets 2 s to read its last answers, and its connection should close normally before the drain ends.
 const SLAVE_DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a master waits for the catalog (the cluster-wide metadata) before it first registers its topics.
 const CATALOG_TIMEOUT: Duration = Duration::from_secs(2);
@@ -81,8 +84,8 @@ impl Broker {
         Self::open_boxed(config, 0, environment, Box::new(|_| ())).await
     }
 
-    /// A future is compiled in the crate that polls it, with all tasks that it spawns. Without the box, each crate that starts a
-    /// broker would compile most of this crate again.
+    /// Boxes the future of `open`, to save compile time. A future is compiled in the crate that polls it, with all
+    /// tasks that it spawns, so each crate that starts a broker would otherwise compile most of this crate again.
     #[inline(never)]
     fn open_boxed(
         config: Config<BrokerConfig>,
@@ -109,15 +112,15 @@ impl Broker {
         let role_files = RoleFiles::open(&config.to_arc())
             .map_err(|error| StartError::Setting(error.to_string()))?;
         Role::apply_initial_role(&role_files, &config);
-        let keys = config.to_arc();
-        let delay_levels = DelayLevels::parse(&keys.store.message_delay_level)
+        let settings = config.to_arc();
+        let delay_levels = DelayLevels::parse(&settings.store.message_delay_level)
             .map_err(|error| StartError::Setting(format!("messageDelayLevel: {error}")))?;
         // Serve metrics first, so that the progress of a long recovery is visible.
-        let starting = Arc::new(Starting::default());
-        let monitoring = metrics::monitor(&keys, starting.clone())
+        let startup_status = Arc::new(Starting::default());
+        let monitoring = metrics::monitor(&settings, startup_status.clone())
             .map_err(|error| StartError::Setting(error.to_string()))?;
         let mut progress = move |recovery| {
-            starting.set_progress(recovery);
+            startup_status.set_progress(recovery);
             progress(recovery);
         };
         let clock = environment.clock.clone();
@@ -125,13 +128,13 @@ impl Broker {
         let node_problems = environment.node_problems.clone();
         let now_ms = clock.now_ms();
         // Recover the store and rebuild the metadata tables.
-        let opener_keys = keys.clone();
+        let opener_settings = settings.clone();
         let opened = tokio::task::spawn_blocking(move || {
             let mut opener = Opener {
-                keys: &opener_keys,
-                store_config: opener_keys.store_config(),
+                keys: &opener_settings,
+                store_config: opener_settings.store_config(),
                 environment: &environment,
-                peers: &RemotePeers(client_of(&opener_keys)?),
+                peers: &RemotePeers(client_of(&opener_settings)?),
                 progress: &mut progress,
             };
             opener.open()
@@ -140,15 +143,15 @@ impl Broker {
             .await
             .map_err(|e| StartError::Setting(format!("opening the store failed: {e}")));
         let opened = opened??;
-        let users_lock = ha::UsersFolderLock::acquire(&keys)?;
-        let access = access::open(&keys, clock.clone())?;
+        let users_lock = ha::UsersFolderLock::acquire(&settings)?;
+        let access = access::open(&settings, clock.clone())?;
 
         // Choose the addresses and build the services.
-        let listeners = Listeners::bind(&keys, port)?;
-        let (ha_port, replication_listener) = ha::port::listen(&keys, listeners.port);
-        let identity = identity(&keys, listeners.port, ha_port).await?;
+        let listeners = Listeners::bind(&settings, port)?;
+        let (ha_port, replication_listener) = ha::port::listen(&settings, listeners.port);
+        let identity = identity(&settings, listeners.port, ha_port).await?;
         let parts = Parts {
-            client: client_of(&keys)?,
+            client: client_of(&settings)?,
             started_ms: now_ms,
             config,
             identity,
@@ -187,7 +190,7 @@ impl Broker {
         let _ = tokio::task::spawn_blocking(move || journal_broker.replication.maintain_journal())
             .await;
         // Accept clients, and start replication and the background tasks.
-        let server = listeners.serve(&broker, &keys, latencies.clone())?;
+        let server = listeners.serve(&broker, &settings, latencies.clone())?;
         let stop_on_drop = StopOnDrop(broker.clone());
         if broker.config.get().is_slave() {
             broker.replication.start_following();
@@ -199,6 +202,7 @@ impl Broker {
         if let Some(other) = other_master {
             broker.replication.wait_for_demotion(&other).await;
         }
+        // Request the first registration at the name servers.
         broker.registration.changed();
         broker.start_tasks(attachment_check);
         match replication_listener {
@@ -213,8 +217,8 @@ impl Broker {
             broker.catalog.wait_until_caught_up(CATALOG_TIMEOUT).await;
         }
         broker.registrar.wait_for_first_registration().await;
-        // Wait briefly to learn from the other masters which groups exist. Until then, a new group would start at the
-        // first message.
+        // Wait briefly to learn from the other masters which consumer groups already exist. Until then, this broker
+        // cannot tell a new group from an existing one, and would start it at the first message.
         let registered = broker.registration.registered.get();
         broker
             .positions
@@ -259,8 +263,8 @@ impl Running {
     /// Unregisters, stops accepting, finishes what is in flight, flushes and saves.
     pub async fn stop(self) -> Result<(), StoreError> {
         let broker = self.broker;
-        // An elected master first hands over, and serves its clients until they have the new route. An internal restart
-        // skips this.
+        // Unless this is an internal restart, an elected master first hands its role to a slave, and keeps serving its
+        // clients until they have the new route.
         if !broker.start_again.is_cancelled() {
             broker.replication.drain_clients().await;
         }
@@ -272,13 +276,13 @@ impl Running {
         broker.replication.leave_set().await;
         broker.registrar.unregister().await;
         broker.pulls.release_pulls();
-        let cut_off = tokio::select! {
-            cut_off = self.server.shutdown(DRAIN_TIMEOUT) => cut_off,
+        let force_closed = tokio::select! {
+            force_closed = self.server.shutdown(DRAIN_TIMEOUT) => force_closed,
             never = broker.slaves.fail_sends_during_shutdown(SLAVE_DRAIN_TIMEOUT) => match never {},
         };
-        if cut_off > 0 {
+        if force_closed > 0 {
             tracing::warn!(
-                connections = cut_off,
+                connections = force_closed,
                 "connections were closed before all their requests were answered; producers may send stored messages again"
             );
         }
@@ -296,6 +300,7 @@ impl Running {
         let closed = tokio::task::spawn_blocking(move || {
             let _ = broker.replication.maintain_journal();
             broker.log.export_all();
+            // Remove the listener for newly dispatched messages.
             broker.store.on_dispatch(None);
             broker.store.close()
         });

@@ -1,5 +1,6 @@
 //! Starts the broker's background tasks, and defines the small periodic ones. Each ends when the broker stops. The
-//! journal is the sequence of metadata records in the commit log.
+//! journal is the sequence of metadata records in the commit log. The catalog is the cluster-wide settings on the name
+//! servers. An attachment binds a deployed filter to a consumer group and topic.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -34,6 +35,7 @@ impl Broker {
             Box::pin(expire_filter_servers(self.clone())),
             Box::pin(compare_attachments(self.clone(), attachment_check)),
             Box::pin(precompile_filters(self.clone())),
+            // Notifies consumers of changes in their groups.
             Box::pin(send_notices(self.clone())),
             Box::pin(expire_clients(self.clone())),
             Box::pin(count_losses(self.clone())),
@@ -56,6 +58,7 @@ impl Broker {
         self.spawn_all([
             Box::pin(maintain_journal(self.clone())),
             Box::pin(self.log.clone().run_expiry_clock(self.stopping.clone())),
+            // Gives groups that read a topic on other brokers their offsets on this one.
             Box::pin(adopt_readers(self.clone(), self.registrar.peers.clone())),
             Box::pin(self.archiver.clone().run()),
             Box::pin(self.transactions.clone().check_transactions()),
@@ -90,8 +93,9 @@ impl Broker {
 
     /// Whether the journal's next tick may have something to do.
     pub(crate) fn has_journal_work(&self) -> bool {
-        let lacks_items = self.metadata.lacks_system_items.load(Ordering::Acquire);
-        self.log.has_work() || lacks_items && !self.config.get().is_slave()
+        let lacks_system_topics_or_groups =
+            self.metadata.lacks_system_items.load(Ordering::Acquire);
+        self.log.has_work() || lacks_system_topics_or_groups && !self.config.get().is_slave()
     }
 }
 
@@ -114,7 +118,7 @@ async fn maintain_journal(broker: Arc<Broker>) {
         archive_hold
             .advance(broker.config.get().is_slave() && broker.master.writes_journal())
             .await;
-        // Pending delayed, timed and uncommitted messages hold log files back too.
+        // Keep the log files that hold undelivered delayed or timed messages, or open transactions.
         broker.waiting.advance_retention();
         if broker.has_journal_work() {
             let replication = broker.replication.clone();
@@ -126,6 +130,7 @@ async fn maintain_journal(broker: Arc<Broker>) {
     }
 }
 
+/// Compares this broker's filter attachments with those of the other brokers, until none is missing.
 async fn compare_attachments(broker: Arc<Broker>, check: AttachmentCheck) {
     broker
         .stopping
@@ -203,8 +208,10 @@ async fn expire_filter_servers(broker: Arc<Broker>) {
     }
 }
 
-/// Removes lagging slaves from the in-sync set. After a restart, unconfirmed messages are hidden from consumers; this
-/// task wakes the long polls when they become visible. Ends when the broker stops.
+/// Periodically removes lagging slaves from the in-sync set, and saves that set.
+///
+/// After a restart, messages that no slave has confirmed are hidden from consumers. This task also wakes the long polls
+/// when those become visible.
 async fn watch_slaves(broker: Arc<Broker>) {
     let mut hides_messages = broker.store.hides_messages();
     loop {
@@ -218,6 +225,7 @@ async fn watch_slaves(broker: Arc<Broker>) {
         }
         broker.slaves.refresh(&broker.config.get());
         broker.replication.report_in_sync_change();
+        // Record, for the health check, that the broker has been able to store messages.
         broker.update_has_worked();
         // The hidden messages have just become visible.
         if std::mem::replace(&mut hides_messages, broker.store.hides_messages()) && !hides_messages

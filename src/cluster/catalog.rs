@@ -116,7 +116,11 @@ impl ClusterBuilder {
     ) -> Result<(), ClusterError> {
         let is_requested =
             self.name_server_setup.keeps_catalog && self.catalog != CatalogMode::IfPresent;
-        let memberships = Vec::from_iter(masters.iter().map(|master| membership(master).standing));
+        let memberships = Vec::from_iter(
+            masters
+                .iter()
+                .map(|master| membership(master).catalog_membership),
+        );
         if !is_requested || memberships == vec![CatalogMembership::Member; self.brokers] {
             return Ok(());
         }

@@ -42,7 +42,7 @@ impl<'s> CopiesAdjuster<'s> {
         // Continue only to raise the number (enough brokers are in sync) or to lower it (this broker is master or
         // slave, and the unlisted brokers are removed).
         match folder.copies().cmp(&majority) {
-            Ordering::Less if member.in_sync >= majority => {}
+            Ordering::Less if member.in_sync_count >= majority => {}
             Ordering::Greater if member.has_role => self.check_removals().await?,
             _ => return Ok(()),
         }

@@ -118,16 +118,16 @@ impl<'s> ReadinessMonitor<'s> {
             no_vote.map(|why| format!("this node has no vote: {why}")),
         );
         let set = &self.settings.topology.set;
-        let not_in_sync = if member.is_sick && !(member.has_role && member.is_in_sync) {
+        let not_in_sync = if member.has_machine_fault && !(member.has_role && member.is_in_sync) {
             Some(format!("this node is out of the in-sync set of {set}"))
         } else if !member.has_role {
             Some(format!("{set} has no master yet"))
         } else if !member.is_in_sync {
             Some(format!("this node has yet to copy all messages of {set}"))
-        } else if member.in_sync < member.required {
+        } else if member.in_sync_count < member.min_in_sync {
             Some(format!(
                 "{} of the {} nodes that {set} needs are in sync",
-                member.in_sync, member.required
+                member.in_sync_count, member.min_in_sync
             ))
         } else {
             None

@@ -100,7 +100,7 @@ impl<'s> Setup<'s> {
             }
         }
         let set = &settings.topology.set;
-        match member.standing {
+        match member.catalog_membership {
             CatalogMembership::Member => {}
             CatalogMembership::Outside => {
                 return Ok(Some(format!(
@@ -140,7 +140,7 @@ impl<'s> Setup<'s> {
     async fn create_catalog(&mut self, member: &Membership) -> Result<(), String> {
         let settings = self.settings;
         let lacks_catalog = matches!(
-            member.standing,
+            member.catalog_membership,
             CatalogMembership::NoCatalog | CatalogMembership::Lost | CatalogMembership::Outside
         );
         if lacks_catalog
