@@ -1,4 +1,5 @@
-//! The set of queue offsets whose messages an archived topic has recorded as lost. Readers skip these offsets.
+//! The set of queue offsets whose messages are missing from a topic's archive (its long-term storage). Readers skip
+//! these offsets.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

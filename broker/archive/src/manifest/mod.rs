@@ -1,5 +1,6 @@
-//! A topic's manifest: a small text object, stored beside the topic's segments (the objects that hold its messages),
-//! with the topic's settings, low watermark and lost offsets. `README.md` has the format.
+//! A topic's manifest in the archive, the broker's long-term storage. It is a small text object, stored beside the
+//! topic's segments (the objects that hold its messages), with the topic's settings, low watermark and lost offsets. A
+//! "log offset" is an offset in the broker's commit log. `README.md` has the format.
 
 mod losses;
 mod low_watermark;
@@ -44,11 +45,11 @@ pub struct TopicManifest {
     pub lost: i64,
     /// The queue offsets of the lost messages.
     pub losses: Losses,
-    /// Progress of the grace period before deletion: maps a log offset to the minimum time for which the segments up to
-    /// it have been expired.
+    /// Expired segments are deleted only after a grace period. An entry `(offset, time)` means that the segments up to
+    /// that log offset have been expired for at least that time.
     pub expired: BTreeMap<i64, Duration>,
-    /// The previous owner's segments that a broker left unused when it took the archive over. Maps each upload id to
-    /// the log offset at which that broker's segment list ended.
+    /// When a broker takes over the archive, it may leave some of the previous owner's segments unused. Maps the upload
+    /// id of such segments to the log offset at which the new owner's segment list ended.
     pub abandoned: BTreeMap<u64, i64>,
 }
 
@@ -119,19 +120,19 @@ impl TopicManifest {
         for (upload_id, end) in &self.abandoned {
             writeln!(text, "abandoned {upload_id} {end}")?;
         }
-        let sum = crc32fast::hash(text.as_bytes());
-        Ok(format!("{text}sum {sum}\n"))
+        let checksum = crc32fast::hash(text.as_bytes());
+        Ok(format!("{text}sum {checksum}\n"))
     }
 
     /// Parses an encoded manifest. Returns `None` if it is corrupt.
     #[must_use]
     pub fn parse(bytes: &[u8]) -> Option<Self> {
-        fn pair<A: FromStr, B: FromStr>(text: &str) -> Option<(A, B)> {
+        fn parse_pair<A: FromStr, B: FromStr>(text: &str) -> Option<(A, B)> {
             let (first, second) = text.split_once(' ')?;
             first.parse().ok().zip(second.parse().ok())
         }
-        let (text, sum) = str::from_utf8(bytes).ok()?.rsplit_once("sum ")?;
-        if sum.trim().parse() != Ok(crc32fast::hash(text.as_bytes())) {
+        let (text, checksum) = str::from_utf8(bytes).ok()?.rsplit_once("sum ")?;
+        if checksum.trim().parse() != Ok(crc32fast::hash(text.as_bytes())) {
             return None;
         }
         let mut manifest = Self::default();
@@ -141,31 +142,33 @@ impl TopicManifest {
                 "settings" => manifest.settings = Some(FullTopic::from_json(rest.as_bytes()).ok()?),
                 "hours" => manifest.hours = rest.parse().ok()?,
                 "gone" => manifest.gone_below = rest.parse().ok()?,
-                "lost" => (manifest.lost, manifest.skipped_to) = pair(rest)?,
+                "lost" => (manifest.lost, manifest.skipped_to) = parse_pair(rest)?,
                 "floor" => {
                     (
                         manifest.low_watermark.below,
                         manifest.low_watermark.before_ms,
-                    ) = pair(rest)?
+                    ) = parse_pair(rest)?
                 }
-                "purged" => (manifest.purged.below, manifest.purged.before_ms) = pair(rest)?,
-                "floor-queue" => manifest
-                    .low_watermark
-                    .first_offsets
-                    .extend([pair::<i32, i64>(rest)?]),
+                "purged" => (manifest.purged.below, manifest.purged.before_ms) = parse_pair(rest)?,
+                "floor-queue" => {
+                    manifest
+                        .low_watermark
+                        .first_offsets
+                        .extend([parse_pair::<i32, i64>(rest)?])
+                }
                 "purged-queue" => manifest
                     .purged
                     .first_offsets
-                    .extend([pair::<i32, i64>(rest)?]),
+                    .extend([parse_pair::<i32, i64>(rest)?]),
                 "segment" => manifest.boundary_segments.push(parse_segment(rest)?),
                 "queue" => {
                     let range = parse_range(rest)?;
                     manifest.queues.insert(range.queue_id, range.offsets);
                 }
                 "lost-queue" => manifest.losses.insert(parse_range(rest)?),
-                "abandoned" => manifest.abandoned.extend([pair::<u64, i64>(rest)?]),
+                "abandoned" => manifest.abandoned.extend([parse_pair::<u64, i64>(rest)?]),
                 "expired" => {
-                    let (below, ms) = pair(rest)?;
+                    let (below, ms) = parse_pair(rest)?;
                     manifest.expired.insert(below, Duration::from_millis(ms));
                 }
                 // A later release may add lines.

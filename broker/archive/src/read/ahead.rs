@@ -1,5 +1,6 @@
-//! Prefetches blocks (compressed runs of one queue's records) for consumers that read the archive sequentially. The
-//! read-ahead distance grows as a consumer moves from block to block, so reading a single message prefetches little.
+//! Read-ahead for consumers that read the archive (old messages in object storage) sequentially. A topic is stored
+//! as *segments*, objects that each have an index and *blocks* (compressed runs of one queue's records). The read-ahead
+//! distance grows as a consumer moves from block to block, so reading a single message prefetches little.
 
 use std::collections::HashMap;
 use std::hash::BuildHasher;
@@ -43,7 +44,8 @@ impl Streams {
         self.0.hasher().hash_one((topic, queue_id, offset))
     }
 
-    /// Returns the number of streams if their current and prefetched blocks may soon evict each other from the cache.
+    /// Returns the number of streams if their current blocks fill more than half of the cache. Together with prefetched
+    /// blocks, they may then evict each other.
     fn count_if_cache_is_tight(&self, cache_bytes: usize) -> Option<usize> {
         let bytes: usize = self
             .0
@@ -102,19 +104,19 @@ impl Reader {
         let Some((key, distance)) = prefetch else {
             return;
         };
-        if let Some(streams) = self
+        if let Some(stream_count) = self
             .streams
             .lock()
             .count_if_cache_is_tight(self.loader.cache_bytes())
         {
             // Also keep downloaded blocks in a temporary file, so that an evicted block needs no second download.
-            self.loader.activate_spill(streams);
+            self.loader.activate_spill(stream_count);
         }
-        let rest = Topic {
+        let remaining_segments = Topic {
             segments: &topic.segments[current.segment..],
             ..topic
         };
-        if self.prefetch_after(rest, block, distance)
+        if self.prefetch_after(remaining_segments, block, distance)
             && let Some(stream) = self.streams.lock().0.get_mut(&key)
         {
             stream.is_prefetched = true;
@@ -132,7 +134,8 @@ impl Reader {
                 return false;
             }
             let Some(Ok(opened)) = self.loader.open(topic.name, segment).now_or_never() else {
-                // The index is not available yet. Go on, so that the indexes of short segments load concurrently.
+                // This segment's index is not loaded yet; `open` has requested it. Count the whole segment against the
+                // distance and continue, so that the indexes of several short segments load concurrently.
                 has_all_indexes = false;
                 match remaining_bytes.checked_sub(segment.length as usize) {
                     Some(rest) => remaining_bytes = rest,
@@ -140,25 +143,26 @@ impl Reader {
                 }
                 continue;
             };
-            let numbers = opened.index.blocks_from(block.queue_id, block.end_offset);
-            for number in numbers.clone() {
-                match remaining_bytes.checked_sub(opened.index.blocks[number].length as usize) {
+            let block_numbers = opened.index.blocks_from(block.queue_id, block.end_offset);
+            for block_number in block_numbers.clone() {
+                match remaining_bytes.checked_sub(opened.index.blocks[block_number].length as usize)
+                {
                     Some(rest) => remaining_bytes = rest,
                     None => return has_all_indexes,
                 }
                 if !self.loader.may_read_ahead() {
                     return false;
                 }
-                // Fetch several blocks with one request, but an oversized block (a single long record) alone. Blocks
-                // that an earlier iteration has requested are not requested again.
-                let following = opened.index.blocks[number..numbers.end]
+                // Fetch several blocks with one request, but an oversized block (a single long record) alone. The
+                // ranges of successive iterations overlap; the loader skips blocks that are already requested.
+                let following = opened.index.blocks[block_number..block_numbers.end]
                     .iter()
                     .take(per_request);
                 let count = following
                     .take_while(|block| block.length as usize <= BLOCK_LENGTH)
                     .count();
                 self.loader
-                    .block_with_prefetch(&opened, number..number + count.max(1));
+                    .block_with_prefetch(&opened, block_number..block_number + count.max(1));
             }
         }
         has_all_indexes

@@ -1,5 +1,6 @@
-//! A size-limited LRU cache for parts of archive segments: indexes, key pages or blocks. Concurrent readers of the same
-//! part share a single load.
+//! A size-limited LRU cache for data downloaded from the archive, the long-term message storage. It caches *parts* of
+//! the archive's objects (*segments*): indexes, pages of key tables, or blocks of records. Concurrent readers of the
+//! same part share a single load.
 
 use std::collections::{BTreeMap, HashMap};
 use std::io;
@@ -17,15 +18,15 @@ const FAILURE_TTL: Duration = Duration::from_millis(500);
 /// Bytes charged for each part on top of its own size, for its slot or its error message.
 const SLOT_OVERHEAD_BYTES: usize = 512;
 
-/// The hash of topic and segment, and the number of the part.
+/// (Segment id, number of the part within the segment). The id is a hash of topic and segment.
 pub(super) type Key = (u64, usize);
 
-type Outcome<T> = Result<Arc<T>, Arc<io::Error>>;
+type LoadResult<T> = Result<Arc<T>, Arc<io::Error>>;
 
 /// A part that is loaded, or will be.
 pub(super) enum Part<T> {
-    Loaded(Outcome<T>),
-    Loading(Shared<oneshot::Receiver<Outcome<T>>>),
+    Loaded(LoadResult<T>),
+    Loading(Shared<oneshot::Receiver<LoadResult<T>>>),
 }
 
 impl<T> Part<T> {
@@ -48,7 +49,7 @@ impl<T> Part<T> {
 }
 
 struct Slot<T> {
-    outcome: Outcome<T>,
+    outcome: LoadResult<T>,
     loaded_at: Instant,
     bytes: usize,
     /// The slot's key in `lru_order`.
@@ -56,7 +57,7 @@ struct Slot<T> {
 }
 
 struct State<T> {
-    loading: HashMap<Key, Shared<oneshot::Receiver<Outcome<T>>>>,
+    loading: HashMap<Key, Shared<oneshot::Receiver<LoadResult<T>>>>,
     slots: HashMap<Key, Slot<T>>,
     lru_order: BTreeMap<u64, Key>,
     use_counter: u64,
@@ -91,11 +92,11 @@ pub(super) struct Cache<T> {
     state: Mutex<State<T>>,
     /// Capacity in bytes. It is exceeded only if a single part is larger.
     pub(super) capacity: usize,
-    memory_of: fn(&T) -> usize,
+    size_of_part: fn(&T) -> usize,
 }
 
 impl<T> Cache<T> {
-    pub(super) fn new(capacity: usize, memory_of: fn(&T) -> usize) -> Arc<Self> {
+    pub(super) fn new(capacity: usize, size_of_part: fn(&T) -> usize) -> Arc<Self> {
         let state = State {
             loading: HashMap::new(),
             slots: HashMap::new(),
@@ -106,7 +107,7 @@ impl<T> Cache<T> {
         Arc::new(Self {
             state: Mutex::new(state),
             capacity,
-            memory_of,
+            size_of_part,
         })
     }
 
@@ -136,8 +137,8 @@ impl<T> Cache<T> {
         self.state.lock().bytes
     }
 
-    fn insert(&self, key: Key, outcome: Outcome<T>) {
-        let bytes = SLOT_OVERHEAD_BYTES + outcome.as_deref().map_or(0, self.memory_of);
+    fn insert(&self, key: Key, outcome: LoadResult<T>) {
+        let bytes = SLOT_OVERHEAD_BYTES + outcome.as_deref().map_or(0, self.size_of_part);
         let mut state = self.state.lock();
         state.loading.remove(&key);
         while state.bytes + bytes > self.capacity
@@ -163,7 +164,7 @@ impl<T> Cache<T> {
 pub(super) struct Claim<T> {
     cache: Arc<Cache<T>>,
     key: Key,
-    sender: Option<oneshot::Sender<Outcome<T>>>,
+    sender: Option<oneshot::Sender<LoadResult<T>>>,
 }
 
 impl<T> Claim<T> {

@@ -1,6 +1,10 @@
-//! Loads the parts of archive segments into their caches: the index, pages of the key table, and blocks of records.
-//! Limits the number of concurrent storage requests. Each request runs as its own task, so it completes even if the
-//! reader that needed it has given up.
+//! Downloads and caches parts of archive *segments*, the objects in which old messages are stored. A segment has three
+//! kinds of *part*: compressed blocks of records, pages of a table for lookups by message key, and one index that
+//! locates the others.
+//!
+//! A `Part` is a cached value, or one that is still loading. The first caller to miss the cache also gets a *claim*,
+//! which obliges it to load the value for all waiters. The number of concurrent storage requests is limited. Each runs
+//! as its own task, so it completes even if its reader has given up.
 
 use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
@@ -30,7 +34,8 @@ const MAX_RUNNING: usize = 32;
 const MAX_RUNNING_AHEAD: usize = 24;
 /// Limit for one segment, so that a stalled segment leaves permits for the others.
 const MAX_RUNNING_PER_SEGMENT: usize = 24;
-/// How long a binary search waits for a segment's index before it tries other segments.
+/// How long `open_promptly` waits for a segment's index. Its caller, a binary search over segments, then tries another
+/// segment.
 const PROMPT_OPEN_TIMEOUT: Duration = Duration::from_secs(1);
 const MAX_SUSPECT_SEGMENTS: usize = 4096;
 /// Maximum number of requests that are running or queued.
@@ -91,7 +96,7 @@ pub(super) struct Loader {
     /// Detects blocks that are evicted and downloaded again while a consumer is still reading them.
     thrashing: Mutex<Thrashing>,
     stats: Mutex<ReaderStats>,
-    failure: Mutex<Option<Failure>>,
+    last_failure: Mutex<Option<Failure>>,
 }
 
 impl Loader {
@@ -110,7 +115,7 @@ impl Loader {
             suspect_segments: Mutex::default(),
             thrashing: Mutex::default(),
             stats: Mutex::default(),
-            failure: Mutex::default(),
+            last_failure: Mutex::default(),
         }
     }
 
@@ -122,8 +127,8 @@ impl Loader {
         }
     }
 
-    pub(super) fn failure(&self) -> Option<String> {
-        let failure = self.failure.lock();
+    pub(super) fn recent_failure(&self) -> Option<String> {
+        let failure = self.last_failure.lock();
         let recent = failure
             .as_ref()
             .filter(|failure| failure.time.elapsed() < FAILURE_REPORT_TIME);
@@ -163,14 +168,13 @@ impl Loader {
         segment: &Segment,
     ) -> io::Result<OpenSegment> {
         let id = self.id_hasher.hash_one((topic, segment));
-        // `part` is the cached or future value. Only the first caller to miss the cache gets a claim, which obliges it
-        // to load the value for all. A segment has one index, so its part number is 0.
+        // The cache key is (segment id, part number). A segment has only one index, so the number is 0.
         let (part, claim) = self.indexes.find_or_claim((id, 0));
         if let Some(claim) = claim {
             let storage = self.storage.clone();
             let name = segment.name(topic);
             let segment = *segment;
-            self.load(id, vec![claim], segment.index_length.into(), async move {
+            self.spawn_request(id, vec![claim], segment.index_length.into(), async move {
                 Ok(vec![Index::read(&storage, &name, &segment).await])
             });
         }
@@ -178,7 +182,8 @@ impl Loader {
         Ok(OpenSegment { id, index })
     }
 
-    /// As [`Self::open`], but gives up soon, and at once if it has given up on this segment before.
+    /// As [`Self::open`], but returns `None` on an error or after `PROMPT_OPEN_TIMEOUT`. The segment is then marked as
+    /// suspect, so that later calls return `None` without waiting.
     pub(super) async fn open_promptly(
         self: &Arc<Self>,
         topic: &str,
@@ -191,7 +196,8 @@ impl Loader {
         if self.suspect_segments.lock().contains(&id) {
             return None;
         }
-        // The timer is a task, because the thread that polls may have no runtime, or one that is shutting down.
+        // Spawn the timer on the loader's runtime, because the thread that polls this future may have no runtime, or
+        // one that is shutting down.
         let delay = AbortOnDropHandle::new(
             self.runtime
                 .spawn(async { sleep(PROMPT_OPEN_TIMEOUT).await }),
@@ -214,7 +220,7 @@ impl Loader {
             let storage = self.storage.clone();
             let index = opened.index.clone();
             let range = index.pages[number].range();
-            self.load(
+            self.spawn_request(
                 opened.id,
                 vec![claim],
                 range.end - range.start,
@@ -252,8 +258,8 @@ impl Loader {
         self.blocks.find(key).unwrap_or_else(|| {
             if self.spill_containing(key).is_none() {
                 self.thrashing.lock().record_miss(key, offset);
-                // Read-ahead does not count consumers that pull rarely, so their number is unknown: use the largest
-                // spill file.
+                // The spill file is normally sized by the number of readers that read-ahead tracks. That misses
+                // consumers that pull rarely, so request the maximum size.
                 if self.is_thrashing() {
                     self.activate_spill(usize::MAX);
                 }
@@ -298,7 +304,8 @@ impl Loader {
         part
     }
 
-    /// Gets the claimed blocks, which follow each other, with one request.
+    /// Downloads consecutive blocks with one request, starting at block number `first`. There is one claim for each
+    /// block.
     fn download(self: &Arc<Self>, opened: &OpenSegment, first: usize, claims: Vec<Claim<Block>>) {
         let numbers = first..first + claims.len();
         let id = opened.id;
@@ -306,7 +313,7 @@ impl Loader {
         let storage = self.storage.clone();
         let index = opened.index.clone();
         let range = index.blocks[first].position..index.blocks[numbers.end - 1].range().end;
-        self.load(opened.id, claims, range.end - range.start, async move {
+        self.spawn_request(opened.id, claims, range.end - range.start, async move {
             let mut bytes = storage.read(&index.name, range).await?;
             if let Some(spill) = spill.filter(|spill| spill.is_active()) {
                 let mut rest = bytes.clone();
@@ -332,7 +339,7 @@ impl Loader {
     }
 
     /// Spawns a request for `length` bytes, which waits for its permits and completes the claims with its result.
-    fn load<T: Send + Sync + 'static>(
+    fn spawn_request<T: Send + Sync + 'static>(
         self: &Arc<Self>,
         segment_id: u64,
         claims: Vec<Claim<T>>,
@@ -401,7 +408,7 @@ impl Loader {
 
     fn record_request(&self, segment_id: u64, length: u64, error: Option<&Arc<io::Error>>) {
         let mut stats = self.stats.lock();
-        let mut failure = self.failure.lock();
+        let mut failure = self.last_failure.lock();
         stats.requests += 1;
         if let Some(error) = error {
             stats.failures += 1;
@@ -414,9 +421,10 @@ impl Loader {
         }
         stats.read_bytes += length;
         self.suspect_segments.lock().remove(&segment_id);
-        // Clear the reported failure if this success shows that its cause is gone. Any success ends an outage. A
-        // missing or forbidden object needs a success in the same segment. Corruption stays, since it may be in another
-        // block.
+        // This request has succeeded. Clear the reported failure if that disproves it:
+        // - Corruption is kept, since it may be in a block that this request did not read.
+        // - A missing or forbidden object is cleared only by a success in the same segment.
+        // - Any other error is taken as an outage, which any success ends.
         failure.take_if(|failure| match failure.error.kind() {
             io::ErrorKind::InvalidData => false,
             io::ErrorKind::NotFound | io::ErrorKind::PermissionDenied => {

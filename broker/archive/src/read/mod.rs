@@ -37,8 +37,8 @@ pub struct Topic<'a> {
 
 /// Reads an archive through caches. A failure is always an error, never "not found".
 ///
-/// Any thread may poll its futures. One that needs only cached parts is ready at the first poll. One that is dropped leaves its loads
-/// running, so a caller that must not wait can poll once, and try again later.
+/// Any thread may poll the reader's futures. A read that needs only cached data is ready at the first poll. Dropping a
+/// future does not cancel its downloads, so a caller that must not wait can poll once, and try again later.
 #[derive(Clone)]
 pub struct Reader {
     loader: Arc<Loader>,
@@ -60,7 +60,8 @@ impl fmt::Debug for Reader {
 }
 
 impl Reader {
-    /// Keeps up to `cache_bytes` of blocks, and 10 MiB of indexes and key pages. Must be called within a runtime.
+    /// Creates a reader that caches up to `cache_bytes` of blocks, and 10 MiB of offset and key indexes. Must be called
+    /// within a tokio runtime.
     #[must_use]
     pub fn new(storage: Storage, cache_bytes: usize) -> Self {
         Self::with_spill(storage, cache_bytes, None)
@@ -84,7 +85,7 @@ impl Reader {
     /// The error of a read that failed within the last minute, unless a later read has shown that the cause is gone.
     #[must_use]
     pub fn failure(&self) -> Option<String> {
-        self.loader.failure()
+        self.loader.recent_failure()
     }
 
     /// Whether blocks were downloaded again and again within the last minute, because the cache is too small for its consumers.
@@ -166,27 +167,29 @@ impl Reader {
         let mut high = topic.segments.len();
         let mut found = None;
         while low < high {
-            let (number, opened) = self.open_near_middle(topic, low..high).await?;
+            let (position, opened) = self.open_near_middle(topic, low..high).await?;
             if opened.index.end_of(queue_id) <= offset {
-                low = number + 1;
+                low = position + 1;
             } else if opened.index.starts_at_or_before(queue_id, offset) {
-                return Ok(Some((number, opened)));
+                return Ok(Some((position, opened)));
             } else {
                 // The queue has no record here at or before `offset`, so an earlier segment may qualify too.
-                high = number;
-                found = Some((number, opened));
+                high = position;
+                found = Some((position, opened));
             }
         }
         Ok(found)
     }
 
-    /// Opens the middle one of these segments. If that fails or stalls, it also tries others at doubling distances, up to both ends.
+    /// Opens the middle one of these segments, and returns it with its position. If that fails or stalls, tries
+    /// segments at doubling distances on both sides too, and returns the first that opens. So one bad segment does not
+    /// stop the binary search.
     async fn open_near_middle(
         &self,
         topic: Topic<'_>,
-        numbers: Range<usize>,
+        positions: Range<usize>,
     ) -> io::Result<(usize, OpenSegment)> {
-        let middle = numbers.start.midpoint(numbers.end);
+        let middle = positions.start.midpoint(positions.end);
         if let Some(opened) = self
             .loader
             .open_promptly(topic.name, &topic.segments[middle])
@@ -195,14 +198,17 @@ impl Reader {
             return Ok((middle, opened));
         }
         let mut candidates = vec![middle];
-        for doublings in 0..=numbers.len().ilog2() {
-            candidates.push((middle + (1 << doublings)).min(numbers.end - 1));
-            candidates.push(middle.saturating_sub(1 << doublings).max(numbers.start));
+        for doublings in 0..=positions.len().ilog2() {
+            candidates.push((middle + (1 << doublings)).min(positions.end - 1));
+            candidates.push(middle.saturating_sub(1 << doublings).max(positions.start));
         }
-        let attempts = candidates.into_iter().map(|number| {
+        let attempts = candidates.into_iter().map(|position| {
             Box::pin(async move {
-                let opened = self.loader.open(topic.name, &topic.segments[number]).await;
-                opened.map(|opened| (number, opened))
+                let opened = self
+                    .loader
+                    .open(topic.name, &topic.segments[position])
+                    .await;
+                opened.map(|opened| (position, opened))
             })
         });
         Ok(select_ok(attempts).await?.0)

@@ -1,5 +1,7 @@
-//! Searches a topic's archived messages by store time, by commit log offset and by key. Each segment's index and key
-//! table narrow the search to the few blocks of records that must be downloaded.
+//! Searches a topic's archived messages by store time, by commit log offset and by key. The messages are stored in
+//! segments (objects), each made of blocks of one queue's records. A segment's index gives each block's times and
+//! offsets, and its paged key table maps key hashes to blocks. They narrow the search to the few blocks that must be
+//! downloaded.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -83,7 +85,7 @@ impl Reader {
         queue_id: i32,
         time_ms: i64,
     ) -> io::Result<Option<i64>> {
-        // Not a bisection, because clocks can go back.
+        // Search linearly: clocks can go back, so the segments are not sorted by time.
         let Some(segment) = topic
             .segments
             .iter()
@@ -93,9 +95,10 @@ impl Reader {
         };
         let opened = self.loader.open(topic.name, segment).await?;
         let blocks = &opened.index.blocks;
-        let mut numbers = opened.index.blocks_from(queue_id, 0);
-        let Some(number) = numbers.find(|number| blocks[*number].last_ms >= time_ms) else {
-            // Only other queues have such a record in this segment, so this queue's next record is the answer.
+        let mut block_numbers = opened.index.blocks_from(queue_id, 0);
+        let Some(number) = block_numbers.find(|number| blocks[*number].last_ms >= time_ms) else {
+            // All of this queue's records in the segment are older, so return the queue's first offset after the
+            // segment.
             return Ok(Some(opened.index.end_of(queue_id)));
         };
         if blocks[number].first_ms >= time_ms {
@@ -113,12 +116,12 @@ impl Reader {
 
     /// The record that began at an offset of the log.
     pub async fn record_at(&self, topic: Topic<'_>, log_offset: i64) -> io::Result<Option<Bytes>> {
-        let number = topic
+        let segment_index = topic
             .segments
             .partition_point(|segment| segment.to <= log_offset);
         let Some(segment) = topic
             .segments
-            .get(number)
+            .get(segment_index)
             .filter(|segment| segment.from <= log_offset)
         else {
             return Ok(None);
@@ -155,8 +158,8 @@ impl Reader {
         Ok(None)
     }
 
-    /// The newest records with a key, the oldest first. If there are too many segments to search and the newest have no such record, the
-    /// error has the kind `QuotaExceeded`.
+    /// Finds the newest `query.max` records with a key, and returns them in log order. Searches at most
+    /// `MAX_SEARCHED_SEGMENTS` segments; if those have no match and older ones remain, fails with `QuotaExceeded`.
     pub async fn find_by_key(
         &self,
         topic: Topic<'_>,
@@ -180,11 +183,11 @@ impl Reader {
             let lookups = join_all(
                 segments
                     .iter()
-                    .map(|segment| self.candidates(topic.name, segment, query)),
+                    .map(|segment| self.candidate_blocks(topic.name, segment, query)),
             );
             for candidates in lookups.await {
-                let (opened, numbers) = candidates?;
-                self.collect_matches(&opened, &numbers, query, &mut newest)
+                let (opened, block_numbers) = candidates?;
+                self.collect_matches(&opened, &block_numbers, query, &mut newest)
                     .await?;
                 // The result is full, and the remaining segments are older.
                 if newest.cutoff_offset.is_some() {
@@ -205,7 +208,7 @@ impl Reader {
     }
 
     /// The blocks of a segment that may have records for a query, the newest first.
-    async fn candidates(
+    async fn candidate_blocks(
         &self,
         topic: &str,
         segment: &Segment,
@@ -213,59 +216,60 @@ impl Reader {
     ) -> io::Result<(OpenSegment, Vec<usize>)> {
         let opened = self.loader.open(topic, segment).await?;
         let blocks = &opened.index.blocks;
-        let mut numbers: Vec<_> = (0..blocks.len()).collect();
-        numbers.retain(|number| {
+        let mut block_numbers: Vec<_> = (0..blocks.len()).collect();
+        block_numbers.retain(|number| {
             let block = &blocks[*number];
             query.overlaps(
                 block.first_ms..=block.last_ms,
                 block.first_log_offset..=block.last_log_offset,
             )
         });
-        let mut numbers = self
-            .filter_by_key_table(&opened, numbers, hash_of_key(query.key.as_bytes()))
+        let mut block_numbers = self
+            .filter_by_key_table(&opened, block_numbers, hash_of_key(query.key.as_bytes()))
             .await?;
-        numbers.sort_by_key(|number| std::cmp::Reverse(blocks[*number].last_log_offset));
-        Ok((opened, numbers))
+        block_numbers.sort_by_key(|number| std::cmp::Reverse(blocks[*number].last_log_offset));
+        Ok((opened, block_numbers))
     }
 
-    /// Keeps the blocks in `numbers` that, according to the segment's key table, may contain `hash`.
+    /// Keeps the blocks that may contain `hash`: those that the key table lists for it, and those whose keys the table
+    /// omits.
     async fn filter_by_key_table(
         &self,
         opened: &OpenSegment,
-        mut numbers: Vec<usize>,
+        mut block_numbers: Vec<usize>,
         hash: u32,
     ) -> io::Result<Vec<usize>> {
-        if !numbers.is_empty() {
+        if !block_numbers.is_empty() {
             let index = &opened.index;
             let page = self
                 .loader
                 .page(opened, page_of(hash, index.pages.len()))
                 .wait()
                 .await?;
-            numbers.retain(|number| {
+            block_numbers.retain(|number| {
                 index.blocks[*number].keys_omitted || page.contains(hash, *number)
             });
         }
-        Ok(numbers)
+        Ok(block_numbers)
     }
 
     async fn collect_matches(
         &self,
         opened: &OpenSegment,
-        numbers: &[usize],
+        block_numbers: &[usize],
         query: &KeyQuery<'_>,
         newest: &mut NewestMatches,
     ) -> io::Result<()> {
-        for numbers in numbers.chunks(MAX_CONCURRENT_REQUESTS) {
-            let parts: Vec<_> = numbers
+        for block_numbers in block_numbers.chunks(MAX_CONCURRENT_REQUESTS) {
+            let downloads: Vec<_> = block_numbers
                 .iter()
                 .filter(|number| {
                     newest.is_after_cutoff(opened.index.blocks[**number].last_log_offset)
                 })
                 .map(|number| self.loader.block(opened, *number))
                 .collect();
-            for part in parts {
-                let block = part.wait().await?;
+            for download in downloads {
+                let block = download.wait().await?;
                 for entry in block.entries_from(0).iter().rev() {
                     let log_offset = entry.log_offset;
                     let is_in_range = newest.is_after_cutoff(log_offset)

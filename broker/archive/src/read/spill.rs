@@ -1,6 +1,7 @@
-//! A temporary local file that caches compressed blocks downloaded from the archive. It is used while more queues are
-//! being read than the memory cache holds blocks, since each pull would otherwise download its block again. The file is
-//! a ring of fixed-size slots, and a block's checksum reveals whether its slot was overwritten during a read.
+//! A temporary local file that caches compressed blocks of messages downloaded from the archive (long-term storage).
+//! Each queue that is being read needs its current block for many pulls. If the memory cache cannot hold all those
+//! blocks, they spill into this file instead of being downloaded for each pull. The file is a ring of fixed-size slots,
+//! and a block's checksum reveals whether its slot was overwritten during a read.
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -21,7 +22,7 @@ use crate::segment::{BLOCK_LENGTH, Block, BlockInfo};
 const SLOT_LENGTH: usize = BLOCK_LENGTH + 4096;
 const MAX_SLOTS: usize = 4096;
 /// Slots for each sequential reader, so that fast readers do not immediately overwrite the blocks of slow ones.
-const SLOTS_PER_STREAM: usize = 4;
+const SLOTS_PER_READER: usize = 4;
 /// The file is closed after a period in which it was not needed.
 const IDLE_PERIOD: Duration = Duration::from_secs(60);
 
@@ -59,15 +60,15 @@ impl Spill {
         })
     }
 
-    /// Starts spilling, and grows the ring to serve `streams` sequential readers.
-    pub(super) fn activate(self: &Arc<Self>, streams: usize, runtime: &Handle) {
+    /// Starts spilling, and grows the ring to serve this many sequential readers.
+    pub(super) fn activate(self: &Arc<Self>, readers: usize, runtime: &Handle) {
         let mut ring = self.ring.lock();
         let ring = ring.get_or_insert_with(|| {
             runtime.spawn(Self::close_when_idle(Arc::downgrade(self)));
             Ring::default()
         });
-        ring.target_slots = streams
-            .saturating_mul(SLOTS_PER_STREAM)
+        ring.target_slots = readers
+            .saturating_mul(SLOTS_PER_READER)
             .clamp(ring.target_slots, MAX_SLOTS);
         ring.was_needed = true;
     }
@@ -83,7 +84,7 @@ impl Spill {
                 .lock()
                 .take_if(|ring| !std::mem::take(&mut ring.was_needed));
             if idle.is_some() {
-                // Freeing a long file waits for the disk.
+                // Closing the unlinked file frees its disk space, which can block.
                 tokio::task::spawn_blocking(|| drop(idle));
                 return;
             }
@@ -99,8 +100,8 @@ impl Spill {
             .is_some()
     }
 
-    /// Stores a block; blocks on disk I/O. A failure only costs another download, and the health check reports frequent
-    /// repeated downloads.
+    /// Stores a block, with blocking I/O. A failure is ignored: it only costs another download, and the broker's health
+    /// check reports frequent repeated downloads.
     pub(super) fn put(&self, key: Key, compressed: &[u8]) {
         if compressed.len() <= SLOT_LENGTH && self.try_put(key, compressed).is_none() {
             self.with_ring(|ring| ring.slots.remove(&key));
@@ -122,23 +123,25 @@ impl Spill {
             ring.slots.insert(key, slot);
             Some(slot)
         })?;
-        self.file()?.write_all_at(compressed, position(slot)).ok()
+        self.get_or_create_file()?
+            .write_all_at(compressed, slot_offset(slot))
+            .ok()
     }
 
-    /// Reads a block; blocks on disk I/O. Returns `None` if the block is absent, unreadable or overwritten.
+    /// Reads a block, with blocking I/O. Returns `None` if the block is absent, unreadable or overwritten.
     pub(super) fn get(&self, key: Key, info: &BlockInfo) -> Option<Block> {
         let slot = self.with_ring(|ring| {
             ring.was_needed = true;
             ring.slots.get(&key).copied()
         })?;
         let mut compressed = vec![0; info.compressed_length as usize];
-        self.file()?
-            .read_exact_at(&mut compressed, position(slot))
+        self.get_or_create_file()?
+            .read_exact_at(&mut compressed, slot_offset(slot))
             .ok()?;
         Block::decompress(info, &compressed).ok()
     }
 
-    fn file(&self) -> Option<Arc<File>> {
+    fn get_or_create_file(&self) -> Option<Arc<File>> {
         self.with_ring(|ring| ring.file.clone()).or_else(|| {
             let created = self.create_file().ok()?;
             self.with_ring(|ring| Some(ring.file.get_or_insert(created.into()).clone()))
@@ -165,6 +168,6 @@ impl Spill {
     }
 }
 
-fn position(slot: usize) -> u64 {
+fn slot_offset(slot: usize) -> u64 {
     (slot * SLOT_LENGTH) as u64
 }

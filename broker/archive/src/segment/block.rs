@@ -1,5 +1,6 @@
-//! A block is the unit in which archive segments are compressed and cached: a run of records of one queue. This file
-//! verifies and decompresses a block, and looks up its records.
+//! Verifies and decompresses a block, and looks up its records. The archive stores old messages in objects
+//! called *segments*. A segment consists of compressed *blocks*, each with consecutive records of one queue, and an
+//! index with a `BlockInfo` for each block.
 
 use bytes::Bytes;
 use minimq_protocol::message::RecordRef;
@@ -16,7 +17,7 @@ pub struct Entry {
     /// The record's store time.
     pub stored_ms: i64,
     length: u32,
-    start: u32,
+    start_in_block: u32,
 }
 
 /// One or more records in ascending queue offset. A skipped offset had no intact message when it was archived.
@@ -61,7 +62,7 @@ impl Block {
     #[must_use]
     pub fn record(&self, entry: &Entry) -> Bytes {
         self.records
-            .slice(entry.start as usize..(entry.start + entry.length) as usize)
+            .slice(entry.start_in_block as usize..(entry.start_in_block + entry.length) as usize)
     }
 
     pub(crate) fn record_at(&self, log_offset: i64) -> Option<Bytes> {
@@ -76,6 +77,7 @@ impl Block {
     }
 }
 
+/// Lists the records of a decompressed block. Returns `None` if one is malformed, or if they do not match `info`.
 fn parse_entries(info: &BlockInfo, records: &[u8]) -> Option<Vec<Entry>> {
     let mut entries = Vec::with_capacity(records.len().min(info.count as usize));
     let mut start = 0;
@@ -89,7 +91,7 @@ fn parse_entries(info: &BlockInfo, records: &[u8]) -> Option<Vec<Entry>> {
             log_offset: record.physical_offset(),
             stored_ms: record.store_timestamp(),
             length: record.size() as u32,
-            start: start as u32,
+            start_in_block: start as u32,
         });
         start += record.size();
     }

@@ -1,5 +1,9 @@
-//! Uncached operations on one archive segment (an object with a topic's records from a range of the commit log):
-//! describing it from its index, verifying its checksums, and copying a prefix of it.
+//! Uncached operations on one archive segment: describing it from its index, verifying its checksums, and copying a
+//! prefix of it.
+//!
+//! A segment is an object in long-term storage with one topic's records from a range of the commit log. It has a format
+//! signature, compressed *blocks* of records, *pages* for lookups by key, an index of the blocks and pages, and a
+//! trailer with the index's length.
 
 use std::io;
 use std::ops::Range;
@@ -19,9 +23,10 @@ const CHUNK_LENGTH: u64 = 4 << 20;
 pub struct Description {
     /// The topic of its records.
     pub topic: String,
-    /// The entry for the broker's segment list.
+    /// The segment's log range, length and time range, as the broker keeps them in its list of segments.
     pub segment: Segment,
-    /// The id of each queue, with its first and its next offset. The range is empty if the queue has no record here.
+    /// Each queue's id, and the range of its queue offsets in this segment. The range is empty if the queue has no
+    /// record here.
     pub queues: Vec<(i32, Range<i64>)>,
     /// The number of its records.
     pub messages: u64,
@@ -76,32 +81,33 @@ pub async fn verify(storage: &Storage, topic: &str, segment: &Segment) -> io::Re
     }
     for page in &index.pages {
         Page::parse(page, chunks.read(page.range()).await?)
-            .map_err(|how| storage.corruption_error(&name, how))?;
+            .map_err(|reason| storage.corruption_error(&name, reason))?;
     }
     Ok(Description::of(topic, *segment, &index))
 }
 
-/// Builds a new segment from the records of `original` below a commit log offset. Returns its bytes and its metadata.
+/// Builds a new segment from the records of `original` below `end_log_offset`. Returns its bytes and its metadata.
 pub async fn copy_prefix(
     storage: &Storage,
     original: &Description,
-    below: i64,
+    end_log_offset: i64,
     upload_id: u64,
 ) -> io::Result<(Bytes, Segment)> {
     let Description { topic, segment, .. } = original;
     let name = segment.name(topic);
     let index = Index::read(storage, &name, segment).await?;
     let mut chunks = ChunkReader::new(storage, &name, segment);
-    let mut writer = SegmentWriter::new(topic, segment.from..below, upload_id);
+    let mut writer = SegmentWriter::new(topic, segment.from..end_log_offset, upload_id);
     for &info in &index.blocks {
         let block = chunks.read_block(info).await?;
         for entry in block.entries_from(0) {
-            if entry.log_offset < below {
+            if entry.log_offset < end_log_offset {
                 writer.push(&block.record(entry))?;
             }
         }
     }
-    // A queue without a record in the copy ends where it begins in the original.
+    // The index stores an end offset for every queue. For a queue with no record in the copy, that is the queue's start
+    // offset in the original.
     let starts = original
         .queues
         .iter()
@@ -137,11 +143,11 @@ impl ChunkReader {
             .compute(move || Block::decompress(&info, &compressed));
         decompressed
             .await?
-            .map_err(|how| self.corruption_error(&how))
+            .map_err(|reason| self.corruption_error(&reason))
     }
 
-    pub(super) fn corruption_error(&self, how: &str) -> io::Error {
-        self.storage.corruption_error(&self.name, how)
+    pub(super) fn corruption_error(&self, reason: &str) -> io::Error {
+        self.storage.corruption_error(&self.name, reason)
     }
 
     pub(super) async fn read(&mut self, range: Range<u64>) -> io::Result<Bytes> {

@@ -1,6 +1,9 @@
-//! Encodes, parses and validates the index at the end of an archive segment. The index has the end offset of each
-//! queue, and locates the segment's blocks (compressed records of one queue) and the pages of its key table (for
-//! lookups by key).
+//! Encodes, parses and validates the index of an archive segment, an object in long-term storage that holds messages of
+//! one topic.
+//!
+//! A segment consists of a signature, blocks (compressed records of one queue), the pages of a key table (for lookups
+//! by message key), the index, and a fixed-size trailer. The index locates the blocks and pages, and has the end offset
+//! of each queue.
 
 use std::io;
 use std::ops::Range;
@@ -111,7 +114,7 @@ impl Index {
         found.map_or(0, |at| self.queue_ends[at].1)
     }
 
-    /// The numbers of a queue's blocks with records at or after an offset.
+    /// The indexes in `blocks` of the queue's blocks that have records at or after `offset`.
     pub(crate) fn blocks_from(&self, queue_id: i32, offset: i64) -> Range<usize> {
         let start = self
             .blocks
@@ -156,7 +159,7 @@ impl Index {
         }
         out.put_u32(self.pages.len() as u32);
         for page in &self.pages {
-            out.put_u32(page.count);
+            out.put_u32(page.entry_count);
             out.put_u32(page.checksum);
         }
         out.put_slice(self.name.as_bytes());
@@ -168,8 +171,8 @@ impl Index {
     }
 
     pub(crate) async fn read(storage: &Storage, name: &str, segment: &Segment) -> io::Result<Self> {
-        let start = segment.length.saturating_sub(segment.index_length.into());
-        let bytes = storage.read(name, start..segment.length).await?;
+        let index_start = segment.length.saturating_sub(segment.index_length.into());
+        let bytes = storage.read(name, index_start..segment.length).await?;
         let trailer = Trailer::parse(storage, name, &bytes)?;
         let body = &bytes[..bytes.len() - TRAILER_LENGTH];
         if trailer.index_length != segment.index_length || crc32fast::hash(body) != trailer.checksum
@@ -180,7 +183,7 @@ impl Index {
             Ok(index) if index.name != name => {
                 Err(storage.corruption_error(name, "it has the content of another segment"))
             }
-            Ok(index) if index.is_consistent(start) => Ok(index),
+            Ok(index) if index.is_consistent(index_start) => Ok(index),
             _ => Err(storage.corruption_error(name, "its index contradicts itself")),
         }
     }
@@ -200,25 +203,26 @@ impl Index {
         }
         index.blocks.shrink_to_fit();
         for _ in 0..bytes.try_get_u32()? {
-            let count = bytes.try_get_u32()?;
+            let entry_count = bytes.try_get_u32()?;
             let checksum = bytes.try_get_u32()?;
             index.pages.push(PageInfo {
                 position,
-                count,
+                entry_count,
                 checksum,
             });
-            position += u64::from(count) * KEY_ENTRY_LENGTH as u64;
+            position += u64::from(entry_count) * KEY_ENTRY_LENGTH as u64;
         }
         index.name = String::from_utf8_lossy(bytes).into_owned();
         Ok(index)
     }
 
-    /// Whether searches can rely on this index, which begins at `start` of its object.
-    fn is_consistent(&self, start: u64) -> bool {
+    /// Whether the entries are sorted and plausible, and the key table ends at `index_start`, the index's byte position
+    /// in the object.
+    fn is_consistent(&self, index_start: u64) -> bool {
         let is_valid = |block: &BlockInfo| {
             (0..block.end_offset).contains(&block.first_offset)
                 && block.end_offset <= self.end_of(block.queue_id)
-                // LZ4 cannot reach a higher compression ratio.
+                // LZ4 cannot compress better than 256 to 1.
                 && block.length / 256 <= block.compressed_length
         };
         self.queue_ends
@@ -230,7 +234,7 @@ impl Index {
             && self
                 .pages
                 .last()
-                .is_some_and(|page| page.range().end == start)
+                .is_some_and(|page| page.range().end == index_start)
     }
 }
 

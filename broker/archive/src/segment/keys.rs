@@ -1,5 +1,6 @@
-//! The key table of an archive segment. It maps the hash of a message key or of a commit log offset to the blocks of
-//! records that may contain the message. The table is split into pages by hash, so a lookup reads only one page.
+//! The key table of an archive segment (an object with a topic's archived messages, in blocks of records). It maps the
+//! hash of a message key or of a commit log offset to the blocks that may contain the message. The table is split into
+//! pages by hash, so a lookup reads only one page.
 
 use std::ops::Range;
 
@@ -46,13 +47,13 @@ pub(crate) fn page_of(hash: u32, page_count: usize) -> usize {
 pub(crate) struct PageInfo {
     /// The page's byte position in the segment.
     pub(super) position: u64,
-    pub(super) count: u32,
+    pub(super) entry_count: u32,
     pub(super) checksum: u32,
 }
 
 impl PageInfo {
     pub(crate) fn range(&self) -> Range<u64> {
-        self.position..self.position + u64::from(self.count) * KEY_ENTRY_LENGTH as u64
+        self.position..self.position + u64::from(self.entry_count) * KEY_ENTRY_LENGTH as u64
     }
 }
 
@@ -70,7 +71,7 @@ impl Page {
     pub(crate) fn contains(&self, hash: u32, block: usize) -> bool {
         let (entries, _) = self.0.as_chunks::<KEY_ENTRY_LENGTH>();
         entries
-            .binary_search(&entry(hash, block).to_be_bytes())
+            .binary_search(&pack_entry(hash, block).to_be_bytes())
             .is_ok()
     }
 
@@ -79,7 +80,7 @@ impl Page {
     }
 }
 
-fn entry(hash: u32, block: usize) -> u64 {
+fn pack_entry(hash: u32, block: usize) -> u64 {
     (u64::from(hash) << 32) | block as u64
 }
 
@@ -89,10 +90,12 @@ pub(super) struct KeyTable(Vec<u64>);
 
 impl KeyTable {
     pub(super) fn add(&mut self, hashes: &[u32], block: usize) {
-        self.0.extend(hashes.iter().map(|hash| entry(*hash, block)));
+        self.0
+            .extend(hashes.iter().map(|hash| pack_entry(*hash, block)));
     }
 
-    /// Appends the pages to `out`, whose first byte is at `start` of the object.
+    /// Appends the pages to `out`, and returns their locations. `start` is the position of `out`'s first byte in the
+    /// segment.
     pub(super) fn encode(mut self, start: u64, out: &mut Vec<u8>) -> Vec<PageInfo> {
         self.0.sort_unstable();
         self.0.dedup();
@@ -108,7 +111,7 @@ impl KeyTable {
             }
             PageInfo {
                 position: start + from as u64,
-                count: ((out.len() - from) / KEY_ENTRY_LENGTH) as u32,
+                entry_count: ((out.len() - from) / KEY_ENTRY_LENGTH) as u32,
                 checksum: crc32fast::hash(&out[from..]),
             }
         };

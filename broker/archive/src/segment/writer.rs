@@ -1,5 +1,6 @@
-//! Encodes an archive segment: LZ4-compressed blocks of one topic's records, then a key table for lookups by key, then
-//! the index.
+//! Encodes a segment: one object of the archive (long-term storage), with one topic's records from a range of the
+//! commit log. It consists of a file signature, LZ4-compressed blocks that each hold records of one queue, a key table
+//! that maps hashes of message keys to blocks, and the index of the blocks.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -12,8 +13,9 @@ use super::index::{BlockInfo, Index};
 use super::keys::{KeyTable, hash_of_key, hash_of_log_offset, keys_of};
 use super::{BLOCK_LENGTH, Segment, signature};
 
-/// A block with fewer record bytes per key than this is left out of the key table, so every search reads it. Otherwise
-/// a producer could make the table, which is sorted in memory, larger than the segment.
+/// Bounds the key table, which is sorted in memory: a producer that sends very many keys could otherwise make it larger
+/// than the segment. A block with fewer record bytes per key than this is left out of the table, and every search by
+/// key has to read that block.
 const MIN_BYTES_PER_KEY: usize = 24;
 
 /// Packs records into a segment. It keeps one block and the key table in memory, and does no I/O.
@@ -24,8 +26,8 @@ pub struct SegmentWriter {
     keys: KeyTable,
     /// The block that is being filled, with its records and the hashes of their keys.
     open_block: Option<BlockInfo>,
-    records: Vec<u8>,
-    hashes: Vec<u32>,
+    block_records: Vec<u8>,
+    block_key_hashes: Vec<u32>,
     /// Reusable buffer for compressing a block.
     scratch: Vec<u8>,
     /// Encoded output that `take` has not returned yet.
@@ -48,26 +50,26 @@ impl SegmentWriter {
             blocks: Vec::new(),
             keys: KeyTable::default(),
             open_block: None,
-            records: Vec::new(),
-            hashes: Vec::new(),
+            block_records: Vec::new(),
+            block_key_hashes: Vec::new(),
             scratch: Vec::new(),
             out: signature(),
             taken_bytes: 0,
         }
     }
 
-    /// The name of the object.
+    /// The segment's object name in the archive.
     #[must_use]
     pub fn name(&self) -> String {
         self.segment.name(&self.topic)
     }
 
-    /// Adds a record. Records must come by rising queue id, and within a queue by rising offset. A refused one changes nothing.
+    /// Adds a record. Records must be sorted by queue id, then by queue offset. On error the writer is unchanged.
     pub fn push(&mut self, record: &[u8]) -> io::Result<()> {
         let record = RecordRef::parse_slice(record)
             .map_err(|error| self.invalid_record(&error.to_string()))?;
-        self.check(&record)?;
-        let is_full = self.records.len() + record.size() > BLOCK_LENGTH;
+        self.validate_record(&record)?;
+        let is_full = self.block_records.len() + record.size() > BLOCK_LENGTH;
         if is_full
             || self
                 .open_block
@@ -89,14 +91,16 @@ impl SegmentWriter {
         open_block.first_ms = open_block.first_ms.min(stored_ms);
         open_block.last_ms = open_block.last_ms.max(stored_ms);
         open_block.count += 1;
-        self.records.extend_from_slice(record.raw());
-        self.hashes
+        self.block_records.extend_from_slice(record.raw());
+        // The log offset is indexed like a key, so that the record can also be looked up by it.
+        self.block_key_hashes
             .push(hash_of_log_offset(record.physical_offset()));
-        self.hashes.extend(keys_of(&record).map(hash_of_key));
+        self.block_key_hashes
+            .extend(keys_of(&record).map(hash_of_key));
         Ok(())
     }
 
-    /// The bytes that were finished since the last call.
+    /// Removes and returns the output encoded since the last call.
     pub fn take(&mut self) -> Bytes {
         self.taken_bytes += self.out.len() as u64;
         mem::take(&mut self.out).into()
@@ -132,20 +136,22 @@ impl SegmentWriter {
         (self.out.into(), segment)
     }
 
-    fn check(&self, record: &RecordRef<'_>) -> io::Result<()> {
-        let at = record.physical_offset();
-        if record.topic() != self.topic || !(self.segment.from..self.segment.to).contains(&at) {
+    fn validate_record(&self, record: &RecordRef<'_>) -> io::Result<()> {
+        let log_offset = record.physical_offset();
+        if record.topic() != self.topic
+            || !(self.segment.from..self.segment.to).contains(&log_offset)
+        {
             return Err(self.invalid_record(&format!(
-                "the one at {at} of {} belongs to another segment",
+                "the one at {log_offset} of {} belongs to another segment",
                 record.topic()
             )));
         }
         let offset = record.queue_offset();
-        let follows = |open_block: &BlockInfo| {
+        let comes_after = |open_block: &BlockInfo| {
             (open_block.queue_id, open_block.end_offset) <= (record.queue_id(), offset)
         };
-        if !(0..i64::MAX).contains(&offset) || !self.open_block.as_ref().is_none_or(follows) {
-            return Err(self.invalid_record(&format!("the one at {at} is out of order")));
+        if !(0..i64::MAX).contains(&offset) || !self.open_block.as_ref().is_none_or(comes_after) {
+            return Err(self.invalid_record(&format!("the one at {log_offset} is out of order")));
         }
         Ok(())
     }
@@ -159,17 +165,19 @@ impl SegmentWriter {
         let Some(open_block) = self.open_block.take() else {
             return;
         };
-        let max_length = lz4_flex::block::get_maximum_output_size(self.records.len());
+        let max_length = lz4_flex::block::get_maximum_output_size(self.block_records.len());
         self.scratch.resize(max_length.max(self.scratch.len()), 0);
-        let compressed_length = lz4_flex::block::compress_into(&self.records, &mut self.scratch)
-            .expect("there is room for the worst case");
+        let compressed_length =
+            lz4_flex::block::compress_into(&self.block_records, &mut self.scratch)
+                .expect("there is room for the worst case");
         let compressed = &self.scratch[..compressed_length];
-        let keys_omitted = self.hashes.len() * MIN_BYTES_PER_KEY > self.records.len();
+        let keys_omitted =
+            self.block_key_hashes.len() * MIN_BYTES_PER_KEY > self.block_records.len();
         if !keys_omitted {
-            self.keys.add(&self.hashes, self.blocks.len());
+            self.keys.add(&self.block_key_hashes, self.blocks.len());
         }
         self.blocks.push(BlockInfo {
-            length: self.records.len() as u32,
+            length: self.block_records.len() as u32,
             compressed_length: compressed_length as u32,
             checksum: crc32fast::hash(compressed),
             keys_omitted,
@@ -177,7 +185,7 @@ impl SegmentWriter {
             ..open_block
         });
         self.out.extend_from_slice(compressed);
-        self.records.clear();
-        self.hashes.clear();
+        self.block_records.clear();
+        self.block_key_hashes.clear();
     }
 }

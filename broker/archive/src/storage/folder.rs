@@ -21,7 +21,7 @@ pub fn create(folder: &Path) -> io::Result<()> {
     let is_missing = |path: &&Path| !path.as_os_str().is_empty() && !path.exists();
     let missing: Vec<_> = folder.ancestors().take_while(is_missing).collect();
     match DirBuilder::new().recursive(true).mode(0o700).create(folder) {
-        // A file has the folder's name.
+        // A regular file already exists at this path.
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
             Err(io::ErrorKind::NotADirectory.into())
         }
@@ -40,7 +40,8 @@ fn create_subfolder(folder: &Path) -> io::Result<()> {
     }
 }
 
-/// Replaces a `NotFound` error, since callers would mistake a missing folder for a lost object.
+/// Gives a `NotFound` error another kind and an explanation. Callers take `NotFound` to mean that one object is lost,
+/// but here the whole folder is gone, perhaps only unmounted.
 fn explain_missing_folder(error: io::Error) -> io::Error {
     match error.kind() {
         io::ErrorKind::NotFound => {
@@ -69,7 +70,8 @@ struct TemporaryFile {
 }
 
 impl TemporaryFile {
-    /// The temporary name is random: the members of a broker set share the folder, and may write the same object at once.
+    /// Creates the file under a random temporary name: a master and its slaves share the folder, and may write the same
+    /// object at once.
     fn create(path: PathBuf) -> io::Result<Self> {
         let temporary = path.with_added_extension(format!("{:016x}.tmp", fastrand::u64(..)));
         let file = File::create(&temporary).map_err(explain_missing_folder)?;
@@ -80,8 +82,8 @@ impl TemporaryFile {
         })
     }
 
-    /// Appends a part and fsyncs it. One fsync of a whole segment would stall the fsyncs of a commit log on the same
-    /// disk.
+    /// Appends a part and fsyncs it at once. A single fsync of a large object at the end would stall the fsyncs of a
+    /// commit log on the same disk.
     fn append(&mut self, part: &[impl AsRef<[u8]>]) -> io::Result<()> {
         for bytes in part {
             self.file.write_all(bytes.as_ref())?;
@@ -95,15 +97,16 @@ impl TemporaryFile {
             .map_err(explain_missing_folder)
     }
 
-    /// Gives the file its final name. Unlike a rename, a hard link fails if that name exists.
+    /// Gives the file its final name. `IfExists::Keep` uses a hard link, which, unlike a rename, fails if that name
+    /// exists.
     fn publish(&self, if_exists: IfExists) -> io::Result<()> {
-        if if_exists == IfExists::Keep {
+        if if_exists == IfExists::Fail {
             match fs::hard_link(&self.temporary, &self.path) {
                 Ok(()) => return Ok(()),
                 Err(_) if self.path.try_exists()? => {
                     return Err(io::ErrorKind::AlreadyExists.into());
                 }
-                // Some network file systems have no links.
+                // Some network file systems have no hard links. Fall back to a rename.
                 Err(_) => {}
             }
         }

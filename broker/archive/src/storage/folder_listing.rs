@@ -7,6 +7,7 @@ use std::{fs, io};
 
 use super::{Object, Page, PageRequest};
 
+/// Lists one page. The page token is the last name of the previous page.
 pub(super) fn list_page(root: &Path, request: &PageRequest) -> io::Result<Page> {
     let mut walk = Walk {
         root,
@@ -16,7 +17,7 @@ pub(super) fn list_page(root: &Path, request: &PageRequest) -> io::Result<Page> 
         ancestors: Vec::new(),
     };
     walk.visit(&request.folder)?;
-    let next = walk.last_if_full().map(str::to_owned);
+    let next = walk.last_name_if_page_full().map(str::to_owned);
     let mut objects = Vec::new();
     for name in walk.names {
         if let Some(metadata) = target_metadata(&root.join(&name))? {
@@ -55,7 +56,7 @@ impl Walk<'_> {
             let name = format!("{folder}{}", entry.file_name().to_string_lossy());
             if !is_folder(&entry)? {
                 self.add(name);
-            // The root of a file system has that folder, and only the superuser may read it.
+            // Skip `lost+found`: it exists at the root of a file system, and only the superuser may read it.
             } else if entry.file_name() != "lost+found" {
                 self.visit(&(name + "/"))?;
             }
@@ -67,7 +68,9 @@ impl Walk<'_> {
     /// Whether a name with this prefix can belong on the page.
     fn may_be_on_page(&self, prefix: &str) -> bool {
         (prefix > self.after || self.after.starts_with(prefix))
-            && self.last_if_full().is_none_or(|last| prefix < last)
+            && self
+                .last_name_if_page_full()
+                .is_none_or(|last| prefix < last)
     }
 
     fn add(&mut self, name: String) {
@@ -79,7 +82,7 @@ impl Walk<'_> {
         }
     }
 
-    fn last_if_full(&self) -> Option<&str> {
+    fn last_name_if_page_full(&self) -> Option<&str> {
         let last = self.names.last()?;
         (self.names.len() == self.max_names).then_some(last)
     }
@@ -99,7 +102,8 @@ fn target_metadata(path: &Path) -> io::Result<Option<fs::Metadata>> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
         metadata => return metadata.map(Some),
     }
-    // A slash at the end would hide a link.
+    // The path was not found: check whether it or an ancestor is a broken link. `components()` removes a trailing
+    // slash, with which `is_symlink` would follow the link.
     let mut ancestors = path.components().as_path().ancestors();
     match ancestors.find(|path| path.is_symlink() && !path.exists()) {
         Some(link) => Err(io::Error::other(format!(

@@ -35,8 +35,8 @@ const MAX_SMALL_OBJECT_BYTES: u64 = 1 << 20;
 /// Objects per page of `Storage::objects`. The folder backend walks its folder once for each page.
 const PAGE_LENGTH: usize = 4096;
 
-/// The error kind for a bucket that does not exist. With `NotFound`, callers would conclude that its objects were
-/// deleted.
+/// The error kind for a bucket that does not exist. It is deliberately not `NotFound`, from which callers would
+/// conclude that an object was deleted.
 pub const MISSING_BUCKET: io::ErrorKind = io::ErrorKind::AddrNotAvailable;
 
 type IoFuture<'a, T> = BoxFuture<'a, io::Result<T>>;
@@ -45,6 +45,7 @@ type IoFuture<'a, T> = BoxFuture<'a, io::Result<T>>;
 trait Backend: Send + Sync {
     /// Reads a byte range. Returns fewer bytes if the object ends before the range does.
     fn read(&self, name: String, range: Range<u64>) -> IoFuture<'_, Bytes>;
+    /// Reads a whole object, but only if its length is within `lengths`.
     fn read_whole(&self, name: String, lengths: RangeInclusive<u64>) -> IoFuture<'_, ObjectLookup>;
     fn write(&self, name: String, bytes: Bytes, if_exists: IfExists) -> IoFuture<'_, ()>;
     fn start_multipart(&self, name: String) -> IoFuture<'_, Box<dyn MultipartUpload>>;
@@ -67,13 +68,13 @@ trait Backend: Send + Sync {
     }
 }
 
-/// Asks for the next objects below a folder, by name.
+/// Asks for one page of the objects below a folder, in name order.
 struct PageRequest {
     /// Empty, or ends with a slash.
     folder: String,
     /// The continuation token from the previous page's `next`.
     token: Option<String>,
-    /// S3 has its own, lower limit.
+    /// The page size. S3 may return fewer, as it has a limit of its own.
     max_objects: usize,
 }
 
@@ -94,8 +95,8 @@ trait MultipartUpload: Send + Sync {
 enum IfExists {
     Replace,
     /// The write fails with `AlreadyExists`.
-    Keep,
-    /// As `Keep`, unless the object has this ETag. Only S3 checks that.
+    Fail,
+    /// Replaces the object if it has this ETag, and otherwise fails with `AlreadyExists`. Only S3 checks the ETag.
     ReplaceVersion(Option<String>),
 }
 
@@ -114,7 +115,7 @@ pub enum Purpose {
 pub enum ObjectLookup {
     /// No object.
     Missing,
-    /// An object of a length that was not asked for. It was not read.
+    /// The object exists, but its length is outside the expected range, so it was not read.
     UnexpectedLength(u64),
     /// The object.
     Whole(StoredObject),
@@ -163,25 +164,25 @@ impl fmt::Debug for Storage {
 impl Storage {
     /// Opens a broker's archive: a folder, or `s3://BUCKET/PATH` configured by the `AWS_…` environment variables.
     /// Checks the settings, but sends no request.
-    pub fn open(given: &str) -> io::Result<Self> {
-        Self::open_for(given, Purpose::Archive)
+    pub fn open(location: &str) -> io::Result<Self> {
+        Self::open_for(location, Purpose::Archive)
     }
 
     /// Like [`Self::open`], for any purpose.
     #[cfg_attr(not(feature = "s3"), expect(unused_variables))]
-    pub fn open_for(given: &str, purpose: Purpose) -> io::Result<Self> {
+    pub fn open_for(location: &str, purpose: Purpose) -> io::Result<Self> {
         let threads = Arc::new(Threads::default());
-        let backend: Arc<dyn Backend> = match Location::parse(given)? {
+        let backend: Arc<dyn Backend> = match Location::parse(location)? {
             Location::Folder(root) => Arc::new(Folder::new(root.into(), threads.clone())),
             #[cfg(feature = "s3")]
             Location::S3 { bucket, path } => {
                 let bucket = s3::Bucket::open(bucket, path, purpose, threads.clone());
-                Arc::new(bucket.map_err(|why| invalid_location(given, &why))?)
+                Arc::new(bucket.map_err(|why| invalid_location(location, &why))?)
             }
             #[cfg(not(feature = "s3"))]
             Location::S3 { .. } => {
                 return Err(invalid_location(
-                    given,
+                    location,
                     "this program was built without its feature `s3`",
                 ));
             }
@@ -189,7 +190,7 @@ impl Storage {
         Ok(Self {
             backend,
             threads: Some(threads),
-            display_name: given.trim_end_matches('/').into(),
+            display_name: location.trim_end_matches('/').into(),
             prefix: "".into(),
         })
     }
@@ -222,7 +223,7 @@ impl Storage {
         created.map_err(|error| self.operation_error("write", "", &error))
     }
 
-    /// How long to wait for a call that usually ends within `usual`. A request gets all the time that `AWS_TIMEOUT` allows.
+    /// The timeout for a call that usually ends within `usual`: that time plus `AWS_TIMEOUT`, if the user has set it.
     #[must_use]
     pub fn time_limit(&self, usual: Duration) -> Duration {
         usual.saturating_add(self.backend.timeout().unwrap_or_default())
@@ -234,13 +235,13 @@ impl Storage {
             ObjectLookup::Missing => Ok(None),
             ObjectLookup::Whole(stored) => Ok(Some(stored.bytes)),
             ObjectLookup::UnexpectedLength(length) => {
-                let how = format!("it has {length} bytes, more than {MAX_SMALL_OBJECT_BYTES}");
-                Err(self.corruption_error(name, &how))
+                let reason = format!("it has {length} bytes, more than {MAX_SMALL_OBJECT_BYTES}");
+                Err(self.corruption_error(name, &reason))
             }
         }
     }
 
-    /// Reads an object if it has one of these lengths.
+    /// Reads a whole object, but only if its length is within `lengths`.
     pub async fn find(&self, name: &str, lengths: RangeInclusive<u64>) -> io::Result<ObjectLookup> {
         match self
             .backend
@@ -281,15 +282,16 @@ impl Storage {
         self.put_if(name, bytes, None).await
     }
 
-    /// As [`Self::put`], if the object is still as `before`, or still missing. Returns whether it was written. A folder has no
-    /// versions, so writers that replace a file there need a lock.
+    /// Compare-and-swap: writes only if the object is still the version `before`, or is still missing if `before` is
+    /// `None`. Returns whether it was written. The folder backend cannot compare versions, so writers that replace a
+    /// file there need a lock.
     pub async fn put_if(
         &self,
         name: &str,
         bytes: Bytes,
         before: Option<&StoredObject>,
     ) -> io::Result<bool> {
-        let if_exists = before.map_or(IfExists::Keep, |before| {
+        let if_exists = before.map_or(IfExists::Fail, |before| {
             IfExists::ReplaceVersion(before.e_tag.clone())
         });
         match self.write(name, bytes, if_exists).await {
@@ -348,7 +350,7 @@ impl Storage {
 
     /// Streams all objects in name order, keeping one page in memory.
     pub fn objects(&self) -> impl Stream<Item = io::Result<Object>> {
-        // The first page needs no token, and the state is `None` after the last.
+        // The state is `Some(None)` for the first page, `Some(Some(token))` for later pages, and `None` after the last.
         let pages = stream::try_unfold(Some(None), move |state| async move {
             let Some(token) = state else {
                 return io::Result::Ok(None);
@@ -421,8 +423,8 @@ impl Storage {
         Ok(full_name)
     }
 
-    pub(crate) fn corruption_error(&self, name: &str, how: &str) -> io::Error {
-        let text = format!("{self}/{name} is damaged: {how}. Put the object back from a copy");
+    pub(crate) fn corruption_error(&self, name: &str, reason: &str) -> io::Error {
+        let text = format!("{self}/{name} is damaged: {reason}. Put the object back from a copy");
         io::Error::new(io::ErrorKind::InvalidData, text)
     }
 

@@ -1,5 +1,6 @@
-//! The S3 backend for archives and backups: reads, conditional writes, multipart uploads and listings, with retries for
-//! command-line tools.
+//! The S3 backend for message archives and backups: reads, conditional writes, multipart uploads and listings.
+//! `Purpose` tells whether a broker uses it for its archive, or a command-line tool does. Only a tool's requests are
+//! retried here.
 
 use std::io;
 use std::ops::{Range, RangeInclusive};
@@ -71,7 +72,7 @@ impl Bucket {
         T: Send + 'static,
         F: Future<Output = Result<T, Error>> + Send + 'static,
     {
-        // `Path::from` would encode the `%` of a topic's name.
+        // Use `parse`, because `Path::from` would percent-encode the `%` in topic names such as `%DLQ%group`.
         let path = Path::parse(format!("{}{name}", self.prefix)).map_err(io::Error::other)?;
         let started = Instant::now();
         let mut backoff = INITIAL_BACKOFF;
@@ -91,9 +92,10 @@ impl Bucket {
         }
     }
 
-    /// Whether to retry after an error. Never for a broker's archive, since the broker retries by itself. The S3
-    /// client's built-in retries would not do: they wait just as long for a wrong endpoint, and skip a conditional
-    /// write whose connection breaks.
+    /// Whether to retry after an error. Never for a broker's archive, since the broker retries at a higher level.
+    ///
+    /// The S3 library's own retries are kept few, and raising them would not do. More of them would make a mistyped
+    /// endpoint fail as slowly as an outage, and they do not repeat a conditional write whose connection breaks.
     fn should_retry(&self, error: &Error) -> bool {
         let is_outage =
             s3_error::is_connection_error(error) && self.has_answered.load(Ordering::Relaxed);
@@ -142,14 +144,14 @@ impl Backend for Bucket {
             let started = self.request(name.clone(), |client, path| async move {
                 client.create_multipart(&path).await
             });
-            let parts = Multipart {
+            let upload = Multipart {
                 id: started.await?,
                 bucket: self.clone(),
                 name,
                 parts: Vec::new(),
                 is_finished: false,
             };
-            Ok(Box::new(parts) as Box<dyn MultipartUpload>)
+            Ok(Box::new(upload) as Box<dyn MultipartUpload>)
         })
     }
 
@@ -188,12 +190,12 @@ impl Backend for Bucket {
     }
 }
 
-/// Writes an object with a conditional PUT. If those are disabled, `Keep` falls back to a non-atomic existence check,
-/// and `ReplaceVersion` overwrites unconditionally.
+/// Writes an object with a conditional PUT. If conditional PUTs are disabled, `Fail` falls back to a non-atomic
+/// existence check, and `ReplaceVersion` overwrites unconditionally.
 async fn put(client: AmazonS3, path: Path, bytes: Bytes, if_exists: IfExists) -> Result<(), Error> {
     let mode = match if_exists.clone() {
         IfExists::Replace => PutMode::Overwrite,
-        IfExists::Keep => PutMode::Create,
+        IfExists::Fail => PutMode::Create,
         IfExists::ReplaceVersion(e_tag) => PutMode::Update(UpdateVersion {
             e_tag,
             version: None,
@@ -207,7 +209,7 @@ async fn put(client: AmazonS3, path: Path, bytes: Bytes, if_exists: IfExists) ->
         Err(Error::NotImplemented { .. }) => {}
         written => return written.map(drop),
     }
-    if if_exists == IfExists::Keep {
+    if if_exists == IfExists::Fail {
         match client.head(&path).await {
             Err(Error::NotFound { .. }) => {}
             Err(error) => return Err(error),

@@ -9,7 +9,7 @@ use object_store::{Certificate, ClientConfigKey, ClientOptions, Error, RetryConf
 /// Default timeout of one request. It lets the concurrent uploads of a backup finish over a link of 140 kB/s.
 const DEFAULT_TIMEOUT: &str = "120s";
 
-/// `AWS_TIMEOUT`, read as the client reads it.
+/// The value of `AWS_TIMEOUT`, parsed in the same way as by the S3 client. `None` if it is not set.
 pub(super) fn configured_timeout() -> Result<Option<Duration>, String> {
     let Ok(text) = std::env::var("AWS_TIMEOUT") else {
         return Ok(None);
@@ -31,7 +31,7 @@ pub(super) fn client(bucket: &str) -> Result<AmazonS3, String> {
     let mut builder = AmazonS3Builder::from_env()
         .with_bucket_name(bucket)
         .with_retry(retry)
-        // Objects are deleted one by one, and not every provider has DeleteObjects.
+        // Not every S3 provider supports bulk deletion (`DeleteObjects`), and objects are deleted one by one anyway.
         .with_disable_bulk_delete(true)
         .with_http_connector(Connector);
     if std::env::var_os("AWS_TIMEOUT").is_none() {

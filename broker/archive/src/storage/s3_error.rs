@@ -30,10 +30,11 @@ struct Refusal {
 
 impl Refusal {
     /// Parses the HTTP status and the XML body out of the error's text, the only form in which the client exposes them.
-    fn of(error: &Error) -> Option<Self> {
+    fn parse(error: &Error) -> Option<Self> {
         let text = error.to_string();
         let (status, body) = match text.split_once("non-2xx status code: ") {
             Some((_, rest)) => (rest.get(..3)?.parse().ok()?, rest),
+            // S3 can also report an error in the body of a response with status 200.
             None => (200, text.split_once("returned error response: ")?.1),
         };
         let element = |name: &str| {
@@ -57,7 +58,7 @@ impl Refusal {
             }
             403 => format!(
                 "Check AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. {}",
-                permissions(purpose)
+                required_permissions_text(purpose)
             ),
             501 => "The provider does not support this request".to_owned(),
             _ => CHECK_SETTINGS.to_owned(),
@@ -65,7 +66,7 @@ impl Refusal {
     }
 }
 
-fn permissions(purpose: Purpose) -> &'static str {
+fn required_permissions_text(purpose: Purpose) -> &'static str {
     match purpose {
         Purpose::Archive => {
             "An archive needs s3:GetObject, s3:PutObject, s3:DeleteObject, s3:AbortMultipartUpload and s3:ListBucket"
@@ -77,7 +78,7 @@ fn permissions(purpose: Purpose) -> &'static str {
 
 /// Converts a client error to an `io::Error` that states the cause and the remedy.
 pub(super) fn explain(error: &Error, bucket: &str, purpose: Purpose) -> io::Error {
-    let refusal = Refusal::of(error);
+    let refusal = Refusal::parse(error);
     let kind = match (error, refusal.as_ref().map(|refusal| refusal.status)) {
         (Error::NotFound { .. }, _) => ErrorKind::NotFound,
         (Error::AlreadyExists { .. } | Error::Precondition { .. }, _) => ErrorKind::AlreadyExists,
@@ -108,7 +109,8 @@ pub(super) fn explain(error: &Error, bucket: &str, purpose: Purpose) -> io::Erro
 
 /// Shortens text to one line and removes credentials, which a provider may quote in its message.
 fn redacted(text: &str) -> String {
-    // A token from the instance metadata service is in no environment variable, so cut the text at its header name.
+    // A session token from the instance metadata service is in no environment variable, so its value is unknown here.
+    // Drop all text from the name of its HTTP header on.
     let header = text.to_ascii_lowercase().find("x-amz-security-token");
     let mut text = text[..header.unwrap_or(text.len())].to_owned();
     for secret in CREDENTIAL_VARIABLES.into_iter().flat_map(std::env::var) {
@@ -130,7 +132,7 @@ pub(super) fn is_connection_error(error: &Error) -> bool {
 }
 
 pub(super) fn status(error: &Error) -> Option<u16> {
-    Refusal::of(error).map(|refusal| refusal.status)
+    Refusal::parse(error).map(|refusal| refusal.status)
 }
 
 /// Whether S3 asks to try again later.

@@ -1,4 +1,5 @@
-//! An in-memory storage backend for the archive that fails and stalls on demand, for tests and the broker's simulation.
+//! An in-memory object store that fails and stalls on demand. Tests and the broker's simulation use it as the backend
+//! of the archive, the broker's long-term message storage.
 
 use std::collections::BTreeMap;
 use std::ops::{Range, RangeInclusive};
@@ -29,7 +30,7 @@ pub enum Condition {
     Slow(Duration),
     /// Writes and deletions happen, but report a failure. Reads succeed.
     LosingAnswers,
-    /// Deletions and range reads (of segments) fail with `PermissionDenied`.
+    /// Deletions and range reads fail with `PermissionDenied`. Other requests succeed.
     Denied,
 }
 
@@ -64,12 +65,12 @@ impl Simulated {
         self.changed.notify_waiters();
     }
 
-    /// Overrides the condition for the objects whose names contain `part`.
-    pub fn set_for(&self, part: &str, condition: Condition) {
+    /// Overrides the condition for the objects whose names contain `substring`.
+    pub fn set_for(&self, substring: &str, condition: Condition) {
         self.state
             .lock()
             .object_conditions
-            .insert(part.to_owned(), condition);
+            .insert(substring.to_owned(), condition);
         self.changed.notify_waiters();
     }
 
@@ -78,7 +79,7 @@ impl Simulated {
         let overridden = state
             .object_conditions
             .iter()
-            .find(|(part, _)| name.contains(*part));
+            .find(|(substring, _)| name.contains(*substring));
         overridden.map_or(state.condition, |(_, condition)| *condition)
     }
 
@@ -89,7 +90,7 @@ impl Simulated {
         }
     }
 
-    /// The present condition.
+    /// The current default condition.
     #[must_use]
     pub fn condition(&self) -> Condition {
         self.state.lock().condition
@@ -107,7 +108,7 @@ impl Simulated {
         self.state.lock().objects.get(name).cloned()
     }
 
-    /// Writes or deletes an object, whatever the condition is.
+    /// Writes an object directly, ignoring the condition. `None` deletes it.
     pub fn replace(&self, name: &str, bytes: Option<Bytes>) {
         let objects = &mut self.state.lock().objects;
         match bytes {
@@ -116,7 +117,7 @@ impl Simulated {
         };
     }
 
-    /// How many reads of segments have begun.
+    /// How many range reads were started.
     #[must_use]
     pub fn reads(&self) -> u64 {
         self.state.lock().reads
@@ -151,6 +152,7 @@ impl Simulated {
         }
     }
 
+    /// Writes the object, or deletes it if `bytes` is `None`.
     async fn write_or_delete(
         &self,
         name: String,
@@ -159,7 +161,7 @@ impl Simulated {
     ) -> io::Result<()> {
         self.apply_condition(&name).await?;
         let mut state = self.state.lock();
-        if if_exists == IfExists::Keep && state.objects.contains_key(&name) {
+        if if_exists == IfExists::Fail && state.objects.contains_key(&name) {
             return Err(io::ErrorKind::AlreadyExists.into());
         }
         match bytes {
@@ -185,12 +187,16 @@ impl Backend for Simulated {
         })
     }
 
-    fn read_whole(&self, name: String, lengths: RangeInclusive<u64>) -> IoFuture<'_, ObjectLookup> {
+    fn read_whole(
+        &self,
+        name: String,
+        expected_lengths: RangeInclusive<u64>,
+    ) -> IoFuture<'_, ObjectLookup> {
         Box::pin(async move {
             self.apply_condition(&name).await?;
             let bytes = self.object(&name).ok_or(io::ErrorKind::NotFound)?;
             let length = bytes.len() as u64;
-            if !lengths.contains(&length) {
+            if !expected_lengths.contains(&length) {
                 return Ok(ObjectLookup::UnexpectedLength(length));
             }
             Ok(ObjectLookup::Whole(StoredObject { bytes, e_tag: None }))
@@ -204,7 +210,7 @@ impl Backend for Simulated {
     fn start_multipart(&self, name: String) -> IoFuture<'_, Box<dyn MultipartUpload>> {
         Box::pin(async move {
             self.apply_condition(&name).await?;
-            let parts = SimulatedParts {
+            let parts = SimulatedUpload {
                 storage: self.clone(),
                 name,
                 pieces: Vec::new(),
@@ -240,13 +246,13 @@ impl Backend for Simulated {
     }
 }
 
-struct SimulatedParts {
+struct SimulatedUpload {
     storage: Simulated,
     name: String,
     pieces: Vec<Bytes>,
 }
 
-impl MultipartUpload for SimulatedParts {
+impl MultipartUpload for SimulatedUpload {
     fn add(&mut self, part: Vec<Bytes>) -> IoFuture<'_, ()> {
         self.pieces.extend(part);
         Box::pin(self.storage.apply_condition(&self.name))

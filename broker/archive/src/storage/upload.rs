@@ -9,7 +9,8 @@ use super::{MultipartUpload, Storage};
 /// S3 wants at least 5 MiB, and some providers want all parts but the last to be equally long.
 const PART_LENGTH: usize = 8 << 20;
 
-/// An object that appears when it is finished. Dropping it discards what was written.
+/// An upload in progress. The object becomes visible only after `finish`; dropping the upload discards what was
+/// written.
 pub struct Upload {
     storage: Storage,
     name: String,
@@ -52,13 +53,13 @@ impl Upload {
     /// Sends the buffered bytes and completes the upload. Returns when the object is durable.
     pub async fn finish(mut self) -> io::Result<()> {
         self.check_unbroken()?;
-        let last = mem::take(&mut self.buffered);
+        let last_part = mem::take(&mut self.buffered);
         let Some(mut multipart) = self.multipart.take() else {
-            let whole = self.storage.compute(move || last.concat()).await?;
+            let whole = self.storage.compute(move || last_part.concat()).await?;
             return self.storage.put(&self.name, whole.into()).await;
         };
         multipart
-            .add(last)
+            .add(last_part)
             .await
             .map_err(|error| self.write_error(&error))?;
         multipart

@@ -1,5 +1,7 @@
-//! Merges the archive segments of one topic for a scan, so that the visitor gets each message once. It advances through
-//! the commit log offsets, keeping open the segments that cover the current offset.
+//! Merges the archive segments of one topic for a scan, so that the visitor gets each message once. A segment is a
+//! stored object with the topic's messages from the commit log offsets `from..to`. It consists of blocks, each with
+//! records of one queue, and an index of those blocks. The merge advances through the log offsets, keeping open the
+//! segments that cover the current one.
 //!
 //! Segments overlap if an upload was repeated, and then have the same records. They also overlap if a restored broker
 //! and its original both kept running, and then have different records at the same offsets. So only byte-identical
@@ -10,7 +12,7 @@ use std::io;
 use std::ops::Range;
 
 use super::source::SegmentCursor;
-use super::tally::{Run, Summary, Tally};
+use super::tally::{OffsetRun, Summary, Tally};
 use super::{TopicFolder, Visitor};
 use crate::segment::{BlockInfo, Segment};
 use crate::storage::Storage;
@@ -22,7 +24,8 @@ pub(super) struct Merge<'v, V> {
     start: i64,
     /// The messages below this log offset have been visited.
     position: i64,
-    /// Counts messages and reports missing offsets. It also holds the visitor and the topic's manifest.
+    /// Counts messages and reports missing offsets. It also holds the visitor and the topic's manifest (its metadata
+    /// object).
     tally: Tally<'v, V>,
 }
 
@@ -47,7 +50,8 @@ impl<'v, V: Visitor> Merge<'v, V> {
         })
     }
 
-    /// Adds the next segment in name order, after visiting all messages before its start.
+    /// Adds a segment, after visiting all messages before its start. Segments must be added in the order of their
+    /// object names, which is that of their start offsets.
     pub(super) async fn add(
         &mut self,
         segment: &Segment,
@@ -119,7 +123,7 @@ impl<'v, V: Visitor> Merge<'v, V> {
                 source.skip_if_equal(&entry, &record);
             }
             let stored_ms = entry.stored_ms..=entry.stored_ms;
-            self.tally.count(&Run {
+            self.tally.count_run(&OffsetRun {
                 queue_id,
                 offsets: entry.offset..entry.offset + 1,
                 stored_ms: stored_ms.clone(),
@@ -133,8 +137,8 @@ impl<'v, V: Visitor> Merge<'v, V> {
         }
     }
 
-    /// Loads blocks until each source has a next record or is exhausted. Blocks that the visitor does not want are
-    /// counted from the index where possible.
+    /// Loads blocks until each source has a next record or is exhausted. A block outside the visitor's time range is
+    /// only counted, without being read, if no segments overlap and the index determines its offsets.
     async fn load_blocks(&mut self, log_range: &Range<i64>) -> io::Result<()> {
         let is_in_overlap = self.sources.len() > 1;
         for source in &mut self.sources {
@@ -144,15 +148,15 @@ impl<'v, V: Visitor> Merge<'v, V> {
                     && is_contiguous_within(&block, log_range)
                     && !self.tally.visitor.wants(stored_ms.clone())
                 {
-                    self.tally.count(&Run {
+                    self.tally.count_run(&OffsetRun {
                         queue_id: block.queue_id,
                         offsets: block.first_offset..block.end_offset,
                         stored_ms,
                         is_in_overlap,
                     });
                 } else if let Err(error) = source.load(&block).await {
-                    // Called for its side effect: the tally starts tracking the queue no later than this block, so that
-                    // the block's offsets are reported as missing.
+                    // The block is unreadable. If it is the queue's first, the tally does not know yet where the queue
+                    // begins. This call records that, so that the block's offsets are reported as missing.
                     self.tally
                         .expected_offset(block.queue_id, block.first_offset);
                     self.tally.record_unreadable(error)?;

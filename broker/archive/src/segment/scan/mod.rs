@@ -1,5 +1,7 @@
-//! Scans all messages of an archive from its objects alone, without a broker's segment list. The objects are segments,
-//! which hold the messages, and one manifest for each topic. Memory use does not grow with the number of segments.
+//! Scans all messages of an archive (long-term storage in S3 or a folder) from its objects alone, without asking a
+//! broker. The objects are *segments*, each with a topic's messages from a range of the commit log, in blocks with an
+//! index; and one *manifest* for each topic, which says which messages were purged. Memory use does not grow with the
+//! number of segments.
 //!
 //! | module | what |
 //! |---|---|
@@ -68,16 +70,16 @@ impl TopicFolder {
     }
 }
 
-/// An object with the name of a segment.
+/// An object whose name identifies it as a segment. Its content has not been read.
 pub struct ListedSegment {
     /// The folder that contains the object.
     pub folder: TopicFolder,
-    /// Only the range, the upload id and the length are set.
+    /// Only what the listing reveals is set: the range of log offsets, the upload id and the length.
     pub segment: Segment,
 }
 
 impl ListedSegment {
-    fn of(object: &Object) -> Option<Self> {
+    fn from_object(object: &Object) -> Option<Self> {
         let (folder, _) = object.name.rsplit_once('/')?;
         let (set, name) = object
             .name
@@ -133,11 +135,13 @@ fn segments_among(
 ) -> impl Stream<Item = io::Result<ListedSegment>> {
     let matches_topic =
         move |listed: &ListedSegment| topic.is_none_or(|topic| topic == listed.folder.topic);
-    objects
-        .try_filter_map(move |object| ready(Ok(ListedSegment::of(&object).filter(matches_topic))))
+    objects.try_filter_map(move |object| {
+        ready(Ok(ListedSegment::from_object(&object).filter(matches_topic)))
+    })
 }
 
-/// Visits the messages of these [`segments`], except those that were purged, or are gone for good in another way.
+/// Visits the messages of all segments, or only those of `topic`, except those that the manifest marks as permanently
+/// removed. Returns a summary for each topic folder.
 pub async fn scan(
     storage: &Storage,
     topic: Option<&str>,
@@ -175,7 +179,7 @@ pub async fn scan(
     for summary in &summaries {
         with_manifest.remove(&summary.folder);
     }
-    // The remaining topics have a manifest but no segment, so they may have lost all their segments.
+    // The remaining topics have a manifest but no segment. Report those whose manifest shows that messages are missing.
     for folder in with_manifest {
         let summary = Merge::begin(storage, folder, visitor)
             .await?

@@ -1,5 +1,6 @@
-//! A cursor over the records of one archive segment, used as an input when a scan merges segments. It reads one queue
-//! at a time, and keeps one decompressed block of records in memory.
+//! A cursor over the records of one archive segment: a stored object with one topic's records from a range of the
+//! commit log, in compressed blocks. A scan merges several such cursors, since segments may overlap. The cursor reads
+//! one queue at a time, and keeps one decompressed block in memory.
 
 use std::io;
 use std::ops::Range;
@@ -18,11 +19,12 @@ pub(super) struct SegmentCursor {
     chunks: ChunkReader,
     /// The commit log range chosen by `select`.
     log_range: Range<i64>,
-    /// The numbers of the selected blocks that are not loaded yet.
+    /// The positions in `index.blocks` of the selected blocks that are not loaded yet.
     unread_blocks: Range<usize>,
     block: Option<Block>,
     /// The queue offset of the next record to return from `block`.
-    offset: i64,
+    next_queue_offset: i64,
+    /// Set after a read error. The cursor then offers no more blocks.
     has_failed: bool,
 }
 
@@ -40,23 +42,24 @@ impl SegmentCursor {
             log_range: 0..0,
             unread_blocks: 0..0,
             block: None,
-            offset: 0,
+            next_queue_offset: 0,
             has_failed: false,
         })
     }
 
     /// Positions the cursor on the records of a queue in a range of the commit log.
     pub(super) fn select(&mut self, queue_id: i32, log_range: Range<i64>) {
-        let numbers = self.index.blocks_from(queue_id, 0);
-        let blocks = &self.index.blocks[numbers.clone()];
+        let queue_blocks = self.index.blocks_from(queue_id, 0);
+        let blocks = &self.index.blocks[queue_blocks.clone()];
         let first = blocks.partition_point(|block| block.last_log_offset < log_range.start);
         let end = blocks.partition_point(|block| block.first_log_offset < log_range.end);
-        self.unread_blocks = numbers.start + first..numbers.start + end;
+        self.unread_blocks = queue_blocks.start + first..queue_blocks.start + end;
         self.log_range = log_range;
         self.block = None;
     }
 
-    /// The block that must be loaded next, if the present one is used up.
+    /// Advances to the next selected block, which the caller must then `load`. `None` while the current block has
+    /// records left, after a read error, or at the end.
     pub(super) fn next_block(&mut self) -> Option<BlockInfo> {
         if self.has_failed || self.peek().is_some() {
             return None;
@@ -70,16 +73,20 @@ impl SegmentCursor {
         let compressed = self.chunks.read(info.range()).await;
         let compressed = compressed.inspect_err(|_| self.has_failed = true)?;
         let block = Block::decompress(info, &compressed)
-            .map_err(|how| self.chunks.corruption_error(&how))?;
+            .map_err(|reason| self.chunks.corruption_error(&reason))?;
         let mut entries = block.entries_from(0).iter();
         let first = entries.find(|entry| entry.log_offset >= self.log_range.start);
-        self.offset = first.map_or(info.end_offset, |entry| entry.offset);
+        self.next_queue_offset = first.map_or(info.end_offset, |entry| entry.offset);
         self.block = Some(block);
         Ok(())
     }
 
     pub(super) fn peek(&self) -> Option<Entry> {
-        let entry = *self.block.as_ref()?.entries_from(self.offset).first()?;
+        let entry = *self
+            .block
+            .as_ref()?
+            .entries_from(self.next_queue_offset)
+            .first()?;
         (entry.log_offset < self.log_range.end).then_some(entry)
     }
 
@@ -87,10 +94,11 @@ impl SegmentCursor {
         Some(self.block.as_ref()?.record(&self.peek()?))
     }
 
-    /// Moves past the next record if it has these bytes, which include its offsets and its store time.
+    /// Advances past the next record if it equals `record`. The bytes include the offsets and the store time, so equal
+    /// bytes mean the same message.
     pub(super) fn skip_if_equal(&mut self, entry: &Entry, record: &Bytes) {
         if self.peek_record().as_ref() == Some(record) {
-            self.offset = entry.offset + 1;
+            self.next_queue_offset = entry.offset + 1;
         }
     }
 }

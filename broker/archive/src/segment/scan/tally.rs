@@ -1,5 +1,8 @@
 //! Counts a topic's messages during a scan of the archive, and reports holes: queue offsets that should be archived but
 //! are in no segment.
+//!
+//! The archive is a broker's long-term storage. Each topic has a folder with *segments* (objects that hold a range of
+//! its messages), and a *manifest* that records which queue offsets were archived.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -36,14 +39,15 @@ pub struct Summary {
 }
 
 /// Messages at consecutive offsets of a queue.
-pub(super) struct Run {
+pub(super) struct OffsetRun {
     pub(super) queue_id: i32,
     pub(super) offsets: Range<i64>,
     pub(super) stored_ms: RangeInclusive<i64>,
-    /// Whether several segments cover its part of the log.
+    /// Whether several segments cover the commit log range of these messages.
     pub(super) is_in_overlap: bool,
 }
 
+/// The running totals of one topic's scan. Progress and faults are reported to `visitor`.
 pub(super) struct Tally<'v, V> {
     pub(super) visitor: &'v mut V,
     pub(super) summary: Summary,
@@ -67,12 +71,13 @@ impl<'v, V: Visitor> Tally<'v, V> {
         }
     }
 
-    pub(super) fn count(&mut self, run: &Run) {
+    pub(super) fn count_run(&mut self, run: &OffsetRun) {
         self.connection_failures = 0;
         let expected = self.expected_offset(run.queue_id, run.offsets.start);
         self.skip_to(run.queue_id, run.offsets.start);
-        // Overlapping segments of two diverged logs interleave. Do not move the expected offset back, or the jump to
-        // the leading log would look like a hole.
+        // Normally the next run should start where this one ends. But overlapping segments may come from two diverged
+        // commit logs, whose runs alternate. Within an overlap, only move the expected offset forward: otherwise the
+        // next run from the log that is further ahead would seem to follow a hole.
         if !run.is_in_overlap || run.offsets.end > expected {
             self.next_offsets.insert(run.queue_id, run.offsets.end);
         }
