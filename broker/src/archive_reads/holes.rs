@@ -1,6 +1,9 @@
-//! Detects holes in the archive. A hole is a range of queue offsets that is in no segment of the broker's segment list,
-//! and is not recorded as lost either. Readers skip recorded losses, but get an error at a hole, so that no message is
-//! skipped silently.
+//! Detects holes in the archive, the long-term storage to which the broker copies a topic's messages in segments. Each
+//! segment covers a range of the commit log and is read in blocks.
+//!
+//! A *gap* is a range of queue offsets that is in no segment. The broker records messages that it knows to be lost,
+//! either with their offsets or only as a count ("unlocated losses"). A *hole* is a gap that no recorded loss explains.
+//! Readers skip recorded losses, but get an error at a hole, so that no message is skipped silently.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -13,7 +16,7 @@ use crate::state::ArchivedTopic;
 
 use super::ArchiveReads;
 
-/// An offset in a hole, or one that is to be checked.
+/// A position in a queue: either a known hole, or a position to be checked for one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Hole {
     pub(crate) queue_id: i32,
@@ -28,7 +31,7 @@ impl Hole {
         }
     }
 
-    pub(crate) fn explain(self, topic: &str) -> String {
+    pub(crate) fn error_message(self, topic: &str) -> String {
         let Self { queue_id, offset } = self;
         format!(
             "the archive has a hole at offset {offset} of queue {queue_id} of topic {topic}. Put its objects back from a copy if you \
@@ -52,18 +55,22 @@ impl ArchiveReads {
             .and_then(|block| block.entries_from(0).first());
         // A hole is possible only if the read found no block, or one that begins after the requested offset.
         if first.is_none_or(|first| first.offset > position.offset)
-            && self.is_hole(topic, position).await?
+            && self.check_and_record_hole(topic, position).await?
         {
             return Err(io::Error::new(
                 io::ErrorKind::NotFound,
-                position.explain(topic),
+                position.error_message(topic),
             ));
         }
         Ok(block)
     }
 
     /// Checks an offset that the archive should have, and updates [`Self::holes`].
-    pub(crate) async fn is_hole(&self, topic: &str, position: Hole) -> io::Result<bool> {
+    pub(crate) async fn check_and_record_hole(
+        &self,
+        topic: &str,
+        position: Hole,
+    ) -> io::Result<bool> {
         let is_hole = self.is_unrecorded_gap(topic, position).await?;
         let mut holes = self.holes.lock();
         if is_hole {
@@ -79,20 +86,24 @@ impl ArchiveReads {
         self.holes.lock().clone()
     }
 
-    /// Whether the first offset from `position` on that is not recorded as lost should be archived, but is in no
+    /// Skips any recorded losses at `position`, and returns whether the offset reached should be archived but is in no
     /// segment.
-    async fn is_unrecorded_gap(&self, name: &str, position: Hole) -> io::Result<bool> {
-        let entry = self.archived.look(name, Clone::clone).unwrap_or_default();
-        let offsets = self.offsets(name, position.queue_id);
+    async fn is_unrecorded_gap(&self, topic_name: &str, position: Hole) -> io::Result<bool> {
+        let entry = self
+            .archived
+            .look(topic_name, Clone::clone)
+            .unwrap_or_default();
+        let offsets = self.offsets(topic_name, position.queue_id);
         let offset = entry.losses.skip_lost(position.queue_id, position.offset);
-        // Beyond the archive's end, nothing is missing if the topic is no longer archived (`hours` is 0), or if a
-        // recorded loss leads there.
+        // An offset at or beyond the archive's end is no hole in two cases: archiving is off for the topic (its archive
+        // retention, `hours`, is 0), or the offset was reached by skipping a recorded loss. The reader then continues
+        // in the local commit log.
         let continues_in_local_log =
             offset >= offsets.end && (entry.hours == 0 || offset > position.offset);
         if continues_in_local_log || offsets.is_empty() || position.offset < offsets.start {
             return Ok(false);
         }
-        let topic = self.unexpired(name, &entry.segments);
+        let topic = self.unexpired(topic_name, &entry.segments);
         if entry.unlocated_losses() > 0 {
             return self
                 .exceeds_recorded_losses(topic, &entry, Hole { offset, ..position })
@@ -113,8 +124,8 @@ impl ArchiveReads {
         entry: &ArchivedTopic,
         position: Hole,
     ) -> io::Result<bool> {
-        // `skipped_to` is the log offset below which the recorded losses lie, or 0 if none was recorded. While the
-        // segments end before it, attribute any gap to those losses.
+        // All recorded losses lie below the commit log offset `skipped_to`, which is 0 if it was not recorded. If the
+        // last segment ends before that offset, any gap may be one of those losses, so report no hole.
         if topic
             .segments
             .last()
@@ -129,10 +140,12 @@ impl ArchiveReads {
         {
             None => Ok(false),
             // The gap begins after all recorded losses.
-            Some(Gap::After(end)) if (1..=end).contains(&entry.skipped_to) => Ok(true),
+            Some(Gap::After(segment_end)) if (1..=segment_end).contains(&entry.skipped_to) => {
+                Ok(true)
+            }
             Some(_) => {
-                // Compare the gap's size with the count of losses. If no message follows, the size is unknown, and any
-                // recorded loss may explain the gap.
+                // The gap is a hole if it has more messages than were counted as lost. If no message follows the gap,
+                // its size is unknown, and it is a hole only if `skipped_to` is not set.
                 let block = reader
                     .block_from(topic, position.queue_id, position.offset)
                     .await?;

@@ -1,5 +1,6 @@
 //! Reads messages from the archive, the long-term tier in S3 or a folder. The store's reader calls this service for
-//! offsets that its local queues no longer have.
+//! offsets that its local queues no longer have. A topic is archived as segments (objects), which consist of blocks
+//! (runs of one queue's records). Messages below a topic's low watermark have expired or were purged.
 //!
 //! | module | what |
 //! |---|---|
@@ -110,7 +111,8 @@ impl ArchiveReads {
         offset: i64,
         deadline: Instant,
     ) -> io::Result<()> {
-        // A cache that is far too small could otherwise keep a caller loading for ever.
+        // Check the deadline even if the load would finish at once. With a cache that is far too small, the block may
+        // be evicted before it is read, and the caller would repeat the load for ever.
         if Instant::now() >= deadline {
             return Err(archive_timeout_error());
         }
@@ -128,7 +130,7 @@ impl ArchiveReads {
     }
 
     /// Blocks the current thread until `read` completes or times out.
-    fn wait<T>(
+    fn block_on_read<T>(
         &self,
         timeout: Duration,
         read: impl Future<Output = io::Result<T>>,
@@ -219,7 +221,8 @@ impl Archive for ArchiveReads {
         }
     }
 
-    /// Whether a restore has dropped the topic's local messages at this log offset, because the archive has them.
+    /// Whether the archive replaces the topic's local messages at this log offset. A restore from a backup drops local
+    /// messages that the archive also has.
     fn replaces(&self, topic: &str, log_offset: i64) -> bool {
         let restored = self.archived.look(topic, |entry| entry.restored.clone());
         restored
@@ -235,7 +238,8 @@ impl Archive for ArchiveReads {
     ) -> Result<(), ReadError> {
         let offset = request.offset.get();
         let read = async {
-            // The broker's internal lookups of a single message ask for one byte, and need no read-ahead.
+            // A consumer's read gets read-ahead. The broker's own lookups of a single message, which set `max_bytes` to
+            // 1, do not.
             if request.max_bytes > 1 {
                 self.stream_from(request.topic, request.queue_id, offset)
                     .await
@@ -245,7 +249,7 @@ impl Archive for ArchiveReads {
             }
         };
         let block = match blocking {
-            Blocking::Allowed => self.wait(ARCHIVE_READ_TIMEOUT, read)?,
+            Blocking::Allowed => self.block_on_read(ARCHIVE_READ_TIMEOUT, read)?,
             Blocking::Refused => read
                 .now_or_never()
                 .ok_or(ReadError::WouldBlock)?
@@ -264,7 +268,7 @@ impl Archive for ArchiveReads {
         queue_id: i32,
         offset: i64,
     ) -> Result<Option<ArchivedRecord>, StoreError> {
-        self.wait(
+        self.block_on_read(
             ARCHIVE_READ_TIMEOUT,
             self.record_in_queue(topic, queue_id, offset),
         )
@@ -278,9 +282,9 @@ impl Archive for ArchiveReads {
     ) -> Result<Option<i64>, StoreError> {
         let segments = &self.archived.segments(name);
         let topic = self.unexpired(name, segments);
-        // If the time precedes the whole archive, return the queue's start without a storage request. This query should
-        // survive an outage: consumers use it to learn whether a queue began after some time, and start at the queue's
-        // end if it fails.
+        // The time precedes the whole archive, so the answer is the queue's start and needs no storage request. That
+        // matters during a storage outage: a new consumer uses this query to learn whether a queue began after some
+        // time, and if the query fails it starts at the queue's end.
         if topic
             .segments
             .first()
@@ -288,7 +292,7 @@ impl Archive for ArchiveReads {
         {
             return Ok(Some(self.offsets(name, queue_id).start));
         }
-        self.wait(ARCHIVE_READ_TIMEOUT, async {
+        self.block_on_read(ARCHIVE_READ_TIMEOUT, async {
             self.reader()?.first_since(topic, queue_id, time_ms).await
         })
     }

@@ -1,5 +1,6 @@
-//! Looks up messages by commit log offset and by key in the archive, the broker's long-term tier. The archive is
-//! organized by topic, so a lookup by offset may have to try several topics.
+//! Looks up messages by commit log offset and by key in the archive, the broker's long-term tier. The archive stores
+//! each topic as segments that cover a range `from..to` of log offsets, so a lookup by offset may have to try several
+//! topics. Messages below a topic's low watermark have expired or were purged, and are not returned.
 
 use std::io;
 use std::time::Duration;
@@ -15,7 +16,7 @@ use crate::log::records::message_at;
 
 use super::{ARCHIVE_READ_TIMEOUT, ArchiveReads};
 
-/// The Java client waits 15 s for a query by key.
+/// Just below the 15 s for which the Java client waits for a query by key.
 const KEY_QUERY_TIMEOUT: Duration = Duration::from_secs(14);
 /// Maximum number of topics that are searched concurrently for a log offset.
 const MAX_CONCURRENT_TOPICS: usize = 16;
@@ -32,19 +33,20 @@ impl ArchiveReads {
         likely_topic: Option<&str>,
     ) -> Result<Option<MessageView>, ReadError> {
         if let Some(message) = message_at(store, log_offset)? {
-            // A broker that ran before its archive was restored has reused some log offsets. Prefer the archived
-            // message of the topic that the client names.
+            // A broker that accepted messages before its archive was restored has reused log offsets, so one offset can
+            // denote both a local and an archived message. If the local message is not of the topic that the client
+            // names, and that topic's restored range covers the offset, return the archived message.
             let restored_topic = likely_topic
                 .filter(|topic| *topic != message.topic() && self.replaces(topic, log_offset));
             if let Some(topic) = restored_topic
                 && let Some(record) =
-                    self.wait(ARCHIVE_READ_TIMEOUT, self.record_at(topic, log_offset))?
+                    self.block_on_read(ARCHIVE_READ_TIMEOUT, self.record_at(topic, log_offset))?
             {
                 return Ok(MessageView::parse(record).ok());
             }
             return Ok(Some(message));
         }
-        let record = self.wait(
+        let record = self.block_on_read(
             ARCHIVE_READ_TIMEOUT,
             self.record_of_any_topic(log_offset, likely_topic),
         )?;
@@ -104,7 +106,7 @@ impl ArchiveReads {
             .is_some_and(|first| first.from.max(self.low_watermarks.log_offset(topic)) < log_offset)
     }
 
-    /// The newest archived records with a key, the oldest first. May wait for the archive.
+    /// The newest `query.max` archived records that have the key, ordered from old to new. May block on the archive.
     pub(crate) fn find_by_key(
         &self,
         name: &str,
@@ -124,7 +126,7 @@ impl ArchiveReads {
         }
         query.log.start = query.log.start.max(self.low_watermarks.log_offset(name));
         let segments = &self.archived.segments(name);
-        self.wait(timeout, async {
+        self.block_on_read(timeout, async {
             self.reader()?
                 .find_by_key(Topic { name, segments }, &query)
                 .await

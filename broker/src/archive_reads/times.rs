@@ -1,6 +1,6 @@
-//! Looks up the store time of a message for metrics and admin statistics. These lookups are frequent, cover many
-//! queues, and matter most during an outage, so the time of an archived message is estimated rather than waited for at
-//! length.
+//! Looks up the store time of a message for metrics and admin statistics. An old message may exist only in the archive:
+//! object storage that holds each topic as a sequence of *segments*. These lookups are frequent and must keep working
+//! when that storage is down, so they wait for it briefly or not at all, and otherwise estimate the time.
 
 use std::time::Duration;
 
@@ -33,7 +33,7 @@ impl WaitBudget {
 }
 
 impl ArchiveReads {
-    /// When a message was stored. For an archived one this is an estimate, which costs no request.
+    /// A message's store time. For an archived message this is an estimate, which needs no request to the archive.
     pub(crate) fn time_for_metrics(
         &self,
         store: &Store,
@@ -47,7 +47,7 @@ impl ArchiveReads {
         local.or_else(|| self.estimate(topic, queue_id, offset))
     }
 
-    /// When a message was stored. For an archived one this is an estimate if the archive does not answer soon.
+    /// A message's store time. An archived message is read if the `WaitBudget` allows; otherwise its time is estimated.
     pub(crate) fn time_for_tools(
         &self,
         store: &Store,
@@ -59,12 +59,13 @@ impl ArchiveReads {
             return Ok(Some(local));
         }
         let estimate = self.estimate(topic, queue_id, offset);
+        // `boot_time` is a monotonic clock.
         let started = boot_time();
         let remaining = self.stats_wait_budget.lock().remaining(started);
         if estimate.is_none() || remaining.is_zero() {
             return Ok(estimate);
         }
-        let record = self.wait(remaining, self.record_in_queue(topic, queue_id, offset));
+        let record = self.block_on_read(remaining, self.record_in_queue(topic, queue_id, offset));
         self.stats_wait_budget.lock().spent += boot_time().saturating_sub(started);
         Ok(record
             .ok()
@@ -83,14 +84,15 @@ impl ArchiveReads {
             let offsets = entry.queues.get(&queue_id)?;
             let fraction =
                 (offset - offsets.start) as f64 / (offsets.end - 1 - offsets.start).max(1) as f64;
-            let position = fraction * entry.segments.len() as f64;
-            let number = (position as usize).min(entry.segments.len().checked_sub(1)?);
+            let position_in_segments = fraction * entry.segments.len() as f64;
+            let segment_index =
+                (position_in_segments as usize).min(entry.segments.len().checked_sub(1)?);
             // A segment without records has no time.
-            let segment = entry.segments[number..]
+            let segment = entry.segments[segment_index..]
                 .iter()
                 .find(|segment| segment.last_ms > 0)?;
-            let ms_into_segment =
-                (position - number as f64) * (segment.last_ms - segment.first_ms) as f64;
+            let ms_into_segment = (position_in_segments - segment_index as f64)
+                * (segment.last_ms - segment.first_ms) as f64;
             Some(segment.first_ms + ms_into_segment as i64)
         })?
     }

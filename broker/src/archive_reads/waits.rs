@@ -1,6 +1,6 @@
-//! Lets synchronous code block on a read of the archive, with a thread limit and a circuit breaker. The broker's
-//! journal needs threads from the same blocking pool, so a stalled archive may occupy only a few of them, and only
-//! briefly.
+//! Lets synchronous code block on a read of the archive (old messages in object storage), with a thread limit and a
+//! circuit breaker. The broker's metadata writes need threads from the same blocking pool, so a stalled archive may
+//! occupy only a few of them, and only briefly.
 
 use std::io;
 use std::pin::{Pin, pin};
@@ -26,7 +26,8 @@ const FAIL_FAST_PERIOD: Duration = Duration::from_secs(30);
 #[derive(Debug)]
 pub(super) struct BlockingReads {
     threads: Semaphore,
-    /// When a full-length wait last timed out, and the progress counter at the start of that wait.
+    /// When a wait of at least `ARCHIVE_READ_TIMEOUT` last timed out, and the value of `progress` (see `wait`) at its
+    /// start.
     last_stall: Mutex<Option<(Instant, u64)>>,
 }
 
@@ -52,12 +53,13 @@ impl BlockingReads {
         if let Some(cached) = read.as_mut().now_or_never() {
             return cached;
         }
-        // The simulation has one thread, which must also run the read.
+        // The test simulation has only one thread. Blocking it would keep the read from ever completing.
         #[cfg(test)]
         if crate::base::time::SIMULATED.get().is_some() {
             return Err(archive_timeout_error());
         }
         let progress_before = progress();
+        // The circuit breaker is open: the archive has answered nothing since a recent stall began.
         if self
             .last_stall
             .lock()
@@ -89,7 +91,8 @@ pub(crate) fn archive_timeout_error() -> io::Error {
     )
 }
 
-/// Unlike the runtime's `block_on`, this works on any thread, and while the runtime shuts down.
+/// Blocks until `future` completes; `None` on timeout. Unlike tokio's `block_on`, this works on any thread, and while
+/// the runtime shuts down.
 fn block_on<F: Future>(mut future: Pin<&mut F>, timeout: Duration) -> Option<F::Output> {
     let started = Instant::now();
     let waker = Waker::from(Arc::new(Unpark(thread::current())));

@@ -150,7 +150,10 @@ impl Archiver {
     /// a later round finds their results in the cache.
     pub(super) fn forget_closed_holes(&self) {
         for (topic, hole) in self.reads.holes() {
-            let _ = self.reads.is_hole(&topic, hole).now_or_never();
+            let _ = self
+                .reads
+                .check_and_record_hole(&topic, hole)
+                .now_or_never();
         }
     }
 }

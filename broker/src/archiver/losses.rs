@@ -113,7 +113,10 @@ impl Archiver {
         // Probe each start, so that the health check reports a hole before a reader hits it.
         for start in starts {
             let _ = self
-                .read_with_timeout(SHORT_TIMEOUT, self.reads.is_hole(topic, start))
+                .read_with_timeout(
+                    SHORT_TIMEOUT,
+                    self.reads.check_and_record_hole(topic, start),
+                )
                 .await?;
         }
         Ok(())
@@ -260,7 +263,8 @@ impl Archiver {
             match self
                 .read_with_timeout(
                     SHORT_TIMEOUT,
-                    self.reads.is_hole(topic, Hole::first_of(&gap)),
+                    self.reads
+                        .check_and_record_hole(topic, Hole::first_of(&gap)),
                 )
                 .await?
             {

@@ -133,11 +133,11 @@ impl Archiver {
         for gap in gaps_between(earlier, later) {
             let hole = Hole::first_of(&gap);
             if self
-                .with_timeout(SHORT_TIMEOUT, self.reads.is_hole(topic, hole))
+                .with_timeout(SHORT_TIMEOUT, self.reads.check_and_record_hole(topic, hole))
                 .await
                 == Ok(true)
             {
-                return Some(fault(format!("{topic}/"), hole.explain(topic)));
+                return Some(fault(format!("{topic}/"), hole.error_message(topic)));
             }
         }
         None
@@ -146,7 +146,7 @@ impl Archiver {
     /// Describes a known hole, or an unexpired segment that was found missing or corrupt.
     pub(crate) fn corruption_problem(&self) -> Option<String> {
         if let Some((topic, hole)) = self.reads.holes().pop_first() {
-            return Some(hole.explain(&topic));
+            return Some(hole.error_message(&topic));
         }
         // Report the first corrupt segment that is still in use, and forget those that have expired or were replaced.
         loop {
