@@ -1,10 +1,13 @@
-//! Implements `mqadmin archive adopt`, by which an operator makes this broker the archive's owner after a restore, or
-//! after the journal or objects were lost. The journal's segment list is repaired to match the stored objects. A
-//! previous owner then finds a different id in the owner marker (an object that names the only writer), and becomes
-//! read-only.
+//! Implements `mqadmin archive adopt`, by which an operator makes this broker the owner (the only writer) of its
+//! archive, the object storage for old messages. That is needed after a restore from a backup, or after metadata or
+//! objects were lost.
 //!
-//! A segment is an object with a topic's messages from the commit log offsets `from..to`. The journal, the broker's
-//! replicated metadata log, lists each topic's segments. A manifest is a topic's metadata object.
+//! The archive has three kinds of objects. A *segment* holds a topic's messages from the commit log offsets `from..to`.
+//! A *manifest* holds a topic's metadata. The *marker* holds the owner's id. The broker lists each topic's segments in
+//! its *journal*, its replicated metadata log.
+//!
+//! Adoption repairs those lists to match the stored objects, and rewrites the marker. A previous owner then finds a
+//! different id there, and becomes read-only.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,7 +25,8 @@ use super::marker::{MARKER, encode_marker, new_owner_id};
 use super::relist::Repair;
 use super::{Archiver, SHORT_TIMEOUT};
 
-/// Maximum number of abandoned segments in a topic's manifest, so that it stays small.
+/// Limits a manifest's list of abandoned segments: those that a previous owner uploaded beyond the end of this broker's
+/// segment list.
 const MAX_ABANDONED: usize = 10_000;
 const DISPATCH_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -34,10 +38,10 @@ impl Archiver {
         let mut manifests = self.manifests.lock().await;
         let log_end = self.store.log().max_offset();
         self.confirm_leading().await?;
-        self.blocking(move |archiver| archiver.wait_until_readable(log_end))
+        self.run_blocking(move |archiver| archiver.wait_until_readable(log_end))
             .await?;
-        // If this store comes from a backup, record that first. The offset argument matters only on a slave.
-        self.blocking(|archiver| archiver.record_restore(i64::MAX))
+        // If this store comes from a backup, record that in the journal first. A master ignores the offset argument.
+        self.run_blocking(|archiver| archiver.record_restore(i64::MAX))
             .await?;
         let has_marker = self.read_marker().await?.is_some();
         let mut objects = self.list_objects().await?;
@@ -72,34 +76,34 @@ impl Archiver {
         // Phase 2: fence the previous owner, and add the segments that were found to the lists.
         let is_takeover = !self.has_seen_own_marker();
         let id = self.put_marker().await?;
-        let mut missing = BTreeMap::new();
+        let mut missing_by_topic = BTreeMap::new();
         for repair in repairs {
             let topic = repair.topic.clone();
             adopted.added += repair.found.len() as i64;
             adopted.dropped += repair.missing.len() as i64;
-            let segments = self
-                .blocking(move |archiver| archiver.write_repair(repair))
+            let missing_segments = self
+                .run_blocking(move |archiver| archiver.write_repair(repair))
                 .await?;
             if is_takeover {
                 adopted.abandoned += self
                     .inherit_manifest(&mut manifests, &topic, &objects[&topic])
                     .await?;
             }
-            missing.insert(topic, segments);
+            missing_by_topic.insert(topic, missing_segments);
         }
         // Record the ownership only now, so that no upload or deletion works from a half-repaired segment list.
         self.write_owner(id, Ownership::Marked).await?;
         self.check_owner().await?;
-        // Phase 3: close the remaining gaps. Use the non-overlapping parts of unlisted objects, then upload again what
-        // the commit log still has (`refill`), and record the rest as lost.
-        for (topic, segments) in missing {
+        // Phase 3: close the gaps that missing segments have left. First use unlisted objects, as far as they do not
+        // overlap listed segments. Then upload again what the commit log still has. Record the rest as lost.
+        for (topic, missing_segments) in missing_by_topic {
             if self.is_in_use(&topic) {
                 let cached = self.load_manifest(&mut manifests, &topic).await?;
                 self.find_unknown_starts(&topic, &cached.manifest).await?;
             }
             adopted.added += self.recover_prefixes(&topic, &objects[&topic]).await?;
-            self.refill(&topic, &segments).await?;
-            adopted.lost_messages += self.record_as_lost(&topic, segments).await?;
+            self.refill(&topic, &missing_segments).await?;
+            adopted.lost_messages += self.record_as_lost(&topic, missing_segments).await?;
             if self.is_in_use(&topic) {
                 self.save_manifest(&topic, self.load_manifest(&mut manifests, &topic).await?)
                     .await?;
@@ -131,8 +135,8 @@ impl Archiver {
 
     /// Writes the owner marker, which fences any other owner. Returns the owner id to record in the journal.
     pub(super) async fn put_marker(&self) -> Result<u64, Refusal> {
-        // Keep the id if the marker already has it. Otherwise choose a new one: the original of a restored broker has
-        // the same id in its journal.
+        // Keep the journal's owner id only if the marker has it. Otherwise choose a new id: if this broker was restored
+        // from a backup, the broker that was backed up has the same id, and would not be fenced.
         let owner = self.archived.owner().filter(|_| self.has_seen_own_marker());
         let id = owner.map_or_else(new_owner_id, |owner| owner.id);
         self.with_timeout(SHORT_TIMEOUT, self.storage()?.create())
@@ -157,10 +161,10 @@ impl Archiver {
         let manifest = &mut self.load_manifest(manifests, topic).await?.manifest;
         self.raise_retention(topic, manifest.hours).await?;
         let end = self.entry(topic).end();
-        let later = objects.iter().filter(|object| object.to > end);
+        let abandoned = objects.iter().filter(|object| object.to > end);
         let free_slots = MAX_ABANDONED.saturating_sub(manifest.abandoned.len());
         manifest.abandoned.extend(
-            later
+            abandoned
                 .clone()
                 .rev()
                 .take(free_slots)
@@ -168,7 +172,7 @@ impl Archiver {
         );
         // Restart the grace periods that precede the deletion of expired segments.
         manifest.expired.clear();
-        Ok(later.count() as i64)
+        Ok(abandoned.count() as i64)
     }
 
     /// Refuses a repair that would lose messages by a mistake in the settings.

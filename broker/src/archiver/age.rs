@@ -1,5 +1,6 @@
-//! The first step of archive expiry: finds the segments that are older than their topic's retention time, and raises
-//! the topic's low watermark past them, which hides their messages from readers.
+//! The first step of expiry in the archive, the long-term storage that holds each topic as a sequence of *segments*.
+//! Finds the segments that are older than their topic's retention time, and raises the topic's low watermark past them,
+//! which hides their messages from readers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,12 +14,12 @@ use crate::state::{Change, LowWatermark};
 use super::{Archiver, HOUR_MS};
 
 impl Archiver {
-    /// The last of a topic's leading segments that are older than its retention time, unless the low watermark has
-    /// already passed it.
+    /// The last segment in the run of expired segments at the topic's start. `None` if there is none, or if the low
+    /// watermark has already passed it.
     fn last_expired(&self, topic: &str) -> Option<Segment> {
-        // Nothing expires while the expiry clock is suspended.
+        // Nothing expires while the broker distrusts its wall clock.
         let ages = self.log.expiry_clock.ages().ok()?;
-        // A longer, earlier `fileReservedTime` may still apply to the oldest messages.
+        // If `fileReservedTime` was lowered, the former, longer value may still apply to the oldest messages.
         let retention_ms = self
             .retention_hours(topic)
             .max(self.log.former_retention_hours(topic))
@@ -36,8 +37,8 @@ impl Archiver {
         (last.to > self.log.tables().low_watermarks.log_offset(topic)).then_some(*last)
     }
 
-    /// The next offset of each queue after a segment. If the segment is missing or corrupt, the offsets come from the
-    /// next segment, or from the journal's entry for the topic.
+    /// The next offset of each queue after a segment. If the segment is missing or corrupt, uses the start offsets of
+    /// the next segment. Without a next segment, uses the ends of the archived offsets in the broker's metadata.
     async fn offsets_after(
         &self,
         topic: &str,
@@ -58,10 +59,10 @@ impl Archiver {
             .collect())
     }
 
-    /// Raises the low watermark by whole segments. This also works for topics without a `reserve.time` attribute, and
-    /// past corrupt segments.
+    /// Raises the topic's low watermark past its expired segments. Works even if the topic has no retention time of its
+    /// own (`reserve.time`), or if segments are corrupt.
     pub(super) async fn raise_low_watermark(self: &Arc<Self>, topic: &str) -> Result<(), Refusal> {
-        // Wait until this broker has caught up with the cluster's catalog, which may have a longer retention time.
+        // Do nothing until this broker has the current cluster-wide settings, which may have a longer retention time.
         if !self.log.catch_up.is_current() {
             return Ok(());
         }
@@ -74,7 +75,7 @@ impl Archiver {
             first_offsets: self.offsets_after(topic, &last).await?,
         };
         let topic = topic.to_owned();
-        self.blocking(move |archiver| {
+        self.run_blocking(move |archiver| {
             let mut writer = archiver.log.writer()?;
             // Meanwhile the retention time may have been raised, or the topic deleted.
             if archiver.last_expired(&topic) != Some(last) {

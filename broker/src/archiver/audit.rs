@@ -1,6 +1,7 @@
-//! The master's audit of the archive: compares the journal's segment list with the stored objects, and repairs what it
-//! can without declaring any message lost. It runs when the broker becomes master, when a new fault is detected, and
-//! often enough that a lost recent segment can still be rebuilt from the commit log.
+//! The master's audit of the archive, the long-term storage that holds segments of messages and a manifest (metadata
+//! object) for each topic. The audit compares the segment list in the broker's metadata with the stored objects, and
+//! repairs what it can without declaring any message lost. It runs when the broker becomes master, when a new fault is
+//! detected, and often enough that a lost recent segment can still be rebuilt from the commit log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,6 +25,7 @@ const BACKOFF_FACTOR: u32 = 10;
 /// The placeholder topic under which a failure of the object listing is reported.
 const ALL_TOPICS: &str = "";
 
+/// The scheduling state that is kept between audits.
 #[derive(Default)]
 pub(super) struct Audit {
     next_due: Option<Instant>,
@@ -45,7 +47,7 @@ impl Archiver {
             || !faults.is_subset(&audit.known_faults);
         // Forget repaired faults, so that their return counts as new.
         audit.known_faults.retain(|fault| faults.contains(fault));
-        // A new master waits until its consume queues are complete.
+        // Skip the audit if it is not due, or if this is a new master whose consume queues are still incomplete.
         if !is_due || self.log.awaits_messages() {
             return Ok(());
         }
@@ -55,7 +57,7 @@ impl Archiver {
         let mut failures = BTreeMap::new();
         match self.list_objects().await {
             Ok(topics) => {
-                self.find_stray_manifests(&topics);
+                self.record_stray_manifests(&topics);
                 for (topic, objects) in topics {
                     if self.is_in_use(&topic)
                         && let Err(refusal) = self.audit_topic(&topic, &objects).await
@@ -79,7 +81,7 @@ impl Archiver {
             known_faults: faults,
             ..Audit::default()
         };
-        self.retain_faults(Job::Audit, |topic| failures.contains_key(topic));
+        self.retain_job_errors(Job::Audit, |topic| failures.contains_key(topic));
         for (topic, refusal) in failures {
             self.record_job_outcome(Job::Audit, &topic, Err(refusal));
         }
@@ -88,28 +90,33 @@ impl Archiver {
 
     /// The audit for a broker with no archived topic. It only looks for manifests of deleted topics, and does not
     /// report failures.
-    pub(super) async fn audit_unused(&self, audit: &mut Audit) {
+    pub(super) async fn audit_without_archived_topics(&self, audit: &mut Audit) {
         audit.next_due = None;
+        // `Marked`: this broker has written its owner id to the archive.
         let is_owner = self
             .archived
             .owner()
             .is_some_and(|owner| owner.ownership == Ownership::Marked);
-        if audit.has_listed || !audit.backoff.has_elapsed() || !is_owner || !self.is_leading() {
+        if audit.has_listed
+            || !audit.backoff.has_elapsed()
+            || !is_owner
+            || !self.is_writable_master()
+        {
             return;
         }
         if self.check_owner().await.is_ok()
             && let Ok(topics) = self.list_objects().await
         {
-            self.find_stray_manifests(&topics);
+            self.record_stray_manifests(&topics);
             audit.has_listed = true;
         } else {
             audit.backoff.record_failure();
         }
     }
 
-    /// Records the unknown topics of which only a manifest is left. An unknown topic with segments is left alone: a
-    /// restored store may simply never have known it.
-    fn find_stray_manifests(&self, topics: &BTreeMap<String, Vec<Segment>>) {
+    /// Records the topics that this broker does not have, and of which the archive has only a manifest. A topic that
+    /// still has segments is left alone: the store may come from a backup taken before the topic was created.
+    fn record_stray_manifests(&self, topics: &BTreeMap<String, Vec<Segment>>) {
         for (topic, objects) in topics {
             if objects.is_empty() && !self.log.tables().topics.contains(topic) {
                 self.state.lock().stray_manifests.insert(topic.clone());
@@ -124,10 +131,11 @@ impl Archiver {
         topic: &str,
         objects: &[Segment],
     ) -> Result<(), Refusal> {
+        // Holding this lock keeps expiry from running during the repair.
         let _expiry_guard = self.manifests.lock().await;
         let repair = self.plan_repair(topic, objects).await?;
         let missing = self
-            .blocking(move |archiver| archiver.write_repair(repair))
+            .run_blocking(move |archiver| archiver.write_repair(repair))
             .await?;
         let to_rebuild = {
             let corrupt = &mut self.state.lock().corrupt_segments;
@@ -148,8 +156,9 @@ impl Archiver {
 
     /// Rechecks the known holes (missing offsets), and forgets the repaired ones. Never waits: the reads continue, and
     /// a later round finds their results in the cache.
-    pub(super) fn forget_closed_holes(&self) {
+    pub(super) fn forget_repaired_holes(&self) {
         for (topic, hole) in self.reads.holes() {
+            // Called for its side effect: the check removes a repaired hole from the list.
             let _ = self
                 .reads
                 .check_and_record_hole(&topic, hole)

@@ -1,5 +1,6 @@
-//! Measures a topic's upload backlog: the messages in the commit log that are not archived yet. It is counted
-//! incrementally from consume queue entries, each of which is read once.
+//! Measures a topic's upload backlog: the messages in the commit log that are not yet in the archive, the long-term
+//! storage to which they are uploaded in *segments*. The backlog is counted incrementally from consume queue entries,
+//! each of which is read once.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -94,8 +95,9 @@ impl Archiver {
         Ok((backlog.first_log_offset < dispatched).then_some(backlog))
     }
 
-    /// A cursor at a queue's first entry from a log offset on. It skips filler entries (placeholders without a record)
-    /// at archived offsets: a slave writes those for messages restored from the archive, so they are not lost.
+    /// A cursor at a queue's first entry from a log offset on. Filler entries (placeholders without a record) normally
+    /// stand for lost messages. But a slave also writes them for messages that were restored from the archive, so
+    /// fillers at already archived offsets are skipped.
     pub(super) fn cursor_at(
         &self,
         queue: Arc<ConsumeQueue>,
@@ -111,8 +113,8 @@ impl Archiver {
         Ok(QueueCursor::new(queue, cursor.offset().min(archived.end)))
     }
 
-    /// A conservative placeholder for a backlog that cannot be read. It retains all of the log that the topic may need,
-    /// and is due for upload at once.
+    /// A conservative placeholder for a backlog that cannot be read. It starts at the first unarchived log offset,
+    /// which keeps the log from being deleted from there on, and it counts as due for upload at once.
     pub(super) fn unknown_backlog(&self, topic: &str) -> Backlog {
         let from = self.unarchived_from(topic);
         Backlog {
@@ -122,11 +124,11 @@ impl Archiver {
         }
     }
 
-    /// The messages of a topic that begin in this part of the log. Waits for the disk.
+    /// The queue offsets of the topic's messages that begin in this range of the commit log. Blocks on disk I/O.
     pub(super) fn messages_in(
         &self,
         topic: &str,
-        log: Range<i64>,
+        log_range: Range<i64>,
     ) -> Result<Vec<QueueRange>, StoreError> {
         let mut messages = Vec::new();
         for queue in self.store.queues().of_topic(topic) {
@@ -135,7 +137,7 @@ impl Archiver {
             };
             messages.push(QueueRange {
                 queue_id: queue.queue_id(),
-                offsets: offset_at(log.start)?..offset_at(log.end)?,
+                offsets: offset_at(log_range.start)?..offset_at(log_range.end)?,
             });
         }
         messages.retain(|range| range.count() > 0);

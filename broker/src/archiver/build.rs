@@ -1,5 +1,6 @@
-//! Builds a topic's next archive segment in memory from the commit log. Records are read in log order and then grouped
-//! by queue, because reading one queue after the other would read the same part of the log once for each queue.
+//! Builds a topic's next *segment* in memory: an object for the archive (long-term storage) with the topic's records
+//! from one range of the commit log. Records are read in log order and then grouped by queue, because reading one queue
+//! after the other would read the same part of the log once for each queue.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
@@ -14,7 +15,7 @@ use crate::base::Refusal;
 
 use super::Archiver;
 
-/// Maximum records in one read, since each may keep a block of the log in memory.
+/// Maximum records in one read. A record is a slice of a larger read buffer, and keeps that buffer in memory.
 const MAX_RECORDS_PER_READ: usize = 256;
 /// A read also ends after this many bytes.
 const MAX_BYTES_PER_READ: usize = 1 << 20;
@@ -60,7 +61,8 @@ impl QueueBuffer {
 }
 
 impl Archiver {
-    /// A segment with the first `max_bytes` of a topic's messages in a part of the log. `None` if none is ready. Waits for the disk.
+    /// Builds a segment from the first `max_bytes` of a topic's messages in the log range `within`. `None` if no
+    /// message there can be archived yet. Blocks on the disk.
     pub(super) fn build(
         &self,
         topic: &str,
@@ -68,25 +70,25 @@ impl Archiver {
         max_bytes: usize,
     ) -> Result<Option<BuiltSegment>, Refusal> {
         // Archive only messages that are durable and already in their consume queues.
-        let below = self
+        let log_limit = self
             .durable_end()
             .min(within.end)
             .min(self.store.dispatcher().position().get());
-        let listed = self
+        let archived = self
             .archived
             .look(topic, |entry| (entry.end(), entry.queues.clone()));
-        let (previous_end, listed_queues) = listed.unwrap_or_default();
+        let (previous_end, archived_queues) = archived.unwrap_or_default();
         let reader = self.store.reader();
         let repairs_before = reader.corrected_entries();
         let mut buffers = self.empty_buffers(topic, within.start)?;
-        let log_range = self.fill(&mut buffers, below, max_bytes)?;
-        // Verify the queue entries at which the cursors have stopped. The store repairs a corrupt entry, and counts the
-        // repair.
+        let log_range = self.fill_buffers(&mut buffers, log_limit, max_bytes)?;
+        // Verify the consume queue entry at which each cursor has stopped. If one is corrupt, the store repairs it and
+        // increments `corrected_entries`.
         buffers
             .iter()
             .try_for_each(|buffer| buffer.cursor.check(reader))?;
-        // Give up this attempt if an entry was repaired. The corrupt entry may have placed a message outside the
-        // segment's log range, where no later segment would look for it.
+        // An entry was repaired, so give up this attempt. The entry's wrong log offset may have made the merge skip a
+        // message inside `log_range`. Later segments start after that range, so the message would never be archived.
         if reader.corrected_entries() != repairs_before {
             return Err(Refusal::error(
                 "damaged queue entries have been corrected meanwhile",
@@ -97,7 +99,7 @@ impl Archiver {
         };
         // Encode the records queue by queue. The segment's index needs the end offset of every archived queue, even of
         // those without a record in it.
-        let mut ends: BTreeMap<i32, i64> = listed_queues
+        let mut ends: BTreeMap<i32, i64> = archived_queues
             .into_iter()
             .map(|(id, offsets)| (id, offsets.end))
             .collect();
@@ -166,26 +168,27 @@ impl Archiver {
         Ok(buffers)
     }
 
-    /// Reads the records of one segment from the log below an offset. Returns the part of the log that they lie in.
-    fn fill(
+    /// Reads about `remaining_bytes` of records from below `log_limit` into their queues' buffers. Returns the log
+    /// range that they span, or `None` if there are none.
+    fn fill_buffers(
         &self,
         buffers: &mut [QueueBuffer],
-        below: i64,
+        log_limit: i64,
         mut remaining_bytes: usize,
     ) -> Result<Option<Range<i64>>, StoreError> {
         // Merge the queues in log order, with a min-heap of each queue's next entry: (log offset, size, buffer index).
-        let head = |buffer: &mut QueueBuffer, index: usize| {
+        let peek_head = |buffer: &mut QueueBuffer, index: usize| {
             let entry = buffer
                 .cursor
                 .peek(self.store.reader())?
-                .filter(|entry| entry.physical_offset < below);
+                .filter(|entry| entry.physical_offset < log_limit);
             Ok::<_, StoreError>(
                 entry.map(|entry| Reverse((entry.physical_offset, entry.size as usize, index))),
             )
         };
         let mut heads = BinaryHeap::new();
         for (index, buffer) in buffers.iter_mut().enumerate() {
-            heads.extend(head(buffer, index)?);
+            heads.extend(peek_head(buffer, index)?);
         }
         let mut log_range = None;
         while remaining_bytes > 0 && !heads.is_empty() {
@@ -201,7 +204,7 @@ impl Archiver {
                 queue_positions.push((index, buffer.cursor.offset()));
                 buffer.cursor.advance();
                 buffer.offsets.end = buffer.cursor.offset();
-                heads.extend(head(buffer, index)?);
+                heads.extend(peek_head(buffer, index)?);
                 locations.push((PhysicalOffset(at), length));
                 bytes += length;
             }

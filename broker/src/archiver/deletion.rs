@@ -1,6 +1,8 @@
-//! The last step of archive expiry: deletes the objects of retired segments. A segment is retired when the journal has
-//! removed it from its topic's segment list and marked it for deletion. If a deletion fails, the segment stays retired
-//! and is retried with the topic's next batch.
+//! Deletes expired segments from the archive, the long-term message storage in an object store or folder. A *segment*
+//! is one object with messages of one topic.
+//!
+//! Expiry first *retires* a segment: a metadata record in the commit log removes it from its topic's segment list. This
+//! file then deletes the object. If that fails, the segment stays retired and is retried with the topic's next batch.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,7 +27,7 @@ const MAX_DELETIONS_PER_ROUND: usize = 64;
 /// The current deletion batch of each topic.
 pub(super) type Deletions = BTreeMap<String, DeletionBatch>;
 
-/// A snapshot of one topic's retired segments.
+/// The segments of one topic that were retired when the batch was created, and whose deletion has not been tried yet.
 pub(super) struct DeletionBatch {
     segments: Vec<Segment>,
     created_at: Instant,
@@ -36,6 +38,7 @@ pub(super) struct DeletionBatch {
 }
 
 impl Archiver {
+    /// Drops finished batches, and starts a batch for each topic that has retired segments and no batch.
     pub(super) fn collect_deletion_batches(&self, deletions: &mut Deletions) {
         deletions.retain(|_, batch| !batch.segments.is_empty());
         for topic in self.archived.topics() {
@@ -50,7 +53,8 @@ impl Archiver {
                     });
             }
         }
-        self.retain_faults(Job::Deletion, |topic| deletions.contains_key(topic));
+        // Clear the reported deletion errors of topics that have nothing left to delete.
+        self.retain_job_errors(Job::Deletion, |topic| deletions.contains_key(topic));
     }
 
     /// Deletes some objects of each batch whose delay has passed and whose retirement is durable.
@@ -75,6 +79,8 @@ impl Archiver {
         }
     }
 
+    /// Deletes the segments' objects, provided that this broker owns the archive, and records which ones are gone.
+    /// Returns the first error.
     async fn delete_retired(
         self: &Arc<Self>,
         topic: &str,
@@ -82,8 +88,8 @@ impl Archiver {
     ) -> Result<(), Refusal> {
         let storage = self.storage()?;
         self.check_owner().await?;
-        // Keep only segments that are still retired: another master may have changed the journal's state since the
-        // batch was created.
+        // Keep only segments that are still retired: another broker may have been master since the batch was created,
+        // and changed that.
         segments.retain(|segment| {
             self.archived.look(topic, |entry| {
                 entry.retired.contains_key(&segment.upload_id)

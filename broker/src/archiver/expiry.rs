@@ -1,7 +1,12 @@
-//! The master's task that expires archive segments, in three steps. The topic's low watermark passes a segment, which
-//! hides its messages; the segment is retired, that is, removed from the journal's segment list; and its object is
-//! deleted. Unless the messages were purged, a grace period in which they can be recovered lies between the first two
-//! steps.
+//! The master's task that expires messages in the archive (long-term storage). A *segment* is one archived object with
+//! messages of one topic. The *journal* (the broker's replicated metadata) lists each topic's segments, and
+//! a *manifest* in the archive holds the topic's metadata there.
+//!
+//! A segment goes through three steps:
+//! 1. It *expires*: the topic's low watermark passes it, which hides its messages. During a *grace period* they can
+//!    still be recovered, unless an operator has *purged* them.
+//! 2. It is *retired*: removed from the journal's segment list.
+//! 3. Its object is deleted.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -30,17 +35,18 @@ impl Archiver {
         let mut delay = ROUND_INTERVAL;
         while sleep_unless_stopping(&self.stopping, delay).await {
             delay = ROUND_INTERVAL;
-            // Only a master that owns the archive, according to the owner marker stored there, may expire segments.
-            if !self.is_leading() || !self.has_seen_own_marker() {
+            // This broker is not the master, or the owner marker in the archive does not name it. It must not expire
+            // anything, so it drops its expiry state and errors.
+            if !self.is_writable_master() || !self.has_seen_own_marker() {
                 // Drop the cached manifests, since another master may change them.
                 self.manifests.lock().await.0.clear();
                 deletions = Deletions::default();
-                self.retain_faults(Job::Expiry, |_| false);
-                self.retain_faults(Job::Deletion, |_| false);
-            } else if self.state.lock().failure.is_none() {
-                // Collect the deletions before `expire`, which saves each topic's manifest (its metadata object in the
-                // archive). That way the manifest marks a segment as gone before its deletion makes the journal forget
-                // it.
+                self.retain_job_errors(Job::Expiry, |_| false);
+                self.retain_job_errors(Job::Deletion, |_| false);
+            } else if self.state.lock().last_failure.is_none() {
+                // The order matters. Deleting an object also erases the segment from the journal, so the manifest must
+                // record its retirement first. `expire` saves the manifests, and only segments collected before that
+                // are deleted.
                 self.collect_deletion_batches(&mut deletions);
                 self.load_stray_manifests().await;
                 self.expire().await;
@@ -53,7 +59,7 @@ impl Archiver {
     async fn expire(self: &Arc<Self>) {
         let mut topics = BTreeSet::from_iter(self.archived.topics());
         topics.extend(self.manifests.lock().await.0.keys().cloned());
-        self.retain_faults(Job::Expiry, |topic| topics.contains(topic));
+        self.retain_job_errors(Job::Expiry, |topic| topics.contains(topic));
         for topic in topics {
             let outcome = self.expire_topic(&topic).await;
             self.record_job_outcome(Job::Expiry, &topic, outcome);
@@ -65,11 +71,11 @@ impl Archiver {
     async fn expire_topic(self: &Arc<Self>, topic: &str) -> Result<(), Refusal> {
         let mut manifests = self.manifests.lock().await;
         let is_in_use = self.is_in_use(topic);
-        let raised = self.raise_low_watermark(topic).await;
-        let purged = self
+        let watermark_result = self.raise_low_watermark(topic).await;
+        let purged_below = self
             .archived
             .look(topic, |entry| Some(entry.purged.as_ref()?.below));
-        self.retire_below(topic, purged.flatten().unwrap_or(0))
+        self.retire_below(topic, purged_below.flatten().unwrap_or(0))
             .await?;
         let cached = self.load_manifest(&mut manifests, topic).await?;
         self.retire_below(topic, self.advance_grace_periods(topic, cached))
@@ -81,11 +87,12 @@ impl Archiver {
         if !is_in_use && self.archived.look(topic, |_| ()).is_none() {
             manifests.0.remove(topic);
         }
-        raised
+        watermark_result
     }
 
     /// Advances the grace periods of a topic's expired segments, and returns the log offset up to which they are over.
-    /// Only monotonic time during which a master has run counts.
+    /// They count only the time that a master has been running, on a monotonic clock, so downtime and clock jumps
+    /// cannot shorten them.
     fn advance_grace_periods(&self, topic: &str, cached: &mut CachedManifest) -> i64 {
         let grace = Duration::from_millis(self.config.get().archive.grace_ms as u64);
         let segments = self.archived.segments(topic);
@@ -110,8 +117,8 @@ impl Archiver {
                 expired_for.entry(last.to).or_default();
             }
         }
-        let over = expired_for.iter().rfind(|(_, time)| **time >= grace);
-        over.map_or(0, |(end, _)| *end)
+        let last_past_grace = expired_for.iter().rfind(|(_, time)| **time >= grace);
+        last_past_grace.map_or(0, |(end, _)| *end)
     }
 
     async fn retire_below(self: &Arc<Self>, topic: &str, below: i64) -> Result<(), Refusal> {
@@ -133,8 +140,9 @@ impl Archiver {
         topics
     }
 
-    /// Records the current low watermark of each newly archived topic as its purge watermark, below which nothing can
-    /// be recovered. Later raises count as recoverable expiry, unless a purge records otherwise.
+    /// Initializes the *purge watermark* of each newly archived topic: the offset below which no message can be
+    /// recovered. It starts at the topic's current low watermark. Messages that expire later lie above it, and so are
+    /// recoverable.
     pub(super) fn init_purge_watermarks(&self) -> Result<(), Refusal> {
         let mut writer = self.log.writer()?;
         for topic in self.topics_without_purge_watermark() {

@@ -1,6 +1,10 @@
 //! Keeps commit log retention from deleting messages that are not archived yet. Every master and slave computes the
 //! offset to retain from its own metadata tables and consume queues, and never waits for the archive's storage. With
 //! `archiveWhenDiskFull=DROP`, a full disk overrides the hold while the archive is failing.
+//!
+//! The archive is long-term storage for topics whose retention exceeds the commit log's; it holds them as segments. A
+//! topic's *backlog* is its messages that are not archived yet. The *journal* is the replicated metadata records in the
+//! commit log, from which the tables are built. The *cleaner* deletes old log files.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,23 +22,24 @@ use crate::state::{ArchiveEdit, archive_retention_hours, topic_retention_hours};
 use super::losses::{count_offsets, loss_edits};
 use super::{Archiver, write_edits};
 
-/// The delay after a backlog scan is this multiple of the scan's duration, so that thousands of topics cost little.
+/// The delay after a backlog scan is this multiple of the scan's duration, which bounds the share of time spent
+/// scanning even with thousands of topics.
 const SCAN_DELAY_FACTOR: u32 = 50;
 const MAX_SCAN_DELAY: Duration = Duration::from_secs(2);
 
-/// The limit that the archive sets to retention.
+/// Computes the offset from which the commit log must be kept for the archive.
 pub(crate) struct RetentionHold {
     archiver: Arc<Archiver>,
     /// The topics whose retention time exceeds the commit log's, and which therefore need the archive.
     long_retention_topics: Arc<Vec<String>>,
     /// The inputs from which those topics were computed: the topic table's version, `fileReservedTime` and
     /// `deadLetterReserveTime`.
-    settings: Option<(DataVersion, i64, i64)>,
+    long_retention_inputs: Option<(DataVersion, i64, i64)>,
     next_scan: Instant,
     /// The commit log is retained from this offset on: 0 retains everything, and `i64::MAX` nothing.
     retain_from: i64,
-    /// A higher `retain_from`, and the end of the log when it was computed. It applies once the log is durable up to
-    /// that end, since the journal record that allows it could be lost before.
+    /// `(new retain_from, log end when it was computed)`. The raise relies on journal records that say that messages
+    /// are archived. A crash could still lose those, so it applies only once the log is durable up to that end.
     pending_raise: Option<(i64, i64)>,
     /// For a store restored from a backup: the end of its log at startup. Cleared once the journal has recorded the
     /// restore.
@@ -45,7 +50,7 @@ impl RetentionHold {
     pub(crate) fn new(archiver: Arc<Archiver>) -> Self {
         Self {
             long_retention_topics: Arc::default(),
-            settings: None,
+            long_retention_inputs: None,
             next_scan: Instant::now(),
             retain_from: if archiver.archived.is_unused() {
                 i64::MAX
@@ -64,11 +69,11 @@ impl RetentionHold {
     /// Recomputes the offset to retain, and passes it to the log. `expects_journal`: this broker replicates a master
     /// that writes a journal.
     pub(crate) async fn advance(&mut self, expects_journal: bool) {
-        // Keep trying to record a restore from a backup in the journal, the broker's replicated metadata log.
+        // If the store was restored from a backup, keep trying to record that in the journal. `Ok(true)` means done.
         if let Some(end) = self.restored_end
             && self
                 .archiver
-                .blocking(move |archiver| archiver.record_restore(end))
+                .run_blocking(move |archiver| archiver.record_restore(end))
                 .await
                 == Ok(true)
         {
@@ -78,9 +83,9 @@ impl RetentionHold {
         self.refresh_long_retention_topics();
         let archiver = self.archiver.clone();
         let journal = &archiver.log.journal;
-        // Retain everything while the metadata tables may be incomplete, since any topic may then need archiving. That
-        // is so while this broker is behind the cluster's catalog, lacks journal records, or has not loaded its
-        // master's journal.
+        // Retain everything while the metadata tables may be incomplete, since any topic may then need archiving. They
+        // are incomplete while this broker is behind the catalog (the cluster-wide settings), lacks journal records, or
+        // has not loaded its master's journal.
         let lacks_tables = archiver.storage.is_some()
             && (is_behind_catalog
                 || journal.gap().is_some()
@@ -97,7 +102,7 @@ impl RetentionHold {
             let started = Instant::now();
             let topics = self.long_retention_topics.clone();
             let needed = archiver
-                .blocking(move |archiver| Ok(archiver.scan_backlogs(&topics)))
+                .run_blocking(move |archiver| Ok(archiver.scan_backlogs(&topics)))
                 .await;
             self.move_towards(needed.unwrap_or(0));
             self.next_scan =
@@ -113,7 +118,9 @@ impl RetentionHold {
         if archiver.update_cleaner_blocked(from)
             && archiver.config.get().archive.when_disk_full == WhenDiskFull::Drop
         {
-            let dropped = archiver.blocking(Archiver::drop_oldest_file_if_full).await;
+            let dropped = archiver
+                .run_blocking(Archiver::drop_oldest_file_if_full)
+                .await;
             from = from.max(dropped.unwrap_or(0));
         }
         archiver.log.hold_for_archive(from);
@@ -127,8 +134,8 @@ impl RetentionHold {
             config.store.file_reserved_time,
             config.archive.dead_letter_hours,
         ));
-        if self.settings != settings {
-            self.settings = settings;
+        if self.long_retention_inputs != settings {
+            self.long_retention_inputs = settings;
             self.long_retention_topics = Arc::new(
                 topics.names_where(|topic| archive_retention_hours(&config, topic).is_some()),
             );
@@ -162,11 +169,12 @@ impl Archiver {
         let mut needed = dispatched;
         for topic in topics {
             // On failure the next scan tries again. Meanwhile this broker retains its log by its local settings.
-            let _ = self.record_hours(&topic);
+            let _ = self.record_retention_hours(&topic);
             if !owns_archive {
-                // The archive does not show this broker set's owner id, so this broker may be unable to reach the
-                // uploaded segments. Retain their messages too: after a failover, its log may be its only copy.
-                needed = needed.min(self.first_local_segment(&topic).unwrap_or(needed));
+                // This broker has not found its own owner id in the archive, so it may be unable to read the segments
+                // that were uploaded. Keep their messages in the log too, or it could not serve them after becoming
+                // master.
+                needed = needed.min(self.first_archived_offset_in_log(&topic).unwrap_or(needed));
             }
             if self
                 .recorded_hours(&topic)
@@ -214,18 +222,23 @@ impl Archiver {
     fn hours_to_record(&self, topic: &str) -> Option<i64> {
         let tables = self.log.tables();
         let recorded = tables.recorded_retention_hours(topic);
-        // Reset the recorded time only if the topic's `reserve.time` attribute covers it. Otherwise the next master,
-        // whose log retention may be shorter, would not know the time.
-        let has_attribute = topic_retention_hours(&tables.topics.entry(topic)?) >= Some(recorded);
+        // If the topic no longer needs the archive, record 0 only if its `reserve.time` attribute is at least the
+        // recorded time. Otherwise the journal is the only place that states the retention, and a future master with a
+        // shorter log retention needs it.
+        let attribute_covers_recorded =
+            topic_retention_hours(&tables.topics.entry(topic)?) >= Some(recorded);
         self.long_retention_hours(topic)
-            .or(has_attribute.then_some(0))
+            .or(attribute_covers_recorded.then_some(0))
             .filter(|hours| *hours != recorded)
     }
 
-    /// On a master: records a topic's retention time in the journal, if a config key or a consumer group has changed
-    /// it.
-    fn record_hours(&self, topic: &str) -> Result<(), Refusal> {
-        if self.storage.is_none() || self.hours_to_record(topic).is_none() || !self.is_leading() {
+    /// On a master: records a topic's retention time in the journal if it has changed without a request for that topic,
+    /// through a configuration key or, for a retry topic, the topics that its group reads.
+    fn record_retention_hours(&self, topic: &str) -> Result<(), Refusal> {
+        if self.storage.is_none()
+            || self.hours_to_record(topic).is_none()
+            || !self.is_writable_master()
+        {
             return Ok(());
         }
         let mut writer = self.log.writer()?;
@@ -237,7 +250,7 @@ impl Archiver {
     }
 
     /// The lowest log offset that is in an unexpired segment and also still in the local log.
-    fn first_local_segment(&self, topic: &str) -> Option<i64> {
+    fn first_archived_offset_in_log(&self, topic: &str) -> Option<i64> {
         let start = self
             .store
             .log()
@@ -260,35 +273,43 @@ impl Archiver {
         is_blocked
     }
 
-    /// Gives up the oldest log file if the archive fails and the disk is full. Returns the log offset below which nothing is held.
+    /// If the archive is failing and the disk is full, releases the oldest log file for deletion, and returns its end
+    /// offset. Otherwise returns 0.
     fn drop_oldest_file_if_full(&self) -> Result<i64, Refusal> {
         let log = self.store.log();
         // Find the oldest file's end before checking the disk. In the other order, the cleaner could delete that file
         // in between, and the next one would be dropped although there is room again.
-        let below = log.next_file_start(log.min_offset()).get();
+        let oldest_file_end = log.next_file_start(log.min_offset()).get();
         let is_full = || {
             self.store.cleaner().check_disks().immediately
                 || internal::no_space_reason(&self.store).is_some()
         };
-        if self.problem().is_none() || self.log.wants_to_delete() < Some(below) || !is_full() {
+        if self.problem().is_none()
+            || self.log.wants_to_delete() < Some(oldest_file_end)
+            || !is_full()
+        {
             return Ok(0);
         }
         // A slave loses only its own copy.
         if self.config.get().is_slave() {
-            return Ok(below);
+            return Ok(oldest_file_end);
         }
         // A master records the file's unarchived messages as lost, so that readers skip them.
         let backlogs = self.state.lock().backlogs.clone();
         for (topic, _) in backlogs
             .iter()
-            .filter(|(_, backlog)| backlog.first_log_offset < below)
+            .filter(|(_, backlog)| backlog.first_log_offset < oldest_file_end)
         {
             let mut writer = self.log.writer()?;
-            let dropped = self.messages_in(topic, self.unarchived_from(topic)..below)?;
+            let dropped = self.messages_in(topic, self.unarchived_from(topic)..oldest_file_end)?;
             let messages = count_offsets(&dropped);
             if messages > 0 {
                 let total = self.archived.look(topic, |entry| entry.lost).unwrap_or(0) + messages;
-                write_edits(&mut writer, topic, loss_edits(&dropped, below, total))?;
+                write_edits(
+                    &mut writer,
+                    topic,
+                    loss_edits(&dropped, oldest_file_end, total),
+                )?;
                 tracing::error!(
                     topic,
                     messages,
@@ -296,6 +317,6 @@ impl Archiver {
                 );
             }
         }
-        Ok(below)
+        Ok(oldest_file_end)
     }
 }

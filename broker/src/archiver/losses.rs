@@ -1,8 +1,12 @@
-//! Finds the queue offsets that are missing between a topic's archive segments, and records them as lost when an
-//! operator asks for it. Until then such a gap is a "hole", at which readers get an error. Afterwards readers skip it.
+//! Finds messages that are missing from a topic's archive (long-term object storage), and records them as lost when an
+//! operator asks for it.
 //!
-//! A segment is an archive object with a topic's messages from the commit log offsets `from..to`. The journal, the
-//! broker's replicated metadata log, keeps each topic's segment list and losses (its `entry`).
+//! - A *segment* is an archive object with a topic's messages from the commit log offsets `from..to`.
+//! - A *gap* is a range of queue offsets that no segment has. Until it is recorded as *lost*, it is a *hole*, at which
+//!   readers get an error. Afterwards readers skip it.
+//! - A topic's *entry* is its segment list and losses. It is kept in the *journal*, the broker's replicated metadata
+//!   log.
+//! - A topic's *manifest* is its metadata as stored in the archive itself. It may be older than the entry.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -15,7 +19,7 @@ use crate::base::Refusal;
 use crate::state::{ArchiveEdit, ArchivedTopic};
 
 use super::relist::{QueueRanges, unlist_edits};
-use super::{Archiver, MAX_CONCURRENT_DESCRIBES, SHORT_TIMEOUT};
+use super::{Archiver, MAX_CONCURRENT_INDEX_READS, SHORT_TIMEOUT};
 
 pub(super) fn count_offsets(ranges: &[QueueRange]) -> i64 {
     ranges.iter().map(QueueRange::count).sum()
@@ -38,8 +42,10 @@ pub(super) fn lost_among(losses: &Losses, queues: &[(i32, Range<i64>)]) -> Vec<Q
         .collect()
 }
 
-/// The lost offsets that a rediscovered segment brings back. Empty if the lost offsets in its range are just the
-/// records that it lacks itself.
+/// The offsets recorded as lost that a rediscovered segment brings back.
+///
+/// A segment may itself lack some offsets of its range. If it has no more messages than the range has offsets that are
+/// not lost, it brings nothing back.
 pub(super) fn regained_by(losses: &Losses, found: &Description) -> Vec<QueueRange> {
     let not_lost = found
         .queues
@@ -122,8 +128,8 @@ impl Archiver {
         Ok(())
     }
 
-    /// A queue's first archived offset according to the manifest. A queue that the manifest lacks had nothing archived,
-    /// unless the manifest is too old to know.
+    /// A queue's first archived offset according to the manifest. If the manifest does not list the queue, either
+    /// nothing of it was archived, or it was archived only after the manifest was written.
     fn start_from_manifest(&self, topic: &str, queue_id: i32, manifest: &TopicManifest) -> i64 {
         let low_watermark = manifest.low_watermark.first_offset(queue_id);
         if let Some(offsets) = manifest.queues.get(&queue_id) {
@@ -143,8 +149,8 @@ impl Archiver {
             0 => log_start,
             end => end.min(log_start),
         };
-        // If the manifest covers that part of the log, none of them was archived, and the queue starts with its local
-        // messages. Otherwise assume the earliest possible start.
+        // If the manifest already covered that part of the log, it would list the queue had any of those messages been
+        // archived. So the queue starts with its local messages. Otherwise assume the earliest possible start.
         if manifest_end > 0 && deleted_below <= manifest_end {
             queue.min_offset()
         } else {
@@ -171,9 +177,10 @@ impl Archiver {
         missing.retain(|segment| listed.contains(segment));
         let starts = self.archive_starts(topic);
         if missing.is_empty() && !self.reads.holes().contains_key(topic) {
-            // An interrupted adoption or a repaired journal can leave a hole that no reader has met yet.
+            // No hole is known, but there may be one that no reader has hit yet, for example after a journal repair or
+            // an interrupted takeover of the archive. Search for it.
             let live = self.reads.unexpired(topic, &listed).segments;
-            if self.tally(topic, live, starts.clone()).await?.in_holes == 0 {
+            if self.find_gaps(topic, live, starts.clone()).await?.in_holes == 0 {
                 return Ok(0);
             }
         }
@@ -182,17 +189,17 @@ impl Archiver {
         self.refill(topic, &[]).await?;
         let entry = self.entry(topic);
         let tally = self
-            .tally(
+            .find_gaps(
                 topic,
                 self.reads.unexpired(topic, &entry.segments).segments,
                 starts,
             )
             .await?;
-        // Holes are new losses. Gaps that readers already skip are new only as far as they exceed the losses that were
-        // counted without offsets.
+        // Messages in holes are new losses. Gaps that readers already skip may be included in `entry.lost`, since some
+        // earlier losses were counted without their offsets ("unlocated"). Add only the excess over those.
         let total = entry.lost + tally.in_holes + (tally.skipped - entry.unlocated_losses()).max(0);
         let edits = loss_edits(&tally.ranges, entry.skipped_to.max(tally.log_end), total);
-        // Write nothing if the topic was deleted meanwhile.
+        // Write the edits only if the topic still exists and its segments are unchanged.
         self.edit(topic, move |current| {
             if current.is_in_use() && current.segments == entry.segments {
                 edits
@@ -201,20 +208,20 @@ impl Archiver {
             }
         })
         .await?;
-        self.forget_closed_holes();
+        self.forget_repaired_holes();
         Ok(total - entry.lost)
     }
 
     /// Collects the gaps before and between `segments`, and between the last one and the local log. `covered` begins as
     /// an empty range at each queue's first archived offset, and grows with each segment.
-    async fn tally(
+    async fn find_gaps(
         self: &Arc<Self>,
         topic: &str,
         segments: &[Segment],
         mut covered: QueueRanges,
     ) -> Result<GapTally, Refusal> {
         let mut tally = GapTally::default();
-        for chunk in segments.chunks(MAX_CONCURRENT_DESCRIBES) {
+        for chunk in segments.chunks(MAX_CONCURRENT_INDEX_READS) {
             for description in self.describe_batch(topic, chunk).await? {
                 let queues = QueueRanges::from_iter(description.queues);
                 self.tally_gaps(
@@ -230,7 +237,7 @@ impl Archiver {
         let dispatched = self.store.dispatcher().position().get();
         let name = topic.to_owned();
         let backlog = self
-            .blocking(move |archiver| Ok(archiver.backlog(&name, None, dispatched)?))
+            .run_blocking(move |archiver| Ok(archiver.backlog(&name, None, dispatched)?))
             .await?;
         let first_local = backlog.map_or(dispatched, |backlog| backlog.first_log_offset);
         self.tally_gaps(
@@ -270,7 +277,7 @@ impl Archiver {
             {
                 Ok(true) => tally.in_holes += messages,
                 Ok(false) => tally.skipped += messages,
-                // A corrupt segment is still listed there, and stops readers.
+                // A corrupt segment is still listed at this offset, so readers cannot skip it. Do not count the gap.
                 Err(_) => continue,
             }
             tally.log_end = log_end;

@@ -1,5 +1,8 @@
-//! The master keeps each topic's manifest in step with the broker's metadata tables. A manifest is an archive object
-//! with the topic's settings, low watermark and lost offsets, so that the topic can be restored from the archive alone.
+//! Keeps each topic's manifest in the archive (long-term storage) in step with the master's metadata tables. The
+//! archive holds messages in objects called *segments*. A *manifest* is an object with the topic's settings, low
+//! watermark and lost offsets, so that the topic can be restored from the archive alone.
+//!
+//! Only the archive's *owner* may write to it: the master whose id is in the archive's *marker* object.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,8 +25,8 @@ pub(super) struct CachedManifest {
     pub(super) manifest: TopicManifest,
     /// The version that the archive has. `None` if it is missing or corrupt, or after a failed write.
     stored: Option<TopicManifest>,
-    /// The time up to which `manifest.expired` has been updated. That field tracks the grace periods, for which expired
-    /// segments (the objects with the messages) are kept before their deletion.
+    /// Expired segments are kept for a grace period before their deletion, and `manifest.expired` records how much of
+    /// it has elapsed. This is when that field was last updated.
     pub(super) grace_counted_at: Instant,
     /// The table revisions that `stored` reflects.
     saved_revisions: Option<Revisions>,
@@ -64,14 +67,14 @@ impl Archiver {
     pub(crate) async fn persist_removal(
         self: &Arc<Self>,
         topic: &str,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<(), Refusal> {
         // `None` if the topic is not archived. Retired segments are no longer read, but their objects await deletion.
         let has_objects = self.archived.look(topic, |entry| {
             !entry.segments.is_empty() || !entry.retired.is_empty()
         });
-        // The archive's owner saves the manifest even without objects, since it may be uploading the topic's first
-        // segment.
+        // Nothing to save if the topic is not archived, or if it has no objects and this broker is not the owner. The
+        // owner saves even without objects, since it may be uploading the topic's first segment.
         if !has_objects.is_some_and(|has_objects| has_objects || self.has_seen_own_marker()) {
             return Ok(());
         }
@@ -82,10 +85,13 @@ impl Archiver {
                 .await
         };
         let timed_out = |_| Refusal::error("the archive is busy or does not answer");
-        tokio::time::timeout(limit, save).await.map_err(timed_out)?
+        tokio::time::timeout(timeout, save)
+            .await
+            .map_err(timed_out)?
     }
 
-    /// Caches the manifests that still have the settings of a deleted topic, so that the expiry task updates them.
+    /// Loads the *stray* manifests, of which the topic was deleted. Those that do not record the deletion yet stay in
+    /// the cache, where the expiry task finds and updates them.
     pub(super) async fn load_stray_manifests(&self) {
         let topics = self.state.lock().stray_manifests.clone();
         for topic in topics {
@@ -98,7 +104,7 @@ impl Archiver {
                     // The archive's owner marker cannot be read either, so the storage is down. Try again in the next
                     // round.
                     Err(_) if self.read_marker().await.is_err() => return,
-                    // The next audit finds this manifest again.
+                    // Give up for now. The next periodic audit of the archive finds this manifest again.
                     Err(_) => {}
                 }
             }
@@ -139,7 +145,7 @@ impl Archiver {
         cached: &mut CachedManifest,
     ) -> Result<(), Refusal> {
         cached.saved_revisions = None;
-        // If the journal has lost the queues' first archived offsets, recover them from the manifest before it is
+        // If the tables have lost the queues' first archived offsets, recover them from the manifest before it is
         // overwritten.
         self.find_unknown_starts(topic, &cached.manifest).await?;
         let revisions = Revisions::of(self.log.tables());
@@ -151,7 +157,7 @@ impl Archiver {
             cached.stored = None;
             self.with_timeout(SHORT_TIMEOUT, self.storage()?.put(&name, text.into()))
                 .await?;
-            // The folder may have been unmounted or replaced during the write.
+            // Check again: an archive in a folder may have been unmounted or replaced during the write.
             self.check_owner().await?;
             cached.stored = Some(cached.manifest.clone());
         }
@@ -180,7 +186,8 @@ impl Archiver {
         // Cap it at that first segment: the old value may come from a previous owner of the archive, whose log went
         // further.
         manifest.gone_below = gone.max(manifest.purged.below).min(first_listed);
-        // Record the first and the last unexpired segment, whose loss would leave no visible gap.
+        // Record the first and the last unexpired segment. A lost segment normally shows as a gap between its
+        // neighbours, but the loss of these two would not.
         let live = self.reads.unexpired(topic, &entry.segments).segments;
         manifest.boundary_segments = live
             .first()

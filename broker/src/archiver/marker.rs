@@ -1,10 +1,11 @@
-//! Checks that the archive belongs to this broker set (a master and its slaves). The set's journal and a marker object
-//! in the archive hold the same random owner id. This distinguishes an unmounted or unshared folder from an empty
-//! archive, and keeps a second broker of the same name from writing.
+//! Checks that the archive (long-term message storage in S3 or a folder) belongs to this broker set (a master and its
+//! slaves). A *marker* object in the archive and the set's *journal* (its replicated metadata log) hold the same random
+//! owner id. This distinguishes an unmounted or unshared folder from an empty archive, and keeps a second broker of the
+//! same name from writing.
 //!
-//! The journal, the broker's replicated metadata log, also records the `Ownership`: `Claimed` (the id is chosen, but
-//! the marker may not exist yet), `Marked` (the marker is written), or `Restored` (this store comes from a backup, and
-//! the original broker may still use the archive).
+//! The journal also records the `Ownership`: `Claimed` (the id is chosen, but the marker may not exist yet), `Marked`
+//! (the marker is written), or `Restored` (this store comes from a backup, and the original broker may still use the
+//! archive).
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -34,7 +35,7 @@ pub(super) fn encode_marker(id: u64) -> Bytes {
 }
 
 impl Archiver {
-    /// The id in the marker; `None` if there is no marker.
+    /// Reads the owner id from the marker, and caches it in `state`. `None` if there is no marker.
     pub(super) async fn read_marker(&self) -> Result<Option<u64>, Refusal> {
         let owner = self.archived.owner();
         let marker = self
@@ -45,34 +46,36 @@ impl Archiver {
                 .unwrap_or(CORRUPT_MARKER_ID)
         });
         let mut state = self.state.lock();
-        state.marker = id;
+        state.marker_owner_id = id;
         state.marker_read = Some((Instant::now(), owner));
         Ok(id)
     }
 
     /// Whether the marker had this broker set's id when it was last read.
     pub(super) fn has_seen_own_marker(&self) -> bool {
-        let marker = self.state.lock().marker;
+        let marker = self.state.lock().marker_owner_id;
         self.archived
             .owner()
             .is_some_and(|owner| owner.ownership == Ownership::Marked && marker == Some(owner.id))
     }
 
-    /// Whether this broker may only read until an operator adopts the archive.
+    /// Whether this broker may only read the archive until an operator takes it over with `mqadmin archive adopt`.
     pub(super) fn awaits_adoption(&self) -> bool {
-        let marker = self.state.lock().marker;
+        let marker = self.state.lock().marker_owner_id;
         let owner = self.archived.owner();
         let is_restored = owner.is_some_and(|owner| owner.ownership == Ownership::Restored);
         is_restored || marker.is_some() && marker != owner.map(|owner| owner.id)
     }
 
-    /// Whether an earlier store of this set may have archived messages that the journal does not list.
+    /// Whether the archive may have messages that the journal does not list, written before this set's store was
+    /// replaced. Also true if the marker cannot be read in time.
     pub(crate) async fn may_have_unlisted_messages(&self, timeout_duration: Duration) -> bool {
         let is_marked = self
             .archived
             .owner()
             .is_some_and(|owner| owner.ownership == Ownership::Marked);
-        // A new store has not read the marker yet, unless it has something to archive.
+        // A new store reads the marker only once it has something to archive, so the cached value may be missing. Read
+        // it now.
         if self.storage.is_some() && !is_marked {
             let Ok(Ok(_)) = timeout(timeout_duration, self.read_marker()).await else {
                 return true;
@@ -85,7 +88,8 @@ impl Archiver {
     pub(super) async fn check_owner(&self) -> Result<(), Refusal> {
         let storage = self.storage()?;
         let marker = self.read_marker().await?;
-        // Check the file before the journal, since the file is removed after the journal has recorded the restore.
+        // A restore is shown first by a flag file, and then by the journal, after which the file is removed. Check in
+        // that order, or both could be missed.
         let has_restored_file = !self.config.get().is_slave() && self.restored_file().exists();
         let owner = self.archived.owner();
         let why = match (owner, marker) {
@@ -146,7 +150,7 @@ impl Archiver {
         id: u64,
         ownership: Ownership,
     ) -> Result<(), Refusal> {
-        self.blocking(move |archiver| {
+        self.run_blocking(move |archiver| {
             archiver
                 .log
                 .writer()?
@@ -166,9 +170,9 @@ impl Archiver {
         self.config.get().store.store_path_root_dir.join(RESTORED)
     }
 
-    /// Records in the journal that this store was restored from a backup, so that all later replicas and masters know
-    /// it, and removes the flag file. `restored_end` is the end of the log at startup. Returns false if a slave must
-    /// first receive a journal record from its master. Blocks on disk I/O.
+    /// If the flag file shows that this store was restored from a backup, records that in the journal, so that all
+    /// later replicas and masters know it, and removes the file. `restored_end` is the end of the log at startup.
+    /// Returns `true` when done, and `false` if it must be called again later. Blocks on disk I/O.
     pub(super) fn record_restore(&self, restored_end: i64) -> Result<bool, Refusal> {
         let file = self.restored_file();
         if !file.exists() {
@@ -176,7 +180,8 @@ impl Archiver {
         }
         if let Some(owner) = self.archived.owner() {
             if self.config.get().is_slave() {
-                // A backup may be used to seed a new slave of a running broker set. Then the master's journal decides.
+                // The backup may only have seeded a new slave of a running set, whose master's journal has the true
+                // ownership. Keep the flag file until a journal record has arrived from that master.
                 if self.log.journal.last_record() < Some(restored_end) {
                     return Ok(false);
                 }

@@ -71,7 +71,7 @@ const SHORT_TIMEOUT: Duration = Duration::from_secs(10);
 const LONG_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Maximum number of segment indexes that are read concurrently.
-const MAX_CONCURRENT_DESCRIBES: usize = 16;
+const MAX_CONCURRENT_INDEX_READS: usize = 16;
 /// Cache size of the temporary readers that check objects, bypassing the consumers' cache.
 const CHECK_CACHE_BYTES: usize = 4 << 20;
 
@@ -84,7 +84,8 @@ pub(crate) struct Archiver {
     pub(crate) archived: Arc<ArchiveTable>,
     pub(crate) storage: Option<Storage>,
     pub(crate) stopping: CancellationToken,
-    /// Held while objects and the segment list are changed, so that an upload in flight is not mistaken for an orphan.
+    /// Held while objects and the segment list are changed, so that an upload in flight is not mistaken for an orphan
+    /// (an object that no segment list refers to).
     pub(crate) write_lock: tokio::sync::Mutex<()>,
     pub(crate) reads: Arc<ArchiveReads>,
     /// The cached topic manifests. Expiry holds this lock while it works on a topic. Lock order: after `write_lock`.
@@ -96,17 +97,18 @@ pub(crate) struct Archiver {
 #[derive(Default)]
 pub(crate) struct ArchiverState {
     backlogs: Arc<BTreeMap<String, Backlog>>,
-    /// The log offset at which the cleaner waits for the archive, and since when.
+    /// The log offset at which the deletion of old log files waits for the archive, and since when.
     cleaner_blocked: Option<(i64, Instant)>,
-    /// The owner id in the archive's marker object when it was last read.
-    marker: Option<u64>,
+    /// The owner id last read from the marker, an object in the archive that identifies the broker set that may write
+    /// there.
+    marker_owner_id: Option<u64>,
     /// When the marker was last read, and the owner in the journal at that time.
     marker_read: Option<(Instant, Option<ArchiveOwner>)>,
-    /// Why the last round has failed.
-    failure: Option<String>,
-    failures: u64,
+    /// Why the last round (one pass of the background task over all its jobs) has failed.
+    last_failure: Option<String>,
+    failure_count: u64,
     /// The errors of jobs that fail for a single topic, by job and topic. They delay no other topic.
-    faults: BTreeMap<(rounds::Job, String), String>,
+    topic_errors: BTreeMap<(rounds::Job, String), String>,
     /// The segments that failed their last verification, each with its topic, by the name of the object.
     corrupt_segments: BTreeMap<String, (String, Segment)>,
     /// Deleted topics of which only a manifest is left. After an outage, the manifest may not record the deletion yet.
@@ -188,7 +190,7 @@ impl Archiver {
     }
 
     /// Runs work that waits for the disk or for the journal.
-    async fn blocking<T: Send + 'static>(
+    async fn run_blocking<T: Send + 'static>(
         self: &Arc<Self>,
         work: impl FnOnce(&Self) -> Result<T, Refusal> + Send + 'static,
     ) -> Result<T, Refusal> {
@@ -208,7 +210,7 @@ impl Archiver {
         edits: impl FnOnce(&ArchivedTopic) -> Vec<ArchiveEdit> + Send + 'static,
     ) -> Result<(), Refusal> {
         let topic = topic.to_owned();
-        self.blocking(move |archiver| {
+        self.run_blocking(move |archiver| {
             let mut writer = archiver.log.writer()?;
             let edits = edits(&archiver.entry(&topic));
             write_edits(&mut writer, &topic, edits)
@@ -223,7 +225,7 @@ impl Archiver {
     }
 
     /// Whether this broker is a master whose changes can become durable.
-    fn is_leading(&self) -> bool {
+    fn is_writable_master(&self) -> bool {
         !self.config.get().is_slave() && self.log.refuse_changes().is_ok()
     }
 

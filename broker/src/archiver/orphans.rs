@@ -1,6 +1,10 @@
-//! Implements `mqadmin archive orphans`: classifies the archive objects that are not in the journal's segment list, and
-//! optionally deletes the orphans. An orphan was written by a broker and is safe to delete: a leftover temporary file,
-//! or a segment whose messages are all permanently removed or also in listed segments.
+//! Implements `mqadmin archive orphans`, which finds and optionally deletes unneeded objects in the archive (long-term
+//! message storage).
+//!
+//! The archive holds segments of messages, a manifest (metadata) for each topic, and a marker that names its owner. A
+//! segment is "listed" if the broker's metadata refers to it. An orphan is an unlisted object that is safe to delete: a
+//! broker's leftover temporary file, or a segment whose messages are all permanently removed or also in listed
+//! segments.
 
 use std::collections::HashSet;
 use std::io;
@@ -40,16 +44,18 @@ impl Archiver {
     /// is returned as an error after the other orphans have been deleted.
     pub(crate) async fn orphans(self: &Arc<Self>, remove: bool) -> Result<ArchiveOrphans, Refusal> {
         let storage = self.storage()?;
+        // Keep uploads and expiry from changing the archive meanwhile.
         let _write_guard = self.write_lock.lock().await;
         let _expiry_guard = self.manifests.lock().await;
-        let known = self.known_names();
+        let listed_names = self.listed_object_names();
         let mut objects = self.with_timeout(LONG_TIMEOUT, storage.list("")).await?;
         if remove && !objects.is_empty() {
             self.check_owner().await?;
             self.confirm_leading().await?;
         }
-        objects
-            .retain(|object| !known.contains(&object.name) && !is_marker_or_manifest(&object.name));
+        objects.retain(|object| {
+            !listed_names.contains(&object.name) && !is_marker_or_manifest(&object.name)
+        });
         let mut manifests = ManifestCache::default();
         let mut report = ArchiveOrphans::default();
         for object in objects {
@@ -75,8 +81,8 @@ impl Archiver {
                         "orphan deleted from the archive on request"
                     ),
                     Err(refusal) => {
-                        // Reading the owner id probes the storage: stop if it is down or no longer ours, and otherwise
-                        // go on.
+                        // Find out whether only this object is affected: `check_owner` reads the marker, and fails if
+                        // the storage is down or no longer ours.
                         self.check_owner().await?;
                         outcome = Err(refusal);
                     }
@@ -90,8 +96,8 @@ impl Archiver {
         outcome.map(|()| report)
     }
 
-    /// The object names of the segments that the journal knows: those in use, and the retired ones that await deletion.
-    fn known_names(&self) -> HashSet<String> {
+    /// The object names of the listed segments: those in use, and the retired ones that await deletion.
+    fn listed_object_names(&self) -> HashSet<String> {
         let mut known = HashSet::new();
         for topic in self.archived.topics() {
             let entry = self.entry(&topic);
@@ -112,8 +118,8 @@ impl Archiver {
         }
         let (topic, segment) =
             Segment::of_object(object).ok_or_else(|| Refusal::error("no broker has written it"))?;
-        // Update a private copy of the topic's manifest (its metadata object), to learn below which log offset all
-        // messages are permanently removed.
+        // Bring an in-memory copy of the topic's manifest up to date. Its `gone_below` is the log offset below which
+        // all messages are permanently removed.
         let manifest = &mut self.load_manifest(manifests, topic).await?.manifest;
         self.update_manifest(topic, manifest);
         if segment.to <= manifest.gone_below {
@@ -164,8 +170,8 @@ impl Archiver {
                     if entry.log_offset < from {
                         continue;
                     }
-                    let other = reader.block_from(listed, queue_id, entry.offset).await?;
-                    if other.and_then(|other| record_at(&other, entry.offset))
+                    let listed_block = reader.block_from(listed, queue_id, entry.offset).await?;
+                    if listed_block.and_then(|other| record_at(&other, entry.offset))
                         != Some(block.record(entry))
                     {
                         return Ok(false);

@@ -39,7 +39,7 @@ impl Archiver {
             let objects = [objects, &[prefix]].concat();
             let repair = self.plan_repair(topic, &objects).await?;
             if repair.found.contains(&prefix) {
-                self.blocking(move |archiver| archiver.write_repair(repair))
+                self.run_blocking(move |archiver| archiver.write_repair(repair))
                     .await?;
                 count += 1;
             } else {

@@ -1,8 +1,10 @@
 //! Implements `mqadmin archive recover`. Expired archive segments are kept for a grace period, hidden below their
 //! topic's low watermark. Lowering the watermark makes their messages readable again.
 //!
-//! A segment is an archive object with a topic's messages from the commit log offsets `from..to`. A low watermark
-//! consists of a log offset (`below`), a store time, and the first readable offset of each queue.
+//! The archive is the broker's long-term storage. A segment is an archive object with a topic's messages from the
+//! commit log offsets `from..to`, and the topic's *manifest* is an object with its metadata. A low watermark consists
+//! of a log offset (`below`), a store time, and the first readable offset of each queue. Messages that an operator
+//! has *purged* cannot be recovered.
 
 use std::sync::Arc;
 
@@ -16,8 +18,8 @@ use crate::state::{ArchiveEdit, ArchivedTopic, Change, LowWatermark, topic_reten
 
 use super::{Archiver, CHECK_CACHE_BYTES, HOUR_MS, SHORT_TIMEOUT, write_edits};
 
-/// Margin added to a retention time that is computed for old messages, so that the operator has time to set the right
-/// one.
+/// Added to a retention time that is computed to just cover old messages, so that they do not expire again before the
+/// operator has chosen a permanent value.
 const MARGIN_HOURS: i64 = 24;
 
 impl Archiver {
@@ -33,11 +35,11 @@ impl Archiver {
         // Refuse if no archive is configured, or this broker is not the master.
         self.storage()?;
         self.confirm_leading().await?;
-        let current = self.retention_hours(topic);
+        let current_hours = self.retention_hours(topic);
         if let Some(hours) = hours {
-            if hours < current {
+            if hours < current_hours {
                 return Err(Refusal::error(format!(
-                    "topic {topic} keeps its messages for {current} hours, and {hours} would be fewer: give a longer time, or none"
+                    "topic {topic} keeps its messages for {current_hours} hours, and {hours} would be fewer: give a longer time, or none"
                 )));
             }
             self.raise_retention(topic, hours).await?;
@@ -68,7 +70,8 @@ impl Archiver {
                 .map(|(id, first)| watermark.first_offset(*id) - first)
                 .sum();
             if recovery.messages > 0 {
-                // If the recovered messages expire again, they get a whole new grace period.
+                // `manifest.expired` has the elapsed grace time by log offset. Clear it for the recovered range, so
+                // that these messages get a whole new grace period if they expire again.
                 let cached = self.load_manifest(&mut manifests, topic).await?;
                 cached
                     .manifest
@@ -76,10 +79,11 @@ impl Archiver {
                     .retain(|end, _| *end <= lowered.below);
                 self.save_manifest(topic, cached).await?;
                 let name = topic.to_owned();
-                self.blocking(move |archiver| {
+                self.run_blocking(move |archiver| {
                     archiver.lower_watermark(&name, &entry, &watermark, &lowered)
                 })
                 .await?;
+                // Save the manifest again, now with the lowered watermark.
                 self.save_manifest(topic, cached).await?;
                 // Messages that expired before their upload leave gaps between segments. Upload those that the commit
                 // log still has.
@@ -104,7 +108,8 @@ impl Archiver {
         current: &LowWatermark,
         since_ms: i64,
     ) -> Result<LowWatermark, Refusal> {
-        // Without a record of purges, everything that is hidden counts as purged.
+        // Older releases keep no record of purges. Any hidden message may then have been purged, so treat all as
+        // purged.
         let purged = entry.purged.as_ref().unwrap_or(current);
         let reader = Reader::new(self.storage()?.clone(), CHECK_CACHE_BYTES);
         let candidates = entry
@@ -115,7 +120,7 @@ impl Archiver {
         // The oldest readable candidate determines the new watermark.
         for segment in Vec::from_iter(candidates.take_while(|segment| segment.from < current.below))
         {
-            // A missing or corrupt segment has no queue ranges.
+            // Skip a segment that is missing or corrupt, which shows as an empty list of queues.
             if self.queues_of(name, segment).await?.is_empty() {
                 continue;
             }
@@ -125,6 +130,8 @@ impl Archiver {
                 name,
                 segments: std::slice::from_ref(segment),
             };
+            // Each queue restarts at its first message since `since_ms`, but not before its first archived or unpurged
+            // message, and not after its current start.
             for (id, first) in &mut watermark.first_offsets {
                 let since = self
                     .with_timeout(SHORT_TIMEOUT, reader.first_since(topic, *id, since_ms))
@@ -141,24 +148,24 @@ impl Archiver {
         Ok(watermark)
     }
 
-    /// Writes the watermark `to` to the journal. Refuses if a purge or expiry has happened since `planned` and `from`
-    /// were read.
+    /// Persists the watermark `lowered`. Refuses if a purge or expiry has happened since `expected_entry` and
+    /// `expected_watermark` were read.
     fn lower_watermark(
         &self,
         topic: &str,
-        planned: &ArchivedTopic,
-        from: &LowWatermark,
-        to: &LowWatermark,
+        expected_entry: &ArchivedTopic,
+        expected_watermark: &LowWatermark,
+        lowered: &LowWatermark,
     ) -> Result<(), Refusal> {
         let mut writer = self.log.writer()?;
-        if self.entry(topic).purged != planned.purged
-            || self.log.tables().low_watermarks.get(topic).as_ref() != Some(from)
+        if self.entry(topic).purged != expected_entry.purged
+            || self.log.tables().low_watermarks.get(topic).as_ref() != Some(expected_watermark)
         {
             return Err(Refusal::error(format!(
                 "topic {topic} has changed meanwhile: repeat the command"
             )));
         }
-        let parts = to.split(writer.max_queues_per_change()).into_iter();
+        let parts = lowered.split(writer.max_queues_per_change()).into_iter();
         writer.write(parts.map(|part| Change::LowWatermarkLowered(topic.to_owned(), part)))
     }
 
@@ -174,7 +181,7 @@ impl Archiver {
         hours: i64,
     ) -> Result<(), Refusal> {
         let name = topic.to_owned();
-        self.blocking(move |archiver| {
+        self.run_blocking(move |archiver| {
             archiver.write_topic(&name, hours, |existing| {
                 // `None` leaves the topic unchanged.
                 existing.filter(|_| archiver.retention_hours(&name) < hours)
@@ -197,8 +204,9 @@ impl Archiver {
             return Ok(());
         };
         let needs_archive = hours > self.config.get().store.file_reserved_time;
-        // Retry and dead-letter topics inherit their retention from their group's topics or from
-        // `deadLetterReserveTime`. An explicit attribute would end that.
+        // A retry or dead-letter topic without the attribute `reserve.time` inherits its retention from its group's
+        // topics or from `deadLetterReserveTime`. Setting the attribute would end that. So if such a topic is archived,
+        // the time is recorded only in the archive table, below.
         let inherits = topic_retention_hours(&settings).is_none()
             && (topic.starts_with(RETRY_PREFIX) || topic.starts_with(DLQ_PREFIX));
         if !(needs_archive && inherits) {

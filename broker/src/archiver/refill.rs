@@ -1,7 +1,9 @@
 //! Repairs the archive from the local commit log: rebuilds and uploads the segments that are missing or corrupt, as far
 //! as the log still has their messages.
 //!
-//! A segment is an archive object with a topic's messages from the commit log offsets `from..to`.
+//! The archive is long-term storage for messages. A *segment* is one object in it, with a topic's messages from the
+//! commit log offsets `from..to`. A topic's *entry* in the broker's metadata lists its segments, its archived queue
+//! offsets, and the messages known to be lost.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -25,8 +27,9 @@ impl Archiver {
     ) -> Result<(), Refusal> {
         let entry = self.entry(topic);
         let low_watermark = self.log.tables().low_watermarks.log_offset(topic);
-        // Only this part of the log can be uploaded: it is unexpired, still on disk, and after the range whose queue
-        // entries a restore from the archive has dropped.
+        // Segments can be rebuilt only from the part of the log that is unexpired (above the low watermark), still on
+        // disk, and indexed by the consume queues. A restore from the archive drops the queue entries up to
+        // `restored_end`.
         let restored_end = entry.restored.map_or(0, |log_range| log_range.end);
         let rebuildable = low_watermark
             .max(restored_end)
@@ -41,14 +44,15 @@ impl Archiver {
             // Fill the gap before this segment, which may take several uploads.
             while position < segment.from
                 && let Some(added) = self
-                    .upload_again(topic, position..segment.from, None)
+                    .rebuild_segment(topic, position..segment.from, None)
                     .await?
             {
                 position = added.to;
                 previous = Some(added);
             }
-            // Each segment stores the end offsets of all queues, by which readers binary-search. A segment that was
-            // built after the gap just filled may have stale ends, and is then rebuilt too.
+            // Each segment stores the end offsets of all queues so far, and readers binary-search the segments by them.
+            // If this segment was built while its predecessor was missing, its offsets may contradict those of the
+            // predecessor just uploaded, or omit a queue. It is then rebuilt too.
             let is_stale = match previous.take() {
                 Some(previous) => {
                     let earlier = self.queues_of(topic, &previous).await?;
@@ -65,16 +69,19 @@ impl Archiver {
                 && rebuildable.start <= log_range.start
                 && log_range.end <= rebuildable.end
             {
-                previous = self.upload_again(topic, log_range, Some(*segment)).await?;
+                previous = self
+                    .rebuild_segment(topic, log_range, Some(*segment))
+                    .await?;
             }
             position = segment.to;
         }
         Ok(())
     }
 
-    /// Builds and uploads the first segment of `log_range`, and adds it to the journal's segment list. If it is to
-    /// replace a segment, it must cover the whole range with intact records. Returns `None` if nothing was added.
-    async fn upload_again(
+    /// Builds and uploads one segment from the start of `log_range`, and adds it to the topic's entry. A replacement
+    /// for `replaced` is accepted only if it reaches the same end and has no corrupt record. Returns `None` if nothing
+    /// was added.
+    async fn rebuild_segment(
         self: &Arc<Self>,
         topic: &str,
         log_range: Range<i64>,
@@ -86,7 +93,7 @@ impl Archiver {
         let start = PhysicalOffset(log_range.start);
         let name = topic.to_owned();
         let built = self
-            .blocking(move |archiver| archiver.build(&name, log_range, max_bytes))
+            .run_blocking(move |archiver| archiver.build(&name, log_range, max_bytes))
             .await?;
         let Some(built) = built.filter(|built| {
             replaced.is_none_or(|old| built.corrupt.is_empty() && built.log_range.end == old.to)
@@ -101,7 +108,7 @@ impl Archiver {
         self.store_object(&segment.name(topic), built.parts).await?;
         self.check_owner().await?;
         let topic = topic.to_owned();
-        self.blocking(move |archiver| {
+        self.run_blocking(move |archiver| {
             let mut writer = archiver.log.writer()?;
             let store = &archiver.store;
             // Give up if the topic or this part of the log was deleted meanwhile.
@@ -113,8 +120,9 @@ impl Archiver {
             // List the new segment, retire the replaced one (schedule its deletion), and update the record of lost
             // messages.
             let mut entry = archiver.entry(&topic);
-            let regained = lost_among(&entry.losses, &built.queues);
-            let total = entry.lost - count_offsets(&regained) + count_offsets(&built.corrupt);
+            let no_longer_lost = lost_among(&entry.losses, &built.queues);
+            let total_lost =
+                entry.lost - count_offsets(&no_longer_lost) + count_offsets(&built.corrupt);
             widen_ranges(&mut entry.queues, built.queues);
             let edits = [
                 ArchiveEdit::Retired(Vec::from_iter(replaced)),
@@ -123,8 +131,8 @@ impl Archiver {
             ];
             let edits = edits
                 .into_iter()
-                .chain(regained.into_iter().map(ArchiveEdit::Regained))
-                .chain(loss_edits(&built.corrupt, entry.skipped_to, total));
+                .chain(no_longer_lost.into_iter().map(ArchiveEdit::Regained))
+                .chain(loss_edits(&built.corrupt, entry.skipped_to, total_lost));
             write_edits(&mut writer, &topic, edits)?;
             tracing::warn!(
                 object = segment.name(&topic),

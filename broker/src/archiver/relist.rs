@@ -1,10 +1,12 @@
-//! Reconciles a topic's segment list in the journal with the objects in the archive. Finds unlisted objects that fill
-//! gaps in the list, and listed segments whose objects are gone. Used by the periodic audit and by
-//! `mqadmin archive adopt`.
+//! Reconciles a topic's segment list with the objects in the archive, the object storage for old messages. Finds
+//! unlisted objects that fill gaps in the list, and listed segments whose objects are gone. Used by the periodic audit
+//! and by `mqadmin archive adopt`.
 //!
-//! A segment is an object with a topic's messages from the commit log offsets `from..to`. It is "listed" if the
-//! journal, the broker's replicated metadata log, has it in the topic's list, and "retired" if it was removed from
-//! there and awaits deletion.
+//! A *segment* is an object with a topic's messages from the commit log offsets `from..to`; a *manifest* is a topic's
+//! metadata object. A segment is *listed* if the journal, the broker's replicated metadata log, has it in the topic's
+//! list, and *retired* if it was removed from there and awaits deletion. The journal also records *losses*: messages
+//! that no segment has, some by their queue offsets and some only as a count. They are *regained* if a segment with
+//! them turns up.
 
 use std::collections::{BTreeMap, HashSet};
 use std::ops::Range;
@@ -20,7 +22,7 @@ use crate::base::Refusal;
 use crate::state::{ArchiveEdit, Change, Ownership};
 
 use super::losses::{count_offsets, regained_by};
-use super::{Archiver, LONG_TIMEOUT, MAX_CONCURRENT_DESCRIBES, SHORT_TIMEOUT, write_edits};
+use super::{Archiver, LONG_TIMEOUT, MAX_CONCURRENT_INDEX_READS, SHORT_TIMEOUT, write_edits};
 
 /// Offsets by queue id.
 pub(super) type QueueRanges = BTreeMap<i32, Range<i64>>;
@@ -34,11 +36,11 @@ pub(super) struct Repair {
     pub(super) missing: Vec<Segment>,
     /// Unlisted segments to add to the list.
     pub(super) found: Vec<Segment>,
-    /// The offsets of the segments that were found.
+    /// The queue offsets that the segments in `found` cover.
     queues: QueueRanges,
     /// The offsets in `found` that had been recorded as lost.
     regained: Vec<QueueRange>,
-    /// How many more messages in `found` may be among the losses that were recorded without offsets.
+    /// How many more messages in `found` may be among the losses that were recorded only as a count.
     maybe_regained: i64,
 }
 
@@ -84,7 +86,7 @@ impl Archiver {
         Ok(description.ok().flatten())
     }
 
-    /// Describes up to `MAX_CONCURRENT_DESCRIBES` segments concurrently, and leaves out those that are missing or
+    /// Describes up to `MAX_CONCURRENT_INDEX_READS` segments concurrently, and leaves out those that are missing or
     /// corrupt.
     pub(super) async fn describe_batch(
         &self,
@@ -115,8 +117,9 @@ impl Archiver {
             .collect())
     }
 
-    /// Chooses those of a topic's objects that fill a hole, both by log offsets and by queue offsets. The other unlisted ones are from
-    /// uploads that were repeated, from an earlier topic of this name, or from the original of a restored broker.
+    /// Chooses the unlisted objects that fill a gap in the list, both by log offsets and by queue offsets. The others
+    /// come from repeated uploads, from a deleted topic with the same name, or from the broker of whose backup this
+    /// store is a restore.
     pub(super) async fn plan_repair(
         self: &Arc<Self>,
         topic: &str,
@@ -155,7 +158,7 @@ impl Archiver {
         // Try the unlisted objects from newest to oldest, the longest first among those with the same end. Each must
         // fit before the ones already chosen.
         candidates.sort_by_key(|object| (-object.to, object.from));
-        for chunk in candidates.chunks(MAX_CONCURRENT_DESCRIBES) {
+        for chunk in candidates.chunks(MAX_CONCURRENT_INDEX_READS) {
             for candidate in self.describe_batch(topic, chunk).await? {
                 // The recorded losses lie below the log offset `skipped_to`.
                 let was_recorded_lost = candidate.segment.from < entry.skipped_to;
@@ -198,10 +201,10 @@ impl Archiver {
         }
         let queues = nonempty_queues(candidate);
         let (before, after) = kept.split_at(kept.partition_point(|known| known.to <= segment.from));
-        // `later` collects each queue's offsets after the candidate.
-        let mut later = repair.queues.clone();
+        // Collect each queue's offsets after the candidate.
+        let mut later_offsets = repair.queues.clone();
         if let Some(next) = after.first() {
-            widen_ranges(&mut later, self.queues_of(&topic, next).await?);
+            widen_ranges(&mut later_offsets, self.queues_of(&topic, next).await?);
         }
         if let Some(previous) = before.last()
             && !precedes(&self.queues_of(&topic, previous).await?, &queues)
@@ -209,13 +212,13 @@ impl Archiver {
             return Ok(false);
         }
         let local = self
-            .blocking(move |archiver| archiver.local_offsets(&topic, segment.to))
+            .run_blocking(move |archiver| archiver.local_offsets(&topic, segment.to))
             .await?;
-        widen_ranges(&mut later, local);
-        let next_offset = |id| later.get(id).map(|later| later.start);
-        // Rule out a segment of an earlier topic with the same name. A candidate that would become the first segment
-        // must join the later offsets exactly. After a listed segment or within a recorded loss, its queues only have
-        // to continue later.
+        widen_ranges(&mut later_offsets, local);
+        let next_offset = |id| later_offsets.get(id).map(|later| later.start);
+        // Rule out a segment of a deleted topic with the same name. That risk is greatest for a candidate that would
+        // become the first segment, so each of its queues must end exactly where the later offsets begin. After a
+        // listed segment or within a recorded loss, its queues only have to exist later on.
         let is_of_this_topic = if was_recorded_lost || !before.is_empty() {
             queues.keys().all(|id| next_offset(id).is_some())
         } else {
@@ -223,19 +226,19 @@ impl Archiver {
                 .iter()
                 .all(|(id, offsets)| next_offset(id) == Some(offsets.end))
         };
-        Ok((is_of_this_topic || self.is_list_lost()) && precedes(&queues, &later))
+        Ok((is_of_this_topic || self.is_list_lost()) && precedes(&queues, &later_offsets))
     }
 
-    /// Whether the journal does not record that this broker set has written its owner id to the archive. The journal
-    /// then cannot know the archive's segments.
+    /// Whether the journal cannot know the archive's segments, because it has no record that this broker set has become
+    /// the archive's owner. `Claimed` means that an owner id was chosen, but possibly never written to the archive.
     pub(super) fn is_list_lost(&self) -> bool {
         self.archived
             .owner()
             .is_none_or(|owner| owner.ownership == Ownership::Claimed)
     }
 
-    /// Whether a segment is neither expired nor deleted, and lies in a past range of this commit log that no regular
-    /// upload will cover.
+    /// Whether a segment may be listed again. It must begin where no regular upload will go any more: before the end of
+    /// the list or the start of the local log. It must also end within this log, and be neither expired nor deleted.
     fn is_relist_candidate(&self, topic: &str, segment: &Segment, listed_end: i64) -> bool {
         segment.from < listed_end.max(self.store.log().min_offset().get())
             && segment.to <= self.log.end()
@@ -284,8 +287,7 @@ impl Archiver {
                 "topic {topic} has changed during the repair of its list: try again"
             )));
         }
-        // Record the queues' end offsets, so that a queue of which the store knows nothing any more does not restart
-        // at 0.
+        // Record the queues' end offsets, so that a queue without any local data does not restart at offset 0.
         let ends = queue_ends(&topic, &queues, writer.max_queues_per_change());
         writer.write(ends)?;
         tracing::warn!(

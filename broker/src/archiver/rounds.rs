@@ -1,5 +1,9 @@
-//! The archiver's background loop, and its error reporting. In each round a master checks that it owns the archive, and
-//! runs any due audit and uploads. A slave only checks the marker, the archive object that holds the owner's id.
+//! The background loop of the archiver, which copies topics from the commit log to long-term storage (the archive), and
+//! its error reporting.
+//!
+//! The archive's *marker* is an object that holds the id of the master and slaves that own it. In each round, a master
+//! checks the marker, audits the archive if due (compares the segments recorded in its metadata with the stored
+//! objects), and uploads new messages. A slave only checks the marker.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -50,8 +54,8 @@ impl Archiver {
     /// Runs uploads and expiry until the broker stops.
     pub(crate) async fn run(self: Arc<Self>) {
         if self.storage.is_some() {
-            // Neither loop may delay the other: the storage account may lack the permission to delete, and a full
-            // archive needs its deletions.
+            // The loops are independent, so that a failure of one does not block the other. Uploads must continue if
+            // the storage account may not delete, and expiry must continue if uploads fail because the storage is full.
             tokio::join!(self.run_upload_loop(), self.run_expiry_loop());
         }
     }
@@ -69,41 +73,45 @@ impl Archiver {
             } else {
                 ROUND_INTERVAL
             };
-            self.state.lock().failures += u64::from(failure.is_some());
+            self.state.lock().failure_count += u64::from(failure.is_some());
             self.set_round_failure(failure);
         }
     }
 
     /// Runs one round: clears outdated errors, establishes or checks the ownership of the archive, and on a master runs
-    /// the audit (which compares the recorded segments with the stored objects) and the uploads.
+    /// the audit and the uploads.
     async fn run_round(
         self: &Arc<Self>,
         uploads: &mut Uploads,
         audit: &mut Audit,
     ) -> Result<(), Refusal> {
-        self.forget_closed_holes();
+        // Holes are ranges of messages found missing from the archive.
+        self.forget_repaired_holes();
         if self.config.get().is_slave() {
             *audit = Audit::default();
         }
+        // A slave, or a broker without archived topics, runs neither job, so clear their errors for all topics.
         if self.config.get().is_slave() || self.archived.is_empty() {
-            self.retain_faults(Job::Upload, |_| false);
-            self.retain_faults(Job::Audit, |_| false);
+            self.retain_job_errors(Job::Upload, |_| false);
+            self.retain_job_errors(Job::Audit, |_| false);
         }
         if self.archived.is_empty() {
-            self.audit_unused(audit).await;
+            self.audit_without_archived_topics(audit).await;
             return Ok(());
         }
-        // For newly archived topics, record the point below which removed messages cannot be recovered.
-        if self.is_leading() && !self.topics_without_purge_watermark().is_empty() {
-            self.blocking(Self::init_purge_watermarks).await?;
+        // Give each newly archived topic its purge watermark: the point below which removed messages cannot be
+        // recovered from the archive.
+        if self.is_writable_master() && !self.topics_without_purge_watermark().is_empty() {
+            self.run_blocking(Self::init_purge_watermarks).await?;
         }
-        // The marker is not known to be written yet (`Claimed` means that only the id is chosen). The master writes it.
+        // No owner is recorded yet, or its id is chosen (`Claimed`) but the marker may not be written. Only the master
+        // can complete the claim.
         if self
             .archived
             .owner()
             .is_none_or(|owner| owner.ownership == Ownership::Claimed)
         {
-            if !self.is_leading() {
+            if !self.is_writable_master() {
                 return Ok(());
             }
             self.claim().await?;
@@ -111,7 +119,7 @@ impl Archiver {
         if self.is_marker_check_due() {
             self.check_owner().await?;
         }
-        if !self.is_leading() {
+        if !self.is_writable_master() {
             return Ok(());
         }
         self.audit_if_due(audit).await?;
@@ -120,10 +128,10 @@ impl Archiver {
 
     fn is_marker_check_due(&self) -> bool {
         let owner = self.archived.owner();
-        let is_in_doubt = !self.has_seen_own_marker();
+        let is_ownership_unverified = !self.has_seen_own_marker();
         let state = self.state.lock();
-        is_in_doubt
-            || state.failure.is_some()
+        is_ownership_unverified
+            || state.last_failure.is_some()
             || state.marker_read.is_none_or(|(read_at, owner_at_read)| {
                 owner_at_read != owner || read_at.elapsed() >= MARKER_CHECK_INTERVAL
             })
@@ -134,11 +142,11 @@ impl Archiver {
         let key = (job, topic.to_owned());
         let mut state = self.state.lock();
         match outcome {
-            Ok(()) => _ = state.faults.remove(&key),
+            Ok(()) => _ = state.topic_errors.remove(&key),
             Err(refusal) if refusal.is_transient() => {}
             Err(Refusal { remark, .. }) => {
-                state.failures += 1;
-                if state.faults.insert(key, remark.to_string()).is_none() {
+                state.failure_count += 1;
+                if state.topic_errors.insert(key, remark.to_string()).is_none() {
                     tracing::error!(topic, ?job, "the archive fails: {remark}");
                 }
             }
@@ -146,8 +154,8 @@ impl Archiver {
     }
 
     /// Forgets a job's failures, except for the topics that still need the job.
-    pub(super) fn retain_faults(&self, job: Job, is_needed: impl Fn(&str) -> bool) {
-        let faults = &mut self.state.lock().faults;
+    pub(super) fn retain_job_errors(&self, job: Job, is_needed: impl Fn(&str) -> bool) {
+        let faults = &mut self.state.lock().topic_errors;
         faults.retain(|(failed, topic), _| *failed != job || is_needed(topic));
     }
 
@@ -155,11 +163,11 @@ impl Archiver {
     pub(super) fn set_round_failure(&self, failure: Option<Refusal>) {
         let failure = failure.map(|refusal| refusal.remark.into_owned());
         let mut state = self.state.lock();
-        match (&state.failure, &failure) {
+        match (&state.last_failure, &failure) {
             (None, Some(why)) => tracing::error!("the archive fails: {why}"),
             (Some(_), None) => tracing::info!("the archive no longer fails"),
             _ => {}
         }
-        state.failure = failure;
+        state.last_failure = failure;
     }
 }

@@ -1,5 +1,6 @@
-//! The archiver's status for health checks, metrics and `mqadmin`. It is computed from memory, so nothing here waits
-//! for the disk or the archive's storage.
+//! The status of the archiver, for health checks, metrics and `mqadmin`. The archiver uploads messages to object
+//! storage or a folder, as objects called *segments*, before the *cleaner* deletes their commit log files. A
+//! topic's *backlog* is what is not uploaded yet. The status is computed from memory, so nothing here waits for I/O.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -20,10 +21,11 @@ const MAX_CLEANER_WAIT: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 pub(crate) struct ArchiveStatus {
     pub(crate) location: Option<String>,
-    /// The broker writes and deletes nothing until an operator runs `mqadmin archive adopt`.
+    /// Whether the broker leaves the archive unchanged until an operator takes ownership of it with
+    /// `mqadmin archive adopt`.
     pub(crate) is_read_only: bool,
     pub(crate) problem: Option<String>,
-    /// Bytes of the log that the cleaner's next round would delete if the archive had their messages.
+    /// Bytes of the commit log that are due for deletion, but are kept until their messages are archived.
     pub(crate) held_bytes: i64,
     pub(crate) uploaded_segments: u64,
     pub(crate) uploaded_bytes: u64,
@@ -36,14 +38,14 @@ pub(crate) struct ArchiveStatus {
 impl Archiver {
     pub(crate) fn status(&self) -> ArchiveStatus {
         let backlogs = self.state.lock().backlogs.clone();
-        let mut names = BTreeSet::from_iter(self.archived.topics());
-        let awaiting_deletion = names
+        let mut topic_names = BTreeSet::from_iter(self.archived.topics());
+        let awaiting_deletion = topic_names
             .iter()
             .filter_map(|topic| self.archived.look(topic, |entry| entry.retired.len()))
             .sum();
-        names.retain(|topic| self.is_in_use(topic));
-        names.extend(backlogs.keys().cloned());
-        let topics = names
+        topic_names.retain(|topic| self.is_in_use(topic));
+        topic_names.extend(backlogs.keys().cloned());
+        let topics = topic_names
             .iter()
             .map(|topic| self.topic_status(topic, backlogs.get(topic)))
             .collect();
@@ -61,21 +63,22 @@ impl Archiver {
             held_bytes: state.cleaner_blocked.and(due_bytes).unwrap_or(0),
             uploaded_segments: state.uploaded_segments,
             uploaded_bytes: state.uploaded_bytes,
-            failures: state.failures,
+            failures: state.failure_count,
             awaiting_deletion,
             topics,
         }
     }
 
-    /// Whether a topic is archived, or still has segments (objects with its messages) in the archive.
+    /// Whether archiving is enabled for a topic, or the archive still has segments of it.
     pub(super) fn is_in_use(&self, topic: &str) -> bool {
         self.archived.look(topic, ArchivedTopic::is_in_use) == Some(true)
     }
 
     pub(super) fn topic_status(&self, topic: &str, backlog: Option<&Backlog>) -> TopicRetention {
-        let listed = self.archived.segments(topic);
-        let segments = self.reads.unexpired(topic, &listed).segments;
+        let all_segments = self.archived.segments(topic);
+        let segments = self.reads.unexpired(topic, &all_segments).segments;
         let entry = self.entry(topic);
+        // A topic's low watermark hides its older messages, which are therefore not counted.
         let low_watermarks = &self.log.tables().low_watermarks;
         let counts = entry.queues.iter().map(|(&id, offsets)| {
             let first = offsets
@@ -88,14 +91,14 @@ impl Archiver {
         status.is_archived = true;
         status.hours = self.retention_hours(topic);
         status.segments = segments.len() as i64;
-        status.expired_segments = (listed.len() - segments.len()) as i64;
+        status.expired_segments = (all_segments.len() - segments.len()) as i64;
         status.messages = counts.sum();
         status.bytes = segments.iter().map(|segment| segment.length as i64).sum();
         status.waiting_messages = backlog.map_or(0, |backlog| backlog.messages);
         status.waiting_since_ms = backlog.and_then(|backlog| backlog.first_ms);
         status.lost_messages = entry.lost;
         if status.messages > 0 {
-            // The low watermark may lie inside the first segment.
+            // The first segment may begin with hidden messages, so take the later of its start and the low watermark.
             let watermark_ms = low_watermarks
                 .get(topic)
                 .map(|watermark| watermark.before_ms);
@@ -108,9 +111,14 @@ impl Archiver {
 
     /// Describes the archive's current problem and its consequence, or returns `None` if it is healthy.
     pub(crate) fn problem(&self) -> Option<String> {
-        let Some(cause) = self.missing_storage_problem().or_else(|| self.failure()) else {
-            let fault = self.state.lock().faults.values().next().cloned();
-            return fault.map(|why| format!("the archive fails in part, and uploads go on: {why}"));
+        let Some(cause) = self
+            .missing_storage_problem()
+            .or_else(|| self.upload_problem())
+        else {
+            // Uploads work, but another job may be failing for a single topic.
+            let topic_error = self.state.lock().topic_errors.values().next().cloned();
+            return topic_error
+                .map(|why| format!("the archive fails in part, and uploads go on: {why}"));
         };
         let when_full = match self.config.get().archive.when_disk_full {
             WhenDiskFull::Hold => "sends are refused (archiveWhenDiskFull=HOLD)",
@@ -125,8 +133,8 @@ impl Archiver {
         if self.storage.is_some() {
             return None;
         }
-        let waiting = self.state.lock().backlogs.keys().next().cloned();
-        let topic = waiting.or_else(|| {
+        let backlogged_topic = self.state.lock().backlogs.keys().next().cloned();
+        let topic = backlogged_topic.or_else(|| {
             self.archived
                 .topics()
                 .into_iter()
@@ -139,13 +147,13 @@ impl Archiver {
 
     /// Why uploads are not keeping up: the archiver's last round or an upload has failed, or the log cleaner has been
     /// blocked for too long.
-    fn failure(&self) -> Option<String> {
+    fn upload_problem(&self) -> Option<String> {
         let state = self.state.lock();
         let upload_error = state
-            .faults
+            .topic_errors
             .iter()
             .find_map(|((job, _), why)| (*job == Job::Upload).then_some(why));
-        if let Some(failure) = state.failure.as_ref().or(upload_error) {
+        if let Some(failure) = state.last_failure.as_ref().or(upload_error) {
             return Some(format!("the archive fails: {failure}"));
         }
         let (at, _) = state

@@ -1,5 +1,9 @@
-//! Decides when a topic's backlog of unarchived messages is due, uploads it as a segment, and adds the segment to the
-//! journal's segment list. A backlog is due when it is old, blocks the commit log cleaner, or fills a segment.
+//! Copies messages from the commit log to the archive (long-term storage). A topic's *backlog* is its messages that are
+//! not archived yet. It is due when it is old, keeps log files from being deleted, or is large enough.
+//!
+//! A due backlog is uploaded as one object, a *segment*. The segment counts only once it is *listed* in the *journal*,
+//! the broker's replicated metadata. Before each write, `check_owner` verifies that the archive still belongs to this
+//! broker.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,8 +28,8 @@ const PART_LEN: usize = 8 << 20;
 const PART_TIMEOUT: Duration = Duration::from_secs(60);
 /// While producers send, an upload that is not urgent waits this many times as long as the last segment took to build.
 const THROTTLE_FACTOR: u32 = 15;
-/// Messages wait for at most half of the log's retention time. This is the lower bound of that half, so that they are
-/// still batched with `fileReservedTime=0`.
+/// A backlog is due after half of the log's retention time at the latest. That delay is never taken as less than this,
+/// so that messages are still batched with `fileReservedTime=0`.
 const MIN_HALF_RETENTION_MS: i64 = 1_000;
 
 /// Upload state that is kept between rounds.
@@ -34,8 +38,8 @@ pub(super) struct Uploads {
     throttled_until: Option<Instant>,
     /// The topics whose last upload has failed.
     failing: BTreeMap<String, Backoff>,
-    /// The last upload, if it was not added to the segment list. Its object may exist even if the storage reported a
-    /// failure.
+    /// Topic and segment of the last upload, if it was not listed. Its object has to be deleted: it may exist even if
+    /// the storage reported a failure.
     unlisted: Option<(String, Segment)>,
 }
 
@@ -51,10 +55,12 @@ impl Archiver {
         uploads
             .failing
             .retain(|topic, _| backlogs.contains_key(topic));
-        self.retain_faults(Job::Upload, |topic| backlogs.contains_key(topic));
+        // Clear the reported upload errors of topics that no longer have a backlog.
+        self.retain_job_errors(Job::Upload, |topic| backlogs.contains_key(topic));
         due.retain(|(topic, _)| uploads.failing.get(*topic).is_none_or(Backoff::has_elapsed));
         for (topic, backlog) in due {
-            // The backlog may have been measured before the topic's last upload.
+            // Skip a backlog that is stale, because it was measured before the topic's last upload, or that is no
+            // longer due.
             if backlog.from != self.unarchived_from(topic) || !self.is_due(backlog, uploads) {
                 continue;
             }
@@ -114,23 +120,24 @@ impl Archiver {
         let build = move |archiver: &Self| {
             archiver.build(&name, archiver.unarchived_from(&name)..i64::MAX, max_bytes)
         };
-        let Some(mut built) = self.blocking(build).await? else {
+        let Some(mut built) = self.run_blocking(build).await? else {
             return Ok(());
         };
         // If the log grew during the build, producers are sending, so delay the next upload.
         let throttled_until = (self.log.end() > end_before)
             .then(|| Instant::now() + started.elapsed() * THROTTLE_FACTOR);
-        // There is no object if all records were corrupt. Their loss is still committed below.
+        // If all records were corrupt, there is no segment to store. `commit_segment` still records their loss.
         if let Some(segment) = built.segment {
             uploads.unlisted = Some((topic.to_owned(), segment));
             self.store_object(&segment.name(topic), std::mem::take(&mut built.parts))
                 .await?;
-            // The folder may have been unmounted meanwhile, or another broker may have adopted it.
+            // Check again: the archive's folder may have been unmounted during the upload, or another broker may have
+            // taken the archive over.
             self.check_owner().await?;
         }
         let name = topic.to_owned();
         let is_listed = self
-            .blocking(move |archiver| archiver.commit_segment(&name, built))
+            .run_blocking(move |archiver| archiver.commit_segment(&name, built))
             .await?;
         // A listed segment needs no cleanup. Otherwise it stays in `unlisted`, and its object is deleted.
         if let Some((_, segment)) = uploads.unlisted.take_if(|_| is_listed) {
@@ -158,8 +165,8 @@ impl Archiver {
     fn commit_segment(&self, topic: &str, built: BuiltSegment) -> Result<bool, Refusal> {
         let mut writer = self.log.writer()?;
         let start = PhysicalOffset(built.log_range.start);
-        // The store forgets a topic's deletion once that part of the log is deleted, so a deletion cannot be ruled out
-        // then.
+        // The topic may have been deleted during the upload. The store remembers a deletion only while it has that part
+        // of the log. So if the segment's range has left the log, a deletion cannot be ruled out.
         let may_be_deleted =
             self.store.is_deleted(topic, start) || start < self.store.log().min_offset();
         let edits = self.archived.look(topic, |entry| {
@@ -180,9 +187,9 @@ impl Archiver {
         Ok(true)
     }
 
-    /// The low watermark to set when archiving of a topic resumes, or `None` if none is needed. While the topic was not
-    /// archived, its messages were deleted with the log. The watermark moves past their offsets, which readers would
-    /// otherwise report as missing from the archive.
+    /// The low watermark (first readable offsets) to set when archiving of a topic resumes, or `None` if none is
+    /// needed. Messages that arrived while archiving was off may have expired with the log. That leaves a gap before
+    /// the new segment, which readers would report as missing data unless the watermark moves past it.
     fn watermark_after_pause(&self, topic: &str, built: &BuiltSegment) -> Option<LowWatermark> {
         let watermark = self.log.tables().low_watermarks.get(topic)?;
         let entry = self.entry(topic);
@@ -195,12 +202,12 @@ impl Archiver {
         // Move only queues whose archived messages have all expired, and that have a gap before the new segment which
         // is not recorded as lost.
         first_offsets.retain(|id, start| {
-            let first = watermark.first_offset(*id);
+            let watermark_offset = watermark.first_offset(*id);
             entry
                 .queues
                 .get(id)
-                .is_some_and(|listed| listed.end <= first)
-                && entry.losses.skip_lost(*id, first) < *start
+                .is_some_and(|listed| listed.end <= watermark_offset)
+                && entry.losses.skip_lost(*id, watermark_offset) < *start
         });
         (!first_offsets.is_empty()).then_some(LowWatermark {
             first_offsets,
@@ -222,8 +229,8 @@ impl Archiver {
     }
 }
 
-/// The journal edits for a new segment. The queue ranges come first, because the edits may span several records, and
-/// the segment's record lets the log be deleted.
+/// The journal edits for a new segment. They may span several records, and a crash may keep only the first ones.
+/// Listing the segment allows its log files to be deleted, so the queues' offset ranges must be recorded before it.
 fn edits_for(entry: &ArchivedTopic, built: &BuiltSegment) -> Vec<ArchiveEdit> {
     let queues = built.queues.iter().map(|(id, offsets)| {
         let first = entry

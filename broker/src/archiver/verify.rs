@@ -1,5 +1,7 @@
-//! Implements `mqadmin archive verify`: reads and checks the unexpired segments in the journal's list, one page per
-//! request, and looks for holes (missing queue offsets not recorded as lost) between them.
+//! Implements `mqadmin archive verify`. The archive (long-term storage) holds each topic as *segments*, objects that
+//! each cover a range of the commit log. This file reads and checks the unexpired segments that the broker's metadata
+//! lists, one page per request. It also looks for *holes* between them: queue offsets that are missing but not recorded
+//! as lost. Each problem found is a *fault*.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,6 +37,7 @@ impl Archiver {
         only_topic: Option<&str>,
         after: Option<&str>,
     ) -> Result<ArchiveCheck, Refusal> {
+        // Fails if this broker has no archive.
         self.storage()?;
         // The topic and the commit log offset at which this page begins.
         let position = after.map_or(Ok(("", 0)), parse_position)?;
@@ -47,19 +50,19 @@ impl Archiver {
         for topic in topics {
             let listed = self.archived.segments(&topic);
             let live = self.reads.unexpired(&topic, &listed).segments;
-            let (done, rest) = live.split_at(
+            let (verified, unverified) = live.split_at(
                 live.partition_point(|segment| (topic.as_str(), segment.from) < position),
             );
             // The queue offsets that the segments so far cover. A hole lies between their end and the next segment's
             // start.
             let mut covered = self.archive_starts(&topic);
-            if let Some(last) = done.last() {
+            if let Some(last) = verified.last() {
                 advance_past(
                     &mut covered,
                     &self.queues_of(&topic, last).await.unwrap_or_default(),
                 );
             }
-            for segment in rest {
+            for segment in unverified {
                 if report.segments >= MAX_PAGE_SEGMENTS
                     || report.segments > 0 && started.elapsed() >= MAX_PAGE_TIME
                 {
@@ -113,7 +116,8 @@ impl Archiver {
                 report.faults.push(fault(name, error.to_string()));
             }
             Err(refusal) => {
-                // If the owner marker can be read, the storage is up and only this object fails.
+                // Probe the storage by reading another object, the marker that names the archive's owner. If that
+                // works, there is no outage, and the fault lies with this segment.
                 self.read_marker().await?;
                 report.faults.push(fault(name, refusal.remark.into_owned()));
             }
@@ -167,10 +171,10 @@ impl Archiver {
         }
     }
 
-    /// Confirms that this broker is still master by replicating a no-op journal record. A master that was replaced
-    /// without knowing it has a stale segment list, and its slaves do not confirm the record.
+    /// Confirms that this broker is still master, and so has the current segment list, by replicating a metadata record
+    /// that changes nothing. If the broker was replaced without knowing it, its slaves do not acknowledge the record.
     pub(super) async fn confirm_leading(self: &Arc<Self>) -> Result<(), Refusal> {
-        self.blocking(|archiver| {
+        self.run_blocking(|archiver| {
             let mut writer = archiver.log.writer()?;
             writer.write([Change::TopicsVersion(
                 archiver.log.tables().topics.version(),

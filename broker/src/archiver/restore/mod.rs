@@ -1,10 +1,12 @@
-//! The core of `mqbroker --restore-archive`: attaches an archive to a store that is empty or comes from an older
-//! backup. No message is copied. The journal gets each topic's settings and segment list, and the commit log and the
-//! queues are advanced so that new messages get offsets after the archived ones.
+//! The core of `mqbroker --restore-archive`: attaches an archive (the object storage for old messages) to a store that
+//! is empty or comes from an older backup. No message is copied. The *journal*, the broker's metadata log, gets each
+//! topic's settings and list of segments. The commit log and the queues are advanced, so that new messages get offsets
+//! after the archived ones.
 //!
-//! A segment is an archive object with a topic's messages from the commit log offsets `from..to`, and a manifest is a
-//! topic's metadata object. The journal is the broker's metadata log. A "retired" segment has left the journal's list,
-//! and awaits deletion.
+//! A *segment* is an archive object with a topic's messages from the commit log offsets `from..to`. A *retired* segment
+//! has left the journal's list, and awaits deletion. A *manifest* is a topic's metadata object. It records *losses*
+//! (queue offsets whose messages are known to be lost) and the *low watermark*, below which messages have expired or
+//! were purged. Expired messages stay recoverable for a grace period; those below the *purge watermark* do not.
 
 mod inventory;
 mod plan;
@@ -33,8 +35,8 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// The commit log is padded in steps of this many bytes, with a progress report for each.
 const PADDING_STEP: i64 = 1 << 30;
 
-/// The flag file that exists while the segment lists may reach beyond the commit log. The broker must not start then,
-/// since new messages would never be archived.
+/// The flag file that exists during a restore. Until the log is padded, segments may reach beyond its end. The broker
+/// must not start then: new messages would get log offsets that count as archived, and never be uploaded.
 fn unfinished_file(config: &BrokerConfig) -> PathBuf {
     config.store.store_path_root_dir.join("archive.unfinished")
 }
@@ -84,8 +86,9 @@ impl Archiver {
         let file = unfinished_file(&self.config.get());
         let created = std::fs::File::create(&file).and_then(|file| file.sync_all());
         created.map_err(|error| StoreError::io(&file, "create", error))?;
-        // Take over the archive: consume a backup's restore flag (the offset matters only on a slave), and write the
-        // owner id to the archive's marker object and to the journal.
+        // Take over the archive. If the store comes from a backup, record that first (a master ignores the offset
+        // argument). Then read the marker, the object that names the archive's owner, and write this broker's id to it
+        // and to the journal.
         self.record_restore(i64::MAX)?;
         self.read_marker().await?;
         self.write_owner(self.put_marker().await?, Ownership::Marked)
@@ -162,7 +165,7 @@ impl Archiver {
                 Some(manifest) if manifest.hours == 0 && !has_segments(manifest.gone_below) => {
                     "was no longer archived, and is not restored"
                 }
-                _ if self.has_removed(&topic, &stored) => {
+                _ if self.was_removed_locally(&topic, &stored) => {
                     "this store has removed its archived messages, so they are not restored"
                 }
                 _ => {
@@ -178,15 +181,15 @@ impl Archiver {
 
     /// Whether the store has recorded a deletion or purge of the topic that never reached the archive because of an
     /// outage.
-    fn has_removed(&self, topic: &str, stored: &StoredTopic) -> bool {
+    fn was_removed_locally(&self, topic: &str, stored: &StoredTopic) -> bool {
         let last = match &stored.manifest {
             Some(manifest) => manifest.boundary_segments.last(),
             None => stored.objects.last(),
         };
         let retired = self.entry(topic).retired;
         let is_retired = |segment: &Segment| retired.contains_key(&segment.upload_id);
-        // The newest segment must be retired. Other objects may instead just predate the topic's deletion, since the
-        // outage may have left uploads that were never listed.
+        // A removal retires all listed segments, so the newest must be retired. The outage may also have left uploads
+        // that were never listed, and so never retired. For those it is enough that they predate the topic's deletion.
         last.is_some_and(is_retired)
             && stored.objects.iter().all(|object| {
                 is_retired(object)
@@ -210,7 +213,7 @@ impl Archiver {
         );
         self.refill(&plan.topic, &lost).await?;
         if plan.is_archive_ahead {
-            self.continue_queues(plan)?;
+            self.advance_queues_past_archive(plan)?;
         }
         Ok(())
     }
@@ -231,7 +234,7 @@ impl Archiver {
     /// readable.
     fn restore_settings(&self, plan: &RestorePlan) -> Result<(), Refusal> {
         let queue_count = plan.queues.keys().last().map_or(1, |id| id + 1);
-        self.write_topic(&plan.topic, plan.hours, |existing| {
+        self.write_topic(&plan.topic, plan.retention_hours, |existing| {
             let mut settings = plan
                 .manifest
                 .settings
@@ -287,6 +290,7 @@ impl Archiver {
             ArchiveEdit::Added(missing_boundaries),
             ArchiveEdit::Purged(purged),
             ArchiveEdit::Lost {
+                // The log offset below which the losses lie, and the number of lost messages.
                 skipped_to: entry.skipped_to.max(manifest.skipped_to),
                 total: entry.lost.max(manifest.lost),
             },
@@ -296,8 +300,9 @@ impl Archiver {
             .queues
             .iter()
             .flat_map(|(id, offsets)| manifest.losses.within(*id, 0..offsets.end));
-        // Exempt the segments that are restored unchanged from the removal. Removing retires a segment briefly, and one
-        // that stays listed must never be marked for deletion, not even between two journal records.
+        // `outdated` also has the segments that are restored unchanged, since they overlap themselves. Do not remove
+        // and add those again: removal briefly retires a segment, and a crash between two journal records could leave
+        // it marked for deletion.
         outdated.retain(|old| {
             segments
                 .binary_search_by_key(&(old.from, old.upload_id), |new| (new.from, new.upload_id))
@@ -330,7 +335,7 @@ impl Archiver {
 
     /// Makes the local queues continue after the archived offsets. A queue cannot skip offsets, so it drops its
     /// entries, which the archive has too, and restarts at the new offset.
-    fn continue_queues(&self, plan: &RestorePlan) -> Result<(), Refusal> {
+    fn advance_queues_past_archive(&self, plan: &RestorePlan) -> Result<(), Refusal> {
         let topic = &plan.topic;
         let mut writer = self.log.writer()?;
         let mut queues = plan.queues.clone();
@@ -345,16 +350,16 @@ impl Archiver {
             .restored
             .map(|log| log.start)
             .or(deleted_below);
-        let below = self.log.end();
+        let log_end = self.log.end();
         write_edits(
             &mut writer,
             topic,
-            [ArchiveEdit::Restored(start.unwrap_or(0)..below)],
+            [ArchiveEdit::Restored(start.unwrap_or(0)..log_end)],
         )?;
         // Drop the local queue entries, and set the queues' next offsets.
         writer.write([Change::MessagesDeleted {
             topic: topic.clone(),
-            below,
+            below: log_end,
         }])?;
         let ends = queue_ends(topic, &queues, writer.max_queues_per_change());
         writer.write(ends)

@@ -2,8 +2,9 @@
 //! retention time applies, and whether the local store agrees with the archive. Planning changes nothing, and keeps no
 //! segment index in memory.
 //!
-//! A segment is an archive object with a topic's messages from the commit log offsets `from..to`. The manifest is the
-//! topic's metadata object in the archive.
+//! The archive is the object storage for old messages. A *segment* is an object with a topic's messages from the commit
+//! log offsets `from..to`. The *manifest* is the topic's metadata object. It records the queue offsets known to
+//! be *lost*, and the *low watermark*, below which messages have expired or were purged.
 
 use std::collections::HashSet;
 use std::ops::Range;
@@ -15,7 +16,7 @@ use minimq_store::internal::TieredQueue;
 use crate::archiver::losses::regained_by;
 use crate::archiver::relist::{QueueRanges, nonempty_queues, overlaps, widen_ranges};
 use crate::archiver::{
-    Archiver, CHECK_CACHE_BYTES, HOUR_MS, MAX_CONCURRENT_DESCRIBES, SHORT_TIMEOUT,
+    Archiver, CHECK_CACHE_BYTES, HOUR_MS, MAX_CONCURRENT_INDEX_READS, SHORT_TIMEOUT,
 };
 use crate::base::Refusal;
 use crate::log::records::local_log_offset;
@@ -36,7 +37,7 @@ pub(super) struct RestorePlan {
     pub(super) queues: QueueRanges,
     /// The number of offsets that are in no segment and are not recorded as lost.
     pub(super) missing_messages: i64,
-    pub(super) hours: i64,
+    pub(super) retention_hours: i64,
     /// The archive goes further than the store's queues.
     pub(super) is_archive_ahead: bool,
     /// What the operator has to know.
@@ -54,7 +55,8 @@ impl RestorePlan {
             .count_not_lost(queue_id, first..offsets.end)
     }
 
-    /// Extends the queue ranges by the offsets that the manifest records before and after those of the segments.
+    /// Extends the queue ranges to those that the manifest records. Offsets before the first or after the last segment
+    /// count as missing.
     fn add_manifest_offsets(&mut self) {
         let low_watermark = &self.manifest.low_watermark;
         for (id, recorded) in &self.manifest.queues {
@@ -112,14 +114,14 @@ impl Archiver {
         Ok(plan)
     }
 
-    /// The objects that may belong to the topic, the newest first.
+    /// The segment objects that are eligible for the restore, the newest first.
     fn candidates(&self, plan: &RestorePlan, mut objects: Vec<Segment>) -> Vec<Segment> {
         let manifest = &plan.manifest;
         let entry = self.entry(&plan.topic);
         objects.sort_unstable_by_key(|object| object.upload_id);
         // The segments that the local store already lists, and whose objects exist. They win over objects that overlap
         // them.
-        let kept = Vec::from_iter(
+        let listed_segments = Vec::from_iter(
             entry
                 .segments
                 .iter()
@@ -130,24 +132,28 @@ impl Archiver {
                 })
                 .copied(),
         );
-        let listed: HashSet<u64> = kept.iter().map(|segment| segment.upload_id).collect();
+        let listed_ids: HashSet<u64> = listed_segments
+            .iter()
+            .map(|segment| segment.upload_id)
+            .collect();
         let current_owner_end = objects
             .iter()
             .filter(|object| !manifest.abandoned.contains_key(&object.upload_id))
             .map(|object| object.to)
             .max();
         objects.retain(|object| {
-            // A segment that was abandoned when another broker adopted the archive is superseded once that broker has
-            // archived its own messages at those offsets.
-            let is_superseded = manifest
+            // When a broker takes over an archive, it marks the previous owner's segments beyond its own history as
+            // abandoned, with the log offset at which the two histories fork. Once the new owner has archived past that
+            // offset, its messages replace the abandoned ones.
+            let is_replaced = manifest
                 .abandoned
                 .get(&object.upload_id)
-                .is_some_and(|fork| current_owner_end > Some(*fork));
+                .is_some_and(|fork_offset| current_owner_end > Some(*fork_offset));
             // Also leave out objects that are removed for good, or retired (scheduled for deletion).
             object.to > manifest.gone_below
-                && !is_superseded
+                && !is_replaced
                 && !entry.retired.contains_key(&object.upload_id)
-                && (listed.contains(&object.upload_id) || !overlaps(&kept, object))
+                && (listed_ids.contains(&object.upload_id) || !overlaps(&listed_segments, object))
         });
         objects.sort_unstable_by_key(|object| (-object.to, object.from, object.upload_id));
         objects
@@ -162,22 +168,22 @@ impl Archiver {
         progress: &mut Progress<'_>,
     ) -> Result<(), Refusal> {
         plan.segments.reserve_exact(candidates.len());
-        for chunk in candidates.chunks(MAX_CONCURRENT_DESCRIBES) {
+        for chunk in candidates.chunks(MAX_CONCURRENT_INDEX_READS) {
             for description in self.describe_batch(&plan.topic, chunk).await? {
                 let queues = nonempty_queues(&description);
-                if let Some(next) = plan.segments.last() {
-                    let start = |id| plan.queues.get(id).map(|later| later.start);
-                    if next.from < description.segment.to
+                if let Some(newer_segment) = plan.segments.last() {
+                    let newer_start = |id| plan.queues.get(id).map(|later| later.start);
+                    if newer_segment.from < description.segment.to
                         || queues
                             .iter()
-                            .any(|(id, offsets)| start(id) < Some(offsets.end))
+                            .any(|(id, offsets)| newer_start(id) < Some(offsets.end))
                     {
                         continue;
                     }
                     // Count the offsets between this segment and the next as missing.
                     for (id, offsets) in &description.queues {
                         plan.missing_messages +=
-                            plan.count_missing(*id, offsets.end..start(id).unwrap_or(0));
+                            plan.count_missing(*id, offsets.end..newer_start(id).unwrap_or(0));
                     }
                 }
                 // Messages that were recorded as lost, but are in this segment, are no longer lost.
@@ -191,7 +197,8 @@ impl Archiver {
             progress.advance(chunk.len());
         }
         plan.segments.reverse();
-        // If the newest object was unreadable and the manifest does not cover it, the queues' end offsets are unknown.
+        // Corrupt objects were skipped above. If the newest one was, and the manifest's record of the last segment does
+        // not reach as far, the queues' end offsets are unknown, so refuse.
         let known_end = plan
             .segments
             .iter()
@@ -239,14 +246,14 @@ impl Archiver {
             .clock
             .now_ms()
             .saturating_sub((known_hours - 1).saturating_mul(HOUR_MS));
-        plan.hours = known_hours;
+        plan.retention_hours = known_hours;
         if known_hours == 0 {
-            plan.hours = FALLBACK_RETENTION_HOURS;
+            plan.retention_hours = FALLBACK_RETENTION_HOURS;
             plan.warnings.push(
                 "its time is unknown: set reserve.time with `mqadmin topic alter`".to_owned(),
             );
         } else if let Some(oldest_ms) = oldest_ms.filter(|oldest_ms| *oldest_ms < expiring_ms) {
-            plan.hours = self.hours_to_keep(oldest_ms);
+            plan.retention_hours = self.hours_to_keep(oldest_ms);
             plan.warnings.push(format!(
                 "its reserve.time of {known_hours} hours is raised, or messages would expire at once"
             ));
@@ -279,7 +286,7 @@ impl Archiver {
             let id = queue.queue_id();
             let archived_end = plan.queues.get(&id).map_or(0, |offsets| offsets.end);
             // The two have diverged if each has messages beyond the other's end.
-            let mut differs =
+            let mut has_diverged =
                 plan.is_archive_ahead && queue.max_offset() > archived_end.max(queue.min_offset());
             // They have also diverged if, at the last queue offset that both have, the local message is newer than the
             // archived one or has another log offset.
@@ -292,10 +299,10 @@ impl Archiver {
                 && let Some(archived) = block.entries_from(last_shared).first()
             {
                 let log_offset = local_log_offset(&self.store, name, id, last_shared)?;
-                differs |= stored_ms > archived.stored_ms
+                has_diverged |= stored_ms > archived.stored_ms
                     || archived.offset == last_shared && log_offset != Some(archived.log_offset);
             }
-            if differs {
+            if has_diverged {
                 return Err(Refusal::error(format!(
                     "this store and the archive have different messages in queue {id} of topic {name}. Nothing was changed. Save the \
                      store's with `mqadmin topic consume --each json`, move the store away, and repeat this on an empty or newly restored one"
