@@ -11,7 +11,7 @@ use minimq_store::StoreClock;
 use minimq_store::io::{Disk, RealDisk};
 use tokio::sync::watch;
 
-/// The clock, disk and timings of a broker. The default is the machine's.
+/// The clock, disk and timings of a broker. The default uses the system clock and the real disk.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Environment {
@@ -19,7 +19,7 @@ pub struct Environment {
     pub clock: Clock,
     /// The disk of log, queues and index. The tables in `config/` are always on the machine's disk.
     pub disk: Arc<dyn Disk>,
-    /// Archive storage that overrides the key `archiveLocation`.
+    /// Where old messages are archived, in place of the configuration key `archiveLocation`.
     pub archive: Option<Storage>,
     /// Intervals and timeouts that have no configuration key.
     pub timings: Timings,
@@ -31,30 +31,31 @@ pub struct Environment {
 #[derive(Debug, Clone, Copy)]
 #[non_exhaustive]
 pub struct Timings {
-    /// Timeout for a client's answer to a request that the broker relays: an admin tool's request, or a request-reply
-    /// message.
+    /// How long the broker waits for a client to answer a request that it has relayed to that client, either from an
+    /// admin tool or as part of request-reply messaging.
     pub client_answer: Duration,
     /// How long master and slave may take for each step of their handshake.
     pub handshake_step: Duration,
     /// Interval at which a slave fetches its master's tables (topics, groups, offsets).
     pub table_copy: Duration,
-    /// The lowest value of `registerNameServerPeriod` that has an effect.
+    /// Lower bound on `registerNameServerPeriod`, the interval between registrations at the name servers.
     pub shortest_registration: Duration,
-    /// After acknowledging data to its master, a slave does not become master for this long.
+    /// The lease that a slave grants its master: after acknowledging data, the slave does not become master for this
+    /// long.
     pub(crate) lease: Duration,
     /// How long a request waits for a writable master, for example during a failover.
-    pub(crate) hold: Duration,
+    pub(crate) master_wait: Duration,
 }
 
-/// The lease that a slave grants its master, unless the master announces [`SHORT_LEASE`]. If the master assumed a
-/// longer lease than the slave, both could be master at once.
+/// Default of `Timings::lease`. A master may ask its slaves for [`SHORT_LEASE`] instead. Both sides must use the same
+/// value: if the master assumed a longer lease than the slave, both could be master at once.
 pub(crate) const LEASE: Duration = Duration::from_secs(6);
 
-/// The lease with `quickFailover`.
+/// The lease if the configuration key `quickFailover` is set.
 pub(crate) const SHORT_LEASE: Duration = Duration::from_secs(1);
 
-/// Default of `Timings::hold`. It is below the 3 s send timeout of RocketMQ's producers.
-const HOLD: Duration = Duration::from_millis(2_500);
+/// Kept below the 3 s send timeout of RocketMQ's producers.
+const DEFAULT_MASTER_WAIT: Duration = Duration::from_millis(2_500);
 
 /// Reads a duration in ms from an environment variable, with which tests tune broker processes. Always `None` in a
 /// release build.
@@ -82,7 +83,8 @@ impl Default for Environment {
                 table_copy: Duration::from_secs(10),
                 shortest_registration: Duration::from_secs(10),
                 lease: test_override("MINIMQ_TEST_LEASE_MS", "lease").unwrap_or(LEASE),
-                hold: test_override("MINIMQ_TEST_HOLD_MS", "hold").unwrap_or(HOLD),
+                master_wait: test_override("MINIMQ_TEST_HOLD_MS", "hold")
+                    .unwrap_or(DEFAULT_MASTER_WAIT),
             },
         }
     }

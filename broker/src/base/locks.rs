@@ -1,18 +1,20 @@
-//! The broker's locks, and the order in which a thread may take them. Debug builds assert it.
+//! Wrappers for `Mutex` and `RwLock` that prevent deadlocks by a fixed lock order. Debug builds assert the order.
 //!
-//! A thread that holds a lock may only wait for a lock of a higher [`rank`]. Most locks are leaves: no other lock is
-//! taken while a leaf is held. The store's own append and dispatch locks rank between [`rank::SLAVES`] and
-//! [`rank::ARRIVALS`], since an append may dispatch on the caller's thread.
+//! A thread that holds a lock may only wait for a lock of a higher [`rank`]. Most locks have the default rank `LEAF`,
+//! under which only `QUEUE_START` may be taken. The store's own locks, for appending and for dispatching messages to
+//! consume queues, are not checked. They rank between [`rank::SLAVES`] and [`rank::ARRIVALS`], since an append may
+//! dispatch, and so wake consumers, on the caller's thread.
 //!
 //! No ranked lock is held across an `await`; the guards are not `Send`. The following async locks are held across an
 //! `await`, and so must be taken before any ranked lock:
 //!
-//! * a promotion by command, then a change of the role (`ha/transition.rs`);
-//! * the restore of a master's log, then the growth of a copied log (`ha/restore.rs`, `ha/master.rs`);
-//! * a change of the archive (`archiver/mod.rs`);
-//! * applying or changing the cluster's catalog (`catalog/mod.rs`);
-//! * the budget of old reads (`consume/pull/old_reads.rs`);
-//! * the loading of a deployed filter at one filter server (`state/deployed.rs`).
+//! * the lock for an operator's promotion of a slave, and after it the lock for any role change (`ha/transition.rs`);
+//! * the lock for restoring a master's log from a slave, and after it the lock for appending replicated data
+//!   (`ha/restore.rs`, `ha/master.rs`);
+//! * the lock for changing the archive (`archiver/mod.rs`);
+//! * the lock for applying or changing the cluster-wide metadata (`catalog/mod.rs`);
+//! * the lock of the budget for reading old messages (`consume/pull/old_reads.rs`);
+//! * the lock for loading a filter into a filter server (`state/deployed.rs`).
 
 use std::cell::RefCell;
 use std::ops::{Deref, DerefMut};
@@ -20,23 +22,24 @@ use std::time::Duration;
 
 /// The ranks, outermost first.
 pub(crate) mod rank {
-    /// An operator handles dead letters, or moves a group in one queue.
+    /// Held while an operator's request handles dead letters, or moves a group's offset in one queue.
     pub(crate) const DEAD_LETTERS: u8 = 1;
-    /// A dead letter is being stored.
-    pub(crate) const RECENT_LETTERS: u8 = 2;
-    /// Timers are being delivered.
+    /// Held while a dead letter is stored.
+    pub(crate) const RECENT_DEAD_LETTERS: u8 = 2;
+    /// Held while scheduled messages are delivered.
     pub(crate) const SCHEDULE: u8 = 3;
-    /// The journal's writer, which serialises all changes to the state tables.
+    /// Held while a metadata change is logged. It serialises all changes to the state tables (topics, groups and so
+    /// on).
     pub(crate) const JOURNAL: u8 = 4;
-    /// A file of `config/` is being written from a table.
+    /// Held while a state table is written to its file in `config/`.
     pub(crate) const FILE: u8 = 5;
     /// The deduplication windows. They can share a rank with `FILE`, because no thread holds both.
     pub(crate) const DEDUP: u8 = FILE;
-    /// The in-sync set, which determines the store's high watermark.
+    /// The set of in-sync slaves, which determines the store's high watermark.
     pub(crate) const SLAVES: u8 = 6;
     /// The consumers to wake for the current batch of dispatched messages.
     pub(crate) const ARRIVALS: u8 = 7;
-    /// A state table that takes a leaf lock while it is locked: that of one of its entries, or of another table.
+    /// A state table whose holder takes a further `LEAF` lock, such as that of an entry or of another table.
     pub(crate) const TABLE: u8 = 8;
     pub(crate) const LEAF: u8 = 9;
     /// The tables with the start offsets of archived queues. They rank last because the store's reader uses them, and
@@ -66,7 +69,7 @@ fn assert_order<T>(rank: u8) {
     }
 }
 
-/// Access to what a lock of this rank protects.
+/// A lock guard that, in debug builds, lists its rank in `HELD` until it is dropped.
 pub(crate) struct Guard<G, const RANK: u8>(G);
 
 impl<G, const RANK: u8> Guard<G, RANK> {

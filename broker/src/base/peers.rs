@@ -1,5 +1,7 @@
-//! The `Peers` trait: the RPCs that this broker makes to name servers and other brokers. `requests/outgoing` implements
-//! it over the network, and tests substitute their own. A broker set is a master and its slaves.
+//! The `Peers` trait: the RPCs that this broker makes to name servers and other brokers, with their argument and result
+//! types. `requests/outgoing` implements it over the network, and tests substitute their own.
+//!
+//! A *broker set* is a master and its slaves. The *catalog* is the cluster-wide metadata that the name servers keep.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -60,19 +62,20 @@ pub(crate) struct RegistrationAnswer {
     pub(crate) accepts_incremental: bool,
     /// The address of another master that this registration has replaced in the routes.
     pub(crate) replaced_master: Option<String>,
-    /// For a slave: its master's client address and, in the next field, replication address.
+    /// For a slave: its master's address for clients.
     pub(crate) master_addr: Option<String>,
+    /// For a slave: its master's address for replication.
     pub(crate) ha_server_addr: Option<String>,
-    /// Whether the name server knows of a catalog (the cluster-wide metadata) for this broker's cluster.
+    /// Whether the name server knows of a catalog for this broker's cluster.
     pub(crate) has_catalog: bool,
     /// The name server's wall clock.
     pub(crate) time_ms: Option<i64>,
-    /// The keys are the topics that are ordered.
-    pub(crate) ordered: Option<BTreeMap<String, String>>,
+    /// The queue lists of the ordered topics, by topic.
+    pub(crate) order_configs: Option<BTreeMap<String, String>>,
 }
 
-/// A table that a slave fetches by RPC, because its master does not replicate it: the master has no metadata journal,
-/// or sends no users.
+/// A metadata table that a slave fetches by RPC. That is needed only if its master does not send the table over the
+/// replication connection.
 #[derive(Clone, Copy)]
 pub(crate) enum MasterTable {
     Topics,
@@ -119,8 +122,8 @@ pub(crate) trait Peers: Send + Sync {
     /// The transport through which the catalog client reaches the name servers.
     fn name_servers(&self, config: Arc<Config<BrokerConfig>>) -> Arc<dyn NameServers>;
 
-    /// Asks another broker whether it follows the catalog.
-    fn catalog_standing(&self, broker: Target<'_>) -> Call<MembershipReport>;
+    /// Asks another broker whether it takes its settings from the catalog.
+    fn catalog_membership(&self, broker: Target<'_>) -> Call<MembershipReport>;
 
     /// Downloads the module of a deployed filter from another broker.
     fn filter_module(&self, broker: Target<'_>, version: &FilterVersionRequest<'_>) -> Call<Bytes>;
@@ -147,14 +150,14 @@ pub(crate) trait Peers: Send + Sync {
     /// The broker sets that a name server knows, by name.
     fn broker_sets(&self, server: Target<'_>) -> Call<BTreeMap<String, BrokerData>>;
 
-    /// The addresses of all members of an elected set.
+    /// The addresses of all members of a set whose master the name servers elect.
     fn elected_members(&self, server: Target<'_>, set: &str) -> Call<Vec<String>>;
 
     /// The names of the broker sets in a topic's route.
     fn sets_with_topic(&self, server: Target<'_>, topic: &str) -> Call<Vec<String>>;
 
-    /// Asks another broker which groups consume `topics`. On the first contact, that broker may not know this broker's
-    /// set yet.
+    /// Asks another broker which groups consume `topics`. `is_first_contact` marks the request as coming from a set
+    /// that the other broker may not know yet.
     fn readers(
         &self,
         broker: Target<'_>,
@@ -168,14 +171,15 @@ pub(crate) trait Peers: Send + Sync {
     fn has_topic(&self, broker: Target<'_>, topic: &str) -> Call<bool>;
 
     /// Sends a heartbeat to a name server that elects masters. Yields `None` if the answer cannot be decoded.
-    fn report(
+    fn send_heartbeat(
         &self,
         server: Target<'_>,
         report: &ReportMemberRequest<'_>,
-        extras: ReportExtras,
-    ) -> Call<Option<ReportAnswer>>;
+        extras: HeartbeatExtras,
+    ) -> Call<Option<HeartbeatAnswer>>;
 
-    /// Sends one step of a handover to the old master. Returns the end of its log.
+    /// Sends the current master one step of the protocol by which it hands its role over to this broker. Returns the
+    /// end of its log.
     fn hand_over(&self, master: Target<'_>, step: &HandOverRequest<'_>) -> Call<i64>;
 
     /// The runtime stats that `mqadmin brokerStatus` shows.
@@ -194,7 +198,7 @@ pub(crate) trait Peers: Send + Sync {
     fn log_epoch(&self, broker: Target<'_>) -> Call<Option<i64>>;
 
     /// The ranges of another broker's log that it skips as corrupt.
-    fn damaged_parts(&self, broker: Target<'_>) -> Call<Vec<Range<i64>>>;
+    fn corrupt_ranges(&self, broker: Target<'_>) -> Call<Vec<Range<i64>>>;
 
     /// Bytes of another broker's log.
     fn read_log(&self, broker: Target<'_>, range: Range<i64>) -> Call<Bytes>;
@@ -217,19 +221,19 @@ pub(crate) fn client_of(config: &BrokerConfig) -> Result<Client, TlsError> {
 
 /// The optional fields of a broker's heartbeat to the electing name servers.
 #[derive(Clone, Copy)]
-pub(crate) struct ReportExtras {
+pub(crate) struct HeartbeatExtras {
     pub(crate) name_server_count: usize,
     pub(crate) cannot_write: bool,
     /// How long this broker may go without a heartbeat before it counts as failed. Set only with `quickFailover`.
     pub(crate) allowed_silence_ms: Option<i64>,
-    pub(crate) vitals: HealthSample,
+    pub(crate) health: HealthSample,
 }
 
 /// A name server's answer to a heartbeat.
-pub(crate) struct ReportAnswer {
+pub(crate) struct HeartbeatAnswer {
     pub(crate) header: ReportMemberResponse<'static>,
     /// The members of the set that the name server finds unhealthy. Present only if it is the Raft leader.
-    pub(crate) verdict: Option<UnhealthyMembers>,
+    pub(crate) unhealthy_members: Option<UnhealthyMembers>,
 }
 
 /// The optional fields of a registration.

@@ -71,11 +71,13 @@ impl Refusal {
         }
     }
 
-    /// Converts a failed append. The kind comes from the reason for which the store's write gate is closed.
+    /// Converts a failed append. `gate().shut()` gives the reason for which the store currently refuses writes, if it
+    /// does, and that determines the kind.
     pub(crate) fn from_append_error(store: &Store, error: &AppendError) -> Self {
         let kind = match (error, store.log_store().gate().shut()) {
             (AppendError::Closed, _) => RefusalKind::Stopping,
-            // If the gate has already reopened, a role change closed it: no other cause ends that quickly.
+            // `None` means that the store accepts writes again. It must have refused because of a role change, since no
+            // other cause ends that quickly.
             (AppendError::Refused(_), Some((Shut::Slave, _)) | None) => RefusalKind::NotMaster,
             (AppendError::Refused(_), Some((Shut::FewCopies, _))) => RefusalKind::TooFewInSync,
             (AppendError::Refused(_), Some((Shut::DiskFull, _))) => RefusalKind::DiskFull,
@@ -90,8 +92,8 @@ impl Refusal {
         Self::unavailable(kind, error)
     }
 
-    /// Marks the request as partly applied. Without this prefix, the client would assume from the kind that nothing has
-    /// changed.
+    /// Marks the request as partly applied, by prefixing the remark with `PARTLY_DONE`. Clients otherwise assume that a
+    /// refusal with a `kind` has changed nothing.
     pub(crate) fn partly_applied(self) -> Self {
         if self.remark.starts_with(PARTLY_DONE) {
             return self;
@@ -123,6 +125,7 @@ impl From<UserError> for Refusal {
     }
 }
 
+/// Converts a name server's refusal to read or change the cluster-wide settings.
 impl From<map::Refusal> for Refusal {
     fn from(refusal: map::Refusal) -> Self {
         Self::error(refusal.remark)

@@ -332,7 +332,7 @@ impl Catalog {
             .clients;
         let call = self
             .peers
-            .catalog_standing(Target::new(&address, MASTER_TIMEOUT));
+            .catalog_membership(Target::new(&address, MASTER_TIMEOUT));
         call.await.map_err(|error| {
             Refusal::error(format!("its master at {address} cannot be asked: {error}"))
         })

@@ -586,7 +586,7 @@ impl<'b> CopySession<'b> {
                 let answer = self
                     .ha
                     .peers
-                    .damaged_parts(Target::new(&master.clients, TIMEOUT));
+                    .corrupt_ranges(Target::new(&master.clients, TIMEOUT));
                 answer.await.unwrap_or_default()
             }
             _ => Vec::new(),

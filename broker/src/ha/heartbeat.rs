@@ -13,8 +13,8 @@ use minimq_protocol::header::{ReportMemberRequest, ReportMemberResponse};
 use minimq_store::{StoreError, StoreRole};
 use tokio::time::Instant;
 
+use crate::base::{HeartbeatAnswer, HeartbeatExtras};
 use crate::base::{PeerError, Target, boot_time, name_servers_of};
-use crate::base::{ReportAnswer, ReportExtras};
 
 use super::master::MasterAddresses;
 use super::role::{CommittedSetState, Event, Phase};
@@ -38,7 +38,7 @@ struct HeartbeatOutcome {
     epoch: i64,
     sent_ms: i64,
     /// `Ok(None)`: the name server accepted the heartbeat, but sent no state.
-    answer: Result<Option<ReportAnswer>, PeerError>,
+    answer: Result<Option<HeartbeatAnswer>, PeerError>,
 }
 
 #[derive(Debug, PartialEq)]
@@ -190,9 +190,12 @@ impl Replication {
             answer,
         } = outcome;
         let reply = match answer {
-            Ok(Some(ReportAnswer { header, verdict })) => {
+            Ok(Some(HeartbeatAnswer {
+                header,
+                unhealthy_members,
+            })) => {
                 // The verdict lists the members that the name servers find slow or unreachable.
-                if let Some(verdict) = verdict {
+                if let Some(verdict) = unhealthy_members {
                     self.machine_health.set_verdict(verdict);
                 }
                 if let Some(time) = header.time {
@@ -307,20 +310,20 @@ impl Replication {
         let config = self.config.get();
         let quick_failover =
             self.role.quick_failover && self.role.files.fails_over_quickly(&config);
-        let extras = ReportExtras {
+        let extras = HeartbeatExtras {
             name_server_count: name_servers_of(&config).len(),
             cannot_write: self.store.log_store().gate().cannot_write(),
             allowed_silence_ms: quick_failover.then(|| {
                 (MAX_MISSED_HEARTBEATS * config.store.broker_heartbeat_interval).max(MIN_SILENCE_MS)
                     as i64
             }),
-            vitals: self.vitals(),
+            health: self.vitals(),
         };
         let sent_ms = self.clock.now_ms();
         let call = |server: String| {
             let answer = self
                 .peers
-                .report(Target::new(&server, TIMEOUT), &header, extras);
+                .send_heartbeat(Target::new(&server, TIMEOUT), &header, extras);
             async move {
                 HeartbeatOutcome {
                     server,

@@ -341,7 +341,7 @@ impl Registrar {
                 self.master
                     .update_from_registration(&answer, &self.identity.address);
             }
-        } else if let Some(ordered) = &answer.ordered {
+        } else if let Some(ordered) = &answer.order_configs {
             self.apply_ordered_topics(topic.as_deref(), ordered);
         }
         let accepts_single_topic = answer.accepts_incremental;

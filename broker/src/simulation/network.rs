@@ -31,8 +31,8 @@ use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
 use tokio::runtime::Handle;
 
 use crate::base::{
-    Call, LogStream, MasterTable, PeerError, Peers, RegistrationAnswer, RegistrationExtras,
-    ReportAnswer, ReportExtras, Target, TopicReader, TopicReaders,
+    Call, HeartbeatAnswer, HeartbeatExtras, LogStream, MasterTable, PeerError, Peers,
+    RegistrationAnswer, RegistrationExtras, Target, TopicReader, TopicReaders,
 };
 use crate::config::BrokerConfig;
 use crate::log::records::read_bytes;
@@ -367,8 +367,8 @@ impl Peers for SimulatedPeers {
         })
     }
 
-    fn catalog_standing(&self, broker: Target<'_>) -> Call<MembershipReport> {
-        self.if_reachable(broker, self.remote.catalog_standing(broker))
+    fn catalog_membership(&self, broker: Target<'_>) -> Call<MembershipReport> {
+        self.if_reachable(broker, self.remote.catalog_membership(broker))
     }
 
     fn filter_module(&self, broker: Target<'_>, version: &FilterVersionRequest<'_>) -> Call<Bytes> {
@@ -453,12 +453,12 @@ impl Peers for SimulatedPeers {
     }
 
     /// Sends a heartbeat to the name servers. Yields `None` if they are unreachable.
-    fn report(
+    fn send_heartbeat(
         &self,
         _: Target<'_>,
         report: &ReportMemberRequest<'_>,
-        extras: ReportExtras,
-    ) -> Call<Option<ReportAnswer>> {
+        extras: HeartbeatExtras,
+    ) -> Call<Option<HeartbeatAnswer>> {
         let mut network = self.network.get();
         if !network.reaches(self.local_node, NAME_SERVERS) {
             return ready_call(Ok(None));
@@ -473,16 +473,19 @@ impl Peers for SimulatedPeers {
             header.step_down |= minimq_namesrv::internal::examine(
                 &mut network.heartbeats,
                 report,
-                extras.vitals,
+                extras.health,
                 &set,
                 now_ms(),
             );
-            let verdict = Some(minimq_namesrv::internal::unhealthy_members(
+            let unhealthy_members = Some(minimq_namesrv::internal::unhealthy_members(
                 &network.heartbeats,
                 report.broker_name,
                 now_ms(),
             ));
-            Some(ReportAnswer { header, verdict })
+            Some(HeartbeatAnswer {
+                header,
+                unhealthy_members,
+            })
         }))
     }
 
@@ -542,7 +545,7 @@ impl Peers for SimulatedPeers {
         }))
     }
 
-    fn damaged_parts(&self, broker: Target<'_>) -> Call<Vec<Range<i64>>> {
+    fn corrupt_ranges(&self, broker: Target<'_>) -> Call<Vec<Range<i64>>> {
         let broker = self.broker_at(broker.address).ok_or_else(no_answer);
         ready_call(broker.map(|broker| {
             let ranges = broker.store.log_store().damage().ranges();

@@ -29,7 +29,7 @@ const MAX_REBUILD_BYTES: usize = 32 << 20;
 
 /// The latest letters of each dead-letter topic. Entries are only hints: a match is verified against the commit log.
 #[derive(Default)]
-pub(crate) struct RecentLetters(Mutex<HashMap<String, LetterCache>, { rank::RECENT_LETTERS }>);
+pub(crate) struct RecentLetters(Mutex<HashMap<String, LetterCache>, { rank::RECENT_DEAD_LETTERS }>);
 
 #[derive(Default)]
 struct LetterCache {

@@ -71,7 +71,7 @@ impl ForwardQueue {
             .extract_if(.., |request| was_forwarded(request))
             .collect();
         let handover_start = broker.forwarding.last_since();
-        let hold = broker.timings.hold;
+        let hold = broker.timings.master_wait;
         let mut deadline = boot_time() + hold;
         if !is_elected_slave(broker) {
             deadline = deadline.min(handover_start + hold * HOLDS_PER_HANDOVER);
@@ -128,7 +128,7 @@ fn is_elected_slave(broker: &Broker) -> bool {
         && broker.role.uses_elections()
         // A master of an earlier release would not check the client's rights on a forwarded request.
         && !broker.master.trusts_slaves()
-        && broker.master.unreachable_for() < broker.timings.hold * HOLDS_PER_HANDOVER
+        && broker.master.unreachable_for() < broker.timings.master_wait * HOLDS_PER_HANDOVER
 }
 
 /// How many requests may be forwarded together: up to and including the first that removes messages. If a recall were

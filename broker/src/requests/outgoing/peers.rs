@@ -38,8 +38,8 @@ use minimq_remoting::internal::{NameServers, local_address};
 use tokio::net::TcpStream;
 
 use crate::base::{
-    Call, LogStream, MasterTable, PeerError, Peers, RegistrationAnswer, RegistrationExtras,
-    ReportAnswer, ReportExtras, Target, TopicReader, TopicReaders,
+    Call, HeartbeatAnswer, HeartbeatExtras, LogStream, MasterTable, PeerError, Peers,
+    RegistrationAnswer, RegistrationExtras, Target, TopicReader, TopicReaders,
 };
 use crate::config::BrokerConfig;
 
@@ -147,7 +147,7 @@ impl Peers for RemotePeers {
         })
     }
 
-    fn catalog_standing(&self, broker: Target<'_>) -> Call<MembershipReport> {
+    fn catalog_membership(&self, broker: Target<'_>) -> Call<MembershipReport> {
         self.call(
             broker,
             Command::request(request::GET_CATALOG_STANDING),
@@ -204,7 +204,7 @@ impl Peers for RemotePeers {
                     .ext
                     .get(NAME_SERVER_TIME)
                     .and_then(|time| time.parse().ok()),
-                ordered: KvTable::from_json(&answer.body)
+                order_configs: KvTable::from_json(&answer.body)
                     .ok()
                     .map(|ordered| ordered.table),
             })
@@ -333,12 +333,12 @@ impl Peers for RemotePeers {
         })
     }
 
-    fn report(
+    fn send_heartbeat(
         &self,
         server: Target<'_>,
         report: &ReportMemberRequest<'_>,
-        extras: ReportExtras,
-    ) -> Call<Option<ReportAnswer>> {
+        extras: HeartbeatExtras,
+    ) -> Call<Option<HeartbeatAnswer>> {
         let mut request = Command::request_with(request::REPORT_MEMBER, report);
         let count = extras.name_server_count.to_string();
         request.ext.push(NAME_SERVER_COUNT_FIELD, &count);
@@ -348,7 +348,7 @@ impl Peers for RemotePeers {
         if extras.cannot_write {
             request.ext.push(CANNOT_WRITE, "true");
         }
-        let vitals = extras.vitals.to_wire();
+        let vitals = extras.health.to_wire();
         request
             .ext
             .push(HEALTH_FIELD, &String::from_utf8_lossy(&vitals));
@@ -366,9 +366,12 @@ impl Peers for RemotePeers {
                 time: header.time,
             });
             let verdict = answer.ext.get(UNHEALTHY_MEMBERS_FIELD);
-            let verdict =
+            let unhealthy_members =
                 verdict.and_then(|json| UnhealthyMembers::from_json(json.as_bytes()).ok());
-            Ok(header.map(|header| ReportAnswer { header, verdict }))
+            Ok(header.map(|header| HeartbeatAnswer {
+                header,
+                unhealthy_members,
+            }))
         })
     }
 
@@ -448,7 +451,7 @@ impl Peers for RemotePeers {
         })
     }
 
-    fn damaged_parts(&self, broker: Target<'_>) -> Call<Vec<Range<i64>>> {
+    fn corrupt_ranges(&self, broker: Target<'_>) -> Call<Vec<Range<i64>>> {
         self.call(
             broker,
             Command::request(request::GET_DAMAGED_RECORDS),

@@ -79,7 +79,7 @@ async fn wait_for_slaves(broker: &Broker) {
     let Some(since) = broker.slaves.refusing_sends_since() else {
         return;
     };
-    while since.elapsed() < broker.timings.hold
+    while since.elapsed() < broker.timings.master_wait
         && broker.slaves.refusing_sends_since().is_some()
         && !broker.stopping.is_cancelled()
     {
