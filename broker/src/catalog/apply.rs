@@ -1,6 +1,12 @@
-//! Applies entries of the catalog (the cluster-wide settings on the name servers) at a master. Each batch of entries is
-//! written to the journal together with its effects on the broker's tables, which also updates the local copy of the
-//! catalog. The catalog version is written last. An entry that cannot be applied stays *pending* and is retried.
+//! Applies entries of the *catalog*, the cluster-wide key-value settings on the name servers, at a master.
+//!
+//! Applying an entry changes the broker's metadata *tables* (topics, groups and so on), and stores the entry in the
+//! broker's *local copy* of the catalog. Both changes are written in batches to the *journal*, the metadata log that
+//! slaves replicate. The catalog's version is written last. An entry that cannot be applied stays *pending* and is
+//! retried.
+//!
+//! Two kinds of entry get special treatment: a *tombstone* orders the deletion of a topic, and a *broker key* is a
+//! configuration key for all brokers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,12 +30,14 @@ pub(super) const BATCH_LEN: usize = 256;
 pub(super) struct Batch<'a> {
     /// The whole catalog, as read from the name servers.
     pub(super) content: &'a Content,
-    /// Collects the local topics whose entries do not list this broker set yet.
+    /// Collects the local topics whose entries do not list this broker set (this master and its slaves) yet.
     pub(super) unplaced: &'a mut BTreeSet<String>,
     pub(super) added_topics: usize,
     pub(super) added_groups: usize,
+    /// The retention times that this batch shortens. After the batch is written, they are logged and extended to retry
+    /// topics.
     pub(super) retention_reductions: Vec<RetentionReduction>,
-    /// An operator has set `fileReservedTime`.
+    /// Whether the batch sets `fileReservedTime`, the commit log's retention time.
     pub(super) sets_log_retention: bool,
     changes: Vec<Change>,
     topics_version: DataVersion,
@@ -70,7 +78,7 @@ impl Catalog {
     /// pending instead.
     pub(super) fn apply(&self, sync: &mut SyncState, content: &Content) -> Result<(), Refusal> {
         // A topic deletion also requires reapplying the entries that refer to the topic.
-        self.add_dependents(sync, content);
+        self.schedule_reapply_after_deletion(sync, content);
         self.exclude_unjournalled(sync, content);
         let mut route_changes = RouteChanges::None;
         let applied = self.apply_in_order(sync, content, &mut route_changes);
@@ -90,9 +98,10 @@ impl Catalog {
         Ok(())
     }
 
-    /// Applies all users, outside the journal. They share one pending key, which has an empty name.
+    /// Applies all user entries together, outside the journal. A failure is recorded as pending under the single key
+    /// `user/`.
     pub(super) fn apply_user_entries(&self, content: &Content) {
-        self.record_outcome(&Kind::User.key(""), self.apply_users(content).err());
+        self.set_pending_reason(&Kind::User.key(""), self.apply_users(content).err());
     }
 
     /// Keeps users and entries of unknown kinds out of the journal. Users hold passwords, and a kind from a later
@@ -102,7 +111,7 @@ impl Catalog {
             Some((kind, _)) => is_journalled(kind),
             None => {
                 let why = "this release does not know such entries: upgrade the broker";
-                self.record_outcome(
+                self.set_pending_reason(
                     key,
                     content.entries.contains_key(key).then(|| why.to_owned()),
                 );
@@ -111,8 +120,8 @@ impl Catalog {
         });
     }
 
-    /// Applies new and changed entries in the order of their kinds in `JOURNALLED`. Removals come last and in reverse
-    /// order, so that nothing in force refers to what is gone.
+    /// Applies new and changed entries kind by kind, in the order of `JOURNALLED`. Removals come last and in reverse
+    /// order, so that an entry is removed before the entries that it refers to.
     fn apply_in_order(
         &self,
         sync: &mut SyncState,
@@ -121,18 +130,18 @@ impl Catalog {
     ) -> Result<(), Refusal> {
         let upserts = JOURNALLED.iter().map(|kind| (*kind, true));
         let removals = JOURNALLED.iter().rev().map(|kind| (*kind, false));
-        for (kind, exists) in upserts.chain(removals) {
+        for (kind, is_upsert) in upserts.chain(removals) {
             let prefix = kind.key("");
             let keys = sync
                 .unapplied
                 .range(prefix.clone()..)
                 .take_while(|key| key.starts_with(&prefix));
             let keys: Vec<String> = keys
-                .filter(|key| content.entries.contains_key(*key) == exists)
+                .filter(|key| content.entries.contains_key(*key) == is_upsert)
                 .cloned()
                 .collect();
-            // Tombstones and broker keys are applied singly: a topic must be deleted right after the check for new
-            // messages, and a broker key is validated against the keys applied before it.
+            // Tombstones and broker keys get one batch each. A tombstone first checks its topic for new messages, and
+            // the deletion must follow immediately. A broker key is validated against the keys applied before it.
             let batch_len = if is_stored_when_applied(kind) {
                 1
             } else {
@@ -212,7 +221,7 @@ impl Catalog {
             if outcome.is_ok() {
                 sync.unapplied.remove(key);
             }
-            self.record_outcome(
+            self.set_pending_reason(
                 key,
                 outcome.err().map(|refusal| refusal.remark.into_owned()),
             );
@@ -222,9 +231,13 @@ impl Catalog {
 
     /// Adds an entry's effects, and the matching update of the local copy, to the batch.
     ///
-    /// An ordinary setting is stored in the copy before its effects, so that a catalog rebuilt from the copy includes
-    /// pending settings. Tombstones and removals are stored after their effects, because only the copy records that
-    /// they are done. Broker keys are also stored last, because slaves apply them as soon as they are in the copy.
+    /// The order of the two depends on the entry:
+    ///
+    /// - An ordinary setting is stored in the copy first, even if applying it fails. A catalog that is rebuilt from the
+    ///   copy then includes pending settings.
+    /// - A tombstone or a removal updates the copy only after its effects, because the copy is the only record that it
+    ///   is done.
+    /// - A broker key is also stored only after it was applied, because slaves use it as soon as it is in the copy.
     fn add_to_batch(&self, key: &str, batch: &mut Batch<'_>) -> Result<(), Refusal> {
         let Some((kind, name)) = Kind::split(key) else {
             return Ok(());
@@ -247,9 +260,11 @@ impl Catalog {
         Ok(())
     }
 
-    /// Called before an entry changes a table. Warns if the local copy already has the entry, which means that the
-    /// table's file was edited by hand. Only the first round after a start or a change of role warns: `verdict`
-    /// (whether this broker follows the catalog) is still unset then.
+    /// Called before an entry changes a table. If the local copy already has this entry, the table should have matched
+    /// it, so the table's file must have been edited by hand; this logs a warning.
+    ///
+    /// Only the first sync after a start or a change of role warns. It is recognised by `verdict`, the decision whether
+    /// this broker follows the catalog, being still unset.
     pub(super) fn warn_if_edited(&self, kind: Kind, name: &str, batch: &Batch<'_>) {
         let key = kind.key(name);
         if self
@@ -263,7 +278,7 @@ impl Catalog {
         }
     }
 
-    fn record_outcome(&self, key: &str, why_pending: Option<String>) {
+    fn set_pending_reason(&self, key: &str, why_pending: Option<String>) {
         let pending = &mut self.view.lock().pending;
         match why_pending {
             None => _ = pending.remove(key),

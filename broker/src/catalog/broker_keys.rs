@@ -1,6 +1,6 @@
-//! Broker configuration keys that `mqadmin cluster alter` sets for the whole cluster, through the catalog. A master and
-//! its slaves use a key as soon as it is in their local copy of the catalog, so the master validates each entry before
-//! storing it there.
+//! Handles the broker configuration keys that `mqadmin cluster alter` sets for the whole cluster. They are entries of
+//! the catalog, the cluster-wide settings on the name servers. A master and its slaves use a key as soon as it is in
+//! their local copy of the catalog, so the master validates each entry before storing it there.
 
 use minimq_common::properties_file::PropertiesFile;
 use minimq_protocol::internal::catalog::content::Edits;
@@ -32,7 +32,7 @@ impl Catalog {
                 value: value.to_owned(),
                 ..previous
             });
-            self.check_broker_key(key, entry.as_ref())?;
+            self.validated_config_with(key, entry.as_ref())?;
             match entry {
                 Some(entry) => edits.set(key, &entry),
                 None => edits.remove(Kind::BrokerKey, key),
@@ -44,7 +44,7 @@ impl Catalog {
 
     /// Returns the configuration that would result from `entry`. Fails if that conflicts with other keys or with this
     /// broker's topics.
-    pub(super) fn check_broker_key(
+    pub(super) fn validated_config_with(
         &self,
         key: &str,
         entry: Option<&BrokerKeyEntry>,
@@ -55,15 +55,16 @@ impl Catalog {
                 .check_cluster_key(key, &entry.value)
                 .map_err(Refusal::error)?;
         }
-        let after = self.keys.preview(key, entry);
+        let new_config = self.keys.preview(key, entry);
         self.metadata
-            .check_retention_keys(&after)
+            .check_retention_keys(&new_config)
             .map_err(Refusal::error)?;
-        Ok(after)
+        Ok(new_config)
     }
 
-    /// Applies a changed or removed key. A new value is an operator's explicit request, so it may shorten the retention
-    /// of stored messages. A removal never does.
+    /// Validates a changed key (`None`: a removed key), and adds its effects on message retention to `batch`. A new
+    /// value is an operator's explicit request, so it may shorten the retention of stored messages. A removal never
+    /// does.
     pub(super) fn apply_broker_key(
         &self,
         key: &str,
@@ -71,18 +72,20 @@ impl Catalog {
         batch: &mut Batch<'_>,
     ) -> Result<(), Refusal> {
         let entry: Option<BrokerKeyEntry> = entry.map(Entry::decode).transpose()?;
-        // Skip an unchanged value: a rebuilt catalog has the same entries with other revisions.
+        // The value is unchanged. This happens when the catalog was rebuilt: its entries then look new, because they
+        // have new revision numbers.
         if entry == self.local_copy().get(key) {
             return Ok(());
         }
-        let after = self.check_broker_key(key, entry.as_ref())?;
+        let new_config = self.validated_config_with(key, entry.as_ref())?;
         if let Some(entry) = entry {
             let mut requested = PropertiesFile::default();
             requested.set(key, &entry.value);
+            // Find the topics whose retention the value shortens, and shorten it for their archived messages too.
             let retention_reductions = self.metadata.reductions_by_settings(&requested);
             for change in self
                 .metadata
-                .archive_reductions(&after, &retention_reductions)
+                .archive_reductions(&new_config, &retention_reductions)
             {
                 batch.push(change);
             }
@@ -91,6 +94,7 @@ impl Catalog {
         Ok(())
     }
 
+    /// Adds all broker keys of the local copy to `settings`.
     pub(super) fn export_broker_keys(&self, settings: &mut Edits) {
         for (key, entry) in self.local_copy().broker_keys() {
             settings.set(&key, &entry);

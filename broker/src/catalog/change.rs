@@ -1,6 +1,9 @@
 //! Changes the catalog (the cluster-wide settings on the name servers) with optimistic concurrency. A master reads the
 //! latest entries, computes edits from them, proposes the edits to the leading name server, and applies the result
 //! locally. After a conflict it starts again.
+//!
+//! Most entries are applied by writing them to the *journal*, the broker's replicated log of metadata changes. Users
+//! are applied without it.
 
 use std::time::Duration;
 
@@ -33,7 +36,8 @@ pub(crate) trait Requester: Sync {
 }
 
 impl Catalog {
-    /// Returns when this master has applied the edits. `edit` is called again if another change comes first.
+    /// Changes the catalog with the edits that `edit` computes, and returns when this master has applied them. `edit`
+    /// is called again after a conflict.
     pub(crate) async fn change<T: Send>(
         &self,
         mut edit: impl FnMut(&Content, &mut Edits) -> Result<T, Refusal> + Send,
@@ -90,13 +94,13 @@ impl Catalog {
         let deadline = Instant::now() + CONTENTION_TIMEOUT;
         loop {
             let update = self.read_now(sync).await?;
-            // Apply what was read. A journal error is only reported later, so that it cannot prevent the revocation of
-            // a user.
-            let mut applied = self.handle_read_result(sync, Ok(update));
-            // `None` means that this broker is no master or does not follow the catalog. A journal error is reported in
-            // preference to that.
+            // Apply what was read. If writing the journal fails, go on and report that later: revoking a user needs no
+            // journal, and must work even then.
+            let mut apply_result = self.handle_read_result(sync, Ok(update));
+            // There is no content if this broker is not a master or does not use the catalog. Fail with the journal
+            // error if there was one, and otherwise with that reason.
             let Some(content) = self.latest() else {
-                return applied.and(Err(self
+                return apply_result.and(Err(self
                     .why_not_following()
                     .map_or_else(no_catalog, Refusal::error)));
             };
@@ -121,10 +125,10 @@ impl Catalog {
                 let update = self
                     .read_now(sync)
                     .await
-                    .map_err(|refusal| self.not_applied(&refusal.remark))?;
-                applied = self.handle_read_result(sync, Ok(update));
+                    .map_err(|refusal| self.not_applied_error(&refusal.remark))?;
+                apply_result = self.handle_read_result(sync, Ok(update));
             }
-            return self.check_applied(sync, &keys, applied);
+            return self.check_applied(sync, &keys, apply_result);
         }
     }
 
@@ -152,7 +156,7 @@ impl Catalog {
         apply_result: Result<(), Refusal>,
     ) -> Result<(), Refusal> {
         if self.latest().is_none() {
-            return Err(self.not_applied(
+            return Err(self.not_applied_error(
                 &self
                     .why_not_following()
                     .unwrap_or_else(|| "this broker is no longer master".to_owned()),
@@ -160,7 +164,8 @@ impl Catalog {
         }
         for key in keys {
             let why = match Kind::split(key) {
-                // These kinds take effect without the journal, and `change_users` checks their outcome.
+                // Entries about users and signing accounts take effect without the journal. The caller that changes
+                // them checks the outcome itself.
                 Some((Kind::User | Kind::UserDeletions | Kind::Signers, _)) => None,
                 _ if !sync.unapplied.contains(key) => None,
                 _ => self
@@ -168,13 +173,13 @@ impl Catalog {
                     .or_else(|| Some(apply_result.as_ref().err()?.remark.to_string())),
             };
             if let Some(why) = why {
-                return Err(self.not_applied(&why));
+                return Err(self.not_applied_error(&why));
             }
         }
         Ok(())
     }
 
-    pub(super) fn not_applied(&self, why: &str) -> Refusal {
+    pub(super) fn not_applied_error(&self, why: &str) -> Refusal {
         Refusal::error(format!(
             "the catalog has the change, but {} has not applied it yet: {why}",
             self.identity.name

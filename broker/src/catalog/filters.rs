@@ -1,9 +1,13 @@
-//! Deploys, deletes, attaches and detaches message filters through the catalog (the cluster-wide settings), and applies
-//! the resulting entries. An *attachment* binds a filter to a consumer group and topic; a *module* is the code of a
-//! filter version.
+//! Deploys, deletes, attaches and detaches message filters through the catalog, the cluster-wide key-value store of
+//! settings on the name servers. A broker *proposes* edits to the catalog, and every master then *applies* the changed
+//! entries to its local state.
 //!
-//! An attachment is applied even if its module is missing, so that the group waits, at the master and its slaves, until
-//! the module has been fetched.
+//! An *attachment* binds a filter to a consumer group and topic. A *module* is the WebAssembly code of a filter
+//! version, which separate filter server processes run. The catalog has only a module's hash; the brokers store the
+//! code.
+//!
+//! An attachment is applied even if this broker lacks its module. Until the module has been fetched, the master and its
+//! slaves then hold back the group's messages instead of delivering them unfiltered.
 
 use bytes::Bytes;
 use minimq_protocol::body::{FilterAttachment, FilterVersion};
@@ -25,7 +29,8 @@ use super::{Catalog, Requester};
 /// Number of hash bytes in an attachment id: few enough for a JSON number to represent the id exactly.
 const ID_BYTES: usize = 6;
 
-/// Equal attachments have equal ids, so a filter server can load one before it is proposed.
+/// Derives an attachment's id from its content. The id is thus known before the catalog has the attachment, so the
+/// filter servers can load it in advance. A leading 1 keeps the id from being 0.
 fn attachment_id(attachment: &FilterAttachment) -> i64 {
     let name = AttachmentEntry::name(&attachment.group, &attachment.topic);
     let hash = Sha256::digest(name + &AttachmentEntry::of(attachment).encode().0);
@@ -88,6 +93,7 @@ impl Catalog {
         Ok(())
     }
 
+    /// Adds this broker's filter versions and attachments to `settings`, as catalog entries.
     pub(super) fn export_filters(&self, settings: &mut Edits) {
         for version in self.filters.deployed.versions() {
             settings.set(
@@ -111,7 +117,7 @@ impl Catalog {
         module: &Bytes,
         requester: &dyn Requester,
     ) -> Result<PendingChange, Refusal> {
-        // Validate against the latest catalog, without editing it.
+        // Only validate: `change` passes the latest catalog to the closure, which makes no edits.
         self.change(|catalog, _| self.filters.plan_deployment(version, &versions_in(catalog)))
             .await?;
         // Check that the filter servers can load a new module.
@@ -132,7 +138,8 @@ impl Catalog {
             {
                 for old in evicted {
                     edits.remove(Kind::Filter, &FilterEntry::name(&old.name, old.version));
-                    // Guards against another master attaching this version concurrently.
+                    // Require an unchanged catalog, since another master could be attaching the evicted version
+                    // concurrently.
                     edits.needs_same_revision = true;
                 }
                 edits.set(
@@ -155,12 +162,13 @@ impl Catalog {
             .change_authorized(requester, |_, edits| {
                 self.filters.check_unused(name, version)?;
                 edits.remove(Kind::Filter, &FilterEntry::name(name, version));
-                // Guards against another master attaching this version concurrently.
+                // Require an unchanged catalog, since another master could be attaching this version concurrently.
                 edits.needs_same_revision = true;
                 Ok(())
             })
             .await?;
-        // Also delete locally, because a deployment whose proposal has failed leaves a module without an entry.
+        // Also delete the module locally. If a deployment stored it but then failed to write the catalog entry, there
+        // is no entry whose removal would delete it.
         may_block(|| self.filters.delete(name, version)).map_err(Refusal::partly_applied)
     }
 
@@ -183,13 +191,14 @@ impl Catalog {
         let (version, module) = self.filters.validate_attachment(&attachment)?;
         attachment.hash.clone_from(&version.hash);
         attachment.id = attachment_id(&attachment);
-        let (filters, loaded) = (self.filters.clone(), attachment.clone());
-        in_thread(move || filters.preload(&loaded, &module)).await??;
+        let (filters, to_preload) = (self.filters.clone(), attachment.clone());
+        in_thread(move || filters.preload(&to_preload, &module)).await??;
         self.change_authorized(requester, |catalog, edits| {
             self.filters.validate_attachment(&attachment)?;
-            // An attachment has either an inline expression, or a deployed version with a module.
+            // Without an inline expression, the attachment depends on a deployed filter version.
             if attachment.expression().is_none() {
-                // Including the version's entry makes the proposal conflict with a concurrent deletion of that version.
+                // Rewrite the version's entry unchanged, so that this edit conflicts with a concurrent deletion of that
+                // version.
                 let filter = FilterEntry::name(&version.name, version.version);
                 edits.set(
                     &filter,

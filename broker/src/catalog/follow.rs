@@ -21,7 +21,7 @@ use crate::log::Phase;
 
 use super::{Catalog, Failure, MembershipVerdict, SyncState, View};
 
-/// How long the leader may hold a poll. Pending entries are tried again after each.
+/// The duration of a long poll at the leader. Catalog entries that could not be applied are retried after each poll.
 const POLL_MS: i64 = 1_000;
 /// The backoff after a failure doubles from this value up to `MAX_BACKOFF`.
 const MIN_BACKOFF: Duration = Duration::from_millis(5);
@@ -35,8 +35,8 @@ impl Catalog {
     /// Asks the name servers whether the cluster has a catalog. Answers to registrations say so too, but a starting
     /// broker must know before it serves clients.
     pub(crate) async fn probe(&self) {
-        // No need to ask if a catalog is known, unless the store was restored from a backup, which leaves a marker
-        // file.
+        // No need to ask if this broker already knows of a catalog. But a store restored from a backup (which leaves a
+        // marker file) may be wrong about that.
         if self.is_enabled() && !self.restore_marker().exists() {
             return;
         }
@@ -108,6 +108,8 @@ impl Catalog {
         std::future::pending().await
     }
 
+    /// Gives up waiting for the catalog and serves with the local copy. Logs the reason if the broker was still
+    /// waiting.
     pub(super) fn stop_waiting(&self, term: u64) {
         if self.serve_with_copy(term) == Phase::Waiting {
             tracing::warn!("{}", self.why_not_following().unwrap_or_default());
@@ -116,6 +118,7 @@ impl Catalog {
 
     /// Lets a waiting broker serve with its possibly stale local copy. Returns the previous phase.
     fn serve_with_copy(&self, term: u64) -> Phase {
+        // Apply the broker configuration keys of the local copy.
         self.keys.refresh();
         self.log.catch_up.advance(term, |phase| match phase {
             Phase::Waiting => Phase::Stale,
@@ -132,7 +135,7 @@ impl Catalog {
             } else {
                 self.follow_leader().await
             };
-            self.record_failure(outcome.as_ref().err());
+            self.set_last_failure(outcome.as_ref().err());
             if outcome.is_err() {
                 sleep(backoff).await;
                 backoff = (backoff * 2).min(MAX_BACKOFF);
@@ -147,20 +150,21 @@ impl Catalog {
         }
     }
 
-    fn record_failure(&self, refusal: Option<&Refusal>) {
+    /// Records the last attempt's error, and since when attempts have been failing. `None` clears it.
+    fn set_last_failure(&self, refusal: Option<&Refusal>) {
         let mut view = self.view.lock();
         let since = view
-            .failure
+            .sync_failure
             .as_ref()
             .map_or_else(Instant::now, |failure| failure.since);
-        view.failure = refusal.map(|refusal| Failure {
+        view.sync_failure = refusal.map(|refusal| Failure {
             since,
             cause: refusal.remark.to_string(),
         });
     }
 
-    /// Takes the lock for applying and changing the catalog. State from an earlier catch-up term is reset, except for
-    /// what is known about the store (`is_joining`, `wiped`).
+    /// Takes the lock for applying and changing the catalog. If a new term has begun, resets the sync state and the
+    /// reported status (`view`). `is_joining` and `wiped` are kept, because they describe the store and not the term.
     pub(super) async fn lock_sync(&self) -> MutexGuard<'_, SyncState> {
         let mut sync = self.sync.lock().await;
         let term = self.log.catch_up.state().term;
@@ -177,11 +181,12 @@ impl Catalog {
         sync
     }
 
-    /// One round at a master: reads the catalog from the leading name server, applies it, and proposes what it lacks
-    /// about this broker set.
+    /// One round at a master: reads the catalog from the leading name server, applies it, and proposes any entries
+    /// about this broker set (the master and its slaves) that the catalog lacks.
     async fn follow_leader(self: &Arc<Self>) -> Result<(), Refusal> {
         let mut sync = self.lock_sync().await;
-        // Fails while this master is still recovering its log, which contains the local copy, from a slave.
+        // Check that the broker's metadata log (the journal), which holds the local copy, is writable. It is not while
+        // this master is still recovering its log from a slave.
         drop(self.log.journal.writer()?);
         // After a restore from backup, discard the local copy first.
         self.leave_if_restored().await?;
@@ -189,7 +194,7 @@ impl Catalog {
             self.publish_verdict(&sync, MembershipVerdict::of(CatalogMembership::NoCatalog));
             return Ok(());
         }
-        if let Err(refusal) = self.serve_if_nothing_is_missing(sync.term).await {
+        if let Err(refusal) = self.serve_early_if_up_to_date(sync.term).await {
             return self.handle_read_result(&mut sync, Err(refusal));
         }
         let read = self.next_read(
@@ -214,16 +219,17 @@ impl Catalog {
 
     /// Lets a new master serve at once if its local copy is up to date. Reading and checking a large catalog first
     /// would prolong the failover.
-    async fn serve_if_nothing_is_missing(&self, term: u64) -> Result<(), map::Refusal> {
-        // Only the full catalog shows whether it has diverged from the local copy. With an unlimited wait, the operator
-        // has chosen to wait for that check.
+    async fn serve_early_if_up_to_date(&self, term: u64) -> Result<(), map::Refusal> {
+        // This shortcut is only for a failover. It is also skipped if the wait for the catalog is unlimited: that
+        // setting asks for certainty, and only reading the full catalog shows whether it has diverged from the local
+        // copy.
         if !self.log.catch_up.waits_after_failover() || self.wait_limit().is_none() {
             return Ok(());
         }
         let local_version = self.local_copy().version();
         let mut read = Read::default();
-        // Ask for the changes since the users' version, if this broker has users. They are replicated outside the
-        // journal, so they may lag behind the local copy.
+        // ACL users are replicated separately from the local copy, and may be at an older catalog version. So if this
+        // broker has users, ask for the changes since their version.
         read.known = match self.replication.users {
             Some(_) => self.users_version(),
             None => local_version.clone(),
@@ -233,12 +239,12 @@ impl Catalog {
         }
         let changes = self.name_servers.read(&read).await?;
         let keys = changes.entries.iter().map(|entry| &entry.key);
-        let lacks_users = keys
+        let have_users_changed = keys
             .chain(&changes.removed)
             .any(|key| matches!(Kind::split(key), Some((Kind::User, _))));
         // The copy is current if it has the leader's version and no user has changed. An answer with the whole catalog
         // does not show what has changed, so it does not count.
-        if changes.version == local_version && !changes.is_whole && !lacks_users {
+        if changes.version == local_version && !changes.is_whole && !have_users_changed {
             self.serve_with_copy(term);
         }
         Ok(())
@@ -307,13 +313,13 @@ impl Catalog {
         if !master.is_master || !master.is_caught_up {
             return Err(Refusal::error("its master has not caught up"));
         }
-        let lacks = |required: &map::Version| {
+        let is_local_copy_behind = |required: &map::Version| {
             self.local_copy().version().is_none_or(|local_version| {
                 local_version.id != required.id || local_version.revision < required.revision
             })
         };
         let copied = async {
-            while master.applied.as_ref().is_some_and(lacks) {
+            while master.applied.as_ref().is_some_and(is_local_copy_behind) {
                 sleep(MIN_BACKOFF).await;
             }
         };

@@ -1,5 +1,9 @@
-//! Applies and changes the catalog entries of consumer groups. A group's settings and consume modes are cluster-wide,
-//! whereas its offsets are local to the broker set (a master and its slaves) that receives the request.
+//! Applies and changes the consumer groups in the catalog, the cluster-wide settings on the name servers. A group's
+//! settings and consume modes (pull or POP) are cluster-wide, whereas its offsets are local to each broker set (a
+//! master and its slaves).
+//!
+//! `Content` is the catalog as read, `Edits` are changes to propose to it, and `Batch` collects changes to this
+//! broker's own tables.
 
 use std::collections::BTreeMap;
 
@@ -50,6 +54,7 @@ impl Catalog {
                     .check_room_for_groups(batch.added_groups + 1)?;
                 batch.added_groups += 1;
             } else {
+                // Warn if the difference comes from a manual edit of the groups file.
                 self.warn_if_edited(Kind::Group, name, batch);
             }
             // Add queues to the group's retry topic if the new settings ask for more.
@@ -87,6 +92,7 @@ impl Catalog {
         }
     }
 
+    /// Adds this broker's groups to `settings`, except for built-in groups with default settings.
     pub(super) fn export_groups(&self, settings: &mut Edits) {
         for (name, group) in self.metadata.groups.entries().1 {
             let entry = self.entry_of_group(&group);
@@ -146,6 +152,7 @@ impl Catalog {
         removes_offsets: bool,
         requester: &dyn Requester,
     ) -> Result<PendingChange, Refusal> {
+        // Fail now if the local deletion could not be made durable.
         self.log.refuse_changes()?;
         let edit = |_: &Content, edits: &mut Edits| {
             edits.remove(Kind::Group, group);
@@ -153,8 +160,8 @@ impl Catalog {
         };
         self.change(edit).await?;
         let mut sync = self.lock_sync().await;
-        // Schedule the entry for reapplying: another request may have recreated the group just now, and the local
-        // deletion below would undo that.
+        // Another request may have recreated the group in the catalog just now, and the local deletion below would
+        // wrongly remove it. Mark the entry as unapplied, so that it is applied again afterwards.
         sync.unapplied.insert(Kind::Group.key(group));
         may_block(|| self.metadata.delete_group(group, removes_offsets))
             .map_err(Refusal::partly_applied)

@@ -1,6 +1,9 @@
 //! How a broker set (a master and its slaves) joins the catalog, the cluster-wide settings on the name servers. A set
 //! without settings joins automatically. Any other set exports its settings to `mqadmin`, which merges them into the
 //! catalog and then asks the set to join.
+//!
+//! A member keeps a *local copy* of the catalog's entries, and applies them to its metadata *tables*. Both are stored
+//! in the *journal*, the metadata records in the commit log.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -25,14 +28,15 @@ use super::{Catalog, SyncState};
 
 impl Catalog {
     /// Exports this set's settings for `mqadmin cluster init` and `cluster join`.
-    pub(crate) async fn settings(&self) -> Result<SetSettings, Refusal> {
+    pub(crate) async fn export_settings(&self) -> Result<SetSettings, Refusal> {
         self.log.refuse_on_slave()?;
         // Fails until the journal is writable. Before that, the tables may be incomplete.
         drop(self.log.journal.writer()?);
         self.probe().await;
         let mut sync = self.lock_sync().await;
-        // Without a catalog, `mqadmin` is about to create one that lists this set. Remember that, so that
-        // `detect_replaced_store` does not mistake the entry for that of an earlier store.
+        // If there is no catalog yet, `mqadmin` is about to create one that lists this set. An empty store that finds
+        // its set listed would conclude that it has replaced an earlier store (`detect_replaced_store`), so remember
+        // that it is only joining.
         sync.is_joining |= !self.is_enabled();
         // Catch up with the catalog. If there is none, only check that this broker could read one.
         if self.is_enabled() {
@@ -59,10 +63,11 @@ impl Catalog {
         &self,
         join: &Join,
     ) -> Result<Result<PendingChange, map::Refusal>, Refusal> {
+        // The answer will wait until the changes below are fsynced.
         let durability = self.log.begin_change().synced().allow_without_slave();
         self.log.refuse_on_slave()?;
         self.log.refuse_changes()?;
-        // From here on, all changes of settings go through the catalog.
+        // Record that the cluster has a catalog. From here on, all changes of settings go through it.
         self.log.catch_up.on_name_server_answer(true);
         let mut sync = self.lock_sync().await;
         self.catch_up(&mut sync).await?;
@@ -73,7 +78,7 @@ impl Catalog {
                 format!("{why}: repeat the command"),
             )))
         };
-        // The catalog that this broker reads must include the merge.
+        // The catalog that this broker has read does not include the merge.
         if content.version.id != join.version.id || content.version.revision < join.version.revision
         {
             return conflict(format!(
@@ -81,9 +86,9 @@ impl Catalog {
                 self.identity.name
             ));
         }
-        // The local settings must still equal those that were merged (`join.own`).
+        // A local setting has changed since `mqadmin` exported and merged them (`join.own`).
         if self.membership() != CatalogMembership::Member
-            && let Some(key) = may_block(|| first_change(&join.own, &self.local_values()))
+            && let Some(key) = may_block(|| first_changed_key(&join.own, &self.local_values()))
         {
             return conflict(format!(
                 "{key} has changed at {} meanwhile",
@@ -110,7 +115,7 @@ impl Catalog {
     /// Whether the store has no settings to merge, so that the set may join automatically. A set already found to need
     /// `cluster join` (`Outside`) may not. Users are ignored, because even a new set has the initial users from its
     /// configuration.
-    pub(super) fn is_empty_store(&self) -> bool {
+    pub(super) fn may_join_automatically(&self) -> bool {
         let is_user = |key: &String| matches!(Kind::split(key), Some((Kind::User, _)));
         self.local_copy().version().is_none()
             && self.membership() != CatalogMembership::Outside
@@ -126,7 +131,8 @@ impl Catalog {
         };
         let is_new_store = self.local_copy().version().is_none();
         if is_new_store && !self.has_had_messages() {
-            // An empty store is no surprise if the set is just joining, or is retired (out of use).
+            // The catalog lists the set, but the store is empty, so it was replaced. That does not follow if the set is
+            // just joining, or is retired (out of use).
             if !sync.is_joining && entry.state != SetState::Retired && sync.wiped.is_none() {
                 tracing::warn!(
                     "the catalog knows {set}, but this store is empty: if the set had messages, check storePathRootDir or restore a backup"
@@ -139,7 +145,8 @@ impl Catalog {
                 .broker_set(set)
                 .is_none_or(|local| !local.wiped)
         {
-            // The local copy lacks the flag, so it was set while the set ran on a different store.
+            // The catalog says `wiped`, but this store's copy does not. So the flag was set while the set ran on
+            // another store, and the original is back.
             sync.wiped.get_or_insert(false);
         }
     }
@@ -164,7 +171,7 @@ impl Catalog {
             // A configuration key takes effect as soon as it is in the copy, so only valid ones are stored.
             Some((Kind::BrokerKey, key)) => entry
                 .decode()
-                .is_ok_and(|entry| self.check_broker_key(key, Some(&entry)).is_ok()),
+                .is_ok_and(|entry| self.validated_config_with(key, Some(&entry)).is_ok()),
             Some((kind, _)) => is_journalled(kind),
             None => false,
         };
@@ -266,7 +273,7 @@ impl Catalog {
 }
 
 /// The key of a setting that differs between `before` and `now`, ignoring newly auto-created topics and groups.
-fn first_change(
+fn first_changed_key(
     before: &BTreeMap<String, Opaque>,
     now: &BTreeMap<String, Opaque>,
 ) -> Option<String> {

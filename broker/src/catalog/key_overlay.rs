@@ -1,5 +1,6 @@
-//! Overlays the cluster-wide configuration keys on this broker's local configuration. The keys come from the local copy
-//! of the catalog, so slaves, replaced brokers and restored stores have them without a name server.
+//! Overlays the cluster-wide configuration keys on this broker's local configuration. The keys are part of the catalog,
+//! the cluster-wide settings on the name servers. They are read from the store's own copy of the catalog, so slaves,
+//! replaced brokers and restored stores have them without asking a name server.
 //!
 //! If both `mqadmin cluster alter` and `mqadmin broker alter` set a key, the later command wins. To that end the broker
 //! records in a file which cluster-wide change it has overridden.
@@ -32,7 +33,7 @@ type Overrides = BTreeMap<String, i64>;
 pub(crate) struct KeyOverlay {
     config: Arc<Config<BrokerConfig>>,
     store: Arc<Store>,
-    copy: Arc<CatalogCopy>,
+    catalog_copy: Arc<CatalogCopy>,
     settings_changed: Arc<Notify>,
     /// Held while keys change, which may wait for the disk.
     overrides: Mutex<Overrides, { rank::FILE }>,
@@ -46,7 +47,7 @@ impl KeyOverlay {
     pub(crate) fn open(
         config: Arc<Config<BrokerConfig>>,
         store: Arc<Store>,
-        copy: Arc<CatalogCopy>,
+        catalog_copy: Arc<CatalogCopy>,
         settings_changed: Arc<Notify>,
     ) -> Self {
         let overlay = Self {
@@ -54,7 +55,7 @@ impl KeyOverlay {
             applied: Mutex::default(),
             config,
             store,
-            copy,
+            catalog_copy,
             settings_changed,
         };
         overlay.refresh();
@@ -63,14 +64,14 @@ impl KeyOverlay {
 
     /// Makes the configuration agree with the copy of the catalog.
     pub(crate) fn refresh(&self) {
-        let entries = self.copy.broker_keys();
+        let entries = self.catalog_copy.broker_keys();
         if entries != *self.applied.lock() {
-            may_block(|| self.apply_copy(&self.overrides.lock()));
+            may_block(|| self.apply_cluster_keys(&self.overrides.lock()));
         }
     }
 
-    fn apply_copy(&self, overrides: &Overrides) {
-        let entries = self.copy.broker_keys();
+    fn apply_cluster_keys(&self, overrides: &Overrides) {
+        let entries = self.catalog_copy.broker_keys();
         let update = self
             .config
             .set_overlay(&self.effective_keys(&entries, overrides));
@@ -110,7 +111,7 @@ impl KeyOverlay {
 
     /// Returns the configuration that would result from setting `key` to `entry`, or from removing it (`None`).
     pub(super) fn preview(&self, key: &str, entry: Option<&BrokerKeyEntry>) -> BrokerConfig {
-        let mut entries = self.copy.broker_keys();
+        let mut entries = self.catalog_copy.broker_keys();
         entries.remove(key);
         entries.extend(entry.map(|entry| (key.to_owned(), entry.clone())));
         self.config
@@ -131,8 +132,8 @@ impl KeyOverlay {
             }
         })?;
         self.publish(&update);
-        // Make the change survive a restart: record the overrides, and take the keys off the list of values that a
-        // start ignores (`IgnoredKeys`).
+        // Make the change survive a restart. Record which cluster-wide entries it overrides, and take its keys off
+        // `IgnoredKeys`, the list of risky saved values that a start skips after an upgrade.
         self.record_overrides(&mut overrides)
             .and_then(|()| IgnoredKeys::stop_ignoring(&self.config.to_arc(), requested))
             .map_err(|why| {

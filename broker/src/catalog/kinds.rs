@@ -1,5 +1,9 @@
-//! Dispatches each kind of catalog entry (a cluster-wide setting) to the code that applies it to the broker's tables,
-//! and exports the tables as entries.
+//! Applies each kind of catalog entry to the broker's metadata tables, and exports those tables as entries.
+//!
+//! The *catalog* holds the cluster-wide settings. A broker stores its copy of the catalog, and the resulting table
+//! changes, in its *journal*, a replicated log of metadata changes. A `Kind::Set` entry describes a broker set (a
+//! master and its slaves), a `BrokerKey` is a broker configuration key, and a `Mark` is the tombstone of a deleted
+//! topic.
 
 use minimq_protocol::internal::catalog::content::Edits;
 use minimq_protocol::internal::catalog::entries::SetEntry;
@@ -33,14 +37,15 @@ pub(super) fn is_journalled(kind: Kind) -> bool {
 }
 
 /// Whether an entry of this kind is stored in the local copy of the catalog only after it has been applied
-/// successfully. A `Mark` is the tombstone of a deleted topic.
+/// successfully.
 pub(super) fn is_stored_when_applied(kind: Kind) -> bool {
     matches!(kind, Kind::Mark | Kind::BrokerKey)
 }
 
 impl Catalog {
-    /// Adds the changes that make the tables agree with an entry, or with its removal. The caller holds the journal's writer.
-    /// After an error those changes are still written, and the entry is pending.
+    /// Adds to `batch` the changes that make the tables agree with `entry`, or with its removal if it is `None`. The
+    /// caller holds the journal's write lock. After an error, the changes added so far are still written, and the entry
+    /// remains to be applied later.
     pub(super) fn apply_entry(
         &self,
         kind: Kind,
@@ -73,8 +78,9 @@ impl Catalog {
         settings
     }
 
-    /// Forces a new registration if this broker set's entry has changed, because the set's state (such as draining)
-    /// determines the topic permissions that it registers.
+    /// If this broker set's own entry has changed, bumps the topic table's version, which makes the broker register
+    /// with the name servers again. The set's state (such as draining) determines the topic permissions that it
+    /// registers.
     fn apply_set(
         &self,
         name: &str,

@@ -1,6 +1,10 @@
 //! Decides whether this broker set (a master and its slaves) applies the catalog, the cluster-wide settings read from
-//! the leading name server. The set applies only a catalog that continues the history of its local copy. Any other
-//! could delete what an operator wants to keep, or bring back what was deleted.
+//! the leading name server. The set keeps a *local copy* of the catalog in its journal, the replicated log of metadata
+//! changes. It applies only a catalog that continues the history of that copy. Any other could delete what an operator
+//! wants to keep, or bring back what was deleted.
+//!
+//! The verdict is `Member` (the set applies the catalog), `Outside` (it must join first), `Lost` (the name servers have
+//! lost data) or `NoCatalog`.
 
 use std::sync::Arc;
 
@@ -77,14 +81,15 @@ impl Catalog {
             self.detect_replaced_store(sync, &content);
         }
         // If a catalog exists (revision 0 means none), a set without settings joins it automatically.
-        if content.version.revision > 0 && self.is_empty_store() {
+        if content.version.revision > 0 && self.may_join_automatically() {
             self.initialize_copy(&content, content.version.revision)?;
         }
         let verdict = self.evaluate_membership(&content, is_incremental);
         if verdict.membership == CatalogMembership::Member {
             return self.apply_catalog(sync, &content, !is_incremental);
         }
-        // A non-member applies nothing but the users, and those only if no local change of users is lost.
+        // A set that has yet to join applies only the catalog's users, and only if that overwrites no local change of
+        // users.
         if verdict.membership == CatalogMembership::Outside
             && self.may_adopt_users_before_join(&content.version)
         {
@@ -110,9 +115,9 @@ impl Catalog {
                     .cloned()
                     .chain(self.local_copy().keys()),
             );
-            // Stop reporting entries as pending (failed to apply) if they are in neither the catalog nor the local
-            // copy, such as a topic tombstone that a rebuild of the catalog has dropped. Users are exempt:
-            // `apply_user_entries` tracks them.
+            // `pending` lists the entries that failed to apply, and `unapplied` now has every key of the catalog and
+            // the local copy. Forget pending entries that are in neither, such as a topic tombstone that a rebuild of
+            // the catalog has dropped. Users are tracked separately.
             let is_gone = |key: &String| {
                 !sync.unapplied.contains(key) && !matches!(Kind::split(key), Some((Kind::User, _)))
             };
@@ -146,9 +151,9 @@ impl Catalog {
         let is_ahead = |version: &Version| {
             version.id == leader_version.id && version.revision > leader_version.revision
         };
-        // The catalog keeps a limited number of topic tombstones. This entry has the revision of the newest one
-        // dropped.
-        let dropped = content.get::<DroppedMarks>("").ok().flatten();
+        // The catalog keeps only a limited number of tombstones of deleted topics. This entry, which has no name, holds
+        // the revision of the newest tombstone that it has dropped.
+        let dropped_tombstones = content.get::<DroppedMarks>("").ok().flatten();
         if leader_version.revision == 0 {
             MembershipVerdict::lost("lost the cluster's catalog")
         } else if leader_version.id != local_version.id {
@@ -157,7 +162,9 @@ impl Catalog {
             MembershipVerdict::lost("an older catalog than this set")
         } else if !is_incremental && self.has_diverged(content, &local_version) {
             MembershipVerdict::lost("a catalog without some changes that this set has applied")
-        } else if dropped.is_some_and(|dropped| dropped.revision > local_version.revision) {
+        } else if dropped_tombstones
+            .is_some_and(|dropped| dropped.revision > local_version.revision)
+        {
             MembershipVerdict::outside(
                 set,
                 "has missed deletions of topics that the catalog no longer lists",
@@ -177,8 +184,9 @@ impl Catalog {
         old_entries.any(|entry| match Kind::split(&entry.key) {
             // The copy stores a topic tombstone (`Mark`) only once it is applied, so a missing one proves nothing.
             Some((Kind::Mark, _)) | None => false,
-            // Broker keys are also stored only once applied, and a master of release 0.1.5 stores none. The copy may
-            // thus be behind, but never ahead.
+            // Broker configuration keys are also stored only once applied, and a master of release 0.1.5 stores none.
+            // So a missing or older entry in the copy is normal. Only a different entry that is at least as new proves
+            // divergence.
             Some((Kind::BrokerKey, _)) => self
                 .local_copy()
                 .entry(&entry.key)
@@ -200,7 +208,8 @@ impl Catalog {
         {
             tracing::warn!("{reason}");
         }
-        // Logged as a warning because it retracts the warning to run `cluster join`: `minimq node` joins automatically.
+        // The set has just joined, which `minimq node` does automatically. Log at warning level, to retract the earlier
+        // warning that told the operator to run `cluster join`.
         if verdict.membership == CatalogMembership::Member
             && previous
                 .as_ref()
@@ -211,15 +220,15 @@ impl Catalog {
                 self.identity.name
             );
         }
-        // Without a catalog, forget that a name server has announced one. With a lost catalog, serve from the local
-        // copy now, unless the operator has chosen to wait forever.
+        // Requests wait while the broker expects a catalog that it has not caught up with. If there is none, stop
+        // expecting it. If it is lost, serve from the local copy now, unless the operator has chosen to wait forever.
         match verdict.membership {
             CatalogMembership::NoCatalog => catch_up.withdraw_announcement(),
             CatalogMembership::Lost if self.wait_limit().is_some() => self.stop_waiting(sync.term),
             _ => {}
         }
-        // A set that has to join serves only administrators if it was still waiting, or was serving with unverified
-        // settings (`Stale`) before its first verdict. Otherwise it keeps serving.
+        // A set that has to join is restricted to administrators if it has not served clients yet (`Waiting`), or if it
+        // served with unverified settings (`Stale`) and this is its first verdict. Otherwise its phase stays as it is.
         let previous_phase =
             catch_up.advance(sync.term, |phase| match (verdict.membership, phase) {
                 (CatalogMembership::NoCatalog | CatalogMembership::Member, _) => Phase::Current,

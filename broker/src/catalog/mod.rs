@@ -1,8 +1,9 @@
 //! The broker's side of the catalog: the settings that all broker sets (each a master and its slaves) of a cluster
 //! share, and that the name servers store.
 //!
-//! A master reads the catalog into memory, and makes its tables agree with it. The journal carries the result, and a copy of the
-//! entries, to the slaves. Applying an entry twice changes nothing, so a new master simply applies all of them.
+//! A master reads the catalog into memory, and *applies* its entries: it updates its own tables of topics, groups and
+//! so on to match. It writes those updates and a copy of the entries to the *journal*, the log of metadata changes that
+//! is replicated to its slaves. Applying an entry twice changes nothing, so a new master simply applies all of them.
 //!
 //! | module | what |
 //! |---|---|
@@ -63,7 +64,7 @@ use crate::state::CatalogCopy;
 pub(crate) use change::Requester;
 pub(crate) use key_overlay::KeyOverlay;
 
-/// Follows and changes the catalog.
+/// The service that keeps this broker in sync with the catalog, and proposes changes to it.
 pub(crate) struct Catalog {
     pub(crate) config: Arc<Config<BrokerConfig>>,
     pub(crate) keys: KeyOverlay,
@@ -91,7 +92,8 @@ pub(crate) struct Catalog {
 /// A master's progress in synchronizing with the catalog.
 #[derive(Default)]
 pub(crate) struct SyncState {
-    /// The term of [`crate::log::CatalogCatchUp`] that this belongs to.
+    /// The term of [`crate::log::CatalogCatchUp`] in which this state was built. The state is reset when that term
+    /// changes.
     term: u64,
     /// Number of updates handled, so that a long poll can detect that another read has overtaken it.
     update_count: u64,
@@ -101,8 +103,8 @@ pub(crate) struct SyncState {
     unapplied: BTreeSet<String>,
     /// Topics that exist at this set although their catalog entries do not list the set.
     unplaced: BTreeSet<String>,
-    /// `mqadmin` has requested this store's settings, so the set's catalog entry may be brand new rather than left by
-    /// an earlier store.
+    /// `mqadmin` has fetched this broker's settings in order to add its set to the catalog. If the catalog lists the
+    /// set, that entry may therefore be brand new, rather than left over from a store that was since wiped.
     is_joining: bool,
     /// A value yet to be proposed for the set's `wiped` flag, which says that its store was replaced by an empty one.
     wiped: Option<bool>,
@@ -117,7 +119,7 @@ pub(crate) struct View {
     verdict: Option<MembershipVerdict>,
     /// Why entries are not fully applied, by key.
     pending: BTreeMap<String, String>,
-    failure: Option<Failure>,
+    sync_failure: Option<Failure>,
     /// Why this master's local changes to users could not be proposed.
     unproposed_users: Option<String>,
     /// Why this master lacks the module of a filter.

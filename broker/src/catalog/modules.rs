@@ -1,5 +1,6 @@
-//! Fetches the modules (the code) of deployed filters. The cluster's catalog holds only their hashes, so a master
-//! downloads each missing module from any broker that has it, and verifies the hash.
+//! Fetches the WebAssembly modules of deployed filters. The catalog (the cluster-wide settings on the name servers)
+//! holds only their hashes, so a master downloads each missing module from any broker that has it, and verifies the
+//! hash.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -48,7 +49,8 @@ impl Catalog {
         local.is_none_or(|(local, _)| local.hash != version.hash)
     }
 
-    /// Plans the local storing of a module. No older version is displaced here: only a change of the catalog does that.
+    /// Decides whether this broker has to store the module. The plan never evicts older versions to make room: those
+    /// are deleted only through the catalog.
     pub(super) fn plan_local_deployment(&self, version: &FilterVersion) -> Deployment {
         if !self.lacks_module(version) {
             return Deployment::NotNeeded;
@@ -67,15 +69,17 @@ impl Catalog {
         versions
     }
 
+    /// Fetches the missing modules each time the catalog has been applied, and retries after failures. Records the last
+    /// error for status reports. Never returns.
     pub(super) async fn run_module_fetcher(&self) {
-        let mut rounds = self.watch_rounds();
+        let mut catalog_applied = self.watch_rounds();
         loop {
             let error = self.fetch_modules(self.missing_modules()).await.err();
             let has_failed = error.is_some();
             self.view.lock().missing_module = error.map(|refusal| refusal.remark.into_owned());
             tokio::select! {
                 biased;
-                _ = rounds.changed() => {}
+                _ = catalog_applied.changed() => {}
                 () = tokio::time::sleep(RETRY_INTERVAL), if has_failed => {}
             }
         }
@@ -122,7 +126,7 @@ impl Catalog {
             None => self.download(&version, brokers).await?,
         };
         version.deployed_timestamp = self.clock.now_ms();
-        // The version may have been deleted during the download.
+        // Store the module only if the catalog still lists it: the version may have been deleted during the download.
         let plan = |version: &FilterVersion| match self.local_copy().get::<FilterEntry>(name) {
             Some(entry) if entry.hash == version.hash => Ok(self.plan_local_deployment(version)),
             _ => Ok(Deployment::NotNeeded),
@@ -130,7 +134,7 @@ impl Catalog {
         may_block(|| self.filters.store_module(version, &module, plan)).map(drop)
     }
 
-    /// The addresses of the cluster's masters and slaves.
+    /// The addresses of all other brokers of the cluster that any name server knows.
     async fn other_brokers(&self) -> BTreeSet<String> {
         let lookup = SetLookup {
             peers: &*self.peers,

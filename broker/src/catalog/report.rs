@@ -1,5 +1,7 @@
-//! Reports to operators, clients and name servers whether this broker follows the catalog (the cluster-wide settings),
-//! and which entries are *pending*: read, but not fully applied.
+//! Reports to operators, clients and name servers whether this broker *follows* the catalog, the cluster-wide settings
+//! at the name servers: whether it polls for their changes and applies them to its local copy. An entry is *pending* if
+//! it was read but could not be fully applied. The *verdict* is the result of the last comparison of the local copy
+//! with the name servers' catalog.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,25 +17,26 @@ use crate::log::Phase;
 
 use super::Catalog;
 
-/// A shorter failure is not reported, because every election among the name servers causes one.
+/// A failure to reach the catalog is reported only after this long, because every election among the name servers
+/// causes a brief one.
 const FAILURE_GRACE_PERIOD: Duration = Duration::from_secs(3);
 /// Maximum number of pending entries reported to the name servers in a poll.
 const MAX_REPORTED_PENDING: usize = 8;
 /// A topic resize pauses sends for about 35 s. After this time the resize is considered stuck or abandoned.
-const LONG_PAUSE: Duration = Duration::from_secs(120);
+const MAX_EXPECTED_PAUSE: Duration = Duration::from_secs(120);
 const MAX_NAMED_TOPICS: usize = 50;
 
 impl Catalog {
-    /// Whether this broker follows the catalog: the result of the last comparison with the name servers' catalog, or
-    /// else inferred from the local copy.
+    /// Whether this broker follows the catalog: according to the verdict or, before there is one, inferred from the
+    /// local copy.
     pub(crate) fn membership(&self) -> CatalogMembership {
-        let decided = self
+        let from_verdict = self
             .view
             .lock()
             .verdict
             .as_ref()
             .map(|verdict| verdict.membership);
-        decided.unwrap_or_else(|| match self.local_copy().version() {
+        from_verdict.unwrap_or_else(|| match self.local_copy().version() {
             _ if !self.is_enabled() => CatalogMembership::NoCatalog,
             Some(_) if self.log.catch_up.is_current() => CatalogMembership::Member,
             _ => CatalogMembership::CatchingUp,
@@ -41,13 +44,14 @@ impl Catalog {
     }
 
     pub(crate) fn report(&self) -> MembershipReport {
-        // Read this flag before the version. A slave that sees the flag waits for the reported version, which must
-        // therefore not predate the catch-up.
+        // Read this flag before the version. If a master reports that it is caught up, its slave counts itself as
+        // caught up once it has the reported version. In the other order, that version could be an outdated one.
         let is_caught_up = self.log.catch_up.is_current();
         let pending = self.view.lock().pending.clone();
         let mut report = MembershipReport::default();
         report.applied = self.local_copy().version();
-        // Apply the copy's configuration keys now: tools assume that those of the reported version are in effect.
+        // Apply the broker settings in the local copy now, because tools assume that those of the reported version are
+        // in effect.
         self.keys.refresh();
         report.knows_broker_keys = true;
         report.checks_access = self.access.is_some();
@@ -112,7 +116,7 @@ impl Catalog {
             Phase::AdminsOnly => "this broker serves only administrators",
             Phase::Current => {
                 let failure = view
-                    .failure
+                    .sync_failure
                     .as_ref()
                     .filter(|failure| failure.since.elapsed() >= FAILURE_GRACE_PERIOD);
                 return reason.or_else(|| {
@@ -123,11 +127,11 @@ impl Catalog {
                 });
             }
         };
-        let cause = reason.or_else(|| Some(view.failure.as_ref()?.cause.clone()));
+        let cause = reason.or_else(|| Some(view.sync_failure.as_ref()?.cause.clone()));
         Some(cause.map_or_else(|| state.to_owned(), |cause| format!("{state}: {cause}")))
     }
 
-    /// Why producers and consumers are refused.
+    /// Why this broker refuses producers and consumers. `None` if it serves them.
     pub(crate) fn why_closed(&self) -> Option<String> {
         self.why_not_following()
             .filter(|_| !self.log.catch_up.serves())
@@ -142,7 +146,7 @@ impl Catalog {
         Refusal::unavailable(kind, self.why_not_following().unwrap_or_default())
     }
 
-    /// What an operator has to look at, although clients are served.
+    /// A warning for the health check: why this broker does not follow the catalog, or what it could not apply.
     pub(crate) fn warning(&self) -> Option<String> {
         self.why_not_following().or_else(|| self.pending_warning())
     }
@@ -168,7 +172,7 @@ impl Catalog {
 }
 
 fn pause_problem(paused_since: &BTreeMap<String, Instant>) -> Option<Problem> {
-    let impact = if paused_since.values().min()?.elapsed() < LONG_PAUSE {
+    let impact = if paused_since.values().min()?.elapsed() < MAX_EXPECTED_PAUSE {
         Impact::Warning
     } else {
         Impact::Degraded
@@ -199,7 +203,7 @@ mod tests {
         let problem = pause_problem(&paused).unwrap();
         assert_eq!(problem.impact, Impact::Warning);
         assert!(problem.reason.contains("and 2 more"), "{problem:?}");
-        tokio::time::advance(LONG_PAUSE).await;
+        tokio::time::advance(MAX_EXPECTED_PAUSE).await;
         assert_eq!(pause_problem(&paused).unwrap().impact, Impact::Degraded);
     }
 }

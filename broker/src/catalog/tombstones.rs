@@ -1,6 +1,9 @@
-//! Cluster-wide deletion of topics. A deletion is recorded as a tombstone (`Mark`) in the catalog (the cluster-wide
-//! settings), which each broker set applies once. The mere absence of a topic's entry never deletes it. A broker that
-//! has stored messages since the deletion closes the topic instead.
+//! Cluster-wide deletion of topics. A deletion is recorded as a tombstone (type `Mark`) in the catalog, the
+//! cluster-wide settings on the name servers. Each broker set (a master and its slaves) applies a tombstone once. The
+//! mere absence of a topic's catalog entry never deletes the topic.
+//!
+//! A broker may learn of a deletion late. If it has stored messages for the topic since then, it keeps them and
+//! "closes" the topic instead: it removes the read and write permissions.
 
 use std::sync::Arc;
 
@@ -23,11 +26,13 @@ use super::{Catalog, Requester, SyncState};
 
 /// Messages stored within this time after a tombstone are deleted too, to allow for clock skew and propagation delay.
 const GRACE_MS: i64 = 10_000;
-/// Maximum number of messages searched per wait queue. If more have arrived since the tombstone, the topic is assumed
-/// to have one of them.
+/// Maximum number of messages searched per wait queue (an internal queue of timer, delayed or transactional messages of
+/// all topics). If more have arrived since the tombstone, one of them is assumed to belong to the deleted topic.
 const MAX_SEARCHED: i64 = 10_000;
 
 impl Catalog {
+    /// Proposes a catalog change that replaces the topic's entry with a tombstone, and removes the consume modes (pull
+    /// or pop) that groups have set for the topic.
     pub(crate) async fn delete_everywhere(
         &self,
         topic: &str,
@@ -59,14 +64,15 @@ impl Catalog {
         self.change_authorized(requester, edit).await
     }
 
-    /// Schedules the entries to reapply after a deletion: the topic's own, in case it was recreated, and those of
-    /// groups with consume modes, which a deletion removes.
-    pub(super) fn add_dependents(&self, sync: &mut SyncState, content: &Content) {
+    /// Schedules the catalog entries that must be applied again after a topic is deleted at this broker. The deletion
+    /// removes the topic's settings and the groups' consume modes for it. If the topic has been recreated in the
+    /// catalog, both must be restored from their entries.
+    pub(super) fn schedule_reapply_after_deletion(&self, sync: &mut SyncState, content: &Content) {
         let mut dependents = Vec::new();
         let mut may_delete = false;
         for (kind, name) in sync.unapplied.iter().filter_map(|key| Kind::split(key)) {
-            // A topic may be deleted in this round (a tombstone), or may have been deleted locally already (it is
-            // missing from the table).
+            // A tombstone is about to be applied, or a topic of the catalog is missing locally and so may have been
+            // deleted here already.
             may_delete |=
                 kind == Kind::Mark || kind == Kind::Topic && !self.metadata.topics.contains(name);
             dependents.extend((kind == Kind::Mark).then(|| Kind::Topic.key(name)));
@@ -128,14 +134,14 @@ impl Catalog {
             return Ok(());
         }
         let set = &self.identity.name;
-        let queues = self.metadata.topics.queue_count(topic);
+        let queue_count = self.metadata.topics.queue_count(topic);
         // The search below sees only messages that are readable in the consume queues. Refuse while some are appended
         // but not readable yet.
         let has_unreadable_messages = |id| {
             self.store.log_store().next_queue_offset(topic, id)
                 > self.store.reader().max_offset(topic, id)
         };
-        if self.log.awaits_messages() || (0..queues).any(has_unreadable_messages) {
+        if self.log.awaits_messages() || (0..queue_count).any(has_unreadable_messages) {
             return Err(Refusal::error(format!(
                 "topic {topic} is closed, and its deletion waits until the disk and the slaves of {set} confirm the last messages"
             )));
@@ -176,10 +182,10 @@ impl Catalog {
             let waiting = queue.waiting_offsets(self.log.tables());
             // A wait queue is shared by all topics. Search it from the newest message back to the cutoff.
             for offset in waiting.clone().rev() {
-                let timers = queue
+                let entries = queue
                     .range(offset..offset + 1)?
                     .collect::<Result<Vec<_>, _>>()?;
-                match queue.messages(&timers)?.pop().flatten() {
+                match queue.messages(&entries)?.pop().flatten() {
                     Some(message) if message.record.store_timestamp() <= cutoff_ms => break,
                     Some(message) if message.topic == topic => return Ok(true),
                     _ if waiting.end - offset > MAX_SEARCHED => return Ok(true),
@@ -200,14 +206,16 @@ fn close_topic(mut topic: FullTopic, batch: &mut Batch<'_>) {
     }
 }
 
-/// Makes room for one more tombstone, and records the revision of the newest one dropped.
+/// Makes room for one more tombstone. Records the revision of the newest tombstone dropped, so that a broker set with
+/// an older copy of the catalog knows that it may have missed a deletion.
 fn drop_oldest_tombstones(content: &Content, edits: &mut Edits) {
     let mut tombstones: Vec<&Entry> = content.of_kind(Kind::Mark).collect();
     let excess = (tombstones.len() + 1).saturating_sub(MAX_TOMBSTONES);
     tombstones.sort_by_key(|tombstone| tombstone.revision);
     for tombstone in &tombstones[..excess] {
         edits.remove(Kind::Mark, tombstone.name());
-        // There is one such entry, with an empty name. The last iteration sets the newest revision.
+        // The catalog has a single `DroppedMarks` entry, whose name is empty. Each iteration overwrites it, so the
+        // newest revision remains.
         edits.set(
             "",
             &DroppedMarks {

@@ -1,6 +1,9 @@
 //! Creates, updates and deletes topics through the catalog (the cluster-wide settings). A topic's attributes are
-//! cluster-wide. Its *placement* (queue counts and permissions) is per broker set, so changing or deleting one affects
-//! only the sets that the request addresses.
+//! cluster-wide. Its *placement* (queue counts and permissions) is per broker set (a master and its slaves), so
+//! changing or deleting a placement affects only the sets that the request addresses.
+//!
+//! A *resize* is a multi-step change of placements that `mqadmin` drives. A `PendingChange` lets the caller wait until
+//! a change is durable on this set.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -34,7 +37,9 @@ impl Catalog {
         requester: &dyn Requester,
     ) -> Result<(Option<String>, PendingChange), Refusal> {
         self.metadata.check_topics(&topics)?;
-        let routed = self.routed_elsewhere(&topics, requester.rights()).await;
+        let auto_created_elsewhere = self
+            .find_auto_created_topics(&topics, requester.rights())
+            .await;
         let this_set = std::slice::from_ref(&self.identity.name);
         let targets_this_set = sets
             .as_deref()
@@ -47,14 +52,18 @@ impl Catalog {
             }
             let mut remark = None;
             for topic in &topics {
-                let listed = content.get::<TopicEntry>(&topic.topic_name)?;
-                let is_in_catalog = listed.is_some();
+                let catalog_entry = content.get::<TopicEntry>(&topic.topic_name)?;
+                let is_in_catalog = catalog_entry.is_some();
                 let name = &topic.topic_name;
                 // Start from the catalog's entry, else from the local topic, else from an empty entry if another set
                 // has the topic. `None`: the topic is new.
-                let existing = listed
+                let existing = catalog_entry
                     .or_else(|| Some(self.entry_of_topic(&self.metadata.topics.entry(name)?)))
-                    .or_else(|| routed.contains(name).then(TopicEntry::default));
+                    .or_else(|| {
+                        auto_created_elsewhere
+                            .contains(name)
+                            .then(TopicEntry::default)
+                    });
                 let mut entry = self.with_attributes(existing, topic, requester.rights())?;
                 // A retry or dead-letter topic has no placements in the catalog, so it needs an entry only for its
                 // attributes.
@@ -72,6 +81,7 @@ impl Catalog {
             }
             Ok(remark)
         };
+        // Propose the edit to the name servers, and apply the result locally.
         let (remark, change) = self.change_journalled(edit).await?;
         // The queue counts of retry and dead-letter topics are not in the catalog, so write them to the local table
         // directly.
@@ -94,10 +104,15 @@ impl Catalog {
         ))
     }
 
-    /// Returns the topics that have a route but no catalog entry. Such a topic may have been auto-created at another
-    /// set, where a shorter retention would delete messages. Routes are queried only if the request changes the
-    /// retention and the requester has no right to delete the topic.
-    async fn routed_elsewhere(&self, topics: &[FullTopic], rights: &Rights) -> BTreeSet<String> {
+    /// Returns those of `topics` that have a route but no catalog entry, and so were probably auto-created at some set.
+    /// They must be treated as existing topics, because shortening their retention deletes messages, which needs the
+    /// right to delete. Routes are queried only if that matters: the request changes the retention, and the requester
+    /// lacks that right.
+    async fn find_auto_created_topics(
+        &self,
+        topics: &[FullTopic],
+        rights: &Rights,
+    ) -> BTreeSet<String> {
         let servers = name_servers_of(&self.config.get());
         let mut routed = BTreeSet::new();
         for topic in topics {
@@ -163,8 +178,9 @@ impl Catalog {
             self.metadata
                 .check_reserve_time(&config, &after)
                 .map_err(Refusal::error)?;
-            // A shorter retention deletes messages, so it needs an extra right. Compute the old retention from the
-            // entry, since the topic may be at other sets only, or take the archive's if that is longer.
+            // A shorter retention deletes messages, so it needs an extra right. The topic may exist only at other sets,
+            // so the old retention comes from the catalog entry. If this set's archive (long-term storage) has recorded
+            // a longer one, that counts instead.
             let old_hours = tables
                 .configured_retention_hours(&config, &before)
                 .max(tables.recorded_retention_hours(name));
@@ -214,7 +230,7 @@ impl Catalog {
                     "{set} is {state}, so it does not get topic {name}: `mqadmin broker resume {set}` undoes that"
                 ));
             } else if entry.sets.get(set) != Some(&placement) {
-                end_resize(entry, name)?;
+                cancel_resize(entry, name)?;
                 entry.place(set, placement);
             }
         }
@@ -230,9 +246,10 @@ impl Catalog {
         }
     }
 
-    /// Refuses a write queue count of 0 that seems to be copied from a route. Routes show 0 write queues for a set that
-    /// producers are leaving. RocketMQ's `updateTopicPerm` sends every master the counts of the route's first set, so
-    /// the topic would lose all its write queues. That request cannot be told apart from `updateTopic`.
+    /// Guards against a side effect of RocketMQ's `updateTopicPerm`. That tool copies the queue counts of the first set
+    /// in the topic's route, and sends them to every master. If that set is being drained or removed from the topic,
+    /// its route shows 0 write queues, so the topic would lose its write queues everywhere. The request looks just like
+    /// `updateTopic`, so this refuses any 0 that seems to be copied in this way.
     fn refuse_copied_zero_write_queues(
         &self,
         entry: &TopicEntry,
@@ -262,7 +279,7 @@ impl Catalog {
     /// Adds the attributes of the topic's catalog entry to an update of the local topic table.
     fn with_catalog_attributes(&self, mut topic: FullTopic) -> FullTopic {
         let entry: TopicEntry = self.local_copy().get(&topic.topic_name).unwrap_or_default();
-        let changes = entry
+        let catalog_attributes = entry
             .attributes
             .into_iter()
             .map(|(key, value)| (format!("+{key}"), value));
@@ -273,12 +290,12 @@ impl Catalog {
             .topics
             .entry(&topic.topic_name)
             .and_then(|existing| existing.extras.attributes);
-        let mut asked = Owner::Topic.without_redundant_removals(
+        let mut attribute_changes = Owner::Topic.without_redundant_removals(
             topic.extras.attributes.as_ref(),
             &existing.unwrap_or_default(),
         );
-        asked.extend(changes);
-        topic.extras.attributes = Some(asked);
+        attribute_changes.extend(catalog_attributes);
+        topic.extras.attributes = Some(attribute_changes);
         topic
     }
 
@@ -297,7 +314,7 @@ impl Catalog {
                 // that have deleted the topic.
                 entry.left.remove(set);
                 if entry.sets.remove(set).is_some() {
-                    end_resize(&mut entry, name)?;
+                    cancel_resize(&mut entry, name)?;
                     entry.deleted_at.insert(set.clone());
                 }
                 if entry.sets.is_empty() {
@@ -356,9 +373,9 @@ impl Catalog {
     pub(crate) fn longer_local_retentions(&self) -> BTreeMap<String, i64> {
         let longer = |(name, topic): (String, FullTopic)| {
             let hours = topic_retention_hours(&topic)?;
-            let listed =
+            let catalog_hours =
                 RESERVE_TIME.number_in(&extras_of(&self.local_copy().get(&name)?).attributes);
-            (listed < Some(hours)).then_some((name, hours))
+            (catalog_hours < Some(hours)).then_some((name, hours))
         };
         self.metadata
             .topics
@@ -376,9 +393,9 @@ fn extras_of(entry: &TopicEntry) -> TopicExtras {
     extras
 }
 
-/// Ends a resize before the placements change again. Fails while the resize has paused the topic; one that only waits
-/// to lower the read queue counts is dropped.
-fn end_resize(entry: &mut TopicEntry, name: &str) -> Result<(), Refusal> {
+/// Cancels any unfinished resize, before the placements change again. Fails if the resize has paused sends to the
+/// topic. Otherwise it is only waiting to lower the read queue counts, and can be dropped.
+fn cancel_resize(entry: &mut TopicEntry, name: &str) -> Result<(), Refusal> {
     if entry.is_paused() {
         return Err(Refusal::error(format!(
             "a resize of topic {name} is under way: finish it by repeating `mqadmin topic resize {name}`, or undo it with --abort"

@@ -1,6 +1,7 @@
 //! Applies the topic entries of the catalog (the cluster-wide settings) to the broker's topic table, and exports the
 //! table as entries. A *placement* is a topic's queue counts and permissions at one broker set (a master and its
-//! slaves).
+//! slaves). A deleted topic leaves a *tombstone* entry (`Kind::Mark`). An entry is *pending* while this broker has not
+//! been able to apply it.
 
 use std::sync::Arc;
 
@@ -19,8 +20,8 @@ use super::Catalog;
 use super::apply::Batch;
 
 impl Catalog {
-    /// Applies a topic's entry. If the entry was removed, the topic is left unchanged: without its `reserve.time` it
-    /// would lose messages.
+    /// Applies a topic's entry. If the entry was removed (`None`), the topic is left unchanged: clearing its attributes
+    /// would reset its retention (`reserve.time`), and so delete messages.
     pub(super) fn apply_topic(
         &self,
         name: &str,
@@ -30,7 +31,7 @@ impl Catalog {
         let Some(entry) = entry else {
             return Ok(());
         };
-        // An earlier deletion of this topic (its tombstone, `Mark`) must be applied first.
+        // Fail while a tombstone of this topic is pending: the earlier deletion must be applied first.
         if let Some(why) = self.why_pending(&Kind::Mark.key(name)) {
             return Err(Refusal::error(why));
         }
@@ -40,13 +41,14 @@ impl Catalog {
         if self.unlisted_placement(name, &entry).is_some() {
             batch.unplaced.insert(name.to_owned());
         }
-        // A set in `left` has had its placement taken away, so it gets no queues and no permissions (`NONE`). Any other
-        // unlisted set keeps what it has.
+        // `entry.left` lists the sets from which the topic was removed. Such a set gets no queues and no permissions
+        // (`NONE`). Any other set that the entry does not list keeps what it has.
         let placement = match (entry.sets.get(&self.identity.name), &existing) {
             (Some(placement), _) => *placement,
             (None, Some(_)) if entry.left.contains(&self.identity.name) => Placement::NONE,
             (None, Some(existing)) => Placement::of(existing),
-            // A retry or dead-letter topic may be auto-created at any time, so validate its attributes now.
+            // This retry or dead-letter topic does not exist here yet, but may be auto-created at any time. Validate
+            // its attributes now, on a throwaway configuration.
             (None, None) if is_retry_or_dlq_topic(name) => {
                 return self
                     .metadata
@@ -141,8 +143,8 @@ impl Catalog {
         } else {
             self.warn_if_edited(Kind::Topic, name, batch);
         }
-        // A new retention may also change the table of archived topics. Write that change before the topic, so that it
-        // is repeated after a crash between the two.
+        // A new retention may also change the table of archived topics. Write that change before the topic. After a
+        // crash between the two, the topic still has its old retention, so both are written again.
         if existing.and_then(topic_retention_hours) != topic_retention_hours(&topic) {
             if let Some(change) = self
                 .metadata
@@ -232,8 +234,8 @@ impl Catalog {
         }
         copy_topic_flags(&mut entry, topic);
         let mut placement = Placement::of(topic);
-        // A topic that a pending tombstone (`Mark`) has closed is exported as open, so that joining the catalog keeps
-        // and reopens it.
+        // While its tombstone is pending, a topic has had its permissions removed. Export it as readable and writable,
+        // so that the topic is kept and usable again after this set joins a catalog.
         if self.why_pending(&Kind::Mark.key(name)).is_some() {
             placement.perm = perm::READ | perm::WRITE;
         }

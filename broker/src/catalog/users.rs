@@ -1,6 +1,11 @@
 //! Synchronizes the users and access policies of a broker set (a master and its slaves) with the catalog, the
-//! cluster-wide settings on the name servers. Users have passwords, so a master stores them in `users.json` and not in
-//! its journal. *Signers* are the accounts with which a set's brokers sign their requests.
+//! cluster-wide settings on the name servers. A master *proposes* a change by sending it to the name servers,
+//! and *catches up* by fetching and applying the catalog. A set that has not *joined* the catalog still uses its own
+//! settings.
+//!
+//! Users have passwords, so a broker stores them in `users.json`, and not in the commit log like other
+//! metadata. *Signers* are the accounts with which a set's brokers sign their own requests; the catalog lists them for
+//! each set.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -43,8 +48,9 @@ impl Catalog {
             .cloned()
     }
 
-    /// Whether a set that has not joined yet can adopt the catalog's users without losing local changes. Adopting them
-    /// early locks out deleted administrators.
+    /// Whether a set that has not joined yet can replace its users with the catalog's without losing local changes. It
+    /// should do so as early as possible, so that administrators who were deleted from the catalog lose their access
+    /// here too.
     pub(super) fn may_adopt_users_before_join(&self, catalog: &Version) -> bool {
         let Some(local_users) = self.replication.users.as_ref().map(|users| users.active()) else {
             return false;
@@ -72,8 +78,8 @@ impl Catalog {
         }
     }
 
-    /// Changes the users of the cluster. `edit` also receives the signers of the cluster. It is called after this
-    /// broker has caught up, so it can recheck the requester's rights.
+    /// Changes the users of the cluster by applying `edit` to them. `edit` also receives the names of all signers. It
+    /// runs after this broker has caught up, so it can recheck the requester's rights against the latest users.
     pub(crate) async fn change_users<T: Send>(
         &self,
         mut edit: impl FnMut(&mut Users, Vec<String>) -> Result<T, Refusal> + Send,
@@ -90,10 +96,11 @@ impl Catalog {
                 })
             })
             .await?;
-        // Fail if this broker could not apply the users, which is recorded under a user key with an empty name. This
-        // also covers a repeated request, which makes no edit.
+        // The catalog has the change, but this broker may have failed to apply it. Such a failure is recorded under the
+        // user key with an empty name. Check it even if `edit` changed nothing, so that repeating the request does not
+        // report success.
         self.why_pending(&Kind::User.key(""))
-            .map_or(Ok(outcome), |why| Err(self.not_applied(&why)))
+            .map_or(Ok(outcome), |why| Err(self.not_applied_error(&why)))
     }
 
     /// The signers of all sets that are not retired (out of use). For this set, the current accounts are used instead
@@ -123,13 +130,13 @@ impl Catalog {
         (accounts != known.accounts).then_some(Signers { accounts, ..known })
     }
 
-    /// Keeps proposing what only this master knows: passwords edited in the file, its set's signers, and the initial
-    /// users of a catalog.
+    /// A background loop that proposes what only this master knows: passwords edited in `users.json`, its set's
+    /// signers, and the first users of a catalog that has none.
     pub(super) async fn run_user_sync(&self) {
         let Some(local_users) = &self.replication.users else {
             return;
         };
-        let mut rounds = self.watch_rounds();
+        let mut catalog_applied = self.watch_rounds();
         loop {
             // `None` unless this broker is a master that follows the catalog.
             let has_local_changes = self.latest().map(|catalog| {
@@ -149,14 +156,14 @@ impl Catalog {
             });
             match has_local_changes {
                 Some(_) => tokio::time::sleep(CHECK_INTERVAL).await,
-                // `self` owns the sender, so this cannot fail.
-                None => _ = rounds.changed().await,
+                // Wait until the catalog is next applied. `self` owns the sender, so this cannot fail.
+                None => _ = catalog_applied.changed().await,
             }
         }
     }
 
-    /// Polls the name servers for users while this slave has no master, because it still serves reads. Returns if this
-    /// broker is a master.
+    /// A slave normally gets its users from its master. Without one it still serves reads, so it polls the name servers
+    /// for changes of users. Returns when this broker is a master.
     pub(super) async fn poll_users_without_master(&self) {
         let Some(local_users) = &self.replication.users else {
             return;
@@ -165,7 +172,8 @@ impl Catalog {
         while self.config.get().is_slave() {
             let lacks_master = !self.log.catch_up.is_current()
                 || self.replication.master.replication_problem().is_some();
-            // Poll only without a master, and only if the users come from a catalog. Otherwise drop the cached catalog.
+            // No polling is needed: the slave has a master, or its users do not come from a catalog. Drop the cached
+            // catalog.
             if !lacks_master || self.users_version().is_none() {
                 catalog = Content::default();
             } else if let Err(why) = self.fetch_users(local_users, &mut catalog).await {
@@ -196,8 +204,9 @@ impl Catalog {
         Ok(())
     }
 
-    /// Proposes edited passwords and changed signers. Catching up reverts all other edits of `users.json`. While the
-    /// name servers have no leader those edits remain, so that an operator can still revoke a right.
+    /// Proposes edited passwords and changed signers. `change` first catches up, which reverts all other manual edits
+    /// of `users.json`. While the name servers have no leader, catching up fails and those edits stay in effect, so an
+    /// operator can still revoke a right.
     async fn propose_local_users(&self, local_users: &ReplicatedUsers) -> Result<(), Refusal> {
         self.change(|catalog, edits| {
             edit_users(local_users, catalog, edits, |_| Ok(()))?;
@@ -218,14 +227,14 @@ fn edit_users<T>(
     edit: impl FnOnce(&mut Users) -> Result<T, Refusal>,
 ) -> Result<T, Refusal> {
     let before = CatalogUsers::of(catalog).users;
-    let in_force = local_users.active();
+    let active_users = local_users.active();
     // A catalog that has never had users starts with this set's.
     let is_first = CatalogUsers::last_change(catalog).is_none();
-    let mut after = Users::clone(if is_first { &in_force } else { &before });
-    after.take_edited_passwords(&in_force, catalog);
+    let mut after = Users::clone(if is_first { &active_users } else { &before });
+    after.take_edited_passwords(&active_users, catalog);
     let outcome = edit(&mut after)?;
     after.add_edits(&before, catalog, edits)?;
-    // Any concurrent change then counts as a conflict, so that only one set provides the first users.
+    // When providing the first users, fail if the catalog has changed at all meanwhile. So only one set provides them.
     edits.needs_same_revision = is_first;
     Ok(outcome)
 }

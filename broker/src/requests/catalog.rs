@@ -33,7 +33,7 @@ pub(super) fn settings(
 ) -> Result<PendingResponse, Refusal> {
     let (broker, owned_request) = (broker.clone(), request.clone());
     Ok(PendingResponse::deferred(request, async move {
-        let settings = broker.catalog.settings().await?;
+        let settings = broker.catalog.export_settings().await?;
         // Check the sender only now, because catching up with the catalog may have deleted that user. Non-admins can
         // also get here through an IP white list.
         if broker
