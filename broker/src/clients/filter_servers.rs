@@ -1,6 +1,6 @@
 //! The registry of the filter servers that are connected to this broker. A filter server is a separate process that
-//! filters messages for consumers. A "runner" is a filter server that can run deployed filters: modules that users have
-//! uploaded to the broker.
+//! filters messages for consumers. A *deployed* filter is a WebAssembly module that is stored at the broker and
+//! identified by its hash. A *runner* is a filter server that can run deployed filters.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -26,7 +26,7 @@ struct Entry {
     /// When the server last failed to answer.
     last_failure: Option<Instant>,
     /// The hashes of the modules that the server has compiled or rejected.
-    finished_modules: BTreeSet<String>,
+    processed_modules: BTreeSet<String>,
 }
 
 /// The filter servers, one for each connection, in the order of their registration.
@@ -65,7 +65,7 @@ impl FilterServerRegistry {
 
     /// Picks a runner, avoiding those that failed recently. The same `affinity` picks the same runner as long as none
     /// fails.
-    pub(crate) fn runner(&self, affinity: usize) -> Option<Connection> {
+    pub(crate) fn pick_runner(&self, affinity: usize) -> Option<Connection> {
         let entries = self.entries.lock();
         // Rotate the list so that it starts at `affinity`.
         let (before, from) = entries.split_at(affinity.checked_rem(entries.len())?);
@@ -90,8 +90,8 @@ impl FilterServerRegistry {
         }
     }
 
-    /// Records whether a server has finished compiling the module with this hash.
-    pub(crate) fn set_finished(&self, server: &Connection, hash: &str, is_finished: bool) {
+    /// Records whether a server has compiled or rejected the module with this hash.
+    pub(crate) fn set_module_processed(&self, server: &Connection, hash: &str, is_processed: bool) {
         let mut entries = self.entries.lock();
         let Some(entry) = entries
             .iter_mut()
@@ -99,10 +99,10 @@ impl FilterServerRegistry {
         else {
             return;
         };
-        if is_finished {
-            entry.finished_modules.insert(hash.to_owned());
+        if is_processed {
+            entry.processed_modules.insert(hash.to_owned());
         } else {
-            entry.finished_modules.remove(hash);
+            entry.processed_modules.remove(hash);
         }
     }
 
@@ -110,7 +110,7 @@ impl FilterServerRegistry {
     /// caches.
     pub(crate) fn retain_modules(&self, hashes: &[String]) {
         for entry in self.entries.lock().iter_mut() {
-            entry.finished_modules.retain(|hash| hashes.contains(hash));
+            entry.processed_modules.retain(|hash| hashes.contains(hash));
         }
     }
 
@@ -121,13 +121,13 @@ impl FilterServerRegistry {
             entry.runs_deployed
                 && hashes
                     .iter()
-                    .any(|hash| !entry.finished_modules.contains(hash))
+                    .any(|hash| !entry.processed_modules.contains(hash))
         });
         lacking.map(|entry| entry.connection.clone()).collect()
     }
 
-    /// Adds or refreshes the entry of a connection, which keeps its first address. Returns whether the list has
-    /// changed.
+    /// Adds the filter server on this connection and returns `true`. If it is registered already, only renews its
+    /// registration time and returns `false`.
     pub(crate) fn register(
         &self,
         connection: &Connection,
@@ -154,7 +154,7 @@ impl FilterServerRegistry {
             last_registered: Instant::now(),
             runs_deployed,
             last_failure: None,
-            finished_modules: BTreeSet::new(),
+            processed_modules: BTreeSet::new(),
         });
         Ok(true)
     }

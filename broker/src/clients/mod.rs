@@ -13,4 +13,4 @@ pub(crate) use pending_requests::{Admission, PendingRequests};
 pub(crate) use registry::MemberTopic;
 pub use registry::{ClientRegistry, GroupView, Member};
 pub use subscription::Subscription;
-pub(crate) use subscription::{check_expression_type, filter_for};
+pub(crate) use subscription::{check_expression_type, compile_request_filter};

@@ -1,6 +1,9 @@
 //! The registry of connected producers and consumers, built from their heartbeats: group members and subscriptions. It
 //! does no I/O: callers pass in the time and the connections, and act on the changes that are returned. Maps with a
 //! `u64` key are keyed by connection id.
+//!
+//! The registry also knows where to deliver replies in request-reply messaging. Its memory is limited: a `Charge`
+//! counts an entry's bytes towards the limit until it is dropped.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -35,9 +38,9 @@ pub struct Member {
     pub address: SocketAddr,
     /// Client id.
     pub client_id: Arc<str>,
-    /// Language of the heartbeat.
+    /// The client's programming language, from its heartbeat.
     pub language: Language,
-    /// Version of the heartbeat.
+    /// The client's RocketMQ version number, from its heartbeat.
     pub version: i32,
     /// Version of its library, if the heartbeat names one.
     pub library_version: Option<Arc<str>>,
@@ -52,7 +55,7 @@ pub struct Member {
     pub(crate) topics: Arc<[MemberTopic]>,
 }
 
-/// A topic as one member subscribes it.
+/// One member's subscription to a topic, reduced to what is needed to compare it with other members'.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct MemberTopic {
     pub(crate) name: String,
@@ -106,8 +109,8 @@ struct ConsumerGroup {
     subscriptions: BTreeMap<String, Arc<Subscription>>,
     members: HashMap<u64, Member>,
     /// The memory charged for each member's list of topics.
-    topic_lists: HashMap<u64, Charge>,
-    /// Topic → queue → the offset at which its member started, for queues that had no stored offset then.
+    topic_list_charges: HashMap<u64, Charge>,
+    /// Topic → queue id → the offset at which a consumer started, for queues that had no committed offset then.
     start_offsets: HashMap<String, BTreeMap<i32, i64>>,
 }
 
@@ -130,13 +133,13 @@ pub struct GroupView {
 struct Tables {
     consumers: HashMap<String, ConsumerGroup>,
     producers: HashMap<String, HashMap<u64, Member>>,
-    /// Client id → the producer that gets the replies for it.
+    /// Client id → the producer connection to which replies for that client are delivered.
     producer_clients: HashMap<Arc<str>, Member>,
     /// For request-reply messaging: client id → the connection on which it sent a request, and the reverse map. Needed
     /// because a client may send a request before its first heartbeat.
     requesters: HashMap<Arc<str>, Connection>,
     requester_by_connection: HashMap<u64, Arc<str>>,
-    /// Connection → its groups. Each `Charge` counts the membership's memory in `bytes` until it is dropped.
+    /// Connection → the names of its groups, each with the charge for that membership.
     groups_of: HashMap<u64, HashMap<String, Charge>>,
     /// The memory in use, limited by `maxSubscriptionBytes`.
     bytes: ByteCount,
@@ -147,10 +150,10 @@ struct Tables {
 pub struct Changed {
     /// Members or topics have changed, so the group must be notified.
     pub membership: bool,
-    /// The member is new or has changed its subscriptions, and they differ from another member's. May be false if the
-    /// other members already disagree.
+    /// The member is new or has changed its subscriptions, and they differ from another member's. Only one other member
+    /// is compared, so this can miss a difference in a group that was already inconsistent.
     pub mixed: bool,
-    /// The same client id is alive on another address.
+    /// The group already has a member with the same client id at another IP address.
     pub duplicate_id: bool,
 }
 
@@ -163,7 +166,7 @@ pub struct ClientRegistry {
 impl ClientRegistry {
     /// Refuses a heartbeat that would take the registry's memory over `limit` bytes. A heartbeat that adds nothing
     /// always passes.
-    pub(crate) fn check_room(
+    pub(crate) fn check_memory_limit(
         &self,
         data: &HeartbeatData,
         connection: u64,
@@ -191,7 +194,7 @@ impl ClientRegistry {
         // Add the growth of each topic list and subscription. Only a higher `sub_version` replaces a subscription.
         for consumer in &data.consumer_data_set {
             let group = tables.consumers.get(&consumer.group_name);
-            let listed = group.and_then(|group| group.topic_lists.get(&connection));
+            let listed = group.and_then(|group| group.topic_list_charges.get(&connection));
             added += topic_list_bytes(consumer).saturating_sub(listed.map_or(0, Charge::bytes));
             for requested in &consumer.subscription_data_set {
                 added += match group.and_then(|group| group.subscriptions.get(&requested.topic)) {
@@ -214,8 +217,8 @@ impl ClientRegistry {
     /// Adds or refreshes a consumer group's member from a heartbeat, and updates the group's subscriptions.
     pub fn register_consumer(&self, data: &ConsumerData, member: Member) -> Changed {
         let mut tables = self.tables.write();
-        let id = member.connection.id();
-        tables.join(&data.group_name, id);
+        let connection_id = member.connection.id();
+        tables.join(&data.group_name, connection_id);
         let bytes = tables.bytes.clone();
         let group = tables.consumers.entry(data.group_name.clone()).or_default();
         let mut changed = Changed::default();
@@ -223,20 +226,20 @@ impl ClientRegistry {
         group.model = data.message_model;
         group.from_where = data.consume_from_where;
         // Clients behind proxies are exempt, since one client may be connected through several proxies.
-        changed.duplicate_id = !group.members.contains_key(&id)
+        changed.duplicate_id = !group.members.contains_key(&connection_id)
             && !member.is_behind_proxy()
             && group.members.values().any(|other| {
                 other.client_id == member.client_id && other.address.ip() != member.address.ip()
             });
         let topics_changed = group
             .members
-            .get(&id)
+            .get(&connection_id)
             .is_none_or(|before| before.topics != member.topics);
         changed.mixed = topics_changed && group.disagrees_with(&member);
-        changed.membership = group.members.insert(id, member).is_none();
+        changed.membership = group.members.insert(connection_id, member).is_none();
         group
-            .topic_lists
-            .insert(id, bytes.charge(topic_list_bytes(data)));
+            .topic_list_charges
+            .insert(connection_id, bytes.charge(topic_list_bytes(data)));
 
         // Add new subscriptions, and replace those for which the heartbeat has a higher version.
         let topics: HashSet<&String> = data
@@ -282,7 +285,7 @@ impl ClientRegistry {
     /// Adds or refreshes a producer group's member from a heartbeat.
     pub fn register_producer(&self, group: &str, member: Member) {
         let mut tables = self.tables.write();
-        let id = member.connection.id();
+        let connection_id = member.connection.id();
         let client = member.client_id.clone();
         let is_held_by_other_account = tables.producer_clients.get(&client).is_some_and(|known| {
             !known.rights.is_same_account(&member.rights) && !known.connection.is_closed()
@@ -290,19 +293,19 @@ impl ClientRegistry {
         let is_id_unclaimed = !tables.producer_clients.contains_key(&client);
         let members = tables.producers.entry(group.to_owned()).or_default();
         let previous_id = members
-            .insert(id, member.clone())
+            .insert(connection_id, member.clone())
             .map(|before| before.client_id);
         let is_new_id = previous_id.as_ref() != Some(&client);
         // If the connection has changed its client id, release the previous id.
         if let Some(previous_id) = previous_id.filter(|_| is_new_id) {
-            tables.forget_producer_client(&previous_id, id);
+            tables.forget_producer_client(&previous_id, connection_id);
         }
-        // Route replies for this client id to this connection. A new member takes the id over, except from an open
-        // connection of another account.
+        // Route replies for this client id to this connection if the id is free. Also take the id over if the
+        // connection has just joined with it, unless an open connection of another account holds it.
         if is_id_unclaimed || is_new_id && !is_held_by_other_account {
             tables.producer_clients.insert(client, member);
         }
-        tables.join(group, id);
+        tables.join(group, connection_id);
     }
 
     /// Removes a connection from a producer group.
@@ -415,7 +418,7 @@ impl ClientRegistry {
         }
     }
 
-    /// Where the present member of a queue has started, if there was no stored offset.
+    /// The start offset that `begins` has recorded for a queue, if any.
     pub fn begun_at(&self, group: &str, topic: &str, queue_id: i32) -> Option<i64> {
         let tables = self.tables.read();
         let start_offsets = &tables.consumers.get(group)?.start_offsets;
@@ -508,7 +511,8 @@ impl ClientRegistry {
         self.tables.read().consumers.keys().cloned().collect()
     }
 
-    /// How the members of a group differ about a topic, if they do.
+    /// Whether the members of a group disagree about a topic: they use different filters, or only some of them
+    /// subscribe to it.
     pub(crate) fn mismatch(&self, group: &str, topic: &str) -> Option<Mismatch> {
         let tables = self.tables.read();
         let members = tables.consumers.get(group)?.members.values();
@@ -543,7 +547,7 @@ impl ConsumerGroup {
         })
     }
 
-    /// The topics that not all members subscribe alike.
+    /// The topics to which not all members subscribe with the same filter.
     fn disputed_topics(&self) -> BTreeSet<&str> {
         let mut subscribers = BTreeMap::<&MemberTopic, usize>::new();
         for member in self.members.values() {
@@ -555,7 +559,7 @@ impl ConsumerGroup {
         subscribers.into_keys().map(|topic| &*topic.name).collect()
     }
 
-    /// The client ids that subscribe disputed topics otherwise than the group does now, each with those topics.
+    /// The members whose subscriptions differ from the group's current ones, as (client id, differing topics).
     fn differing_members(&self) -> Vec<(String, Vec<String>)> {
         let disputed = self.disputed_topics();
         let members = self.members.values().filter_map(|member| {
@@ -626,31 +630,31 @@ impl Tables {
         }
     }
 
-    fn remove_producer(&mut self, group: &str, id: u64) -> bool {
+    fn remove_producer(&mut self, group: &str, connection_id: u64) -> bool {
         let Some(members) = self.producers.get_mut(group) else {
             return false;
         };
-        let Some(member) = members.remove(&id) else {
+        let Some(member) = members.remove(&connection_id) else {
             return false;
         };
         if members.is_empty() {
             self.producers.remove(group);
         }
-        self.forget_producer_client(&member.client_id, id);
-        self.release_membership(group, id);
+        self.forget_producer_client(&member.client_id, connection_id);
+        self.release_membership(group, connection_id);
         true
     }
 
-    fn remove_consumer(&mut self, group: &str, id: u64) -> bool {
+    fn remove_consumer(&mut self, group: &str, connection_id: u64) -> bool {
         let Some(entry) = self.consumers.get_mut(group) else {
             return false;
         };
-        let removed = entry.members.remove(&id).is_some();
-        entry.topic_lists.remove(&id);
+        let removed = entry.members.remove(&connection_id).is_some();
+        entry.topic_list_charges.remove(&connection_id);
         if entry.members.is_empty() {
             self.consumers.remove(group);
         }
-        self.release_membership(group, id);
+        self.release_membership(group, connection_id);
         removed
     }
 }

@@ -27,10 +27,11 @@ pub struct Subscription {
 }
 
 impl Subscription {
-    /// Compiles a client's subscription. Tag hash codes are recomputed, because some clients send wrong ones.
-    pub(super) fn new(data: SubscriptionData, bytes: &ByteCount) -> Self {
+    /// Compiles a client's subscription, and adds its memory to `memory_in_use`. The filter is built from the
+    /// expression text, and not from the client's tag hash codes, which some clients compute wrongly.
+    pub(super) fn new(data: SubscriptionData, memory_in_use: &ByteCount) -> Self {
         let mut this = Self {
-            charge: bytes.charge(Self::bytes_for(&data)),
+            charge: memory_in_use.charge(Self::bytes_for(&data)),
             data,
             filter: None,
         };
@@ -41,17 +42,22 @@ impl Subscription {
     /// Estimates the memory of a compiled subscription for `data`.
     pub(super) fn bytes_for(data: &SubscriptionData) -> usize {
         let text = &data.sub_string;
-        let filter = if is_tag_type(Some(&data.expression_type)) {
+        let filter_bytes = if is_tag_type(Some(&data.expression_type)) {
             text.len()
         } else {
             compiled_bytes(text)
         };
-        let tags: usize = data
+        let tag_bytes: usize = data
             .tags_set
             .iter()
             .map(|tag| 2 * size_of::<String>() + tag.len())
             .sum();
-        ENTRY_BYTES + data.topic.len() + text.len() + filter + tags + size_of_val(&*data.code_set)
+        ENTRY_BYTES
+            + data.topic.len()
+            + text.len()
+            + filter_bytes
+            + tag_bytes
+            + size_of_val(&*data.code_set)
     }
 
     /// Compiles the filter of this subscription.
@@ -86,8 +92,9 @@ pub(crate) fn check_expression_type(
     }
 }
 
-/// Compiles a filter expression that is contained in a request.
-pub(crate) fn filter_for(
+/// Compiles a filter expression that is contained in a request. `class_filter` is set if the consumer filters at a
+/// filter server.
+pub(crate) fn compile_request_filter(
     text: &str,
     expression_type: Option<&str>,
     class_filter: bool,

@@ -43,7 +43,9 @@ fn check_limits(
         }
     }
     let limit = broker.config.get().max_subscription_bytes.0;
-    broker.clients.check_room(data, connection.id(), limit)
+    broker
+        .clients
+        .check_memory_limit(data, connection.id(), limit)
 }
 
 /// Reduces an SQL subscription to the fields that the journal has to store.

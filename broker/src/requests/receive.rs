@@ -20,7 +20,7 @@ use minimq_remoting::Responder;
 use tokio::time::Instant;
 
 use crate::base::Refusal;
-use crate::clients::{Admission, filter_for};
+use crate::clients::{Admission, compile_request_filter};
 use crate::consume::receive::{
     DeliveryHandle, MAX_ACKS_PER_REQUEST, ReceiveRequest, ReceivedBatch, SettleReceiver,
     SettleResult, Settlement, Start,
@@ -110,7 +110,7 @@ pub(crate) fn receive(cx: &mut RequestContext<'_, '_>, request: &Command) -> Res
             LONGEST_INVISIBLE_MS,
         )?,
         start: start_of(request, &header)?,
-        filter: filter_for(
+        filter: compile_request_filter(
             header.exp.unwrap_or("*"),
             header.exp_type,
             false,

@@ -12,7 +12,7 @@ use minimq_protocol::{Command, name};
 use tokio::runtime::Handle;
 
 use crate::base::Refusal;
-use crate::clients::filter_for;
+use crate::clients::compile_request_filter;
 use crate::consume::receive::retry_backoff_ms;
 use crate::metadata::Wanted;
 use crate::services::Broker;
@@ -45,7 +45,7 @@ fn group_settings(cx: &RequestContext<'_, '_>, request: &Command) -> Handled {
 fn describe(broker: &Arc<Broker>, request: &Command) -> Result<PendingResponse, Refusal> {
     let header: DescribeForSdkRequest<'_> = request.header()?;
     if let Some(expression) = header.exp {
-        filter_for(expression, header.exp_type, false, &broker.config.get())?;
+        compile_request_filter(expression, header.exp_type, false, &broker.config.get())?;
     }
     let durability = broker.log.begin_change().synced().allow_without_slave();
     let new_topic = header

@@ -13,7 +13,7 @@ use minimq_protocol::subscription::TYPE_SQL92;
 use minimq_protocol::sys_flag::pull as pull_flag;
 
 use crate::base::Refusal;
-use crate::clients::{check_expression_type, filter_for};
+use crate::clients::{check_expression_type, compile_request_filter};
 use crate::config::BrokerConfig;
 use crate::consume::positions::GroupQueue;
 use crate::metadata::FAQ;
@@ -113,7 +113,7 @@ fn validate_and_plan(
         Arc::new(filter)
     } else if has_subscription {
         let class_filter = pull_flag::has(header.sys_flag, pull_flag::CLASS_FILTER);
-        filter_for(
+        compile_request_filter(
             header.subscription.unwrap_or_default(),
             header.expression_type,
             class_filter,

@@ -44,7 +44,7 @@ pub(crate) struct ConnectedFilterServers {
 
 impl FilterRunner for ConnectedFilterServers {
     fn is_available(&self) -> bool {
-        self.filter_servers.runner(0).is_some()
+        self.filter_servers.pick_runner(0).is_some()
     }
 
     fn evaluate<'a>(
@@ -145,7 +145,7 @@ impl ConnectedFilterServers {
         let started = Instant::now();
         let mut why = NO_SERVER.to_owned();
         while started.elapsed() < SERVER_WAIT && !self.stopping.is_cancelled() {
-            if let Some(server) = self.filter_servers.runner(affinity) {
+            if let Some(server) = self.filter_servers.pick_runner(affinity) {
                 match evaluate_on(&self.filter_servers, &server, attached, &request).await {
                     // The filter is not loaded: it is still compiling for another request, or a quick series of
                     // attachments has evicted it.
@@ -236,7 +236,7 @@ pub(super) async fn load(
     let request = Command::request_with(request::LOAD_FILTER, &header).with_body(module.clone());
     let answer = server.call(request, LOAD_TIMEOUT).await?;
     if let Some(attachment) = attachment {
-        registry.set_finished(server, &attachment.hash, answer.code != STILL_COMPILING);
+        registry.set_module_processed(server, &attachment.hash, answer.code != STILL_COMPILING);
     }
     // An older filter server rejects an expression filter with a misleading error: an empty module, or unknown syntax.
     if answer.code != response::SUCCESS

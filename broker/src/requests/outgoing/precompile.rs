@@ -95,7 +95,7 @@ async fn precompile(
         let Ok(answer) = load(registry, server, None, &module).await else {
             return;
         };
-        registry.set_finished(server, hash, answer.code != STILL_COMPILING);
+        registry.set_module_processed(server, hash, answer.code != STILL_COMPILING);
         match answer.code {
             response::SUCCESS => {}
             STILL_COMPILING => return,
