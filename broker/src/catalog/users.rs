@@ -67,7 +67,7 @@ impl Catalog {
                 .config
                 .get()
                 .users
-                .configured()
+                .configured_users()
                 .is_ok_and(|configured| configured.are_unchanged_in(&local_users)),
         }
     }

@@ -7,8 +7,8 @@ use super::BrokerConfig;
 
 /// These keys can never be changed by a request, even if configBlackList does not contain them.
 const BLACK_LIST: [&str; 3] = ["brokerConfigPath", "rocketmqHome", "configBlackList"];
-/// Keys that can change at run time but are specific to one machine or broker set. The catalog cannot set them, since
-/// brokers that join later must not inherit them.
+/// Keys that can change at run time but are specific to one machine or broker set (a master and its slaves). The
+/// catalog cannot set them, since brokers that join later must not inherit them.
 const LOCAL_KEYS: [&str; 6] = [
     "remotingAccessAddr",
     "brokerIP1",
@@ -22,7 +22,8 @@ pub(super) fn is_local_key(name: &str) -> bool {
     LOCAL_KEYS.contains(&name)
 }
 
-/// The declared name of a key that a catalog can set for all brokers.
+/// Checks that the catalog may set this key for all brokers. Returns the key's canonical name, since `name` may be an
+/// alias.
 ///
 /// # Errors
 /// The key is unknown, has no effect, cannot change at run time, or is one of `LOCAL_KEYS`.
@@ -53,7 +54,8 @@ impl BrokerConfig {
         listed.any(|listed| listed.trim() == key)
     }
 
-    /// Refuses a key or a value that this broker does not take from a catalog.
+    /// Checks that this broker would accept `key=value` from the catalog. The value is tried on a copy, so nothing
+    /// changes.
     pub(crate) fn check_cluster_key(&self, key: &str, value: &str) -> Result<(), String> {
         let key = cluster_key(key)?;
         if self.is_black_listed(key) {
@@ -84,7 +86,7 @@ impl BrokerConfig {
         Some(changed)
     }
 
-    /// Whether a key has this value, however it is spelt.
+    /// Whether a key has this value. Compares after parsing, so that different spellings of one value are equal.
     pub(super) fn has_value(&self, key: &str, value: &str) -> bool {
         self.with_value(key, value)
             .is_some_and(|changed| changed.value_of(key) == self.value_of(key))

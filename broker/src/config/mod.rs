@@ -1,4 +1,15 @@
-//! Configuration of a broker: RocketMQ's keys (`BrokerConfig` of RocketMQ 4.9.8) and a few of our own.
+//! Configuration of a broker: RocketMQ's keys (`BrokerConfig` of RocketMQ 4.9.8) and a few of our own, their
+//! validation, and the settings derived from them.
+//!
+//! A key is declared as `field: type = default, "name in the file", options`; `mutable` keys can be changed at run
+//! time. Terms in the descriptions:
+//!
+//! - *Classic* or *stock* clients use RocketMQ's remoting protocol; *SDKs* use gRPC through the proxy.
+//! - The *catalog* holds the cluster-wide settings at the name servers.
+//! - *Receive mode* is RocketMQ's POP. A message is *in flight* from its delivery until its acknowledgement.
+//! - A transaction *check* asks the producer for the outcome of an open transaction.
+//! - The *scrub* is a background scan of the store for corruption.
+//! - A *set* is a master and its slaves. With `enableControllerMode`, the name servers elect its master.
 
 mod archive_keys;
 mod broker_keys;
@@ -143,10 +154,10 @@ minimq_common::config! {
     }
 }
 
-/// How a `SYNC_MASTER` answers while it is the only member in sync.
+/// How a `SYNC_MASTER` answers a send while none of its slaves is in sync.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum WhenAlone {
-    /// With `SLAVE_NOT_AVAILABLE`, because the operator has asked for a copy.
+    /// With `SLAVE_NOT_AVAILABLE`, because the operator has explicitly asked for synchronous replication.
     #[default]
     ReportsNoSlave,
     /// With success. No failover loses those messages, because the name servers elect only members that are in sync.
@@ -308,13 +319,13 @@ impl BrokerConfig {
                 ));
             }
         }
-        // Checked only on slaves, which need the credentials. Other roles may inherit one of the two keys from an
-        // environment that all servers on the machine share.
+        // Checked only on slaves, which need the credentials. A master must still start if it inherits just one of the
+        // two from an environment that all servers on the machine share.
         if self.is_slave() && self.access_key.is_some() != self.secret_key.is_some() {
             return Err("accessKey and secretKey belong together: set both, or neither".to_owned());
         }
         if self.store.enable_controller_mode {
-            return self.check_elected();
+            return self.check_election_keys();
         }
         match (self.is_slave(), self.broker.broker_id) {
             (true, 0) => Err(
@@ -330,7 +341,7 @@ impl BrokerConfig {
     }
 
     /// Checks the keys of a broker whose set elects its master.
-    fn check_elected(&self) -> Result<(), String> {
+    fn check_election_keys(&self) -> Result<(), String> {
         if self.store.ha_master_address.is_some() {
             return Err(
                 "haMasterAddress together with enableControllerMode=true: remove it, the name servers elect the master"

@@ -1,8 +1,11 @@
 //! Merges the sources of a broker's configuration by precedence: presets, file, run-time changes, environment and
 //! command line. Cluster-wide keys are applied later, once the store is open (`catalog/key_overlay.rs`).
 //!
-//! "Altered" keys were changed at run time, as by `mqadmin broker alter`, and saved in the store. Releases up to 0.1.5
-//! ignore some sources, so risky values from those sources stay ignored after an upgrade.
+//! "Altered" keys were changed at run time, as by `mqadmin broker alter`, and saved in the store. `-c` is the option
+//! that names the configuration file.
+//!
+//! Releases up to 0.1.5 ignore some of these sources, so an upgrade could suddenly activate a forgotten value. The
+//! first start after an upgrade therefore saves a list of the risky values (`IgnoredKeys`), and those stay ignored.
 
 use std::path::{Path, PathBuf};
 
@@ -31,8 +34,8 @@ pub enum Program {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Layer {
     Preset,
-    /// Altered keys that a run without `-c` saved in the store. This run saves changes in the file of `-c`, which
-    /// overrides them.
+    /// The altered keys in the store, when `mqbroker` runs with `-c`. They are left from a run without `-c`. Newer
+    /// changes are saved in the configuration file, so that file overrides them.
     FormerlyAltered,
     File,
     Altered,
@@ -45,7 +48,7 @@ enum Layer {
 #[derive(Clone)]
 struct Assignment {
     layer: Layer,
-    given: RawSetting,
+    setting: RawSetting,
 }
 
 /// All sources of a broker's configuration.
@@ -82,7 +85,7 @@ impl BrokerSources<'_> {
     pub fn load(&self, access: StoreAccess) -> Result<Config<BrokerConfig>, ConfigError> {
         let mut warnings = Vec::new();
         // Read the sources outside the store first, since they say where the store is.
-        let mut assignments = self.assignments(&mut warnings)?;
+        let mut assignments = self.assignments_outside_store(&mut warnings)?;
         let root = self.baseline(&assignments)?.store.store_path_root_dir;
         let mut ignored = IgnoredKeys::default();
         if access != StoreAccess::None {
@@ -96,7 +99,7 @@ impl BrokerSources<'_> {
         let mut rejected = Vec::new();
         assignments.retain(|assignment| {
             let reason = self.rejection(assignment, &baseline, &mut ignored);
-            rejected.extend(reason.map(|reason| (assignment.given.clone(), reason)));
+            rejected.extend(reason.map(|reason| (assignment.setting.clone(), reason)));
             reason.is_none()
         });
         rejected.extend(conflicts_with_altered_keys(&assignments));
@@ -117,9 +120,9 @@ impl BrokerSources<'_> {
             self.writable_file()
                 .unwrap_or_else(|| root.join(ALTERED_FILE)),
         );
-        // The list of ignored values is created only once, so do not derive it from an invalid configuration.
+        // Save the list of ignored values only if the configuration is valid, because the list is never computed again.
         if access == StoreAccess::Write && config.get().check().is_ok() {
-            ignored.save_if_new(&root);
+            ignored.save_if_missing(&root);
         }
         Ok(config)
     }
@@ -132,7 +135,10 @@ impl BrokerSources<'_> {
             .map(PathBuf::from)
     }
 
-    fn assignments(&self, warnings: &mut Vec<Warning>) -> Result<Vec<Assignment>, ConfigError> {
+    fn assignments_outside_store(
+        &self,
+        warnings: &mut Vec<Warning>,
+    ) -> Result<Vec<Assignment>, ConfigError> {
         let of_program = |layer, (key, value): &(String, String)| {
             Assignment::new(
                 layer,
@@ -181,11 +187,11 @@ impl BrokerSources<'_> {
 
     /// Whether releases up to 0.1.5 also apply this assignment. Any other assignment may have been present, without
     /// effect, for years.
-    fn is_read_by_all_releases(&self, Assignment { layer, given }: &Assignment) -> bool {
+    fn is_read_by_all_releases(&self, Assignment { layer, setting }: &Assignment) -> bool {
         match layer {
             Layer::Preset | Layer::CommandLine | Layer::Fixed => true,
             // In those releases, a preset overrides the file.
-            Layer::File => self.presets.iter().all(|(key, _)| *key != given.key),
+            Layer::File => self.presets.iter().all(|(key, _)| *key != setting.key),
             Layer::FormerlyAltered | Layer::Altered => self.program == Program::Node,
             Layer::Environment => self.program == Program::Broker,
         }
@@ -208,7 +214,7 @@ impl BrokerSources<'_> {
         baseline: &BrokerConfig,
         ignored: &mut IgnoredKeys,
     ) -> Option<&'static str> {
-        let RawSetting { key, value, .. } = &assignment.given;
+        let RawSetting { key, value, .. } = &assignment.setting;
         let is_altered = matches!(assignment.layer, Layer::Altered | Layer::FormerlyAltered);
         // Never take these two keys from the store's file. A run-time `listenPort` is only the advertised port, such as
         // a container's mapped port, and not the port to bind.
@@ -216,8 +222,9 @@ impl BrokerSources<'_> {
             return Some("it has no effect in this file: give it at the start, or remove the line");
         }
         if self.is_read_by_all_releases(assignment) {
-            // Apply it, unless it is an altered value that is already listed as ignored. That happens if `minimq` wrote
-            // the list and `minimq node` now runs the store.
+            // The upgrade does not affect this assignment, so it applies, with one exception: an altered value that is
+            // already listed as ignored. That happens if `minimq`, which used to ignore altered keys, wrote the list,
+            // and `minimq node` now runs the same store.
             return (is_altered && ignored.contains(key, value)).then_some(upgrade::REASON);
         }
         if let Some(objection) = (self.objection)(key, value) {
@@ -237,11 +244,11 @@ impl BrokerSources<'_> {
 
 impl Assignment {
     /// Replaces an alias of the key by its declared name, so that assignments can be compared by key.
-    fn new(layer: Layer, mut given: RawSetting) -> Self {
-        if let Some(declared) = find_key::<BrokerConfig>(&given.key) {
-            declared.name.clone_into(&mut given.key);
+    fn new(layer: Layer, mut setting: RawSetting) -> Self {
+        if let Some(declared) = find_key::<BrokerConfig>(&setting.key) {
+            declared.name.clone_into(&mut setting.key);
         }
-        Self { layer, given }
+        Self { layer, setting }
     }
 }
 
@@ -250,17 +257,17 @@ fn resolve<'a>(
     assignments: impl Iterator<Item = &'a Assignment>,
     warnings: Vec<Warning>,
 ) -> Result<Config<BrokerConfig>, ConfigError> {
-    let given = assignments.map(|assignment| assignment.given.clone());
+    let given = assignments.map(|assignment| assignment.setting.clone());
     Config::load_given(sources, given.collect(), warnings)
 }
 
-/// Finds conflicts between altered keys and other sources, and returns each overridden assignment with a warning. The
-/// operator does not see the altered keys when starting a broker.
+/// Finds conflicts between altered keys and other sources, and returns each overridden assignment with a warning. These
+/// need a warning because the altered keys are in the store, where an operator who starts the broker does not look.
 fn conflicts_with_altered_keys(
     assignments: &[Assignment],
 ) -> impl Iterator<Item = (RawSetting, &'static str)> {
     assignments.iter().filter_map(|loser| {
-        let winner = assignments.iter().rfind(|other| other.given.key == loser.given.key)?;
+        let winner = assignments.iter().rfind(|other| other.setting.key == loser.setting.key)?;
         let reason = match (loser.layer, winner.layer) {
             (Layer::File, Layer::Altered) => {
                 "it has no effect, because `mqadmin broker alter` has changed the key: remove it from config/broker.properties in the store"
@@ -270,6 +277,6 @@ fn conflicts_with_altered_keys(
             }
             _ => return None,
         };
-        Some((loser.given.clone(), reason))
+        Some((loser.setting.clone(), reason))
     })
 }

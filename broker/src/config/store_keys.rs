@@ -1,4 +1,11 @@
-//! Keys of the store (`MessageStoreConfig` of RocketMQ 4.9.8).
+//! The broker's configuration keys for its message store (`MessageStoreConfig` of RocketMQ 4.9.8).
+//!
+//! Each line has the field, its default and the key's name, followed by options: `mutable` keys can change at run time,
+//! `derived` computes the default from other keys, and `ignored(reason)` keys are accepted for compatibility but have
+//! no effect.
+//!
+//! "The log" is the commit log, and a (broker) *set* is a master and its slaves. DLedger (Raft replication of the log),
+//! light queues and the off-heap pool are RocketMQ features that mini-MQ does not have.
 
 use std::path::PathBuf;
 
@@ -222,8 +229,9 @@ minimq_common::config! {
 }
 
 impl StoreKeys {
-    /// The default of `brokerRole`. It is recomputed whenever any key changes, so it must preserve a role that the
-    /// broker has taken since startup.
+    /// The default of `brokerRole`: `SYNC_MASTER` with `enableControllerMode`, otherwise `ASYNC_MASTER`. Defaults are
+    /// recomputed whenever any key changes, so any other current role, such as one taken in a failover, is returned
+    /// unchanged.
     fn default_role(&self) -> BrokerRole {
         match self.broker_role {
             BrokerRole::AsyncMaster if self.enable_controller_mode => BrokerRole::SyncMaster,

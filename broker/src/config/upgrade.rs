@@ -11,11 +11,12 @@ use minimq_common::properties_file::{PropertiesFile, append_pair};
 
 use super::{BrokerConfig, FlushDiskType, WhenDiskFull};
 
-const FILE: &str = "config/ignored.properties";
-const FILE_HEADER: &str = "# Values that an earlier release ignored, and that could cost messages. Remove a line to let its value count. Keep this file.\n";
-/// A store has this file once a broker has opened it. A store that is just restored has none.
+const IGNORE_LIST_FILE: &str = "config/ignored.properties";
+const IGNORE_LIST_HEADER: &str = "# Values that an earlier release ignored, and that could cost messages. Remove a line to let its value count. Keep this file.\n";
+/// A store has this file once a broker has opened it, so its absence marks a new (or freshly restored) store.
 const LOCK_FILE: &str = "lock";
 
+/// The explanation that the operator gets for each ignored value.
 pub(super) const REASON: &str = "it has no effect, because this store has run without it, and obeying it could cost messages. If you \
     want it, remove its line from config/ignored.properties in the store, or use --set";
 
@@ -67,23 +68,24 @@ enum StoreState {
     HasIgnoreList,
 }
 
-/// The content of [`FILE`]. A key may have several values, from several sources.
+/// The configuration values that stay ignored, as listed in `IGNORE_LIST_FILE`. A key may have several values, from
+/// several sources.
 #[derive(Default)]
 pub(crate) struct IgnoredKeys {
-    store: StoreState,
+    store_state: StoreState,
     pairs: Vec<(String, String)>,
 }
 
 impl IgnoredKeys {
     pub(super) fn open(root: &Path) -> Result<Self, ConfigError> {
-        let file = Some(root.join(FILE)).filter(|path| path.exists());
-        let store = match file {
+        let file = Some(root.join(IGNORE_LIST_FILE)).filter(|path| path.exists());
+        let store_state = match file {
             Some(_) => StoreState::HasIgnoreList,
             None if root.join(LOCK_FILE).exists() => StoreState::FromEarlierRelease,
             None => StoreState::New,
         };
         let mut ignored = Self {
-            store,
+            store_state,
             pairs: Vec::new(),
         };
         for line in Config::<BrokerConfig>::read_given(
@@ -96,7 +98,7 @@ impl IgnoredKeys {
     }
 
     pub(super) fn is_upgrade(&self) -> bool {
-        self.store == StoreState::FromEarlierRelease
+        self.store_state == StoreState::FromEarlierRelease
     }
 
     pub(super) fn add(&mut self, key: &str, value: &str) {
@@ -111,8 +113,8 @@ impl IgnoredKeys {
             .any(|(listed_key, listed_value)| listed_key == key && listed_value == value.trim())
     }
 
-    pub(super) fn save_if_new(&self, root: &Path) {
-        if self.store != StoreState::HasIgnoreList {
+    pub(super) fn save_if_missing(&self, root: &Path) {
+        if self.store_state != StoreState::HasIgnoreList {
             // Errors are ignored, because a broker must start on a full disk. Without the file, the next start is
             // treated as an upgrade.
             let _ = self.save(root);
@@ -127,22 +129,22 @@ impl IgnoredKeys {
     ) -> Result<(), String> {
         let root = &config.store.store_path_root_dir;
         let mut ignored = Self::open(root).map_err(|error| error.to_string())?;
-        let listed = ignored.pairs.len();
-        // Remove a pair if the request names its key and the configuration now has its value.
+        let count_before = ignored.pairs.len();
+        // Keep a pair if the request does not name its key, or the configuration now has another value.
         ignored
             .pairs
             .retain(|(key, value)| requested.get(key).is_none() || !config.has_value(key, value));
-        if ignored.pairs.len() < listed {
+        if ignored.pairs.len() < count_before {
             ignored.save(root).map_err(|error| error.to_string())?;
         }
         Ok(())
     }
 
     fn save(&self, root: &Path) -> Result<(), AtomicFileError> {
-        let mut text = FILE_HEADER.to_owned();
+        let mut text = IGNORE_LIST_HEADER.to_owned();
         for (key, value) in &self.pairs {
             append_pair(&mut text, key, value);
         }
-        atomic_file::write_with_backup(&root.join(FILE), text.as_bytes())
+        atomic_file::write_with_backup(&root.join(IGNORE_LIST_FILE), text.as_bytes())
     }
 }

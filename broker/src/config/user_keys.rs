@@ -1,4 +1,6 @@
-//! Keys of ACL 2.0 (`AuthConfig` of RocketMQ 5.5).
+//! The broker's configuration keys for ACL 2.0, RocketMQ's access control with users and policies (`AuthConfig` of
+//! RocketMQ 5.5), and their validation. A *Super* user is an administrator. The *inner client* account is the one with
+//! which the broker signs its own requests.
 
 use std::path::PathBuf;
 
@@ -64,7 +66,7 @@ impl UserKeys {
     }
 
     /// The Super users to create at startup.
-    pub(crate) fn configured(&self) -> Result<ConfiguredUsers, String> {
+    pub(crate) fn configured_users(&self) -> Result<ConfiguredUsers, String> {
         let text = self.initial_user.as_deref();
         let initial = text
             .map(|text| parse_account(INITIAL_USER, text, "username", "password"))
@@ -85,7 +87,7 @@ impl UserKeys {
     /// Refuses Java provider and strategy classes other than Apache's own, because this broker cannot reproduce their
     /// checks.
     fn check_classes(&self) -> Result<(), String> {
-        for (check, provider, metadata, strategy) in [
+        for (auth_kind, provider, metadata, strategy) in [
             (
                 "Authentication",
                 &self.authentication_provider,
@@ -99,8 +101,8 @@ impl UserKeys {
                 &self.authorization_strategy,
             ),
         ] {
-            let package = check.to_lowercase();
-            for (part, class, prefixes) in [
+            let package = auth_kind.to_lowercase();
+            for (class_suffix, class, prefixes) in [
                 ("Provider", provider, &["provider.Default"][..]),
                 ("MetadataProvider", metadata, &["provider.Local"]),
                 (
@@ -112,14 +114,16 @@ impl UserKeys {
                 let known: Vec<String> = prefixes
                     .iter()
                     .map(|prefix| {
-                        format!("org.apache.rocketmq.auth.{package}.{prefix}{check}{part}")
+                        format!(
+                            "org.apache.rocketmq.auth.{package}.{prefix}{auth_kind}{class_suffix}"
+                        )
                     })
                     .collect();
                 if let Some(class) = class
                     && !known.contains(class)
                 {
                     return Err(format!(
-                        "{package}{part}={class}: mini-MQ runs no Java classes; leave the key out, or name {}",
+                        "{package}{class_suffix}={class}: mini-MQ runs no Java classes; leave the key out, or name {}",
                         known.join(" or ")
                     ));
                 }
@@ -129,22 +133,26 @@ impl UserKeys {
     }
 }
 
-/// Parses the JSON value of `key` and returns its members `name` and `secret`. The error does not quote the value,
-/// which contains a secret.
+/// Parses `text`, the JSON value of the configuration key `key`, and returns its two named fields. The error does not
+/// quote the value, which contains a secret.
 fn parse_account(
     key: &str,
     text: &str,
-    name: &str,
-    secret: &str,
+    name_field: &str,
+    secret_field: &str,
 ) -> Result<(String, String), String> {
-    let member = |name| {
+    let field_value = |name| {
         let object = json::read(text).ok()?;
         let value = object.members().ok()?.field(&[name], String::new).ok()?;
         (!value.trim().is_empty()).then_some(value)
     };
-    member(name).zip(member(secret)).ok_or_else(|| {
-        format!(r#"{key} is wrong: expected {{"{name}":"NAME","{secret}":"SECRET"}}"#)
-    })
+    field_value(name_field)
+        .zip(field_value(secret_field))
+        .ok_or_else(|| {
+            format!(
+                r#"{key} is wrong: expected {{"{name_field}":"NAME","{secret_field}":"SECRET"}}"#
+            )
+        })
 }
 
 /// Name and secret of the account with which a broker signs its own requests.
@@ -180,7 +188,7 @@ impl BrokerConfig {
             ));
         }
         keys.check_classes()?;
-        let makes_users = !keys.configured()?.is_empty() || keys.migrates;
+        let makes_users = !keys.configured_users()?.is_empty() || keys.migrates;
         if makes_users && !keys.authentication_enabled && !self.broker.acl_enable {
             return Err(format!(
                 "initAuthenticationUser, {INNER_CLIENT} and migrateAuthFromV1Enabled make users, but this broker would let everybody in: set authenticationEnabled=true and authorizationEnabled=true, or remove these keys"

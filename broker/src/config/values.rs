@@ -11,7 +11,7 @@ minimq_common::config_enum! {
         AsyncMaster = "ASYNC_MASTER",
         /// Answers when a slave has the message.
         SyncMaster = "SYNC_MASTER",
-        /// Copies a master; takes no messages.
+        /// Replicates a master, and accepts no sends.
         Slave = "SLAVE",
     }
 }
@@ -47,10 +47,10 @@ impl Default for Hours {
 }
 
 impl Hours {
-    /// The hours.
+    /// The hours as numbers from 0 to 23.
     #[must_use]
     pub fn list(&self) -> Vec<u8> {
-        self.0.split(';').filter_map(hour).collect()
+        self.0.split(';').filter_map(parse_hour).collect()
     }
 }
 
@@ -58,7 +58,7 @@ impl Value for Hours {
     const EXPECTED: &'static str = "hours from 00 to 23, separated by ;";
 
     fn parse(text: &str, _reading: Reading) -> Result<Self, String> {
-        if text.split(';').any(|text| hour(text).is_none()) {
+        if text.split(';').any(|text| parse_hour(text).is_none()) {
             return Err(Self::EXPECTED.into());
         }
         Ok(Self(text.trim().to_owned()))
@@ -69,7 +69,7 @@ impl Value for Hours {
     }
 }
 
-fn hour(text: &str) -> Option<u8> {
+fn parse_hour(text: &str) -> Option<u8> {
     text.trim().parse().ok().filter(|hour| *hour < 24)
 }
 

@@ -57,7 +57,7 @@ impl Replication {
             .log_store()
             .epochs()
             .is_some_and(|epoch_state| !epoch_state.epochs.is_empty());
-        let configured = self.config.get().users.configured().ok()?;
+        let configured = self.config.get().users.configured_users().ok()?;
         (!has_epochs && configured.are_unchanged_in(&users.active())).then(|| {
             format!(
                 "this member has yet to get the users of its set, and cannot become master with those of its configuration. It gets \

@@ -76,7 +76,7 @@ pub(crate) fn check_files(config: &BrokerConfig) -> Result<(), AclFileError> {
 fn add_users(config: &BrokerConfig, writes: bool) -> Result<(), AclFileError> {
     let keys = &config.users;
     let file = config.users_file();
-    let configured = keys.configured().map_err(AclFileError::Wrong)?;
+    let configured = keys.configured_users().map_err(AclFileError::Wrong)?;
     let adds = keys.migrates || !configured.is_empty();
     if !keys.authentication_enabled && (adds || file.exists()) {
         tracing::warn!(
