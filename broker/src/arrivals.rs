@@ -12,7 +12,7 @@ use tokio::runtime::Handle;
 
 use crate::base::{Mutex, rank};
 use crate::consume::pull::{LongPoll, SqlArrival};
-use crate::consume::receive::origin_in;
+use crate::consume::receive::original_topic_of_retry;
 use crate::services::Broker;
 
 /// The wake-ups collected during one batch of dispatched messages. They are performed at the end of the batch.
@@ -82,7 +82,7 @@ impl DispatchListener for ArrivalListener {
         if broker.receives.workers.has_waiters() && message.topic != name::JOURNAL_TOPIC {
             let mut wakeups = self.wakeups.lock();
             if let Some(origin) =
-                origin_in(message.topic, Properties::from_bytes(message.properties))
+                original_topic_of_retry(message.topic, Properties::from_bytes(message.properties))
             {
                 wakeups
                     .retries
@@ -96,7 +96,7 @@ impl DispatchListener for ArrivalListener {
             return;
         }
         let mut wakeups = self.wakeups.lock();
-        let has_sql_waiters = broker.held.arrived(
+        let has_sql_waiters = broker.held.take_tag_matches(
             message.topic,
             message.queue_id,
             message.new_max_offset.get(),
@@ -121,10 +121,13 @@ impl DispatchListener for ArrivalListener {
             return;
         };
         for topic in &wakeups.receive_topics {
-            broker.receives.workers.arrived(topic, None);
+            broker.receives.workers.notify_new_messages(topic, None);
         }
         for (topic, origin) in &wakeups.retries {
-            broker.receives.workers.arrived(topic, Some(origin));
+            broker
+                .receives
+                .workers
+                .notify_new_messages(topic, Some(origin));
         }
         if !is_for_pulls {
             return;
@@ -136,7 +139,7 @@ impl DispatchListener for ArrivalListener {
                 ..
             } = wakeups;
             for arrival in &sql_arrivals {
-                broker.held.arrived_for_selectors(arrival, &mut pulls);
+                broker.held.take_sql_matches(arrival, &mut pulls);
             }
             for poll in pulls {
                 broker.pulls.resume_poll(poll);

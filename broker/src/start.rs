@@ -275,7 +275,7 @@ impl Running {
         // Withdraw from elections and routes, answer the long polls, and drain the connections.
         broker.replication.leave_set().await;
         broker.registrar.unregister().await;
-        broker.pulls.release_pulls();
+        broker.pulls.resume_all_polls();
         let force_closed = tokio::select! {
             force_closed = self.server.shutdown(DRAIN_TIMEOUT) => force_closed,
             never = broker.slaves.fail_sends_during_shutdown(SLAVE_DRAIN_TIMEOUT) => match never {},

@@ -230,7 +230,7 @@ async fn watch_slaves(broker: Arc<Broker>) {
         // The hidden messages have just become visible.
         if std::mem::replace(&mut hides_messages, broker.store.hides_messages()) && !hides_messages
         {
-            broker.pulls.release_pulls();
+            broker.pulls.resume_all_polls();
         }
         let broker = broker.clone();
         // If this fails, the next round tries again.

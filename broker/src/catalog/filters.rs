@@ -18,7 +18,7 @@ use minimq_protocol::internal::catalog::setting::{Kind, Setting};
 use sha2::{Digest, Sha256};
 
 use crate::base::{Refusal, in_thread, may_block};
-use crate::consume::filters::Deployment;
+use crate::consume::filters::DeploymentPlan;
 use crate::log::PendingChange;
 use crate::state::Change;
 
@@ -132,7 +132,7 @@ impl Catalog {
         stored?.wait(&self.log).await?;
         // Add the version to the catalog, and remove the old versions that it displaces.
         self.change_authorized(requester, |catalog, edits| {
-            if let Deployment::New { evicted } = self
+            if let DeploymentPlan::New { evicted } = self
                 .filters
                 .plan_deployment(version, &versions_in(catalog))?
             {

@@ -17,7 +17,7 @@ use minimq_protocol::internal::catalog::setting::Kind;
 use sha2::{Digest, Sha256};
 
 use crate::base::{PeerError, Refusal, Scope, SetLookup, Target, may_block};
-use crate::consume::filters::Deployment;
+use crate::consume::filters::DeploymentPlan;
 
 use super::Catalog;
 
@@ -51,12 +51,12 @@ impl Catalog {
 
     /// Decides whether this broker has to store the module. The plan never evicts older versions to make room: those
     /// are deleted only through the catalog.
-    pub(super) fn plan_local_deployment(&self, version: &FilterVersion) -> Deployment {
+    pub(super) fn plan_local_deployment(&self, version: &FilterVersion) -> DeploymentPlan {
         if !self.lacks_module(version) {
-            return Deployment::NotNeeded;
+            return DeploymentPlan::NotNeeded;
         }
         let evicted = Vec::new();
-        Deployment::New { evicted }
+        DeploymentPlan::New { evicted }
     }
 
     /// The versions in the catalog whose modules this master lacks.
@@ -129,7 +129,7 @@ impl Catalog {
         // Store the module only if the catalog still lists it: the version may have been deleted during the download.
         let plan = |version: &FilterVersion| match self.local_copy().get::<FilterEntry>(name) {
             Some(entry) if entry.hash == version.hash => Ok(self.plan_local_deployment(version)),
-            _ => Ok(Deployment::NotNeeded),
+            _ => Ok(DeploymentPlan::NotNeeded),
         };
         may_block(|| self.filters.store_module(version, &module, plan)).map(drop)
     }

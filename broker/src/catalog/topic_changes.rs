@@ -340,7 +340,7 @@ impl Catalog {
     /// Marks the consumers' offsets for a deleted topic as stale, and ends their long polls.
     pub(super) fn dismiss_consumers(&self, deleted_topic: &str) {
         self.positions.mark_offsets_stale(deleted_topic);
-        self.pulls.release_pulls_of(deleted_topic);
+        self.pulls.resume_polls_of_topic(deleted_topic);
     }
 
     /// Raises the retention in the topics' catalog entries to at least `hours`. Applying the catalog would otherwise

@@ -15,8 +15,8 @@ use crate::log::{Log, PendingChange};
 use crate::metadata::Metadata;
 use crate::state::{Change, QueueLocks};
 
-/// A queue that this broker does not have is locked only while fewer locks exist than `maxQueueLocks` divided by this
-/// number.
+/// Clients may lock queues that this broker does not have, but only while the total number of locks is below
+/// `maxQueueLocks` divided by this number.
 const UNKNOWN_QUEUE_DIVISOR: usize = 100;
 
 /// When a client gets a lock that another client holds.
@@ -58,11 +58,12 @@ impl Locking {
             Takeover::AfterExpiry => false,
             Takeover::FromFormerMembers { members } => !members.contains(holder),
         };
+        // The requested queues that the client does not hold yet, and may take.
         let mut newly_locked = self
             .locks
             .free_for(group, client, &body.mq_set, at_ms, has_left);
-        // An elected master that has lost its slaves must not even renew: another master may be granting the same
-        // queues.
+        // Fail if changes cannot become durable. With elected masters this applies even to mere renewals: a master that
+        // has lost its slaves may have been replaced by one that grants the same queues.
         if !newly_locked.is_empty() || self.config.get().store.enable_controller_mode {
             self.log.refuse_changes()?;
         }
@@ -74,7 +75,8 @@ impl Locking {
             at_ms,
         }))?;
         let granted = self.locks.renew(group, client, body.mq_set, at_ms);
-        // A queue that is still free here was left out because of the limit, and is not granted.
+        // `renew` pairs each queue with whether nobody holds it. Such a queue was left out above because of the limit,
+        // and is not granted.
         let granted = granted.into_iter().filter(|(_, is_free)| !is_free);
         let granted: Vec<_> = granted.map(|(queue, _)| queue).collect();
         if let Some(refusal) = refusal {
@@ -105,7 +107,7 @@ impl Locking {
         queue.broker_name == self.identity.name && (0..queues).contains(&queue.queue_id)
     }
 
-    /// Removes the queues for whose locks there is no room, and returns the reason if there are any.
+    /// Removes from `queues` those whose locks would exceed the limit. Returns a refusal if it removed any.
     fn truncate_to_limit(&self, group: &str, queues: &mut Vec<MessageQueue>) -> Option<Refusal> {
         let limit = self.config.get().max_queue_locks;
         let limit_for_unknown = limit.div_ceil(UNKNOWN_QUEUE_DIVISOR);

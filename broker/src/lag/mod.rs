@@ -31,7 +31,8 @@ pub(crate) fn has_unsubscribed(broker: &Broker, group: &str, topic: &str) -> boo
 
 /// Whether the group had stopped subscribing to `topic`, and has no members now that could show this.
 pub(crate) fn was_dropped(broker: &Broker, group: &str, topic: &str) -> bool {
-    broker.clients.subscribes(group, topic).is_none() && broker.positions.has_dropped(group, topic)
+    broker.clients.subscribes(group, topic).is_none()
+        && broker.positions.has_unsubscribed(group, topic)
 }
 
 /// The lag of one consumer group, summed over all queues of a topic.

@@ -79,7 +79,7 @@ fn topic_group_pairs(broker: &Broker) -> BTreeSet<(String, String)> {
         .filter(|(_, group)| !name::is_system_group(group))
         .filter(|(topic, group)| {
             let exists = broker.clients.is_online(group) || broker.groups.contains(group);
-            exists && !broker.positions.has_dropped(group, topic)
+            exists && !broker.positions.has_unsubscribed(group, topic)
         })
         .map(|(topic, group)| (topic.to_owned(), group.to_owned()))
         .collect();

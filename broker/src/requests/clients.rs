@@ -230,6 +230,6 @@ pub(crate) fn consumer_group_left(broker: &Broker, group: &str) {
         broker
             .registered_filters
             .group_gone(group, broker.clock.now_ms());
-        broker.positions.new_queues.group_gone(group);
+        broker.positions.new_queues.forget_group(group);
     }
 }

@@ -63,7 +63,7 @@ pub(crate) fn move_queue_offset(
         } else {
             vec![Step::Reset(header.to)]
         };
-        broker.receives.move_received(
+        broker.receives.move_pop_position(
             group,
             topic,
             steps.into_iter().map(|step| (queue_id, step)).collect(),

@@ -104,7 +104,7 @@ fn decide(
             Err(refusal) => Outcome::Refused(refusal),
         }
     } else if !plan.claim_quota(pulls, &fetched)
-        || plan.needs_verdicts(pulls, &fetched)
+        || plan.may_need_deployed_filter(pulls, &fetched)
         || plan.rights.checks_each_message_of(&plan.topic)
     {
         Outcome::NeedsChecks(fetched)

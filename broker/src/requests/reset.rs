@@ -168,7 +168,7 @@ pub(crate) fn reset(broker: &Arc<Broker>, command: &Command) -> Result<PendingRe
         log_end = Some(
             broker
                 .receives
-                .move_received(group, name, steps.collect())?,
+                .move_pop_position(group, name, steps.collect())?,
         );
     } else if members.is_empty() && only_queue.is_some() {
         // Store the offset here: for a single queue, RocketMQ's tool treats "not online" as a failure.

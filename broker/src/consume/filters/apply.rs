@@ -1,6 +1,9 @@
-//! Applies a deployed filter to messages before a consumer group gets them. An attachment binds a filter (a module or
-//! an expression) to a group and a topic. A filter server, a separate process, returns a verdict for each message: keep
-//! or drop. If the filter fails on a message, the attachment's error policy decides.
+//! Applies an operator's server-side filter to messages before a consumer group gets them. An *attachment* binds a
+//! filter (a WebAssembly module or an expression) to a group and a topic. A filter server, a separate process, returns
+//! a *verdict* for each message: keep or drop. If the filter fails on a message, the attachment's error policy decides.
+//!
+//! A "request" is a consumer's pull or receive. An attachment is *missing* if other brokers have it and this one does
+//! not. The group then gets errors here instead of unfiltered messages. This file also reports such health problems.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -22,19 +25,21 @@ use crate::state::{ActiveAttachment, push_filter_note};
 use super::late_calls::CallOutcome;
 use super::{Evaluation, EvaluationError, Filters, NO_SERVER, Purpose};
 
-/// Once there is a verdict, a request stops filling its batch this long after its start.
+/// A request that has at least one verdict stops waiting for more once it has run for this long.
 const FILL_TIMEOUT: Duration = Duration::from_millis(500);
 /// Reading ahead for a filter stops at this many messages.
 const MAX_READ_AHEAD: usize = 1024;
 
-/// How long a request waits for a module, or for this broker to catch up with its catalog.
+/// How long a request waits for this broker to obtain the filter's module, or to catch up with the catalog (the
+/// cluster-wide settings).
 const READY_TIMEOUT: Duration = Duration::from_secs(2);
 const READY_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Why a message is not evaluated.
 #[derive(Clone)]
 pub(crate) enum NoVerdict {
-    /// No filter server answers. Asking about other messages would take as long.
+    /// No filter server answers, or the filter is not ready. The caller should not try other messages, since each
+    /// attempt would wait just as long.
     NoServer(Refusal),
     Refused(Refusal),
 }
@@ -60,14 +65,16 @@ fn deciding_topic<'m>(group: &str, message: &'m MessageView) -> Option<&'m str> 
         return Some(topic);
     }
     let properties = message.properties();
-    let failed_at = properties
+    let retries_at_filter_failure = properties
         .get(FILTER_FAILED_AT)
         .and_then(|attempt| attempt.parse().ok());
-    // A replayed dead letter on which the filter failed has reached no handler as long as its attempt count is
-    // unchanged. Neither has a message of another group's retry topic.
-    let is_undecided =
-        failed_at == Some(message.reconsume_times()) || topic != name::retry_topic(group);
-    is_undecided.then(|| original_topic(properties, topic))
+    // A message in a retry topic is still filtered in two cases, in which no handler of this group has seen it:
+    // - The filter failed on it, it became a dead letter, and it was replayed. `FILTER_FAILED_AT` holds its retry count
+    //   at that failure, so an equal count means that it has not been delivered since.
+    // - It is in the retry topic of another group.
+    let is_unseen_by_group = retries_at_filter_failure == Some(message.reconsume_times())
+        || topic != name::retry_topic(group);
+    is_unseen_by_group.then(|| original_topic(properties, topic))
 }
 
 fn refusal_of(attachment: &FilterAttachment, why: &str) -> Refusal {
@@ -85,8 +92,8 @@ fn count_kept(verdicts: &[bool]) -> usize {
 impl Filters {
     /// Whether messages of any topic must pass [`Filters::apply`] before the group gets them.
     pub(crate) fn applies_to_group(&self, group: &str) -> bool {
-        // `missing` has the attachments that other brokers have and this one lacks. Check it first: an attachment is
-        // stored before it is removed from there, so this order cannot overlook it.
+        // Check `missing` first. A concurrent attach adds the attachment to `deployed` and then removes it from
+        // `missing`, so the opposite order could find it in neither.
         self.missing.affects_group(group) || self.deployed.has_attachment_for(group)
     }
 
@@ -99,8 +106,8 @@ impl Filters {
             || self.deployed.has_attachment_for(group) && is_filtered()
     }
 
-    /// How many messages of a topic to read, so that one round trip to a filter server probably keeps the `requested`
-    /// number.
+    /// How many messages to read so that about `requested` of them pass the filter, judging by its last call. This
+    /// saves round trips to the filter server.
     pub(crate) fn count_to_read(&self, group: &str, topic: &str, requested: usize) -> usize {
         let Some(attached) = self.deployed.attached(group, topic) else {
             return requested;
@@ -130,7 +137,8 @@ impl Filters {
             let Some(outcome) = call.await else {
                 break;
             };
-            // The outcome may come from an earlier, larger request, so it can keep more messages than this one needs.
+            // This request may have joined a call that an earlier request started with a higher `max_kept`, so drop
+            // surplus verdicts.
             for is_kept in outcome.verdicts {
                 if remaining == 0 {
                     break;
@@ -142,7 +150,7 @@ impl Filters {
                 Some(error) if verdicts.is_empty() => return Err(error),
                 // Return the verdicts so far. The next request begins with the failed message, and gets the error.
                 Some(_) => break,
-                // The attachment has changed or has just become ready: try again.
+                // No verdict and no error: the attachment has changed or has just become ready. Try again.
                 None if verdicts.is_empty() => {}
                 None => deadline = deadline.min(started + FILL_TIMEOUT),
             }
@@ -323,7 +331,7 @@ impl Filters {
         let attached = self.deployed.attached(group, topic).ok_or_else(|| {
             Refusal::error(format!("group {group} has no filter for topic {topic}"))
         })?;
-        if let Some(outage) = self.outage(group, topic) {
+        if let Some(outage) = self.refusal_if_unavailable(group, topic) {
             return Err(outage);
         }
         let answer = self
@@ -375,7 +383,7 @@ impl Filters {
     }
 
     /// The refusal for a group that has a filter for this topic, if that filter cannot run.
-    pub(crate) fn outage(&self, group: &str, topic: &str) -> Option<Refusal> {
+    pub(crate) fn refusal_if_unavailable(&self, group: &str, topic: &str) -> Option<Refusal> {
         let attached = self.deployed.attached(group, topic)?;
         let why = self
             .why_not_ready(&attached)
@@ -393,13 +401,14 @@ impl Filters {
         topics.retain(|topic| self.topics.contains(topic));
         self.missing
             .explain(|attachment| topics.contains(&attachment.topic))
-            .or_else(|| self.missing.explain_hidden())
+            .or_else(|| self.missing.explain_unknown_attachments())
             .or_else(|| self.missing_server_problem())
     }
 
-    /// One warning for each filter expression that does not fit most of the messages that it evaluates.
+    /// One warning for each filter expression that mismatches most of the messages that it evaluates, for example
+    /// because they lack a field that it refers to.
     pub(crate) fn mismatch_warnings(&self) -> Vec<String> {
-        // A former master still has its counts, which no message would ever correct.
+        // A slave evaluates no messages, so mismatch counts from its time as master would never be cleared.
         if self.config.get().is_slave() {
             return Vec::new();
         }

@@ -15,10 +15,10 @@ use super::NoVerdict;
 
 /// How long verdicts wait for the next request.
 const VERDICT_LIFETIME: Duration = Duration::from_secs(60);
-/// An error is soon out of date, because a filter server may have come back.
+/// How long a failed call is kept. Short, because the filter server may soon be back.
 const ERROR_LIFETIME: Duration = Duration::from_secs(1);
 
-/// The outcome of a call, with the error policy applied.
+/// The outcome of a call, after the filter's error policy has decided on the messages for which the filter failed.
 #[derive(Clone)]
 pub(super) struct CallOutcome {
     /// Whether to deliver each message, for a prefix of the batch.
@@ -47,8 +47,9 @@ impl RecordId {
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 struct CallKey {
+    /// Identifies the filter's attachment to one consumer group and topic.
     attachment_id: i64,
-    first: RecordId,
+    first_record: RecordId,
 }
 
 struct LateCall {
@@ -62,7 +63,8 @@ struct LateCall {
 pub(crate) struct LateCalls(Mutex<HashMap<CallKey, LateCall>>);
 
 impl LateCalls {
-    /// Waits for the late call that begins with the first of these messages, or else for a new call. `None`: the deadline came first.
+    /// Waits for the late call that begins with the first of `messages`, or else for a new call. Returns `None` if the
+    /// deadline passes first; the call then keeps running.
     pub(super) async fn join_or_start(
         &self,
         attachment_id: i64,
@@ -72,13 +74,13 @@ impl LateCalls {
     ) -> Option<CallOutcome> {
         let key = CallKey {
             attachment_id,
-            first: RecordId::of(&messages[0]),
+            first_record: RecordId::of(&messages[0]),
         };
         if let Some((call, common_prefix)) = self.find(key, messages) {
             let mut outcome = timeout_at(deadline, call).await.ok()?;
             self.0.lock().remove(&key);
-            // Use only the verdicts of the shared messages. If all of those have one, any error concerns a message
-            // outside this request.
+            // The late call's batch may differ from this one after the common prefix. If it has verdicts for the whole
+            // prefix, keep just those. Its error, if any, then concerns a message that this request does not share.
             if outcome.verdicts.len() >= common_prefix {
                 outcome.verdicts.truncate(common_prefix);
                 outcome.error = None;

@@ -1,6 +1,11 @@
 //! Admin operations on server-side filters. Deploying stores a version of a filter's module (its code) in the broker's
 //! journal. Attaching binds a version, or an expression, to a consumer group and a topic. Deleting and detaching undo
 //! these.
+//!
+//! The journal is the broker's metadata records in the commit log. Each operation writes to it and returns a
+//! `PendingChange`, with which the caller waits until the log is durable up to the end of that write. These operations
+//! require an fsync even with `ASYNC_FLUSH`. The filters themselves run in filter servers, which are separate
+//! processes.
 
 use std::collections::BTreeSet;
 
@@ -26,7 +31,7 @@ const MAX_ATTACHMENTS: usize = 1_000;
 const MAX_PARAMETER_BYTES: usize = 4 << 10;
 
 /// What deploying a filter version has to do.
-pub(crate) enum Deployment {
+pub(crate) enum DeploymentPlan {
     /// Nothing: the version is stored already, or no longer wanted.
     NotNeeded,
     /// Store the version, after deleting the `evicted` versions to make room.
@@ -78,16 +83,16 @@ impl Filters {
         &self,
         new: &FilterVersion,
         all: &[FilterVersion],
-    ) -> Result<Deployment, Refusal> {
+    ) -> Result<DeploymentPlan, Refusal> {
         let FilterVersion {
             name,
             version,
             size,
             ..
         } = new;
-        let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-_".contains(letter);
+        let is_allowed = |letter: char| letter.is_ascii_alphanumeric() || "-_".contains(letter);
         refuse_if(
-            !(1..=64).contains(&name.len()) || !name.chars().all(is_plain) || *version < 1,
+            !(1..=64).contains(&name.len()) || !name.chars().all(is_allowed) || *version < 1,
             || {
                 "a filter's name has 1 to 64 letters, digits, - and _, and its versions begin at 1"
                     .to_owned()
@@ -103,14 +108,14 @@ impl Filters {
             refuse_if(existing.hash != new.hash, || {
                 module_conflict_message(name, *version)
             })?;
-            return Ok(Deployment::NotNeeded);
+            return Ok(DeploymentPlan::NotNeeded);
         }
         let attached = self.deployed.all_attached();
         let attachments = attached.iter().map(|attached| &attached.attachment);
         let used = BTreeSet::from_iter(attachments.map(|used| (&used.name, used.version)));
         let evicted =
             capacity::versions_to_evict(new, all, |old| !used.contains(&(&old.name, old.version)))?;
-        Ok(Deployment::New { evicted })
+        Ok(DeploymentPlan::New { evicted })
     }
 
     pub(crate) fn new_version(&self, name: String, number: i32, module: &[u8]) -> FilterVersion {
@@ -133,14 +138,14 @@ impl Filters {
         drop(self.log.writer()?);
         let plan =
             |version: &FilterVersion| self.plan_deployment(version, &self.deployed.versions());
-        if let Deployment::New { .. } = plan(&version)? {
+        if let DeploymentPlan::New { .. } = plan(&version)? {
             self.runner.load_everywhere(None, module)?;
         }
         self.store_module(version, module, plan)
     }
 
-    /// Refuses if the disk is full. Journal writes may use the space that a full disk reserves for offset commits, and
-    /// a module must not use it up.
+    /// Refuses if the disk has reached its usage limit. The journal may still write then, but the remaining space is
+    /// meant for offset commits, and a large module must not use it up.
     pub(crate) fn check_disk(&self) -> Result<(), Refusal> {
         match self.store.log_store().gate().shut() {
             Some((minimq_store::Shut::DiskFull, why)) => {
@@ -155,11 +160,11 @@ impl Filters {
         &self,
         version: FilterVersion,
         module: &Bytes,
-        plan: impl FnOnce(&FilterVersion) -> Result<Deployment, Refusal>,
+        plan: impl FnOnce(&FilterVersion) -> Result<DeploymentPlan, Refusal>,
     ) -> Result<PendingChange, Refusal> {
         let durability = self.log.begin_change().synced();
         let mut writer = self.log.writer()?;
-        if let Deployment::New { evicted } = plan(&version)? {
+        if let DeploymentPlan::New { evicted } = plan(&version)? {
             self.check_disk()?;
             for FilterVersion { name, version, .. } in evicted {
                 writer.write([Change::FilterDeleted(name.clone(), version)])?;
@@ -274,9 +279,9 @@ impl Filters {
         attachment: &FilterAttachment,
         module: &Bytes,
     ) -> Result<(), Refusal> {
-        // A broker without the topic needs no filter server yet. It stores the attachment in case it later gets the
-        // topic, or a retried message of it.
-        // `load_everywhere` returns false if no filter server has accepted the filter.
+        // Refuse if no filter server has accepted the filter (`load_everywhere` returns false) and this broker has the
+        // topic. A broker without the topic needs no filter server yet. It stores the attachment in case it later gets
+        // the topic, or a retried message of it.
         if !self.runner.load_everywhere(Some(attachment), module)?
             && self.topics.get(&attachment.topic).is_some()
         {
@@ -307,7 +312,8 @@ impl Filters {
         let group = attachment.group.clone();
         let topic = attachment.topic.clone();
         writer.write([Change::FilterAttached(attachment.into())])?;
-        // The group no longer has to wait for an attachment that only other brokers had.
+        // `missing` lists attachments that other brokers have and this one lacks, and blocks their groups. Unblock this
+        // group.
         self.missing.forget(&group, &topic);
         tracing::info!(filter, group, topic, "filter attached");
         Ok(durability.until(writer.end()))

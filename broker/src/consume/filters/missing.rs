@@ -1,7 +1,9 @@
-//! Tracks filter attachments (bindings of a filter to a group and a topic) that other broker sets have and this one
-//! lacks, because it was down or joined later. A broker set is a master and its slaves. The affected groups get no
-//! messages of those topics here until that is resolved. Copying the attachment would be unsafe: the other set may be
-//! the one that missed a detach, and its filter would then drop wanted messages.
+//! Tracks filter attachments that other broker sets have and this one lacks. An *attachment* binds a server-side filter
+//! to a group and a topic. A broker *set* (a master and its slaves) can miss one by being down or by joining later.
+//!
+//! To avoid delivering unfiltered messages, this broker gives the group nothing from that topic until an operator
+//! repeats the attach or detach. It cannot just copy the attachment: the other set may instead have missed a detach,
+//! and the filter would then drop messages that the group needs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -20,8 +22,8 @@ pub(crate) struct MissingAttachments {
     by_set: RwLock<BySet>,
     /// Whether `by_set` is non-empty, so that pulls can skip the lock.
     has_any: AtomicBool,
-    /// The sets that have more attachments than this broker, but do not show them to its account.
-    hiding_sets: RwLock<BTreeSet<String>>,
+    /// The sets that have attachments which this broker lacks, but is not authorized to see.
+    sets_with_hidden_attachments: RwLock<BTreeSet<String>>,
 }
 
 impl MissingAttachments {
@@ -36,10 +38,11 @@ impl MissingAttachments {
         self.has_any.store(!by_set.is_empty(), Ordering::SeqCst);
     }
 
-    /// Clears everything. Called when the cluster's catalog defines the attachments of all groups.
+    /// Clears everything. Called when attachments are managed cluster-wide (in the catalog), so that sets need not be
+    /// compared.
     pub(crate) fn forget_all(&self) {
         self.change(BySet::clear);
-        self.hiding_sets.write().clear();
+        self.sets_with_hidden_attachments.write().clear();
     }
 
     /// Clears the entries of a group and topic. Called when an operator attaches or detaches a filter for them.
@@ -92,9 +95,10 @@ impl MissingAttachments {
         })
     }
 
-    /// Cause and remedy if this broker lacks an attachment, but cannot tell which group must wait.
-    pub(super) fn explain_hidden(&self) -> Option<String> {
-        self.hiding_sets.read().first().map(|set| {
+    /// Describes cause and remedy if this broker lacks an attachment that it may not see. It cannot block the affected
+    /// group then, because it does not know which one that is.
+    pub(super) fn explain_unknown_attachments(&self) -> Option<String> {
+        self.sets_with_hidden_attachments.read().first().map(|set| {
             format!(
                 "a filtered group may get unfiltered messages here, because {set} applies filters that this broker lacks and may not see. \
                  Repeat `mqadmin filter attach`, and give this broker an admin account in accessKey and secretKey"
@@ -104,29 +108,42 @@ impl MissingAttachments {
 }
 
 impl Filters {
-    /// Records which attachments of another broker set are missing here, and returns true if none is. `hidden` is the
-    /// number of attachments that this broker's account may not see; only their count can be compared.
+    /// Records which attachments of another broker set are missing here, and returns true if none is. `hidden_count` is
+    /// the number of that set's further attachments, which this broker's account may not see.
     pub(crate) fn compare_with(
         &self,
         set: &str,
         mut attachments: Vec<FilterAttachment>,
-        hidden: usize,
+        hidden_count: usize,
     ) -> bool {
-        let visible = attachments.len();
+        let visible_count = attachments.len();
         attachments.retain(|attachment| {
             self.deployed
                 .attached(&attachment.group, &attachment.topic)
                 .is_none()
         });
-        let shared = visible - attachments.len();
-        let lacks_hidden = self.deployed.all_attached().len().saturating_sub(shared) < hidden;
+        let shared_count = visible_count - attachments.len();
+        // Only counts can be compared. If the other local attachments are fewer than the hidden ones, at least one of
+        // those is missing here.
+        let lacks_hidden = self
+            .deployed
+            .all_attached()
+            .len()
+            .saturating_sub(shared_count)
+            < hidden_count;
         if lacks_hidden {
-            self.missing.hiding_sets.write().insert(set.to_owned());
+            self.missing
+                .sets_with_hidden_attachments
+                .write()
+                .insert(set.to_owned());
         } else {
-            self.missing.hiding_sets.write().remove(set);
+            self.missing
+                .sets_with_hidden_attachments
+                .write()
+                .remove(set);
         }
         self.missing
             .change(|by_set| _ = by_set.insert(set.to_owned(), attachments));
-        shared == visible && !lacks_hidden
+        shared_count == visible_count && !lacks_hidden
     }
 }

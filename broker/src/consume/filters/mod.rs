@@ -1,10 +1,12 @@
-//! Server-side message filters. An operator deploys a filter's module (its code) by name, and attaches it to a consumer
-//! group and a topic. Modules never run in the broker: separate filter servers run them, and return a verdict (keep or
-//! drop) for each message.
+//! Server-side message filters. An operator *deploys* a WebAssembly *module* under a name and version. An *attachment*
+//! applies a module, or an SQL expression, to one consumer group and topic. Filters never run in the broker: separate
+//! filter servers run them, and return a *verdict* (keep or drop) for each message.
 //!
-//! `manage` changes modules and attachments, `apply` decides which messages a group gets, `late_calls` keeps verdicts
-//! that arrive after their request, `missing` tracks attachments that only other brokers have, and `capacity` limits
-//! the stored versions.
+//! - `manage` changes modules and attachments.
+//! - `apply` decides which messages a group gets.
+//! - `late_calls` keeps verdicts that arrive after the consumer's request has ended.
+//! - `missing` tracks attachments that only other brokers have.
+//! - `capacity` limits the stored versions.
 
 mod apply;
 mod capacity;
@@ -31,7 +33,7 @@ use crate::state::{ActiveAttachment, DeployedFilterTable, TopicTable};
 
 pub(crate) use apply::NoVerdict;
 use late_calls::LateCalls;
-pub(crate) use manage::Deployment;
+pub(crate) use manage::DeploymentPlan;
 pub(crate) use missing::MissingAttachments;
 
 pub(crate) const NO_SERVER: &str = "no filter server of this release is registered at this broker. Start mqfiltersrv with it as connectWhichBroker";
@@ -50,7 +52,8 @@ pub(crate) struct Filters {
     pub(crate) runner: Arc<dyn FilterRunner>,
 }
 
-/// A filter's result for a prefix of a batch of messages.
+/// A filter's result for a batch of messages. The filter may stop early, so the result covers only a prefix of the
+/// batch.
 pub(crate) struct Evaluation {
     /// Whether the filter keeps each message of the prefix.
     pub(crate) verdicts: Vec<bool>,
@@ -58,8 +61,8 @@ pub(crate) struct Evaluation {
     pub(crate) failure: Option<String>,
     /// The filter's log output.
     pub(crate) log: Bytes,
-    /// How often an expression did not fit the messages. `None` for a module, and from a filter server of release
-    /// 0.1.5.
+    /// Counts of message values whose type did not fit the expression. `None` if the filter is a module, or if the
+    /// filter server (release 0.1.5) does not report them.
     pub(crate) mismatches: Option<MismatchReport>,
 }
 
@@ -77,7 +80,8 @@ impl Evaluation {
 /// What verdicts are needed for.
 #[derive(Clone, Copy)]
 pub(crate) enum Purpose {
-    /// Delivery to a consumer. A filter server stops after `max_kept` kept messages, unless it is of an older release.
+    /// Delivery to a consumer. The filter server stops once it has kept `max_kept` messages; older releases ignore this
+    /// limit.
     Delivery { max_kept: usize },
     /// A dry run, whose verdicts are only displayed.
     Trial,

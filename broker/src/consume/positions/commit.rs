@@ -1,6 +1,9 @@
-//! Commits consumer offsets. A master writes them to the journal, its replicated metadata log. A slave keeps them in
-//! memory while its master is unreachable. `maxOffsets` limits the number of stored offsets, but never blocks the
-//! update of an existing one.
+//! Commits consumer offsets. A master keeps them in an in-memory table, and persists them in the *journal*, its
+//! replicated metadata records in the commit log. A *buffered* commit changes the table at once, and reaches the
+//! journal with the next periodic batch.
+//!
+//! A slave accepts commits only while its master is unreachable, and keeps them in memory. `maxOffsets` limits the
+//! number of stored offsets, but never blocks the update of an existing one.
 
 use minimq_protocol::header::{CloneGroupOffsetRequest, UpdateConsumerOffsetRequest};
 use minimq_protocol::name;
@@ -18,8 +21,8 @@ use super::Positions;
 const UNKNOWN_OFFSET_DIVISOR: usize = 10;
 
 impl Positions {
-    /// Handles a client's commit request. A one-way request gets no answer, so its offset is written with the journal's
-    /// next periodic batch.
+    /// Handles a client's commit request. A one-way commit is buffered. Any other is journaled at once, and its answer
+    /// must wait until the returned change is durable.
     pub(crate) fn commit(
         &self,
         header: &UpdateConsumerOffsetRequest<'_>,
@@ -28,8 +31,9 @@ impl Positions {
     ) -> Result<PendingChange, Refusal> {
         let (group, topic, queue_id) = (header.consumer_group, header.topic, header.queue_id);
         let queue = GroupQueue::new(group, topic, queue_id);
-        // An offset from before the topic was deleted and recreated is replaced with 0. Pass at least 1, because
-        // `is_stale` takes 0 as proof that the consumer has restarted the queue.
+        // If the topic was deleted and recreated, the consumer may still commit an offset of the old topic, which is
+        // replaced with 0. Given 0, `is_stale` would record that the consumer has started the new queue, which a commit
+        // does not prove. So pass at least 1.
         let is_stale = self
             .new_queues
             .is_stale(queue, connection, header.commit_offset.max(1));
@@ -63,7 +67,7 @@ impl Positions {
             None => self.offsets.topics_of(header.src_group),
         };
         let mut changes = Vec::new();
-        let mut count = self.offsets.len();
+        let mut total_offsets = self.offsets.len();
         for topic in topics {
             if !self.topics.contains(&topic) {
                 continue;
@@ -75,12 +79,16 @@ impl Positions {
                 continue;
             }
             let queues = self.offsets.queues(header.src_group, &topic);
-            if let Some(last) = queues.keys().next_back() {
-                // The copies replace the destination's offsets. Check the limit as if the last of them were being
-                // added.
-                count = count.saturating_sub(self.offsets.queues(header.dest_group, &topic).len());
-                count += queues.len();
-                self.check_new_offset_at_count(count - 1, (header.dest_group, &topic, *last))?;
+            if let Some(last_queue_id) = queues.keys().next_back() {
+                // The copies replace the destination's offsets. Compute the total afterwards, and check `maxOffsets`
+                // once, for the last copy.
+                total_offsets = total_offsets
+                    .saturating_sub(self.offsets.queues(header.dest_group, &topic).len());
+                total_offsets += queues.len();
+                self.check_new_offset_at_count(
+                    total_offsets - 1,
+                    (header.dest_group, &topic, *last_queue_id),
+                )?;
                 let offsets = offset_changes(
                     &header.dest_group.into(),
                     &topic,
@@ -99,8 +107,8 @@ impl Positions {
         Ok(durability.until(writer.end()))
     }
 
-    /// Sets a group's offset of a queue, for a client that waits for no answer. The group, topic and queue need not
-    /// exist: tools set offsets before a group's first start.
+    /// Makes a buffered commit. The group, topic and queue need not exist: tools set offsets before a group's first
+    /// start.
     ///
     /// # Errors
     /// The offset would be a new entry, and either the table is full or the group, topic or queue is invalid.
@@ -120,7 +128,7 @@ impl Positions {
         Ok(())
     }
 
-    /// As [`Positions::commit_offset`], but the table changes only when the journal has the offset.
+    /// As [`Positions::commit_offset`], but not buffered: appends the offset to the journal before the table changes.
     pub(crate) fn write_offset(
         &self,
         writer: &mut Writer<'_, StoreLog>,
@@ -129,10 +137,11 @@ impl Positions {
     ) -> Result<(), Refusal> {
         self.check_commit(group, topic, queue_id)?;
         let previous = self.offsets.get(group, topic, queue_id);
-        // Write buffered commits first: `previous` may come from one of them, and an unchanged offset is not written
-        // again below.
+        // An unchanged offset is not written below. But `previous` may be a buffered commit that is not in the journal
+        // yet, so write those first.
         writer.write_buffered()?;
-        // If the group starts or rewinds here, messages that are already deleted do not count as its loss.
+        // The group starts or rewinds in this queue. Messages that were deleted before now must not be reported as
+        // having expired before the group read them.
         if previous.is_none_or(|previous| offset < previous) {
             self.ignore_already_deleted(GroupQueue::new(group, topic, queue_id), offset);
         }
@@ -151,9 +160,9 @@ impl Positions {
         *self.is_master_away.borrow()
     }
 
-    /// Whether the group's replicated offset lies beyond the end of the queue. The journal is part of the commit log,
-    /// so replication lag cannot explain that: the offset is wrong on the master too, and says nothing of what the
-    /// group has read.
+    /// On a slave: whether the group's replicated offset lies beyond the end of the queue, and so is invalid.
+    /// Replication lag cannot cause that, since an offset arrives in the same log as the messages, after them. This
+    /// holds only if the offsets come from the journal.
     pub(crate) fn is_stored_beyond_end(&self, group: &str, topic: &str, queue_id: i32) -> bool {
         let stored = self.offsets.get(group, topic, queue_id);
         let end = self.store.log_store().next_queue_offset(topic, queue_id);
@@ -190,16 +199,16 @@ impl Positions {
         if !self.config.get().is_slave() || !self.is_master_away() {
             return stored;
         }
-        let slave_commits = self
+        let slave_offset = self
             .offsets
             .with_slave_commits(self.log.end(), |slave_commits| {
                 slave_commits.offset(group, topic, queue_id)
             });
-        stored.max(slave_commits)
+        stored.max(slave_offset)
     }
 
-    /// Called when this slave becomes master: stores the commits that it took as a slave. No offset moves back, because
-    /// the old master has acknowledged the stored ones.
+    /// Called when this slave becomes master: stores the commits that it accepted as a slave. It skips those that would
+    /// move an offset back, because the old master has acknowledged the stored ones.
     pub(crate) fn adopt_commits_of_slave(&self) {
         let slave_commits = self
             .offsets
@@ -234,7 +243,8 @@ impl Positions {
             })
     }
 
-    /// Refuses one more offset of a group if there are too many, or if its names or its queue are not valid.
+    /// Refuses to add an offset to the table if the table is full, or if the group name, topic name or queue id is
+    /// invalid.
     pub(crate) fn check_new_offset(
         &self,
         group: &str,

@@ -14,7 +14,7 @@ use super::Positions;
 
 impl Positions {
     /// Whether the group's current members, or else its last members, subscribe only to other topics.
-    pub(crate) fn has_dropped(&self, group: &str, topic: &str) -> bool {
+    pub(crate) fn has_unsubscribed(&self, group: &str, topic: &str) -> bool {
         if let Some(subscribes) = self.clients.subscribes(group, topic) {
             return !subscribes;
         }

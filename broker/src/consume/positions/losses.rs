@@ -1,7 +1,7 @@
 //! Counts the messages that were deleted or became unreadable before a consumer group consumed them.
 //!
-//! The counts are kept in memory. A group that is still behind the start of a queue is counted again after a restart or a failover,
-//! because its offset shows the loss.
+//! The counts are kept only in memory. After a restart or a failover, a loss is counted again if the group's offset is
+//! still below the start of the queue.
 
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
@@ -49,6 +49,7 @@ pub(crate) struct Loss {
 }
 
 impl Loss {
+    /// The name under which this count is reported.
     pub(crate) fn key(&self) -> String {
         format!("{LOST_MESSAGES}{}@{}", self.topic, self.group)
     }
@@ -76,10 +77,10 @@ impl Losses {
             .collect()
     }
 
-    fn change<R>(&self, queue: GroupQueue<'_>, change: impl FnOnce(&mut Loss) -> R) -> R {
+    fn change<R>(&self, queue: GroupQueue<'_>, update: impl FnOnce(&mut Loss) -> R) -> R {
         let mut table = self.table.lock();
         let entry = table.entry((queue.group.to_owned(), queue.topic.to_owned()));
-        change(entry.or_insert_with_key(|(group, topic)| Loss {
+        update(entry.or_insert_with_key(|(group, topic)| Loss {
             group: group.clone(),
             topic: topic.clone(),
             ..Loss::default()
@@ -92,20 +93,22 @@ impl Positions {
     /// and topics.
     pub(crate) fn count_all_deleted(&self) {
         // Find the deleted groups and topics first, so that no other table is read under the lock.
-        let mut gone = Vec::from_iter(self.losses.table.lock().keys().cloned());
-        gone.retain(|(group, topic)| !self.groups.contains(group) || !self.topics.contains(topic));
-        for key in &gone {
+        let mut deleted_keys = Vec::from_iter(self.losses.table.lock().keys().cloned());
+        deleted_keys
+            .retain(|(group, topic)| !self.groups.contains(group) || !self.topics.contains(topic));
+        for key in &deleted_keys {
             self.losses.table.lock().remove(key);
         }
         if self.config.get().is_slave() {
             return;
         }
-        // A group loses nothing in a topic that it has "dropped": it has offsets there, but no longer subscribes to it.
+        // A group has "dropped" a topic if it still has offsets there but no longer subscribes to it. Refresh that
+        // state first, because deletions in a dropped topic are no loss.
         for group in self.clients.consumer_groups() {
             self.record_dropped_topics(&group);
         }
         for (group, topic, queues) in self.offsets.all() {
-            if !self.has_dropped(&group, &topic) {
+            if !self.has_unsubscribed(&group, &topic) {
                 for &queue_id in queues.keys() {
                     self.count_deleted(GroupQueue::new(&group, &topic, queue_id));
                 }
@@ -145,17 +148,17 @@ impl Positions {
         if skipped <= 0 {
             return;
         }
-        let stored = || self.offsets.get(group, topic, queue_id);
+        let committed_offset = || self.offsets.get(group, topic, queue_id);
         if result.status == GetStatus::OffsetTooSmall {
-            // The read began below the queue's start. A running group without a stored offset is broadcasting, so count
-            // from the requested offset, unless that is 0, which only asks for the oldest message. Other groups are
-            // counted from their stored progress.
-            if stored().is_none() && offset > 0 && self.clients.is_online(group) {
+            // The read began below the queue's start. An online group without a committed offset is broadcasting, so
+            // the requested offset is its only known position: count from there. Offset 0 is excluded, because it only
+            // asks for the oldest message. Other groups are counted from their stored progress.
+            if committed_offset().is_none() && offset > 0 && self.clients.is_online(group) {
                 self.count_below(queue, next, std::slice::from_ref(&(offset..next)));
             } else {
                 self.count_deleted(queue);
             }
-        } else if matches!(filter, PullFilter::All) && stored().is_some() {
+        } else if matches!(filter, PullFilter::All) && committed_offset().is_some() {
             // Without a filter, only a corrupt record or a hole in the archive leaves a gap.
             let is_new = self.losses.change(queue, |loss| {
                 let skipped_to = loss.skipped_to.entry(queue_id).or_default();
@@ -181,31 +184,33 @@ impl Positions {
     }
 
     /// The offsets below `queue_start` that the group has not consumed. For a POP group these are its unacknowledged
-    /// messages and all from its cursor on. For a pulling group they begin at its next pull.
+    /// (pending) messages, and all from its next undelivered offset (the cursor) on. For a pulling group they begin at
+    /// its next pull.
     fn unconsumed_below(&self, queue: GroupQueue<'_>, queue_start: i64) -> Vec<Range<i64>> {
         let GroupQueue {
             group,
             topic,
             queue_id,
         } = queue;
-        let received =
+        let pop_ranges =
             self.log
                 .tables()
-                .with_in_flight_queue((group, topic), queue_id, |received| {
+                .with_in_flight_queue((group, topic), queue_id, |pop_state| {
                     let mut ranges = Vec::from_iter(
-                        received
+                        pop_state
                             .pending_below(queue_start)
                             .map(|(offsets, _)| offsets),
                     );
-                    ranges.push(received.cursor()..queue_start);
+                    ranges.push(pop_state.cursor()..queue_start);
                     ranges
                 });
-        received.unwrap_or_else(|| {
+        pop_ranges.unwrap_or_else(|| {
             let stored = self
                 .offsets
                 .get(group, topic, queue_id)
                 .filter(|offset| *offset >= 0);
-            // A running member has the messages that it has pulled, although it commits them later.
+            // Start at the next pull, not at the committed offset: a running member already holds the messages in
+            // between.
             Vec::from_iter(
                 stored.map(|offset| {
                     self.next_pull_offset(group, topic, queue_id, offset)..queue_start
@@ -233,8 +238,8 @@ impl Positions {
         self.count_lost(queue, unconsumed.iter().map(uncounted).sum());
     }
 
-    /// Only a master counts losses, since it may still have what a slave lacks. System groups and unknown groups are
-    /// ignored.
+    /// Whether this broker counts the group's losses. A slave counts none, because its master may still have the
+    /// messages. System groups and unknown groups are ignored.
     fn counts_losses_of(&self, group: &str) -> bool {
         !self.config.get().is_slave()
             && !name::is_system_group(group)

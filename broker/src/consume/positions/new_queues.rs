@@ -29,6 +29,7 @@ type Table<T> = HashMap<String, HashMap<String, T>>;
 pub(crate) struct NewQueues {
     /// By group and topic: when a group without offsets queried one, and how many queues the topic had then.
     first_starts: Mutex<HashMap<(String, String), (Instant, i32)>>,
+    /// Whether `stale` has any entry, so that the usual case needs no lock.
     has_stale: AtomicBool,
     stale: Mutex<Table<StaleOffsets>>,
 }
@@ -37,7 +38,7 @@ pub(crate) struct NewQueues {
 #[derive(Debug)]
 struct StaleOffsets {
     /// For a broadcasting group, whose members keep their own offsets: the connection ids of those members.
-    broadcast: Option<HashSet<u64>>,
+    broadcast_members: Option<HashSet<u64>>,
     /// The queues that have been restarted from offset 0, each with the member's connection id if the group broadcasts.
     restarted: HashSet<(i32, Option<u64>)>,
 }
@@ -56,14 +57,17 @@ impl NewQueues {
         };
         // A broadcasting member that connected after the deletion is not affected.
         if stale
-            .broadcast
+            .broadcast_members
             .as_ref()
             .is_some_and(|members| !members.contains(&connection))
         {
             return false;
         }
         let queue_id = queue.queue_id;
-        let reader = (queue_id, stale.broadcast.is_some().then_some(connection));
+        let reader = (
+            queue_id,
+            stale.broadcast_members.is_some().then_some(connection),
+        );
         if offset <= 0 && (0..MAX_QUEUES).contains(&queue_id) {
             stale.restarted.insert(reader);
         }
@@ -71,7 +75,7 @@ impl NewQueues {
     }
 
     /// Called when a group's last member has left, so that no client holds stale offsets any more.
-    pub(crate) fn group_gone(&self, group: &str) {
+    pub(crate) fn forget_group(&self, group: &str) {
         let mut all = self.stale.lock();
         all.remove(group);
         self.has_stale.store(!all.is_empty(), Ordering::Release);
@@ -79,7 +83,7 @@ impl NewQueues {
 }
 
 impl Positions {
-    /// To be called when a topic is deleted.
+    /// Marks the offsets of all groups that subscribe to `topic` as stale. Called when the topic is deleted.
     pub(crate) fn mark_offsets_stale(&self, topic: &str) {
         self.new_sets.deleted_topics.lock().insert(topic.to_owned());
         for name in self.clients.groups_subscribing(topic) {
@@ -87,18 +91,21 @@ impl Positions {
         }
     }
 
-    /// Sends the running members of a group back to the beginning of a topic's queues.
-    pub(super) fn mark_group_offsets_stale(&self, name: String, topic: &str) {
-        let Some(group) = self.clients.group(&name) else {
+    /// Marks the offsets that a group's running members hold for a topic as stale, so that they restart at offset 0.
+    pub(super) fn mark_group_offsets_stale(&self, group_name: String, topic: &str) {
+        let Some(group) = self.clients.group(&group_name) else {
             return;
         };
         let members = group.members.iter().map(|member| member.connection.id());
         let stale = StaleOffsets {
-            broadcast: (group.model == Some(MessageModel::Broadcasting)).then(|| members.collect()),
+            broadcast_members: (group.model == Some(MessageModel::Broadcasting))
+                .then(|| members.collect()),
             restarted: HashSet::new(),
         };
         let mut all = self.new_queues.stale.lock();
-        all.entry(name).or_default().insert(topic.to_owned(), stale);
+        all.entry(group_name)
+            .or_default()
+            .insert(topic.to_owned(), stale);
         self.new_queues.has_stale.store(true, Ordering::Release);
     }
 
@@ -128,9 +135,9 @@ impl Positions {
             // The group is new here, but may already read the topic on other brokers.
             return self.may_have_unknown_readers(topic);
         }
-        // The group has offsets in other queues, so this one counts as added. The exception is a queue that existed at
-        // the group's recent first start: the members of a new group do not store their first offsets at the same
-        // moment.
+        // The group has offsets in other queues, so this queue normally counts as added. But the members of a new group
+        // do not all store their first offsets at the same moment. So a queue that already existed at the group's
+        // recent first start does not count.
         let starts = self.new_queues.first_starts.lock();
         let start = starts.get(&(group.to_owned(), topic.to_owned()));
         start.is_none_or(|(since, queue_count)| {

@@ -1,12 +1,14 @@
 //! Keeps a consumer group from skipping messages when its topic is extended to this broker set (a master and its
-//! slaves). A group that already reads the topic at another set must read this set's queues from the beginning. It gets
-//! ordinary committed offsets here, so lag, slaves and consumers need no special rule. A discovery task
-//! (`requests/outgoing/readers.rs`) asks the other sets for these groups.
+//! slaves).
 //!
-//! Until the other sets have answered, every group starts at the beginning. A set that the name servers do not list
-//! cannot be asked. If it returns and names a group that has skipped messages here, that group is rewound. For this,
-//! the journal records each "late start" (a start after the first message), with the sets that have answered and so can
-//! no longer cause a rewind.
+//! A new group may start at the end of a queue. But a *reader*, a group that already consumes the topic at another set,
+//! must start this set's queues at the beginning. A discovery task (`requests/outgoing/readers.rs`) asks the other sets
+//! for their readers, and each gets ordinary committed offsets here. Until the other sets have answered, every group
+//! starts at the beginning.
+//!
+//! A set that the name servers do not list cannot be asked, so its readers may be mistaken for new groups. Each *late
+//! start* (a start after the first message) is therefore recorded in the journal, the broker's log of metadata changes,
+//! with the sets that have answered. If any other set later names the group as a reader, the group is rewound.
 
 use std::collections::{BTreeSet, HashSet};
 
@@ -19,7 +21,7 @@ use crate::state::{Change, LateStart, LateStarts, MAX_QUEUES, QueueOffsets, offs
 
 use super::Positions;
 
-/// The topics for which all groups of the other sets have offsets here.
+/// The topics whose readers at the other sets are all known, and have offsets here.
 #[derive(Default)]
 pub(crate) enum KnownReaders {
     /// No name server has said yet which sets there are.
@@ -37,10 +39,10 @@ pub(crate) struct NewSets {
     pub(crate) peer_changed: Notify,
     /// The topics that were deleted since the task's last round. They may exist again.
     pub(crate) deleted_topics: Mutex<HashSet<String>>,
-    /// The sequence number of the last name server registration that a discovery round has covered. `None`: the task
-    /// does not run.
-    pub(crate) covered: OrderedWatch<Option<u64>>,
-    pub(crate) known: Mutex<KnownReaders>,
+    /// The broker numbers its registrations with the name servers. This is the last one whose topics a discovery round
+    /// has covered. `None`: the task does not run.
+    pub(crate) last_covered_registration: OrderedWatch<Option<u64>>,
+    pub(crate) known_readers: Mutex<KnownReaders>,
     /// Why the last discovery round could not find the readers of some topics.
     pub(crate) failure: Mutex<Option<String>>,
     /// The other sets that have answered about the known topics.
@@ -58,11 +60,11 @@ impl NewSets {
         ))
     }
 
-    /// Waits briefly for the discovery round that covers a registration, so that a group that starts after a topic's
-    /// creation counts as new.
+    /// Waits briefly until discovery has covered the topics of this registration. A group that starts right after a
+    /// topic's creation is then treated as new, not as a possible reader from another set.
     pub(crate) async fn wait_for_discovery(&self, registration: u64) {
         let is_covered = |covered: Option<u64>| covered.is_none_or(|last| last >= registration);
-        let round = self.covered.until(is_covered);
+        let round = self.last_covered_registration.until(is_covered);
         let _ = tokio::time::timeout(REGISTRATION_WAIT, round).await;
     }
 }
@@ -72,7 +74,7 @@ impl Positions {
     pub(super) fn may_have_unknown_readers(&self, topic: &str) -> bool {
         let has_name_servers = !name_servers_of(&self.config.get()).is_empty();
         let was_deleted = self.new_sets.deleted_topics.lock().contains(topic);
-        match &*self.new_sets.known.lock() {
+        match &*self.new_sets.known_readers.lock() {
             KnownReaders::OfNoTopic => has_name_servers,
             KnownReaders::Of(topics) => was_deleted || !topics.contains(topic),
             KnownReaders::OfAllTopics => false,
@@ -85,7 +87,8 @@ impl Positions {
             return;
         }
         let unwritten = &self.new_sets.unwritten_starts;
-        // Keep one record for each known group and topic, and no more than `maxOffsets` in all.
+        // Record nothing if this group and topic already have a late start, the group is unknown, or there are already
+        // `maxOffsets` late starts.
         if self.late_start(group, topic).is_some()
             || !self.groups.contains(group)
             || self.log.tables().late_starts.len() + unwritten.len()
@@ -119,8 +122,8 @@ impl Positions {
     /// they read from that set later.
     pub(crate) fn confirm_starts(&self, topic: &str, set: &str) -> Result<(), Refusal> {
         let unwritten = &self.new_sets.unwritten_starts;
-        // The late starts that do not name `set` yet, with it added. They are computed once to avoid taking the
-        // journal's lock needlessly, and again under it.
+        // Returns the late starts that do not list `set` yet, with `set` added. It is called first without the
+        // journal's lock, to skip the lock if there is nothing to write, and again under it.
         let confirmed = || {
             let mut starts = self.log.tables().late_starts.of_topic(topic);
             starts.extend(unwritten.of_topic(topic));
@@ -192,16 +195,20 @@ impl Positions {
         topic: &str,
         start_of: impl Fn(i32) -> i64,
     ) -> Result<(), Refusal> {
-        let last = self.topics.queue_count(topic).clamp(0, MAX_QUEUES) - 1;
-        if last < 0 {
+        let last_queue_id = self.topics.queue_count(topic).clamp(0, MAX_QUEUES) - 1;
+        if last_queue_id < 0 {
             return Ok(());
         }
         let other_offsets = self
             .offsets
             .len()
             .saturating_sub(self.offsets.queues(group, topic).len());
-        self.check_new_offset_at_count(other_offsets + last as usize, (group, topic, last))?;
-        let queues: QueueOffsets = (0..=last).map(|id| (id, start_of(id))).collect();
+        // If the last queue's offset still fits after all the others, they all fit.
+        self.check_new_offset_at_count(
+            other_offsets + last_queue_id as usize,
+            (group, topic, last_queue_id),
+        )?;
+        let queues: QueueOffsets = (0..=last_queue_id).map(|id| (id, start_of(id))).collect();
         writer.write(offset_changes(
             &group.into(),
             topic,

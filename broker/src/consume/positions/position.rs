@@ -1,5 +1,8 @@
 //! Computes a consumer group's position and backlog in a queue, including where a group without a committed offset
 //! starts. Covers both groups that pull and groups that receive and acknowledge single messages (POP).
+//!
+//! A `TieredQueue` is a queue with its two parts: the *local* messages in the commit log, and older ones in
+//! the *archive* (object storage).
 
 use minimq_protocol::body::{ConsumeFromWhere, ReceivedQueue};
 use minimq_protocol::name;
@@ -8,8 +11,8 @@ use minimq_store::{Blocking, GetRequest, NoFilter, QueueOffset, StoreError};
 
 use super::Positions;
 
-/// How far back consumers start with `CONSUME_FROM_TIMESTAMP`. They do not send the time, so this is the default of
-/// 4.9.8's `consumeTimestamp`.
+/// How far back a consumer with `CONSUME_FROM_TIMESTAMP` is assumed to start. Consumers do not send their timestamp to
+/// the broker, so this is the default of `consumeTimestamp` in RocketMQ 4.9.8.
 const LOOK_BACK_MS: i64 = 30 * 60 * 1000;
 
 /// What a group has not finished in one queue.
@@ -29,7 +32,8 @@ impl Positions {
         let (oldest, messages) = if end == 0 {
             (0, 0)
         } else if let Some(received) = self.receive_stats(group, topic, queue_id) {
-            // Messages after the oldest may be acknowledged. They do not count as lag.
+            // With POP, messages after the oldest unfinished one may already be acknowledged, so the lag is not
+            // `end - oldest`.
             (
                 received.oldest_offset,
                 received.waiting + received.in_flight,
@@ -41,7 +45,7 @@ impl Positions {
         Backlog {
             queue_id,
             oldest,
-            // A consumer may commit any offset.
+            // The difference is negative if a consumer has committed an offset beyond the end.
             messages: messages.max(0),
             end,
         }
@@ -54,7 +58,8 @@ impl Positions {
         known.unwrap_or_else(|| self.start_offset(group, topic, queue_id))
     }
 
-    /// As [`Positions::position`], if that is known without looking at messages.
+    /// Like [`Positions::position`], but `None` if there is neither a stored offset nor a consumer that has started the
+    /// queue.
     pub(crate) fn known_position(&self, group: &str, topic: &str, queue_id: i32) -> Option<i64> {
         let stored = self.offsets.get(group, topic, queue_id);
         let stored = stored.filter(|offset| *offset >= 0);
@@ -77,13 +82,14 @@ impl Positions {
         {
             // The queue has no low watermark.
             0 => 0,
-            // The last purged messages may not be dispatched to the consume queue yet.
+            // Cap it at the queue's minimum offset: just after a purge, the watermark may cover messages that have not
+            // reached the consume queue yet.
             first => first.min(self.store.reader().min_offset(topic, queue_id).get()),
         }
     }
 
-    /// Where the next pull of a group starts that has consumed a queue up to `consumed`. If a member has left, messages
-    /// that it has pulled but not consumed are pulled again.
+    /// The offset of a group's next pull, given that it has consumed the queue up to `consumed`. An online group may
+    /// have pulled further ahead. An offline group will pull again from `consumed`.
     pub(crate) fn next_pull_offset(
         &self,
         group: &str,
@@ -115,8 +121,9 @@ impl Positions {
                     let mut stats = ReceivedQueue::default();
                     stats.oldest_offset = queue.lowest().max(first);
                     stats.cursor = queue.cursor().max(first);
-                    // Pending messages are those before the cursor that are not acknowledged. The untried ones have had
-                    // no delivery attempt, and so count as waiting.
+                    // The cursor is the first offset that the broker has not yet considered for delivery. The
+                    // unacknowledged messages before it are "pending": in flight, or still waiting if they have had no
+                    // delivery attempt ("untried").
                     stats.in_flight = queue.pending() - queue.untried();
                     stats.waiting = queue.untried();
                     // Subtract the pending messages that have been deleted.
@@ -134,8 +141,8 @@ impl Positions {
         Some(stats)
     }
 
-    /// Where a consumer without a stored offset starts, as `RebalancePushImpl` of 4.9.8 chooses it. Metrics ask for this, so a time is
-    /// searched only in the local log.
+    /// Where a consumer without a stored offset would start, by the rules of `RebalancePushImpl` of RocketMQ 4.9.8.
+    /// This is called for metrics and must be fast, so a start by timestamp is searched only in the local log.
     pub(crate) fn start_offset(&self, group: &str, topic: &str, queue_id: i32) -> i64 {
         self.start_at_either_end(group, topic, queue_id)
             .unwrap_or_else(|| {
@@ -145,8 +152,8 @@ impl Positions {
             })
     }
 
-    /// Like `start_offset`, for an offset that is to be stored: a time is also searched in the archive, which may
-    /// block.
+    /// Like `start_offset`, but for a group that really starts now. A timestamp is also searched in the archive, which
+    /// may block, and the start is recorded if it skips messages.
     pub(crate) fn exact_start_offset(
         &self,
         group: &str,
@@ -172,6 +179,8 @@ impl Positions {
     fn start_at_either_end(&self, group: &str, topic: &str, queue_id: i32) -> Option<i64> {
         let reader = self.store.reader();
         let min = self.first_offset(topic, queue_id);
+        // Whatever the consumer's setting, start at the beginning of a retry queue, of a queue that was added after the
+        // group began to read the topic, and of a young queue.
         if topic.starts_with(name::RETRY_PREFIX)
             || self.is_added_queue(group, topic, queue_id)
             || self.is_fully_in_memory(topic, queue_id)
@@ -189,14 +198,14 @@ impl Positions {
     pub(crate) fn is_fully_in_memory(&self, topic: &str, queue_id: i32) -> bool {
         let reader = self.store.reader();
         let tiers = TieredQueue::of(&self.store, topic, queue_id);
-        // A start at offset 0 does not show that a queue is young: the archive may keep its first message for years.
+        // If message 0 exists only in the archive, it may be years old, so the queue is not young.
         let begins_in_archive =
             || tiers.archived().is_some() && !matches!(tiers.local_time(0), Ok(Some(_)));
         if tiers.local().start > 0 || begins_in_archive() {
             return false;
         }
-        // Probe the first message. The store suggests pulling from a slave if a message is too far behind the log's end
-        // to be in memory.
+        // Read the first message. The store sets `suggest_pulling_from_slave` if a message is too far behind the log's
+        // end to be in memory, so that flag gives the answer.
         let first = GetRequest {
             topic,
             queue_id,

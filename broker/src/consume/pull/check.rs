@@ -26,7 +26,8 @@ use super::plan::PullPlan;
 /// A pull, and where it comes from.
 pub(crate) struct PullRequest<'r> {
     pub(crate) header: &'r PullMessageRequest<'r>,
-    /// The consumer's group, if a filter server pulls for it.
+    /// Set if a filter server (a process that runs consumers' filter code) pulls on behalf of a consumer: that
+    /// consumer's group.
     pub(crate) for_group: Option<&'r str>,
     /// Id of the connection.
     pub(crate) connection: u64,
@@ -53,15 +54,17 @@ impl Pulls {
         let mut commit_offset = if is_stale { 0 } else { header.commit_offset };
         let commits = pull_flag::has(header.sys_flag, pull_flag::COMMIT_OFFSET);
         let may_wait = pull_flag::has(header.sys_flag, pull_flag::SUSPEND);
-        // Clamp offsets from before a failover that lost messages. Admin tools, which neither commit nor wait, must get
-        // the offset that they ask for.
+        // A failover may have lost the end of the queue, so an offset from the old master could skip new messages.
+        // Clamp it to the queue's end at the failover. This applies only to consumers, which commit or long-poll: admin
+        // tools must get the exact offset that they ask for.
         if commits || may_wait {
             let rewinds = &self.positions.rewinds;
             // A consumer that does not commit keeps its own offsets, so it is tracked by connection rather than by
             // group.
-            let member = (!commits).then_some(plan.connection);
-            plan.offset = rewinds.clamp_offset(queue, member, plan.offset);
-            commit_offset = rewinds.clamp_offset(queue, member, commit_offset);
+            let tracked_connection = (!commits).then_some(plan.connection);
+            plan.offset = rewinds.clamp_offset(queue, tracked_connection, plan.offset);
+            commit_offset = rewinds.clamp_offset(queue, tracked_connection, commit_offset);
+            // From now on, this consumer's offsets come from this master and need no clamping.
             rewinds.mark_synced(queue, plan.connection);
         }
         if commits && !config.is_slave() {
@@ -120,7 +123,7 @@ fn validate_and_plan(
             config,
         )?
     } else {
-        filter_of_group(pulls, config, (group, topic), header.sub_version, &settings)?
+        filter_from_heartbeat(pulls, config, (group, topic), header.sub_version, &settings)?
     };
     Ok(PullPlan {
         group: group.into(),
@@ -154,7 +157,7 @@ fn validate_and_plan(
     })
 }
 
-/// The broker ids to suggest for the next pull: normally, and when the consumer is far behind.
+/// The ids of the brokers that the consumer should pull from next: (normally, when it is far behind).
 fn suggested_brokers(settings: &SubscriptionGroupConfig) -> (i64, i64) {
     (
         settings.broker_id,
@@ -162,9 +165,9 @@ fn suggested_brokers(settings: &SubscriptionGroupConfig) -> (i64, i64) {
     )
 }
 
-/// The filter for a group whose heartbeat, which carries its subscription, has not arrived yet. Apache RocketMQ's
-/// consumers send one only every 30 s, even to a restarted broker. A group that has read the queue before need not wait
-/// for it.
+/// An interim filter for a group whose heartbeat, which carries its subscription, has not arrived yet. Apache
+/// RocketMQ's consumers send heartbeats only every 30 s, so without this they would stall after a broker restart.
+/// Returns `None` if the group is online, has never committed in this queue, or has no usable saved SQL filter.
 fn filter_before_heartbeat(
     pulls: &Pulls,
     config: &BrokerConfig,
@@ -174,7 +177,6 @@ fn filter_before_heartbeat(
     if pulls.clients.is_online(group) {
         return None;
     }
-    // Only a group with a committed offset qualifies.
     pulls.offsets.get(group, topic, header.queue_id)?;
     if header.expression_type != Some(TYPE_SQL92) {
         // Passing everything is safe: clients filter by tag again, because a broker compares only tag hashes.
@@ -189,7 +191,7 @@ fn filter_before_heartbeat(
 }
 
 /// The filter of the subscription that the group has registered by heartbeat.
-fn filter_of_group(
+fn filter_from_heartbeat(
     pulls: &Pulls,
     config: &BrokerConfig,
     (group, topic): (&str, &str),
@@ -246,7 +248,8 @@ impl PullPlan {
                 .check_consume_allowed(&config, (group, topic, self.queue_id), peer)?;
         match self.sub_version {
             Some(version) => {
-                self.filter = filter_of_group(pulls, &config, (group, topic), version, &settings)?;
+                self.filter =
+                    filter_from_heartbeat(pulls, &config, (group, topic), version, &settings)?;
             }
             None if matches!(*self.filter, PullFilter::Sql(_)) => {
                 check_expression_type(TYPE_SQL92, &config)?

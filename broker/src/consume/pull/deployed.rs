@@ -1,5 +1,10 @@
-//! Answers the pull of a group that has a deployed filter. The messages that were read go to a filter server, a
-//! separate process, whose verdicts (keep or drop) decide which of them the consumer gets.
+//! Answers the pull of a consumer group that has a *deployed filter*: a message filter that an operator has attached to
+//! the group. The messages that were read go to a filter server, a separate process, whose *verdicts* (keep or drop)
+//! decide which of them the consumer gets.
+//!
+//! Attaching a filter is recorded in the *journal*, the metadata records in the commit log. A slave receives those
+//! records along with the messages, but applies them later. It must catch up before it filters, or a message could
+//! bypass a newly attached filter.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -17,14 +22,14 @@ use super::Pulls;
 use super::plan::PullPlan;
 use super::read::{PullRead, SCAN_TIMEOUT};
 
-/// While nothing matches, up to this many batches are read.
+/// The maximum number of batches that one pull reads while the filter drops every message.
 const MAX_EMPTY_BATCHES: usize = 16;
-/// How long a pull waits for its first verdict. A missing or silent filter server is reported sooner, and Apache
-/// RocketMQ's clients wait 10 s.
+/// How long a pull waits for its first verdict. Longer than it takes to detect a missing or silent filter server, and
+/// shorter than the 10 s after which Apache RocketMQ's clients time out.
 const VERDICT_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// On a slave that may not have applied all of its replicated journal, returns the journal's length. The journal must
-/// be applied first, so that no message bypasses a filter that was attached before it was stored.
+/// Returns the number of journal records if this broker is a slave and may not have applied all of them, otherwise
+/// `None`.
 fn unapplied_journal_length(pulls: &Pulls) -> Option<i64> {
     let length = || {
         pulls
@@ -43,8 +48,9 @@ impl PullPlan {
         self.for_group.as_ref().unwrap_or(&self.group)
     }
 
-    pub(crate) fn needs_verdicts(&self, pulls: &Pulls, read: &PullRead) -> bool {
-        // Check the journal before the filters, since another pull may apply the journal between the two checks.
+    pub(crate) fn may_need_deployed_filter(&self, pulls: &Pulls, read: &PullRead) -> bool {
+        // The order of the checks matters. If the filters came first, another pull could apply the journal, and so
+        // attach a filter, between the two checks. Both would then be false.
         !read.records.is_empty()
             && (unapplied_journal_length(pulls).is_some()
                 || pulls
@@ -64,7 +70,8 @@ impl PullPlan {
         }
     }
 
-    /// Applies the filter to what was read, and reads on for a while if it keeps nothing.
+    /// Applies the filter to `read`. While it drops everything, reads and filters further batches, up to
+    /// `MAX_EMPTY_BATCHES` or `SCAN_TIMEOUT`.
     pub(crate) async fn read_until_kept(
         &mut self,
         pulls: &Arc<Pulls>,
@@ -94,7 +101,8 @@ impl PullPlan {
         Ok(read)
     }
 
-    /// Adds the next messages to a full read if the filter will probably drop many. The limits on the bytes of an answer still hold.
+    /// Extends `read` beyond the requested message count if the filter has been dropping many messages, so that one
+    /// round trip to the filter server can fill the answer. The answer's byte limits still apply.
     fn read_ahead(&self, pulls: &Pulls, read: &mut PullRead) {
         let count = pulls
             .filters
@@ -108,16 +116,16 @@ impl PullPlan {
             .max_transfer_bytes_on_message_in_memory
             .min(store_config.max_transfer_bytes_on_message_in_disk);
         let max_bytes = self.max_bytes.min(configured as usize);
-        let rest = Self {
+        let extra_plan = Self {
             offset: read.result.next_begin_offset.get(),
             max_count: count - self.max_count,
             max_bytes: max_bytes.saturating_sub(read.result.bytes),
             ..self.clone()
         };
-        // Ignore a failure: the next pull waits for the disk, or reports the error. Check the size, because a read
-        // returns its first message however large it is.
-        if let Ok(more) = rest.read(pulls, Blocking::Refused)
-            && (1..=rest.max_bytes).contains(&more.result.bytes)
+        // This read fails rather than wait for the disk. The extra messages are optional, so any failure is left to the
+        // next pull. The size is checked because a read returns its first message even if that exceeds the limit.
+        if let Ok(more) = extra_plan.read(pulls, Blocking::Refused)
+            && (1..=extra_plan.max_bytes).contains(&more.result.bytes)
         {
             read.result.next_begin_offset = more.result.next_begin_offset;
             read.result.max_offset = more.result.max_offset;
@@ -125,7 +133,8 @@ impl PullPlan {
         }
     }
 
-    /// Removes the messages that the filter drops. The result ends before the first message that was not evaluated.
+    /// Removes the messages that the filter drops. The verdicts may cover only the first messages; the rest are removed
+    /// too, and the next pull starts with them.
     async fn apply_filter(
         &self,
         pulls: &Arc<Pulls>,

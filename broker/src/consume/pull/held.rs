@@ -25,10 +25,12 @@ const MAX_SCANNED_ON_CLOSE: usize = 1024;
 
 /// A pull request that waits for messages.
 pub(crate) struct LongPoll {
+    /// What to read: topic, queue, offset and filter.
     pub(crate) plan: PullPlan,
     pub(crate) responder: Responder,
     deadline: Instant,
-    since: Instant,
+    waiting_since: Instant,
+    /// Counts the request's bytes against the broker's memory limit until the poll is dropped.
     _admission: Admission,
 }
 
@@ -43,18 +45,18 @@ impl LongPoll {
             plan,
             responder,
             deadline,
-            since: Instant::now(),
+            waiting_since: Instant::now(),
             _admission: admission,
         }
     }
 }
 
-type Queues = HashMap<i32, Vec<LongPoll>>;
+type PollsByQueueId = HashMap<i32, Vec<LongPoll>>;
 
 /// All long polls of the broker.
 #[derive(Default)]
 pub struct HeldPulls {
-    topics: Mutex<HashMap<Arc<str>, Queues>>,
+    topics: Mutex<HashMap<Arc<str>, PollsByQueueId>>,
     count: AtomicUsize,
 }
 
@@ -85,7 +87,7 @@ impl HeldPulls {
             for (queue_id, polls) in queues {
                 let longest = polls
                     .iter()
-                    .map(|pull| now.duration_since(pull.since))
+                    .map(|pull| now.duration_since(pull.waiting_since))
                     .max()
                     .unwrap_or_default();
                 all.push((topic.to_string(), *queue_id, polls.len(), longest));
@@ -101,9 +103,9 @@ impl HeldPulls {
         queues.entry(poll.plan.queue_id).or_default().push(poll);
     }
 
-    /// Called for a new message. Moves the pulls that may match it to `ready`. Pulls with selectors are not moved;
-    /// returns whether the queue has any.
-    pub(crate) fn arrived(
+    /// Called for a new message. Moves the polls whose tag filter may match it to `ready`. Returns whether the queue
+    /// also has polls with SQL selectors, which need the message's properties and are left to `take_sql_matches`.
+    pub(crate) fn take_tag_matches(
         &self,
         topic: &str,
         queue_id: i32,
@@ -122,8 +124,8 @@ impl HeldPulls {
         has_selectors
     }
 
-    /// Moves the pulls whose selector matches the message to `ready`; each distinct selector is evaluated once.
-    pub(crate) fn arrived_for_selectors(&self, arrival: &SqlArrival, ready: &mut Vec<LongPoll>) {
+    /// Moves the polls whose SQL selector matches the message to `ready`. Each distinct selector is evaluated once.
+    pub(crate) fn take_sql_matches(&self, arrival: &SqlArrival, ready: &mut Vec<LongPoll>) {
         let properties = minimq_protocol::properties::Properties::from_bytes(&arrival.properties);
         let mut results: BTreeMap<*const Selector, bool> = BTreeMap::new();
         self.take_from(&arrival.topic, arrival.queue_id, ready, |poll| {
@@ -161,22 +163,22 @@ impl HeldPulls {
         now: Instant,
         queue_end_of: impl Fn(&str, i32) -> i64,
     ) -> Vec<LongPoll> {
-        self.take(|poll| {
+        self.take_where(|poll| {
             poll.deadline <= now
                 || poll.responder.connection().is_closed()
-                || (now.duration_since(poll.since) >= ADVANCE_OFFSET_AFTER
+                || (now.duration_since(poll.waiting_since) >= ADVANCE_OFFSET_AFTER
                     && queue_end_of(&poll.plan.topic, poll.plan.queue_id) > poll.plan.offset)
         })
     }
 
-    /// Drops the pulls of a closed connection.
+    /// Drops the polls of a closed connection.
     pub(crate) fn connection_closed(&self, connection: u64) {
         if (1..=MAX_SCANNED_ON_CLOSE).contains(&self.len()) {
-            drop(self.take(|poll| poll.responder.connection().id() == connection));
+            drop(self.take_where(|poll| poll.responder.connection().id() == connection));
         }
     }
 
-    pub(super) fn take(&self, mut predicate: impl FnMut(&LongPoll) -> bool) -> Vec<LongPoll> {
+    pub(super) fn take_where(&self, mut predicate: impl FnMut(&LongPoll) -> bool) -> Vec<LongPoll> {
         let mut taken = Vec::new();
         let mut topics = self.topics.lock();
         topics.retain(|_, queues| {

@@ -43,11 +43,13 @@ impl PullPlan {
     pub(crate) fn claim_quota(&mut self, pulls: &Pulls, read: &PullRead) -> bool {
         let count = read.result.count;
         count == 0
-            || (self.reserve(pulls, count).is_ok()
+            || (self.reserve_quota(pulls, count).is_ok()
                 && self.grant.as_ref().is_none_or(|grant| count <= grant.count))
     }
 
-    fn reserve(&mut self, pulls: &Pulls, requested: usize) -> Result<(), Exceeded> {
+    /// Reserves quota for up to `requested` messages, unless this pull already has a *grant* (a reservation), and
+    /// limits the pull to the granted count. Without a quota, there is no grant.
+    fn reserve_quota(&mut self, pulls: &Pulls, requested: usize) -> Result<(), Exceeded> {
         if self.grant.is_some() {
             return Ok(());
         }
@@ -65,7 +67,8 @@ impl PullPlan {
         Ok(())
     }
 
-    /// Answers a pull that has `found` more than its quota allows now.
+    /// Answers a pull whose read, `found`, has more messages than its quota allows now. Waits for quota and reads
+    /// again, or else answers with no messages.
     pub(super) async fn respond_within_quota(
         mut self,
         pulls: Arc<Pulls>,
@@ -75,6 +78,7 @@ impl PullPlan {
         pulls.waiting_for_quota.fetch_add(1, Ordering::SeqCst);
         let is_granted = self.wait_for_quota(&pulls, &responder).await;
         pulls.waiting_for_quota.fetch_sub(1, Ordering::SeqCst);
+        // Rights and settings may have changed during the wait.
         if let Err(denied) = self.rights.require(self.needed_rights()) {
             return responder.refuse(denied.code(), &denied.remark());
         }
@@ -85,7 +89,8 @@ impl PullPlan {
             let read = self.read(&pulls, Blocking::Refused);
             return self.respond_or_read_from_disk(&pulls, responder, read);
         }
-        // With this status the consumer pulls again, and does not take its offset for the end of the queue.
+        // No quota came in time. Answer "no matching message" at the unchanged offset: the consumer then pulls again,
+        // and does not conclude that it has reached the end of the queue.
         found.status = GetStatus::NoMatchedMessage;
         found.next_begin_offset = QueueOffset(self.offset);
         found.count = 0;
@@ -100,11 +105,13 @@ impl PullPlan {
 
     /// Waits until quota is granted. Returns false if the pull cannot wait any longer.
     async fn wait_for_quota(&mut self, pulls: &Pulls, responder: &Responder) -> bool {
-        let Err(mut exceeded) = self.reserve(pulls, self.max_count) else {
+        let Err(mut exceeded) = self.reserve_quota(pulls, self.max_count) else {
             return true;
         };
         exceeded.count_limited();
         let config = pulls.config.to_arc();
+        // A waiting pull is subject to the limits of long polls (`held`): on their number, and on the memory of their
+        // filters.
         if pulls.held.len() + pulls.waiting_for_quota.load(Ordering::SeqCst) > config.max_held_pulls
         {
             return false;
@@ -125,7 +132,7 @@ impl PullPlan {
             {
                 return false;
             }
-            match self.reserve(pulls, self.max_count) {
+            match self.reserve_quota(pulls, self.max_count) {
                 Ok(()) => return true,
                 Err(still_exceeded) => exceeded = still_exceeded,
             }

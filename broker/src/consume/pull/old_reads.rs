@@ -2,8 +2,8 @@
 //! So while messages are arriving, these pulls run one at a time on a thread that serves no connection, with a delay
 //! after each.
 //!
-//! The delay grows with the duration of the read, so the budget shrinks when the CPUs are busy. Time spent waiting for
-//! the disk does not count.
+//! The delay grows with the duration of the read, so these pulls slow down further when the CPUs are busy. Time spent
+//! waiting for the disk does not count. Appended bytes earn *credit*, which lets reads skip the delay.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +18,8 @@ use crate::config::BrokerConfig;
 use super::Pulls;
 use super::plan::PullPlan;
 
-/// Old reads get the worker threads' total time divided by this number. Writing their answers is not counted.
+/// Pulls of old messages may use `1 / CPU_SHARE_DIVISOR` of the time of all worker threads. Writing their answers is
+/// not counted.
 const CPU_SHARE_DIVISOR: u32 = 6;
 /// Throttling ends when no message has arrived for this long.
 const QUIET_MS: i64 = 100;
@@ -30,7 +31,8 @@ const MAX_DELAY: Duration = Duration::from_millis(10);
 const CREDIT_PER_APPENDED_BYTE: i64 = 2;
 /// Maximum accumulated credit.
 const MAX_CREDIT_BYTES: i64 = 4 << 20;
-/// Assumed CPU cost of one archived byte. Other threads fetch and decompress it, so the pull cannot measure that time.
+/// The assumed CPU cost of one byte from the archive (tiered storage). Other threads fetch and decompress it, so the
+/// pull cannot measure that time.
 const ARCHIVED_BYTE_NS: u64 = 5;
 
 /// The shared budget. Pulls acquire the lock in arrival order.
@@ -64,8 +66,8 @@ impl Budget {
             self.credit -= bytes as i64;
             return;
         }
-        // Count from the read's scheduled start, so that a late timer costs no throughput, but from no more than
-        // `TIMER_SLACK` before its real start.
+        // A timer that fires late would add to every delay. So count from when this read was scheduled to start, but
+        // make up for at most `TIMER_SLACK`.
         let from = self.next_read_at.map_or(started, |next_read_at| {
             next_read_at.max(started - TIMER_SLACK)
         });
@@ -76,10 +78,10 @@ impl Budget {
 impl PullPlan {
     /// Whether this pull has to wait for the budget.
     pub(crate) fn is_throttled(&self, pulls: &Pulls, config: &BrokerConfig) -> bool {
-        let since_ms = pulls.clock.now_ms() - pulls.store.log().last_store_timestamp();
+        let ms_since_last_append = pulls.clock.now_ms() - pulls.store.log().last_store_timestamp();
         let reader = pulls.store.reader();
         config.broker.cold_data_flow_control_enable
-            && since_ms.abs() < QUIET_MS
+            && ms_since_last_append.abs() < QUIET_MS
             && (reader.is_far_behind(&self.topic, self.queue_id, QueueOffset(self.offset))
                 || self.needs_archive(pulls))
     }
@@ -97,8 +99,8 @@ impl PullPlan {
         let read = if is_archived {
             self.read(&pulls, Blocking::Refused)
         } else {
-            // Read on a blocking thread. Even a read that does not wait for the disk makes the kernel find memory for
-            // reading ahead, which can take milliseconds.
+            // The read uses only the page cache, but still runs on a blocking thread: it makes the kernel allocate
+            // memory for read-ahead, which can take milliseconds.
             let plan = self.clone();
             let shared = pulls.clone();
             let reading =

@@ -1,5 +1,6 @@
-//! Reads the messages for a validated pull request and sends the response. Also corrects offsets that lie outside the
-//! queue, and moves reads that would block to another thread or to the archive's loader.
+//! Reads the messages for a validated pull request (a `PullPlan`) and sends the response. Also corrects offsets that
+//! lie outside the queue. A read that would block is moved to another thread, or served from the archive (long-term
+//! storage) if its messages have left the commit log.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -57,13 +58,17 @@ impl PullPlan {
     pub(crate) fn read(&self, pulls: &Pulls, blocking: Blocking) -> Result<PullRead, ReadError> {
         let queue = GroupQueue::new(&self.group, &self.topic, self.queue_id);
         let new_queues = &pulls.positions.new_queues;
-        let is_stale = new_queues.is_stale(queue, self.connection, self.offset);
+        let is_from_deleted_topic = new_queues.is_stale(queue, self.connection, self.offset);
         let request = GetRequest {
             topic: &self.topic,
             queue_id: self.queue_id,
             // An offset from before the topic was deleted and recreated must count as out of range, however long the
             // new queue is.
-            offset: QueueOffset(if is_stale { i64::MAX } else { self.offset }),
+            offset: QueueOffset(if is_from_deleted_topic {
+                i64::MAX
+            } else {
+                self.offset
+            }),
             max_count: self.max_count,
             max_bytes: self.max_bytes,
         };
@@ -93,9 +98,9 @@ impl PullPlan {
         pulls
             .positions
             .count_skipped(queue, request.offset.get(), &self.filter, &result);
-        // An offset from a deleted topic of the same name restarts at the queue's beginning. `is_stale` does not
-        // survive a restart or a failover, so any offset beyond the end of a once-deleted topic is treated that way,
-        // except for admin tools.
+        // A consumer whose offset stems from a deleted topic of the same name must restart at the queue's beginning.
+        // The broker tracks such consumers only in memory, and forgets them at a restart or a failover. So if the topic
+        // was once deleted, any offset beyond the end is assumed to be of that kind, except from admin tools.
         let was_deleted = || {
             *self.group != *name::TOOLS_CONSUMER_GROUP
                 && pulls
@@ -105,10 +110,10 @@ impl PullPlan {
                     .iter()
                     .any(|(name, _)| **name == *self.topic)
         };
-        let is_moved_to_end = result.status == GetStatus::OffsetOverflowBadly
+        let is_beyond_end = result.status == GetStatus::OffsetOverflowBadly
             && result.next_begin_offset == result.max_offset;
-        if is_moved_to_end {
-            result.next_begin_offset = if is_stale || was_deleted() {
+        if is_beyond_end {
+            result.next_begin_offset = if is_from_deleted_topic || was_deleted() {
                 result.min_offset
             } else {
                 self.corrected_offset(pulls, &result)
@@ -123,17 +128,17 @@ impl PullPlan {
     /// The offset at which a consumer resumes after asking for one beyond the end of its queue, chosen so that its
     /// group skips no message.
     fn corrected_offset(&self, pulls: &Pulls, result: &GetResult) -> QueueOffset {
-        let next = pulls
+        let next_offset_in_log = pulls
             .store
             .log_store()
             .next_queue_offset(&self.topic, self.queue_id);
-        let may_be_behind = pulls.config.get().is_slave()
+        let may_be_lagging_slave = pulls.config.get().is_slave()
             && !pulls
                 .positions
                 .is_stored_beyond_end(&self.group, &self.topic, self.queue_id);
         // The messages up to the requested offset may exist, and just not be dispatched or replicated to this queue
         // yet.
-        if self.offset <= next.get() || may_be_behind {
+        if self.offset <= next_offset_in_log.get() || may_be_lagging_slave {
             return result.max_offset;
         }
         // The offset is wrong. Resume at the committed offset, or at the queue's start if that is beyond the end too.
@@ -194,15 +199,15 @@ impl PullPlan {
             grant.set_used(result.count);
         }
         self.record_progress(pulls, read);
-        let (normal, slow) = self.suggested_brokers;
+        let (default_broker_id, catch_up_broker_id) = self.suggested_brokers;
         let mut suggested = match (
             config.broker.slave_read_enable,
             result.suggest_pulling_from_slave,
         ) {
             // Broker id 0 is the master.
             (false, _) => 0,
-            (true, true) => slow,
-            (true, false) => normal,
+            (true, true) => catch_up_broker_id,
+            (true, false) => default_broker_id,
         };
         let mut code = self.response_code(result.status);
         let mut next_begin_offset = result.next_begin_offset.get();
@@ -211,8 +216,9 @@ impl PullPlan {
         if code == response::PULL_OFFSET_MOVED {
             if config.is_slave() && !config.store.offset_check_in_slave {
                 code = response::PULL_RETRY_IMMEDIATELY;
-                suggested = normal;
-                // The master may still have what this slave lacks, but nothing below the topic's low watermark.
+                suggested = default_broker_id;
+                // Do not send the consumer below the topic's low watermark (its first unexpired, unpurged offset). The
+                // master may have messages that this slave lacks, but none below that.
                 if result.status == GetStatus::OffsetTooSmall {
                     next_begin_offset = next_begin_offset.max(
                         pulls
@@ -330,12 +336,12 @@ impl PullPlan {
         Ok(read)
     }
 
-    /// Answers with the result of a read. If the pull is over its quota, or a filter server must first evaluate the
-    /// group's deployed filter, a new task does that and answers.
+    /// Answers with the result of a read. If the pull is over its quota, or a filter server must first run the group's
+    /// filter on the messages, a new task waits for that and answers.
     pub(crate) fn respond(mut self, pulls: &Arc<Pulls>, responder: Responder, read: PullRead) {
         if !self.claim_quota(pulls, &read) {
             spawn(self.respond_within_quota(pulls.clone(), responder.held(), read.result));
-        } else if self.needs_verdicts(pulls, &read) {
+        } else if self.may_need_deployed_filter(pulls, &read) {
             spawn(self.filter_and_respond(pulls.clone(), responder, read));
         } else {
             self.respond_if_allowed(pulls, responder, read);

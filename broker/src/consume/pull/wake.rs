@@ -1,5 +1,6 @@
-//! Holds and wakes long polls (pull requests that wait for messages). A poll is answered when a matching message
-//! arrives, at its timeout, or when its queue has grown only by messages that its filter rejects.
+//! Holds and wakes long polls: pull requests that found no message and wait in `Pulls::held`. A poll is answered when a
+//! matching message arrives, at its timeout, or when its queue has grown only by messages that its filter rejects. A
+//! poll's `plan` is its validated request.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +19,8 @@ use super::held::LongPoll;
 const TIMEOUT_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 impl Pulls {
-    /// Holds a pull until a message for it arrives. If a message has arrived since the pull's read, answers at once.
+    /// Holds a long poll until a message for it arrives. Answers at once if one has arrived since the pull last read
+    /// the queue.
     pub(crate) fn hold(self: &Arc<Self>, poll: LongPoll, config: &BrokerConfig) {
         if self.stopping.is_cancelled() {
             return self.resume_poll(poll);
@@ -34,7 +36,7 @@ impl Pulls {
         let queue_id = poll.plan.queue_id;
         let offset = poll.plan.offset;
         self.held.add(poll);
-        let queue_end = self.readable_end(&topic, queue_id);
+        let queue_end = self.queue_end_for_wakeup(&topic, queue_id);
         if queue_end <= offset {
             return;
         }
@@ -47,9 +49,11 @@ impl Pulls {
         }
     }
 
-    /// A queue's end offset, or 0 while the store hides messages that the slaves do not have yet. A poll may be waiting
-    /// for a hidden message, and must not be woken merely because the queue extends past its offset.
-    fn readable_end(&self, topic: &str, queue_id: i32) -> i64 {
+    /// The queue end with which a poll's offset is compared to decide whether to wake it.
+    ///
+    /// The store may hide messages from consumers until the slaves have them. The real end then includes unreadable
+    /// messages and would wake polls in vain, so this returns 0, which wakes none.
+    fn queue_end_for_wakeup(&self, topic: &str, queue_id: i32) -> i64 {
         if self.store.hides_messages() {
             0
         } else {
@@ -57,8 +61,8 @@ impl Pulls {
         }
     }
 
-    /// Checks the pull and reads again, and answers with the result even if no message was found, as `PullRequestHoldService` of
-    /// RocketMQ 4.9.8 does.
+    /// Validates the pull again, repeats its read, and answers even if no message was found, as
+    /// `PullRequestHoldService` of RocketMQ 4.9.8 does.
     pub(crate) fn resume_poll(self: &Arc<Self>, poll: LongPoll) {
         let LongPoll {
             mut plan,
@@ -71,6 +75,7 @@ impl Pulls {
         if let Err(refusal) = plan.revalidate(self, responder.connection().peer()) {
             return responder.refuse(refusal.code, &refusal.remark);
         }
+        // Try without blocking this thread. The next call falls back to a disk read if necessary.
         let read = plan.read(self, Blocking::Refused);
         plan.respond_or_read_from_disk(self, responder, read);
     }
@@ -78,7 +83,7 @@ impl Pulls {
     /// Answers pulls at their timeout. Ends when the broker stops.
     pub(crate) async fn answer_due_pulls(self: Arc<Self>) {
         while sleep_unless_stopping(&self.stopping, TIMEOUT_CHECK_INTERVAL).await {
-            let end = |topic: &str, queue_id| self.readable_end(topic, queue_id);
+            let end = |topic: &str, queue_id| self.queue_end_for_wakeup(topic, queue_id);
             let due = self.held.take_due(Instant::now(), end);
             for poll in due {
                 self.resume_poll(poll);
@@ -86,27 +91,28 @@ impl Pulls {
         }
     }
 
-    /// Answers all held pulls at once: because the broker stops, or because hidden messages may be read now.
-    pub(crate) fn release_pulls(self: &Arc<Self>) {
-        for poll in self.held.take(|_| true) {
+    /// Answers all long polls at once: because the broker stops, or because hidden messages may be read now.
+    pub(crate) fn resume_all_polls(self: &Arc<Self>) {
+        for poll in self.held.take_where(|_| true) {
             self.resume_poll(poll);
         }
     }
 
-    /// Refuses the held pulls whose right was withdrawn.
+    /// Refuses the long polls whose client has lost its access rights. The refusal comes from the validation in
+    /// `resume_poll`.
     pub(crate) fn refuse_unauthorized_polls(self: &Arc<Self>) {
         let lacks_right = |poll: &LongPoll| !poll.plan.rights.allows(poll.plan.needed_rights());
-        for poll in self.held.take(lacks_right) {
+        for poll in self.held.take_where(lacks_right) {
             self.resume_poll(poll);
         }
     }
 
     /// Answers the long polls of a deleted topic. If the topic is recreated, its first messages lie below the polls'
     /// offsets and would not wake them.
-    pub(crate) fn release_pulls_of(self: &Arc<Self>, topic: &str) {
+    pub(crate) fn resume_polls_of_topic(self: &Arc<Self>, topic: &str) {
         let pulls = self.clone();
-        let taken = self.held.take(|poll| *poll.plan.topic == *topic);
-        // Answer from another task, because the caller holds the journal's lock.
+        let taken = self.held.take_where(|poll| *poll.plan.topic == *topic);
+        // Answer from another task, because the caller holds the lock for metadata changes.
         self.tasks.spawn(async move {
             for poll in taken {
                 pulls.resume_poll(poll);

@@ -1,6 +1,10 @@
-//! Maintains a POP group's cursor in each queue: the offset of the first message that the group has not taken yet.
-//! Initializes the cursors of new queues, resets a cursor beyond its queue's end, and drops pending (unacknowledged)
-//! messages that have expired. Each change is written to the journal as a `Step`.
+//! Maintains the cursors of a consumer group that receives and acknowledges single messages (RocketMQ's POP). Its *POP
+//! state* in a queue consists of the *cursor*, the offset of the first message that it has not taken yet, and
+//! the *pending* messages, which it has taken but not acknowledged.
+//!
+//! This file initializes cursors, resets a cursor beyond its queue's end, and drops pending messages that have expired.
+//! Each change is a `Step`. `GroupWorker::write` persists steps only if the closure passed to it confirms that they are
+//! still valid.
 
 use std::ops::Range;
 
@@ -17,24 +21,27 @@ impl GroupWorker {
     /// Initializes those of the topic's `count` queues that have no POP state, or whose state does not match the
     /// group's committed offset.
     pub(super) fn init_new_queues(&self, count: i32, start: &Start) -> Result<(), Refusal> {
-        let receives = &self.service;
+        let service = &self.service;
         let group = &*self.group;
         let topic = &*self.topic;
-        let (ids, version) = receives.log.tables().in_flight.look(group, topic, |state| {
+        let (ids, version) = service.log.tables().in_flight.look(group, topic, |state| {
             // `lowest`, the first unacknowledged offset, equals the committed offset unless something else has moved
             // that, such as a pull or a reset.
-            let is_new = |offsets: &QueueOffsets, id: &i32| {
+            let needs_init = |offsets: &QueueOffsets, id: &i32| {
                 state
                     .queues
                     .get(id)
                     .is_none_or(|queue| offsets.get(id) != Some(&queue.lowest()))
             };
-            let new = receives.offsets.look(group, topic, |offsets| {
+            let to_init = service.offsets.look(group, topic, |offsets| {
                 (0..count)
-                    .filter(|id| is_new(offsets, id))
+                    .filter(|id| needs_init(offsets, id))
                     .collect::<Vec<_>>()
             });
-            (new.unwrap_or_else(|| (0..count).collect()), state.version)
+            (
+                to_init.unwrap_or_else(|| (0..count).collect()),
+                state.version,
+            )
         });
         self.init_queues(
             ids.into_iter().map(QueueRef::Topic).collect(),
@@ -45,22 +52,22 @@ impl GroupWorker {
 
     /// The queues of the group's retry topic that may have messages for this worker. Initializes them if necessary.
     pub(super) fn retry_queues(&self) -> Result<Vec<QueueRef>, Refusal> {
-        let receives = &self.service;
+        let service = &self.service;
         let group = &*self.group;
         let topic = &*self.retry_topic;
         if *self.topic == *topic {
             return Ok(Vec::new());
         }
-        let unfinished = receives.unfinished_retry_queues(group, topic);
-        if unfinished.is_empty() || !receives.delivers_retries(group, topic) {
+        let unfinished = service.unfinished_retry_queues(group, topic);
+        if unfinished.is_empty() || !service.delivers_retries(group, topic) {
             return Ok(Vec::new());
         }
         let ids: Vec<_> = unfinished.into_iter().map(QueueRef::Retry).collect();
         let version = self.version_of(topic);
-        let new = ids
+        let uninitialized = ids
             .iter()
             .filter(|id| self.with_queue(**id, |_| ()).is_none());
-        self.init_queues(new.copied().collect(), version, &Start::Beginning)?;
+        self.init_queues(uninitialized.copied().collect(), version, &Start::Beginning)?;
         Ok(ids)
     }
 
@@ -70,17 +77,15 @@ impl GroupWorker {
         let Some((topic, _)) = ids.first().map(|id| self.topic_and_queue_id(*id)) else {
             return Ok(());
         };
-        let receives = &self.service;
+        let service = &self.service;
         let group = &*self.group;
         let mut steps = PlannedSteps::default();
         for id in ids {
             let (_, queue_id) = self.topic_and_queue_id(id);
-            let offset = match receives.offsets.get(group, topic, queue_id) {
+            let offset = match service.offsets.get(group, topic, queue_id) {
                 Some(offset @ 0..) => self.corrected_offset(id, offset).unwrap_or(offset),
                 _ => {
-                    receives
-                        .positions
-                        .check_new_offset(group, topic, queue_id)?;
+                    service.positions.check_new_offset(group, topic, queue_id)?;
                     self.initial_offset(id, start)?
                 }
             };
@@ -93,11 +98,12 @@ impl GroupWorker {
     /// Where the group begins in a queue in which it has no offset.
     fn initial_offset(&self, id: QueueRef, start: &Start) -> Result<i64, Refusal> {
         let (topic, queue_id) = self.topic_and_queue_id(id);
-        // The request sets an upper bound. Within it, the broker's usual start for a new group applies.
+        // Begin at the broker's default offset for a new group, but no later than the request allows.
         let latest = match start {
             Start::Beginning => 0,
             Start::End => i64::MAX,
-            // A queue that is not listed was added after the consumer's start.
+            // `ends` has each queue's end when the consumer started. A queue that is not listed was added later, so it
+            // is read from its beginning.
             Start::EarlierEnds(ends) => ends.get(queue_id as usize).copied().unwrap_or(0),
         };
         let first = self.readable_offsets(id).start;
@@ -118,15 +124,15 @@ impl GroupWorker {
         self.service.positions.first_offset(topic, id)..reader.max_offset(topic, id).get()
     }
 
-    /// The replacement for an offset beyond the end of a queue, or `None` if the offset is valid. It is unknown which
-    /// messages the group has had, so it restarts at the first one.
+    /// The replacement for an offset beyond the end of a queue, or `None` if the offset is valid. Such an offset does
+    /// not tell which messages the group has consumed, so the replacement is the queue's first offset.
     fn corrected_offset(&self, id: QueueRef, offset: i64) -> Option<i64> {
         let store = &self.service.store;
         let (topic, queue) = self.topic_and_queue_id(id);
         if offset <= store.reader().max_offset(topic, queue).get() {
             return None;
         }
-        // On a new master, the last messages of the commit log may not be readable yet.
+        // On a new master, the last stored messages may not be readable yet. An offset among those is valid too.
         let end = store.log_store().next_queue_offset(topic, queue).get();
         if offset <= end {
             return None;
@@ -148,7 +154,7 @@ impl GroupWorker {
 
     /// Resets a cursor that is beyond its queue's end to the first message. That also forgets the queue's pending
     /// messages, which no longer exist.
-    pub(super) fn correct_cursor(&self, id: QueueRef) -> Result<(), Refusal> {
+    pub(super) fn reset_cursor_if_beyond_end(&self, id: QueueRef) -> Result<(), Refusal> {
         let cursor = self.with_queue(id, InFlightQueue::cursor);
         let Some(first) = cursor.and_then(|cursor| self.corrected_offset(id, cursor)) else {
             return Ok(());
@@ -165,7 +171,7 @@ impl GroupWorker {
     /// block later messages of an ordered group.
     pub(super) fn drop_expired_pending(&self, ids: &[QueueRef]) -> Result<(), Refusal> {
         let low_watermarks = &self.service.log.tables().low_watermarks;
-        // 0 means that nothing of the topic has expired or was purged.
+        // Messages below a topic's low watermark have expired or were purged. If both watermarks are 0, there are none.
         if low_watermarks.log_offset(&self.topic) == 0
             && low_watermarks.log_offset(&self.retry_topic) == 0
         {
@@ -185,6 +191,7 @@ impl GroupWorker {
             if expired.is_empty() {
                 continue;
             }
+            // Add these messages to the count of those that the group has missed, before it moves past them.
             self.service.positions.count_deleted(self.group_queue(id));
             let mut steps = PlannedSteps::default();
             for offsets in expired {

@@ -1,7 +1,11 @@
-//! The last phase of a POP receive: marks the messages that a search of the queues has selected as in flight, and
-//! builds the response. All state changes (`Step`s) go to the journal in one write, provided that the queue state that
-//! the search saw is unchanged. A `PendingRun` is a range of consecutive pending (unacknowledged) messages with the
-//! same state.
+//! The last phase of a POP receive, in which the broker tracks each delivered message until it is acknowledged. An
+//! earlier phase has searched the queues and selected messages. This phase marks them as pending (delivered, but
+//! unacknowledged) and builds the response.
+//!
+//! A group's state in a queue is a cursor, the offset of the next new message, and `PendingRun`s, ranges of consecutive
+//! pending messages with the same state. Changes to it (`Step`s) are persisted in the journal, the broker's state
+//! records in the commit log. All steps of a delivery go into one write, which is made only if the state that the
+//! search saw is unchanged.
 
 use std::sync::LazyLock;
 
@@ -30,7 +34,7 @@ pub(super) struct SelectedMessage {
     /// The number of earlier, failed deliveries.
     pub(super) failures: u32,
     /// The hash of the message group for ordered delivery, or 0 without order.
-    pub(super) key: u32,
+    pub(super) order_key: u32,
 }
 
 /// Queue state that a search has seen, and that must be unchanged when its result is written.
@@ -51,7 +55,7 @@ pub(super) enum Precondition {
 pub(super) struct Delivery {
     /// The messages to deliver. Their steps are created last, when the delivery time is known.
     pub(super) selected: Vec<SelectedMessage>,
-    /// The steps for all other messages.
+    /// The steps for the messages that the search examined but did not select.
     pub(super) steps: PlannedSteps,
     pub(super) preconditions: Vec<Precondition>,
     /// How many messages become pending.
@@ -85,7 +89,8 @@ impl GroupWorker {
             is_in_order,
             journal_end: 0,
         };
-        // The holder is the consumer for which the broker keeps extending the invisible time, or 0 for none.
+        // With auto-renewal, the broker keeps extending the message's invisible time (visibility timeout) for the
+        // consumer that holds it. 0 means no holder.
         let holder = if request.auto_renew {
             Consumer::of(request).holder_id()
         } else {
@@ -95,30 +100,32 @@ impl GroupWorker {
             queue,
             message,
             failures,
-            key,
+            order_key,
         } in selected
         {
             let run = PendingRun {
                 len: 1,
                 attempts: failures.saturating_add(1),
-                key,
+                key: order_key,
                 holder,
                 delivered_ms: batch.pop_ms,
                 due_ms: Due::At(batch.pop_ms + request.invisible_ms).to_stored(),
             };
-            let (id, offset) = (queue.to_wire(), message.queue_offset());
+            let (queue_id, offset) = (queue.to_wire(), message.queue_offset());
             steps.push(queue, Step::AddPending(offset, run));
-            batch.positions.push((id, offset));
+            batch.positions.push((queue_id, offset));
             batch
                 .records
-                .push(as_delivered((&self.topic, id), message, failures));
+                .push(as_delivered((&self.topic, queue_id), message, failures));
         }
         if steps.is_empty() {
             return Ok(Some(batch));
         }
-        // Mark messages as pending before the cursor passes them, in case a crash splits the write.
+        // A crash may persist only the first steps. If the cursor had then passed a message that is not yet pending,
+        // the message would be lost. So the steps that add pending messages come first.
         steps.sort_add_pending_first();
-        // Check the rights again, since the search may have waited for a filter server.
+        // Check the consumer's access rights again. They may have been revoked while the search waited for a filter
+        // server.
         request.rights.require(self.needed_rights())?;
         let is_still_valid = || {
             let room = || {
@@ -128,7 +135,7 @@ impl GroupWorker {
             (newly_pending == 0 || newly_pending <= room())
                 && preconditions
                     .iter()
-                    .all(|precondition| self.is_still_valid(precondition))
+                    .all(|precondition| self.precondition_holds(precondition))
         };
         let Some(end) = self.write(steps, is_still_valid)? else {
             return Ok(None);
@@ -138,7 +145,7 @@ impl GroupWorker {
         Ok(Some(batch))
     }
 
-    fn is_still_valid(&self, precondition: &Precondition) -> bool {
+    fn precondition_holds(&self, precondition: &Precondition) -> bool {
         match *precondition {
             Precondition::Cursor { queue, cursor } => {
                 self.with_queue(queue, InFlightQueue::cursor) == Some(cursor)
@@ -150,15 +157,16 @@ impl GroupWorker {
     }
 
     fn record_stats(&mut self, batch: &ReceivedBatch) {
-        let Some(&(id, _)) = batch.positions.first() else {
+        let Some(&(queue_id, _)) = batch.positions.first() else {
             return;
         };
         let stats = &self.service.stats;
         let bytes = batch.records.iter().map(Bytes::len).sum();
+        // Count the delivered messages and bytes. `false`: without latency stats per queue.
         stats.got(
             &self
                 .stats_cache
-                .items(stats, &self.group, &self.topic, id, false),
+                .items(stats, &self.group, &self.topic, queue_id, false),
             batch.records.len(),
             bytes,
         );

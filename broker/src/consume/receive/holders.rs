@@ -1,5 +1,9 @@
-//! Tracks "holders": POP consumers whose unacknowledged messages the broker keeps invisible by automatic renewal. When
-//! a holder leaves or dies, its messages are released for redelivery.
+//! Tracks *holders*. When a consumer receives single messages (RocketMQ's POP), each stays invisible to its group for a
+//! limited time. A holder is a consumer for which the broker renews that time automatically. When a holder leaves or
+//! dies, its messages are released for redelivery.
+//!
+//! Unacknowledged messages are tracked as *runs* of consecutive offsets. Changes to them are `Step`s, which are written
+//! to the journal, the broker's metadata log.
 
 use minimq_common::acl::internal::Rights;
 
@@ -39,6 +43,7 @@ impl GroupWorker {
         let now_ms = self.service.clock.now_ms();
         let mut dead = Vec::new();
         for (holder_id, holder) in &mut self.holders {
+            // The counter grows while the consumer is active, and is `None` once its connection is closed.
             let activity = holder.consumer.activity_counter();
             if std::mem::replace(&mut holder.activity_counter, activity) != activity {
                 holder.last_active_ms = now_ms;
@@ -54,14 +59,14 @@ impl GroupWorker {
 
     /// Schedules a holder's messages for redelivery. If the journal write fails, they are redelivered when their last
     /// renewal ends.
-    pub(super) fn release(&mut self, holder: u32, departure: Departure) {
-        if self.holders.remove(&holder).is_none() {
+    pub(super) fn release(&mut self, holder_id: u32, departure: Departure) {
+        if self.holders.remove(&holder_id).is_none() {
             return;
         }
         let due_ms = self.service.clock.now_ms() + REDELIVERY_DELAY_MS;
         self.plan_and_write(|steps| {
             self.for_each_queue(|id, queue| {
-                for (start, run) in queue.runs().filter(|(_, run)| run.holder == holder) {
+                for (start, run) in queue.runs().filter(|(_, run)| run.holder == holder_id) {
                     let step = Step::Delay {
                         offsets: start..start + i64::from(run.len),
                         due_ms,
@@ -69,6 +74,7 @@ impl GroupWorker {
                             Departure::Left => run.attempts.saturating_sub(1),
                             Departure::Died => run.attempts,
                         },
+                        // No holder.
                         holder: 0,
                     };
                     steps.push(id, step);
@@ -77,17 +83,17 @@ impl GroupWorker {
         });
     }
 
-    /// Writes the state changes that `plan` produces to the journal. Plans again if another worker of the group has
-    /// changed the shared retry topic's state meanwhile. Errors are ignored.
+    /// Writes the steps that `plan` produces to the journal, ignoring errors. A group has one worker per topic, and all
+    /// share its retry topic. If another worker has changed that topic's state meanwhile, plans again.
     pub(super) fn plan_and_write(&self, plan: impl Fn(&mut PlannedSteps)) {
         loop {
-            let version = self.version();
+            let version = self.in_flight_versions();
             let mut steps = PlannedSteps::default();
             plan(&mut steps);
-            let written = self.write(steps, || self.version() == version);
+            let written = self.write(steps, || self.in_flight_versions() == version);
             // `Ok(None)` means that nothing was written. With an unchanged version the cause is a deleted topic, and
             // planning again would not help.
-            if !matches!(written, Ok(None)) || self.version() == version {
+            if !matches!(written, Ok(None)) || self.in_flight_versions() == version {
                 return;
             }
         }

@@ -1,5 +1,6 @@
-//! The job queues of the POP workers. Each group and topic has one worker task, to which request handlers post jobs
-//! through its `Mailbox`.
+//! The job queues of the POP workers. With POP, consumers *receive* individual messages from the broker and acknowledge
+//! each. Every group and topic has one worker task, to which request handlers post jobs through its `Mailbox`.
+//! `Workers` holds all mailboxes of a broker.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -18,8 +19,9 @@ use super::recent_answers::Answer;
 use super::sdk_clients::SdkClients;
 use super::settlement::{DeliveryHandle, SettleJob};
 
-/// While unsearched messages remain, even a request that does not long-poll gets this much time. Together with one more
-/// search round, that stays below the one second that a proxy keeps in reserve.
+/// The minimum time for which a request searches the queues for matching messages while some are still unsearched, even
+/// if it does not long-poll. A proxy allows one second beyond the poll time, which must cover this time plus one more
+/// search round.
 pub(super) const MIN_SEARCH_TIME: Duration = Duration::from_millis(600);
 
 pub(crate) enum Job {
@@ -28,11 +30,12 @@ pub(crate) enum Job {
     Settle(SettleJob),
     /// A proxy has forwarded to its client the answer that began with this message.
     Forwarded(DeliveryHandle),
-    /// The journal record of this delivery is durable on the disk and the slaves.
+    /// The record of this answer's delivery is now durable on the disk and the slaves.
     Confirmed(Answer),
-    /// The delivery was not confirmed, so the consumer got a refusal instead of this answer.
+    /// The record of the delivery did not become durable, so the consumer got an error instead of this answer.
     Withheld(Answer),
-    /// The consumer with this holder id has left the group.
+    /// A consumer has left the group. The number is its `Consumer::holder_id`, which marks the messages delivered to
+    /// it.
     Leave(u32),
     /// Accounts have changed, so access rights must be checked again.
     CheckRights,
@@ -44,19 +47,19 @@ pub(crate) type Reply = Box<dyn FnOnce(Result<&ReceivedBatch, Refusal>) + Send +
 /// A receive request that waits for messages.
 pub(crate) struct Waiter {
     pub(super) request: ReceiveRequest,
-    pub(super) arrived: Instant,
-    pub(super) until: Instant,
+    pub(super) arrived_at: Instant,
+    pub(super) poll_deadline: Instant,
     pub(super) reply: Reply,
     pub(super) _count_guard: WaiterCountGuard,
 }
 
 impl Waiter {
-    /// When the request times out. `has_more`: the queues still have unsearched messages.
-    pub(super) fn deadline(&self, has_more: bool) -> Instant {
-        if has_more {
-            self.until.max(self.arrived + MIN_SEARCH_TIME)
+    /// When the request times out.
+    pub(super) fn deadline(&self, has_unsearched_messages: bool) -> Instant {
+        if has_unsearched_messages {
+            self.poll_deadline.max(self.arrived_at + MIN_SEARCH_TIME)
         } else {
-            self.until
+            self.poll_deadline
         }
     }
 
@@ -116,12 +119,13 @@ impl Workers {
 
     /// Wakes the workers for a topic's new messages. For retried messages, `origin` is their original topic, if they
     /// name one.
-    pub(crate) fn arrived(&self, topic: &str, origin: Option<&str>) {
+    pub(crate) fn notify_new_messages(&self, topic: &str, origin: Option<&str>) {
         let mailboxes = self.mailboxes.lock();
         mailboxes.for_each_affected(topic, origin, |mailbox| mailbox.wake.notify_one());
     }
 
-    /// Refuses the waiting requests whose right was withdrawn, and stops renewing the messages of their consumers.
+    /// Makes every worker check access rights again. A worker refuses the waiting requests of consumers that have lost
+    /// access, and stops extending the invisible time of their messages.
     pub(crate) fn check_rights(&self) {
         for mailbox in self.mailboxes.lock().all() {
             mailbox.post(Job::CheckRights);

@@ -44,7 +44,7 @@ mod worker_state;
 
 pub(crate) use connection::Consumer;
 pub(crate) use exchange::{ReceiveRequest, ReceivedBatch, Start};
-pub(crate) use retries::origin_in;
+pub(crate) use retries::original_topic_of_retry;
 pub(crate) use sdk_clients::SdkIdentity;
 pub(crate) use service::ReceiveService;
 pub(crate) use settle::retry_backoff_ms;

@@ -1,8 +1,8 @@
 //! Reads messages for a POP worker (the task that serves one group and topic), from the commit log or from the archive.
 //!
-//! A search for messages never blocks on the archive, because a proxy treats a broker that answers a poll late as
-//! failed. The worker waits between two searches instead, and meanwhile serves other queues, acknowledgements and
-//! timeouts.
+//! A read never blocks on the archive (the long-term storage of old messages), because a proxy treats a broker that
+//! answers a poll late as failed. The read only starts the download. The worker then waits briefly between two searches
+//! of its queues, and meanwhile serves other queues, acknowledgements and timeouts.
 
 use std::fmt;
 use std::time::Duration;
@@ -33,7 +33,8 @@ pub(super) struct QueueRead {
 }
 
 impl GroupWorker {
-    /// Reads from an offset on. The deadline limits only the time of a filter. `None`: the messages are being loaded from the archive.
+    /// Reads a queue from `offset` on. `deadline` limits only the time spent filtering. Returns `None` if the messages
+    /// are still being loaded from the archive.
     pub(super) fn read(
         &self,
         id: QueueRef,
@@ -65,6 +66,7 @@ impl GroupWorker {
             Err(ReadError::WouldBlock)
                 if TieredQueue::of(&self.service.store, topic, queue_id).needs_archive(offset) =>
             {
+                // Record the attempt, and let the worker try again unless the load has taken too long.
                 if self.archive_loads.lock().may_wait((id, offset)) {
                     return Ok(None);
                 }
@@ -82,7 +84,8 @@ impl GroupWorker {
         self.service
             .positions
             .count_skipped(self.group_queue(id), offset, filter, &result);
-        // On a new master the last messages may not be readable yet. Stay at `offset` then.
+        // These statuses mean that `offset` lies beyond the queue's end, which happens on a new master whose last
+        // messages are not readable yet. Stay at `offset` then.
         let is_readable = !matches!(
             result.status,
             GetStatus::OffsetOverflowBadly | GetStatus::NoMessageInQueue
@@ -109,7 +112,7 @@ impl GroupWorker {
             self.service
                 .archive_reads
                 .load(topic, queue_id, offset, Instant::now() + ARCHIVE_WAIT);
-        // The next search reports a failure.
+        // Process acknowledgements while waiting. An error is ignored, because the next search meets it again.
         let _ = self.settle_during(loading).await;
     }
 }

@@ -8,7 +8,8 @@ use minimq_remoting::Connection;
 use super::exchange::{ReceiveRequest, ReceivedBatch};
 use super::settlement::DeliveryHandle;
 
-/// Maximum number of answers that are remembered by their request's attempt id.
+/// Maximum number of answers that are remembered by attempt id. A client repeats that id when it retries a receive
+/// request whose answer it did not get.
 pub(super) const MAX_ATTEMPT_IDS: usize = 1024;
 
 /// A proxy that has not forwarded an answer within this time is assumed to hang. A working proxy disconnects a client
@@ -21,7 +22,7 @@ pub(super) type MessagePosition = (i32, i64);
 /// The messages of one answer, and the time of their delivery (`pop_ms`).
 pub(crate) struct Answer {
     pub(super) pop_ms: i64,
-    /// The end of the invisible time, unless the messages are renewed.
+    /// When the messages become due for redelivery. `None` if the broker extends their invisible time automatically.
     pub(super) due_ms: Option<i64>,
     pub(super) positions: Vec<MessagePosition>,
 }
@@ -40,8 +41,8 @@ impl Answer {
 pub(super) struct ProxiedAnswer {
     pub(super) answer: Answer,
     pub(super) connection: Connection,
-    /// Whether the connection was closed at the previous check. The answer counts as lost only one check later, since
-    /// the proxy's report may still have been in the worker's mailbox.
+    /// Whether the connection was already closed at the previous periodic check. The answer counts as lost only at the
+    /// second check that finds it closed, because at the first the proxy's report may still be queued for processing.
     pub(super) was_closed: bool,
 }
 
@@ -52,7 +53,8 @@ pub(super) struct RecentAnswers {
     pub(super) by_attempt_id: VecDeque<(String, Answer)>,
     /// Answers sent to proxies, by delivery time and first message.
     pub(super) at_proxies: BTreeMap<(i64, MessagePosition), ProxiedAnswer>,
-    /// The messages whose delivery waits for the disk or the slaves. No consumer has them yet, so they must not become due.
+    /// The messages whose answer is held back until the record of their delivery is durable on the disk or the slaves.
+    /// No consumer has them yet, so they must not be redelivered.
     pub(super) unconfirmed: BTreeSet<MessagePosition>,
 }
 
@@ -63,6 +65,7 @@ impl RecentAnswers {
             self.by_attempt_id.truncate(MAX_ATTEMPT_IDS - 1);
             self.by_attempt_id.push_front((id.clone(), answer()));
         }
+        // Requests of gRPC SDK clients come through a proxy.
         if request.sdk_client.is_some()
             && let Some(first) = batch.positions.first()
         {

@@ -1,10 +1,10 @@
-//! Delivers a group's retry topic to POP consumers. That topic holds replayed dead letters, and messages that members
-//! sent back while they used pull. Each (group, topic) worker delivers the retries that were originally sent to its
-//! topic, as if they were in extra queues of that topic.
+//! Delivers a group's retry topic to POP ("receive") consumers. That topic holds replayed dead letters, and messages
+//! that members sent back while they used pull. One worker serves the POP requests of each (group, topic). It also
+//! delivers the retries that were originally sent to its topic, as if they were in extra queues of that topic.
 //!
-//! All workers of a group share one in-flight state for the retry topic, so the group has an ordinary offset there and
-//! can switch back to pull. A worker that reads a message of another topic *parks* it: the message becomes pending,
-//! reserved for that topic's worker.
+//! All workers of a group share one record of their progress in the retry topic, so the group has an ordinary offset
+//! there and can switch back to pull. A worker that reads a retry of another topic *parks* it: the message is recorded
+//! as unacknowledged, and reserved for that topic's worker.
 
 use minimq_common::acl::internal::{AccessLevel, Rights};
 use minimq_protocol::message::MessageView;
@@ -24,11 +24,14 @@ use super::worker_state::GroupWorker;
 /// The original topic of a message in a retry topic. `None`: the message names none, and any request of the group may
 /// get it.
 pub(super) fn origin_of(message: &MessageView) -> Option<&str> {
-    origin_in(message.topic(), message.properties())
+    original_topic_of_retry(message.topic(), message.properties())
 }
 
 /// As [`origin_of`], by the topic and the properties of the message.
-pub(crate) fn origin_in<'p>(topic: &str, properties: Properties<'p>) -> Option<&'p str> {
+pub(crate) fn original_topic_of_retry<'p>(
+    topic: &str,
+    properties: Properties<'p>,
+) -> Option<&'p str> {
     let group = name::group_of_retry_topic(topic)?;
     let origin = properties.get(property::RETRY_TOPIC)?;
     // The group's own retry or dead-letter topic does not count as an origin.
@@ -37,16 +40,17 @@ pub(crate) fn origin_in<'p>(topic: &str, properties: Properties<'p>) -> Option<&
 }
 
 impl ReceiveService {
-    /// Checks the access rights for the retries and dead letters that a consumer names by receipt handle. They may
-    /// originate from any topic of the group.
+    /// Checks that a consumer may consume the retries or dead letters that its receipt handles name. Each message is
+    /// checked separately, because they may originate from different topics. Messages of ordinary topics need no check
+    /// here.
     pub(crate) fn authorize_handles(
         &self,
         rights: &Rights,
         (group, topic): (&str, &str),
-        id: i32,
+        wire_queue_id: i32,
         offsets: impl IntoIterator<Item = i64>,
     ) -> Result<(), Refusal> {
-        let (topic, queue_id) = match QueueRef::from_wire(id) {
+        let (topic, queue_id) = match QueueRef::from_wire(wire_queue_id) {
             QueueRef::Retry(id) => (name::retry_topic(group), id),
             QueueRef::Topic(id) if rights.checks_each_message_of(topic) => (topic.to_owned(), id),
             QueueRef::Topic(_) => return Ok(()),
@@ -61,9 +65,9 @@ impl ReceiveService {
         })
     }
 
-    /// Moves a POP group's position by writing these state changes, each with its queue id. Returns the end of the
-    /// journal.
-    pub(crate) fn move_received(
+    /// Moves a POP group's position by writing these state changes, each with its queue id, and wakes the topic's
+    /// workers. Returns the commit log offset at which the written changes end.
+    pub(crate) fn move_pop_position(
         &self,
         group: &str,
         topic: &str,
@@ -75,7 +79,7 @@ impl ReceiveService {
             steps.into_iter(),
             writer.max_queues_per_change(),
         ))?;
-        self.workers.arrived(topic, None);
+        self.workers.notify_new_messages(topic, None);
         Ok(writer.end())
     }
 
@@ -90,7 +94,7 @@ impl ReceiveService {
             .in_flight
             .mode(group, topic)
             .unwrap_or_else(by_default);
-        // A retry topic is always assigned for pulling.
+        // Return `None` (pull) for a retry topic, whatever is configured.
         mode.filter(|_| !topic.starts_with(name::RETRY_PREFIX))
     }
 
@@ -111,9 +115,9 @@ impl ReceiveService {
             .filter(|topic| !self.unfinished_retry_queues(group, topic).is_empty())
     }
 
-    /// Whether requests for other topics also get the messages of the retry topic. They do not while the members
-    /// subscribe to it themselves: Apache RocketMQ's push consumers pull it even in POP mode, and would get each
-    /// message twice.
+    /// Whether the group's POP requests should also return the messages of its retry topic. False while the members
+    /// subscribe to the retry topic themselves: Apache RocketMQ's push consumers pull it even in POP mode, and would
+    /// get each message twice.
     pub(super) fn delivers_retries(&self, group: &str, retry_topic: &str) -> bool {
         let topic = self.topics.get(retry_topic);
         topic.is_some_and(|topic| perm::is_readable(topic.perm))

@@ -1,6 +1,10 @@
 //! Settles messages that POP consumers have received: acknowledges them, changes their invisible time, schedules a
-//! retry, or dead-letters them. Each receipt handle is checked against the message's in-flight state (its `PendingRun`), and
-//! yields a state change (a `Step`) that is written to the journal.
+//! retry, or dead-letters them.
+//!
+//! Each receipt handle is checked against the `PendingRun` that contains its message: consecutive in-flight messages
+//! with the same delivery state. A valid handle yields a `Step`, a change of that state, which is written to the
+//! journal (the broker's replicated log of metadata changes). A message *ends* when it is acknowledged or
+//! dead-lettered.
 
 use std::collections::HashSet;
 
@@ -25,11 +29,12 @@ impl GroupWorker {
         if jobs.is_empty() {
             return;
         }
-        let (end, outcomes) = loop {
-            let version = self.version();
+        let (write_result, outcomes) = loop {
+            let version = self.in_flight_versions();
             let mut steps = PlannedSteps::default();
             let mut finished = HashSet::new();
-            // Refuse first if this broker cannot write: a slave must not declare a handle stale from its own tables.
+            // This broker cannot write, for example because it is a slave. Its state may be out of date and make valid
+            // handles look stale, so refuse all requests without checking them.
             if let Err(refusal) = self.service.log.writer().map(drop) {
                 break (Err(refusal), vec![Ok(SettleResult::default()); jobs.len()]);
             }
@@ -46,12 +51,15 @@ impl GroupWorker {
             };
             let outcomes: Vec<_> = jobs.iter().map(&mut plan).collect();
             // `write` returns the journal's end offset, or `None` if the state has changed since `version`.
-            if let Some(end) = self.write(steps, || self.version() == version).transpose() {
+            if let Some(end) = self
+                .write(steps, || self.in_flight_versions() == version)
+                .transpose()
+            {
                 break (end, outcomes);
             }
         };
         for ((.., answer), outcome) in jobs.into_iter().zip(outcomes) {
-            let _ = answer.send(end.clone().and_then(|journal_end| {
+            let _ = answer.send(write_result.clone().and_then(|journal_end| {
                 Ok(SettleResult {
                     journal_end,
                     ..outcome?
@@ -71,9 +79,9 @@ impl GroupWorker {
     ) -> Result<SettleResult, Refusal> {
         let mut settled = SettleResult::default();
         for same_queue in handles.chunk_by(|a, b| a.queue_id == b.queue_id) {
-            let id = QueueRef::from_wire(same_queue[0].queue_id);
+            let queue_ref = QueueRef::from_wire(same_queue[0].queue_id);
             // `None` if the group has no in-flight state for this queue.
-            let statuses = self.with_queue(id, |queue| {
+            let statuses = self.with_queue(queue_ref, |queue| {
                 same_queue
                     .iter()
                     .map(|handle| queue.receipt_status(handle.offset, handle.pop_ms))
@@ -85,14 +93,14 @@ impl GroupWorker {
             {
                 let is_finished = finished
                     .as_ref()
-                    .is_some_and(|finished| finished.contains(&(id, handle.offset)));
+                    .is_some_and(|finished| finished.contains(&(queue_ref, handle.offset)));
                 match status {
                     ReceiptStatus::Current(run) if !is_finished => {
                         let step = self.settlement_step(*handle, run, settlement, &mut settled)?;
                         if let (Step::End(_), Some(finished)) = (&step, &mut finished) {
-                            finished.insert((id, handle.offset));
+                            finished.insert((queue_ref, handle.offset));
                         }
-                        steps.push(id, step);
+                        steps.push(queue_ref, step);
                     }
                     ReceiptStatus::Current(_) | ReceiptStatus::Ended => settled.ended += 1,
                     ReceiptStatus::Stale => settled.stale += 1,
@@ -115,7 +123,7 @@ impl GroupWorker {
         let offsets = handle.offset..handle.offset + 1;
         // An acknowledgement or a dead letter ends the message. The other cases yield a delay and the new attempt
         // count.
-        let (ms, attempts) = match settlement {
+        let (delay_ms, attempts) = match settlement {
             Settlement::Acknowledge => return Ok(Step::End(offsets)),
             Settlement::Delay {
                 ms,
@@ -150,7 +158,7 @@ impl GroupWorker {
         };
         // The clock may have gone back since the delivery.
         let now_ms = self.service.clock.now_ms().max(run.delivered_ms);
-        let due_ms = now_ms.saturating_add(ms);
+        let due_ms = now_ms.saturating_add(delay_ms);
         settled.renewed = RenewedTimes {
             pop_ms: run.delivered_ms,
             invisible_ms: due_ms - run.delivered_ms,
@@ -168,13 +176,13 @@ impl GroupWorker {
     /// call finds the existing dead letter and stores no duplicate.
     pub(super) fn dead_letter(
         &self,
-        id: QueueRef,
+        queue_ref: QueueRef,
         offset: i64,
         run: PendingRun,
         why: &str,
     ) -> Result<Step, Refusal> {
         let cause = Attempts::Exhausted(run.attempts.max(1) as i32);
-        let (topic, queue_id) = self.topic_and_queue_id(id);
+        let (topic, queue_id) = self.topic_and_queue_id(queue_ref);
         let retries = &self.service.retries;
         // No need to await durability here: the step comes later in the log, so waiting for it covers the dead letter.
         let _ =

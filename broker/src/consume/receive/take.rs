@@ -1,5 +1,8 @@
-//! One attempt of a POP worker (the task for one group and topic) to answer a receive request: validates the request,
-//! orders the queues, searches them, and delivers the messages found.
+//! One attempt of a POP worker (the task for one group and topic) to answer a POP ("receive") request: validates the
+//! request, orders the queues, searches them, and delivers the messages found.
+//!
+//! A group's *cursor* in a queue is the next offset that it has not read. Messages before the cursor that are not
+//! acknowledged yet are *pending*, and their number is limited.
 
 use minimq_protocol::body::GroupExtras;
 use minimq_protocol::code::response;
@@ -20,7 +23,7 @@ use super::worker_state::GroupWorker;
 pub(super) enum TakeOutcome {
     Messages(ReceivedBatch),
     /// No message yet, but the search is incomplete and should be repeated at once.
-    Paused,
+    Incomplete,
     Nothing,
 }
 
@@ -29,8 +32,8 @@ pub(super) enum TakeOutcome {
 pub(super) struct Round {
     /// When the searches of this round must pause.
     pub(super) deadline: Instant,
-    /// Whether new queues were already initialized in this round. That checks every queue of the topic, so requests for
-    /// single queues do not each repeat it.
+    /// Whether this round has already created the cursors of new queues. Doing so checks every queue of the topic,
+    /// which requests for single queues should not each repeat.
     pub(super) queues_initialized: bool,
 }
 
@@ -38,12 +41,13 @@ pub(super) struct Round {
 struct SearchPlan {
     queues: Vec<QueueRef>,
     limits: SearchLimits,
-    /// Why the retry queues are left out. A full table of offsets must not keep the group from its other messages.
+    /// Why the queues of the retry topic could not be initialized, for example because the table of offsets is full.
+    /// The other queues are searched anyway.
     retry_error: Option<Refusal>,
 }
 
 impl GroupWorker {
-    /// Answers a request that only stores where a new group begins.
+    /// Answers a request that wants no messages, and only fixes a new group's start offsets.
     pub(super) fn init_cursors_only(
         &self,
         request: &ReceiveRequest,
@@ -87,12 +91,13 @@ impl GroupWorker {
             let advance = resume_at.unwrap_or(usize::from(!delivery.selected.is_empty()));
             self.next_queue = (self.next_queue + advance) % queues.len();
         }
-        // If a failing queue uses up the whole deadline, no search ever completes, so its error must be reported now.
+        // The search hit its deadline without any progress. If a failing queue is the cause, no later search will
+        // complete either, so its error must be reported now.
         let is_stuck = resume_at.is_some() && delivery.steps.is_empty();
-        let is_full = delivery.newly_pending >= limits.pending_capacity;
+        let is_at_pending_limit = delivery.newly_pending >= limits.pending_capacity;
         let Some(batch) = self.deliver(delivery, request)? else {
             // The queues' state changed during the search, so search again.
-            return Ok(TakeOutcome::Paused);
+            return Ok(TakeOutcome::Incomplete);
         };
         if !batch.records.is_empty() {
             if let Some(grant) = grant {
@@ -109,9 +114,9 @@ impl GroupWorker {
                 Err(refusal)
             }
             (Some(NoVerdict::Refused(refusal)), _) if is_stuck || !has_more => Err(refusal),
-            _ if has_more => Ok(TakeOutcome::Paused),
+            _ if has_more => Ok(TakeOutcome::Incomplete),
             (_, Some(refusal)) => Err(refusal),
-            _ if is_full => Err(self
+            _ if is_at_pending_limit => Err(self
                 .service
                 .limit_refusal(&self.group, &self.service.config.get())),
             _ => Ok(TakeOutcome::Nothing),
@@ -122,6 +127,7 @@ impl GroupWorker {
         let receives = &self.service;
         let config = receives.config.to_arc();
         request.rights.require(self.needed_rights())?;
+        // Fail if the delivery could not be recorded durably.
         receives.log.refuse_changes()?;
         let peer = request.connection.peer();
         receives
@@ -139,23 +145,27 @@ impl GroupWorker {
     ) -> Result<SearchPlan, Refusal> {
         let receives = &self.service;
         let topic = receives.topics.entry(&self.topic).unwrap_or_default();
-        let count = topic.read_queue_nums.clamp(1, MAX_QUEUES);
-        if let Some(id) = request.queue_id.filter(|id| *id >= count) {
+        let queue_count = topic.read_queue_nums.clamp(1, MAX_QUEUES);
+        if let Some(id) = request.queue_id.filter(|id| *id >= queue_count) {
             return Err(Refusal::new(
                 response::INVALID_PARAMETER,
-                format!("queueId is {id}, topic {} has {count} queues", self.topic),
+                format!(
+                    "queueId is {id}, topic {} has {queue_count} queues",
+                    self.topic
+                ),
             ));
         }
         let requested_queue = request.queue_id.map(QueueRef::Topic);
-        // Skip the initialization only if this round has done it, and the request names a queue that has its state.
+        // Create missing cursors, unless this round has already done so and the request names a queue that has its
+        // cursor.
         if !round.queues_initialized
             || requested_queue.is_none_or(|id| self.with_queue(id, |_| ()).is_none())
         {
-            self.init_new_queues(count, &request.start)?;
+            self.init_new_queues(queue_count, &request.start)?;
         }
         let mut queues = match requested_queue {
             Some(id) => vec![id],
-            None => (0..count).map(QueueRef::Topic).collect(),
+            None => (0..queue_count).map(QueueRef::Topic).collect(),
         };
         let retry_error = self
             .retry_queues()
@@ -171,7 +181,7 @@ impl GroupWorker {
             && !is_in_order
             && fastrand::u8(..100) < priority_factor(&settings.extras);
         if is_by_priority {
-            self.sort_by_priority(&mut queues, count);
+            self.sort_by_priority(&mut queues, queue_count);
         } else if request.queue_id.is_none() {
             // Round-robin, so that the queues' cursors stay near each other in the commit log, and a block read for one
             // queue also serves the others.

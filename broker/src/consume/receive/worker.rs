@@ -2,6 +2,12 @@
 //! (acknowledge, delay, retry) requests serially, so that no message is handed out twice. It is spawned on demand and
 //! ends when idle. Acknowledgements that arrive while it works are batched into one journal record; while it waits for
 //! a filter server, it processes them at once.
+//!
+//! - The *journal* is the broker's replicated log of metadata changes, including which messages are in flight.
+//! - A *waiter* is a receive request that waits for messages. A *search* reads and filters the queues for one waiter,
+//!   and a *round* is one pass over the waiters.
+//! - A *holder* is a consumer whose messages' invisible times the worker renews automatically.
+//! - A request with `sdk_client` comes from a gRPC client through a proxy.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -39,10 +45,11 @@ use super::take::{Round, TakeOutcome};
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Searches pause after this time, so that the worker can admit new requests and answer those that have timed out.
 const MAX_ROUND_TIME: Duration = Duration::from_millis(200);
-/// A proxy waits one second beyond a request's deadline. An answer may spend this much of it waiting for the disk and
-/// the slaves. Direct clients wait longer than those can take.
+/// How long after its deadline a proxy's request may still wait for the disk and the slaves. The proxy gives up one
+/// second after the deadline. Direct clients need no such limit, since their timeouts exceed those waits.
 const PROXY_DURABILITY_TIMEOUT: Duration = Duration::from_millis(900);
-/// Finding timed-out requests scans all waiters, so scans are one millisecond apart for every this many waiters.
+/// Rate-limits the scan for timed-out requests, which visits all waiters: scans are `waiters / WAITERS_PER_MS`
+/// milliseconds apart.
 const WAITERS_PER_MS: usize = 256;
 
 impl ReceiveService {
@@ -52,7 +59,7 @@ impl ReceiveService {
         self: &Arc<Self>,
         (group, topic): (&str, &str),
         request: ReceiveRequest,
-        until: Instant,
+        poll_deadline: Instant,
         reply: Reply,
     ) {
         self.workers.waiters.fetch_add(1, Ordering::SeqCst);
@@ -62,8 +69,8 @@ impl ReceiveService {
             topic,
             Job::Receive(Waiter {
                 request,
-                arrived: Instant::now(),
-                until,
+                arrived_at: Instant::now(),
+                poll_deadline,
                 reply,
                 _count_guard,
             }),
@@ -173,7 +180,7 @@ impl GroupWorker {
         let stopping = self.service.stopping.clone();
         let mut last_poll = Instant::now();
         let mut is_idle = false;
-        let mut no_timeouts_before = last_poll;
+        let mut earliest_timeout_scan = last_poll;
         loop {
             let jobs = std::mem::take(&mut *self.mailbox.jobs.lock());
             let mut settlements = Vec::new();
@@ -182,8 +189,8 @@ impl GroupWorker {
                 match job {
                     Job::Receive(waiter) => self.admit(waiter),
                     Job::Settle(settle_job) => settlements.push(settle_job),
-                    Job::CheckRights => self.check_rights(),
-                    Job::Forwarded(first) => self.answers.mark_forwarded(first),
+                    Job::CheckRights => self.drop_unauthorized_consumers(),
+                    Job::Forwarded(first_message) => self.answers.mark_forwarded(first_message),
                     Job::Confirmed(answer) => self.answers.remove_unconfirmed(&answer),
                     Job::Withheld(answer) => {
                         self.answers.remove_unconfirmed(&answer);
@@ -206,17 +213,17 @@ impl GroupWorker {
             }
             // Read the clock before the search, so that a message that becomes due during it is not missed.
             let now_ms = self.service.clock.now_ms();
-            let has_more = self.serve().await;
+            let has_more_to_search = self.serve_round().await;
             let is_stopping = stopping.is_cancelled();
             let now = Instant::now();
-            if is_stopping || now >= self.next_timeout.max(no_timeouts_before) {
-                self.expire_waiters(now, has_more);
+            if is_stopping || now >= self.next_timeout.max(earliest_timeout_scan) {
+                self.expire_waiters(now, has_more_to_search);
                 self.next_timeout = self
                     .waiters
                     .iter()
-                    .map(|waiter| waiter.until)
+                    .map(|waiter| waiter.poll_deadline)
                     .fold(now + POLL_INTERVAL, Instant::min);
-                no_timeouts_before =
+                earliest_timeout_scan =
                     now + Duration::from_millis((self.waiters.len() / WAITERS_PER_MS) as u64);
             }
             // Exit if a whole sleep has passed without work. `submit` posts under the same lock, so no job is lost.
@@ -230,7 +237,7 @@ impl GroupWorker {
             // or while an answer may still turn out to be lost.
             is_idle =
                 self.waiters.is_empty() && self.holders.is_empty() && self.answers.are_all_sent();
-            if has_more && !self.waiters.is_empty() {
+            if has_more_to_search && !self.waiters.is_empty() {
                 self.wait_for_archive().await;
                 tokio::task::yield_now().await;
                 continue;
@@ -247,16 +254,16 @@ impl GroupWorker {
             let due = due
                 .filter(|_| !self.waiters.is_empty())
                 .map_or(POLL_INTERVAL, |due| due.min(POLL_INTERVAL));
-            let mut next = now + due;
+            let mut wake_at = now + due;
             if !self.waiters.is_empty() {
-                next = next.min(self.next_timeout.max(no_timeouts_before));
-                next = self
+                wake_at = wake_at.min(self.next_timeout.max(earliest_timeout_scan));
+                wake_at = self
                     .throttled
                     .iter()
                     .map(|(_, until)| *until)
-                    .fold(next, Instant::min);
+                    .fold(wake_at, Instant::min);
             }
-            let woken = tokio::time::timeout_at(next, self.mailbox.wake.notified());
+            let woken = tokio::time::timeout_at(wake_at, self.mailbox.wake.notified());
             stopping.run_until_cancelled(woken).await;
         }
     }
@@ -271,24 +278,26 @@ impl GroupWorker {
         if let Some(id) = &waiter.request.attempt_id {
             self.requeue_if_repeated(id);
         }
-        // A request for 0 messages needs no search, so it waits neither for a quota nor behind other requests.
+        // A request for 0 messages only sets the group's start positions in the queues. It needs no search, so it waits
+        // neither for a quota nor behind other requests.
         if waiter.request.count == 0 {
             let result = self.init_cursors_only(&waiter.request);
             return waiter.answer(result.as_ref().map_err(Refusal::clone));
         }
-        self.next_timeout = self.next_timeout.min(waiter.until);
+        self.next_timeout = self.next_timeout.min(waiter.poll_deadline);
         self.waiters.push_back(waiter);
     }
 
     /// Runs one round over the waiting requests, and answers those that get messages or a refusal. Returns whether more
     /// remains to be searched.
-    async fn serve(&mut self) -> bool {
+    async fn serve_round(&mut self) -> bool {
         // The queue ids (`None` = all queues) that have yielded nothing in this round. Further requests for them are
         // skipped.
         let mut empty_queues = BTreeSet::new();
-        let mut has_more = false;
+        let mut has_more_to_search = false;
         let deadline = Instant::now() + MAX_ROUND_TIME;
-        // A round that finds only empty queues ignores the deadline, or the worker would never sleep.
+        // The deadline applies only once a search has found something to do. A round that is cut short is continued at
+        // once, so with many waiters and only empty queues the worker would otherwise never sleep.
         let mut has_worked = false;
         let mut index = 0;
         self.throttled.retain(|(_, until)| *until > Instant::now());
@@ -329,17 +338,19 @@ impl GroupWorker {
             else {
                 continue;
             };
+            // Capture the flush and replication requirements before `take` journals the delivery.
             let durability = self.service.log.begin_change().allow_without_slave();
             let round = Round {
                 deadline,
-                // An entry in `empty_queues` shows that an earlier search of this round has initialized them.
+                // If an earlier search of this round came up empty, it has already initialized the group's state for
+                // the queues.
                 queues_initialized: !empty_queues.is_empty(),
             };
             let taken = self.take(&waiter.request, grant, round).await;
-            has_more |= matches!(taken, Ok(TakeOutcome::Paused));
+            has_more_to_search |= matches!(taken, Ok(TakeOutcome::Incomplete));
             has_worked |= !matches!(taken, Ok(TakeOutcome::Nothing));
             match taken {
-                Ok(TakeOutcome::Paused | TakeOutcome::Nothing) => {
+                Ok(TakeOutcome::Incomplete | TakeOutcome::Nothing) => {
                     empty_queues.insert(waiter.request.queue_id);
                     self.waiters.insert(index, waiter);
                     index += 1;
@@ -365,11 +376,12 @@ impl GroupWorker {
                 Err(refusal) => waiter.answer(Err(refusal)),
             }
         }
-        has_more
+        has_more_to_search
     }
 
-    /// Sends an ordered delivery from another task once its journal record is durable. Until then its messages cannot
-    /// become due. On failure the consumer gets a refusal, and the worker requeues them.
+    /// Sends an ordered delivery from another task once its journal record is durable. Until then its messages are not
+    /// redelivered, even if their invisible time ends. On failure the consumer gets a refusal, and the worker requeues
+    /// the messages.
     fn answer_when_durable(
         &mut self,
         waiter: Waiter,
@@ -383,7 +395,7 @@ impl GroupWorker {
             let durable = durability.wait(&service.log, batch.journal_end);
             let outcome = if waiter.request.sdk_client.is_some() {
                 let why = "The disk or the slaves have not confirmed the delivery within the time of the request: try again";
-                tokio::time::timeout_at(waiter.until + PROXY_DURABILITY_TIMEOUT, durable)
+                tokio::time::timeout_at(waiter.poll_deadline + PROXY_DURABILITY_TIMEOUT, durable)
                     .await
                     .unwrap_or_else(|_| Err(Refusal::unavailable(RefusalKind::Unconfirmed, why)))
             } else {
@@ -418,8 +430,8 @@ impl GroupWorker {
         for waiter in
             self.remove_waiters(|waiter| Consumer::of(&waiter.request).holder_id() == consumer)
         {
-            // A proxy's request must not get the timeout code, on which the proxy would poll again: the client may have
-            // left through another proxy.
+            // A proxy polls again after `POLLING_TIMEOUT`. It may not know that its client has left, if the client did
+            // so through another proxy, so give it a code that stops it.
             let code = match waiter.request.sdk_client {
                 Some(_) => response::CONSUMER_NOT_ONLINE,
                 None => POLLING_TIMEOUT,
@@ -430,16 +442,21 @@ impl GroupWorker {
     }
 
     /// Answers the requests that have timed out, or all of them if the broker is stopping.
-    fn expire_waiters(&mut self, now: Instant, has_more: bool) {
+    fn expire_waiters(&mut self, now: Instant, has_more_to_search: bool) {
         if self.service.stopping.is_cancelled() {
             return self.refuse_all(&Refusal::unavailable(
                 RefusalKind::Stopping,
                 "The broker is stopping",
             ));
         }
-        for waiter in self.remove_waiters(|waiter| now >= waiter.deadline(has_more)) {
-            // Messages that wait for a filter server must not look like an empty topic.
-            let outage = has_more.then(|| self.service.filters.outage(&self.group, &self.topic));
+        for waiter in self.remove_waiters(|waiter| now >= waiter.deadline(has_more_to_search)) {
+            // If the search is stuck because the filter server is down, report that. A plain timeout would look like an
+            // empty topic.
+            let outage = has_more_to_search.then(|| {
+                self.service
+                    .filters
+                    .refusal_if_unavailable(&self.group, &self.topic)
+            });
             let timeout = || Refusal::new(POLLING_TIMEOUT, "no message came in time");
             waiter.answer(Err(outage.flatten().unwrap_or_else(timeout)));
         }
@@ -450,7 +467,7 @@ impl GroupWorker {
         AccessLevel::Consume.on_both(&self.group, &self.topic)
     }
 
-    fn check_rights(&mut self) {
+    fn drop_unauthorized_consumers(&mut self) {
         for waiter in std::mem::take(&mut self.waiters) {
             match waiter.request.rights.require(self.needed_rights()) {
                 Ok(()) => self.waiters.push_back(waiter),

@@ -1,5 +1,6 @@
-//! The state of a POP worker, the task that serves all receive and acknowledge requests of one group and topic, and its
-//! accessors for the queues' in-flight state. The event loop is in `worker`.
+//! The state of a POP worker, the task that serves all receive and acknowledge requests of one group and topic. Also
+//! its accessors for each queue's *in-flight state*: which messages were delivered but not yet acknowledged. The event
+//! loop is in `worker`.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -35,7 +36,8 @@ pub(super) struct GroupWorker {
     pub(super) next_queue: usize,
     /// The accounts whose requests wait for a quota, and until when.
     pub(super) throttled: Vec<(Rights, Instant)>,
-    /// The consumers whose messages' invisible time the broker renews, by holder id.
+    /// The consumers for which the broker automatically extends the invisible time of delivered messages. The key is
+    /// the id by which the in-flight state names a message's consumer.
     pub(super) holders: HashMap<u32, Holder>,
     pub(super) answers: RecentAnswers,
     pub(super) stats_cache: GetCache,
@@ -54,7 +56,7 @@ impl GroupWorker {
         mailboxes.remove(&self.group, &self.topic, &self.mailbox);
     }
 
-    /// The topic and queue id in the store of a queue of this worker.
+    /// Resolves a reference to one of this worker's queues to its topic name and queue id.
     pub(super) fn topic_and_queue_id(&self, id: QueueRef) -> (&Arc<str>, i32) {
         match id {
             QueueRef::Topic(id) => (&self.topic, id),
@@ -82,7 +84,8 @@ impl GroupWorker {
         let mut visit_topic = |topic: &str, queue_ref: fn(i32) -> QueueRef| {
             service.log.tables().in_flight.look(group, topic, |state| {
                 for (id, queue) in &state.queues {
-                    // The in-flight state is valid only while it matches the group's committed offset.
+                    // With POP, the group's committed offset is the queue's lowest unfinished offset. If the two
+                    // differ, the offset was moved in another way, and the in-flight state is outdated.
                     if service.offsets.get(group, topic, *id) == Some(queue.lowest()) {
                         visit(queue_ref(*id), queue);
                     }
@@ -105,7 +108,7 @@ impl GroupWorker {
 
     /// The versions of the in-flight state of the topic and the retry topic. They change with every change to a queue
     /// of this worker.
-    pub(super) fn version(&self) -> [u64; 2] {
+    pub(super) fn in_flight_versions(&self) -> [u64; 2] {
         [&self.topic, &self.retry_topic].map(|topic| self.version_of(topic))
     }
 }

@@ -1,9 +1,10 @@
 //! Creates, replays and discards a group's dead letters, and tracks which of them are "handled": already replayed or
 //! discarded by an operator.
 //!
-//! Handled dead letters are stored as ranges of queue offsets in the consumer offset table, under a reserved group. A
-//! range's start is stored as the queue id, and its end as the offset. So the ranges are replicated, outlive the commit
-//! log's files, and are deleted with their topic.
+//! The handled dead letters are stored as ranges of queue offsets. The ranges reuse the consumer offset table, which
+//! maps (group, topic, queue id) to an offset: under the reserved `HANDLED_GROUP`, a range's start takes the place of
+//! the queue id, and its end that of the offset. So the ranges are replicated, outlive the commit log's files, and are
+//! deleted with their topic. That table is written through the *journal*, the metadata records in the commit log.
 
 use std::ops::Range;
 
@@ -20,8 +21,9 @@ use crate::state::{Change, HANDLED_GROUP, QueueOffsets, Ranges, offset_changes};
 use super::Retries;
 use super::send_back::{Attempts, SendBack};
 
-/// A reserved queue id whose value is the commit log offset of the last handled dead letter. It detects stale ranges: a
-/// queue whose messages have all expired may restart at 0, and the old ranges must not hide its new dead letters.
+/// The key of the *anchor*, which is stored beside the ranges: the commit log offset of the last handled dead letter.
+/// It detects stale ranges. A queue whose messages have all expired may restart at offset 0, and the old ranges must
+/// not hide its new dead letters.
 const ANCHOR_KEY: i32 = i32::MAX;
 
 /// A view of one group's dead-letter queue. A request reads only the handled ranges near its offsets, so that a bulk
@@ -33,7 +35,7 @@ struct DeadLetterQueue<'b> {
     readable: Range<i64>,
     /// The last handled range. `None` if no range is stored, or the stored ones belong to dead letters that no longer
     /// exist.
-    last: Option<Range<i64>>,
+    last_range: Option<Range<i64>>,
 }
 
 fn decode_range((start, end): (&i32, &i64)) -> Range<i64> {
@@ -45,7 +47,7 @@ fn last_handled(stored: &QueueOffsets) -> Option<Range<i64>> {
 }
 
 impl<'b> DeadLetterQueue<'b> {
-    fn of(retries: &'b Retries, group: &str) -> Result<Self, Refusal> {
+    fn open(retries: &'b Retries, group: &str) -> Result<Self, Refusal> {
         let topic = name::dlq_topic(group);
         let reader = retries.store.reader();
         let end = reader.max_offset(&topic, 0).get().min(ANCHOR_KEY.into());
@@ -54,12 +56,13 @@ impl<'b> DeadLetterQueue<'b> {
             last_handled(stored).zip(stored.get(&ANCHOR_KEY).copied())
         });
         // Trust the stored ranges only if the last handled dead letter is still at the anchor's log offset.
-        let last = match stored.flatten() {
+        let last_range = match stored.flatten() {
             Some((last, anchor)) if !last.is_empty() => {
                 let is_same_letter = match log_offset(&retries.store, &topic, 0, last.end - 1)? {
                     Some(at) => at == anchor,
-                    // Without a log offset to compare, trust them if the queue still covers that letter: the archive
-                    // omits a letter that was corrupt.
+                    // The letter cannot be found, so there is nothing to compare. Trust the ranges if its offset is
+                    // still within the queue: the letter may just have been corrupt, and left out when the queue was
+                    // archived.
                     None => readable.contains(&(last.end - 1)),
                 };
                 is_same_letter.then_some(last)
@@ -70,7 +73,7 @@ impl<'b> DeadLetterQueue<'b> {
             retries,
             topic,
             readable,
-            last,
+            last_range,
         })
     }
 
@@ -84,9 +87,9 @@ impl<'b> DeadLetterQueue<'b> {
             all.filter(|range| !range.is_empty()).collect()
         };
         let offsets = &self.retries.offsets;
-        // Without `last`, any stored ranges are stale, and are ignored.
+        // Without `last_range`, any stored ranges are stale, and are ignored.
         let near =
-            (self.last.as_ref()).and_then(|_| offsets.look(HANDLED_GROUP, &self.topic, near));
+            (self.last_range.as_ref()).and_then(|_| offsets.look(HANDLED_GROUP, &self.topic, near));
         near.unwrap_or_default()
     }
 
@@ -102,7 +105,8 @@ impl<'b> DeadLetterQueue<'b> {
         Ranges::from_iter(self.handled_near(among.clone())).gaps(among)
     }
 
-    /// Records these unhandled dead letters as handled. Returns the end of the journal.
+    /// Records these unhandled dead letters as handled. Returns the log offset that must become durable for the change
+    /// to last.
     fn mark_handled(self, new: Vec<Range<i64>>) -> Result<i64, Refusal> {
         let retries = self.retries;
         let mut new = Ranges::from_iter(new);
@@ -110,13 +114,17 @@ impl<'b> DeadLetterQueue<'b> {
         if new.end() == 0 {
             return Ok(retries.log.writer()?.end());
         }
-        let end = new.end().max(self.last.as_ref().map_or(0, |last| last.end));
+        let end = new
+            .end()
+            .max(self.last_range.as_ref().map_or(0, |last| last.end));
         // -1 matches no log offset. It is stored if the last handled letter cannot be found.
         let anchor = log_offset(&retries.store, &self.topic, 0, end - 1)?.unwrap_or(-1);
-        // Compacting replaces all stored ranges with their merged, unexpired form. Do so if none is valid, if the gap
-        // before the last range closes (which ends a bulk operation), or if some have expired.
+        // Compaction replaces all stored ranges with their merged, unexpired form. It is done in three cases: no stored
+        // range is valid; the new ranges reach the start of the last one, as at the end of a bulk operation; or a
+        // stored range has expired.
         let has_expired = |range: &Range<i64>| range.end <= self.readable.start;
-        let should_compact = (self.last.as_ref()).is_none_or(|last| new.contains(last.start - 1))
+        let should_compact = (self.last_range.as_ref())
+            .is_none_or(|last| new.contains(last.start - 1))
             || self
                 .handled_near(0..self.readable.start)
                 .iter()
@@ -165,16 +173,16 @@ impl<'b> DeadLetterQueue<'b> {
     }
 }
 
-/// Whether a group's letter at this offset of the local queue is not handled.
+/// Whether a group's dead letter at this queue offset is unhandled.
 pub(super) fn is_unhandled(retries: &Retries, group: &str, offset: i64) -> Result<bool, Refusal> {
     let topic = name::dlq_topic(group);
     let last = retries.offsets.look(HANDLED_GROUP, &topic, last_handled);
-    // Avoid reading the last handled dead letter if possible: it may be archived, and the caller holds the journal's
-    // lock.
+    // The offset is beyond all stored ranges, so it does not matter whether they are stale. That saves checking the
+    // anchor, which may need a slow read from the archive while the caller holds the journal's lock.
     if last.flatten().is_none_or(|last| last.end <= offset) {
         return Ok(true);
     }
-    Ok(!DeadLetterQueue::of(retries, group)?
+    Ok(!DeadLetterQueue::open(retries, group)?
         .unhandled(&(offset..offset + 1))
         .is_empty())
 }
@@ -183,7 +191,8 @@ pub(super) fn is_unhandled(retries: &Retries, group: &str, offset: i64) -> Resul
 type MessagePosition<'p> = (&'p str, i32, i64);
 
 impl Retries {
-    /// Makes a message a dead letter of a group. The letter is also durable when a later record of the journal is.
+    /// Makes a message a dead letter of a group. A caller that then writes a journal record need only wait for that
+    /// record to be durable, since it follows the letter in the same log.
     pub(crate) fn dead_letter(
         &self,
         group: &str,
@@ -203,7 +212,7 @@ impl Retries {
         })
     }
 
-    /// Gives a dead letter to its group again.
+    /// Redelivers a dead letter to its group, through the group's retry topic.
     fn replay(&self, group: &str, position: MessagePosition<'_>) -> Result<PendingChange, Refusal> {
         self.refuse_without_retry_queues(group)?;
         self.send_back(&self.redelivery(group, position)?)
@@ -243,7 +252,7 @@ impl Retries {
     /// The queue offsets of a group's letters that are not handled.
     pub(crate) fn unhandled_letters(&self, group: &str) -> Result<Vec<Range<i64>>, Refusal> {
         let _guard = self.dead_letter_lock.lock();
-        Ok(DeadLetterQueue::of(self, group)?.unhandled(&(0..i64::MAX)))
+        Ok(DeadLetterQueue::open(self, group)?.unhandled(&(0..i64::MAX)))
     }
 
     /// Whether a group's dead letter at this queue offset is unhandled.
@@ -251,13 +260,14 @@ impl Retries {
         is_unhandled(self, group, offset)
     }
 
-    /// Refuses a replay that the running members of a group would not get.
-    fn check_members(&self, group: &str) -> Result<(), Refusal> {
+    /// Refuses a replay if the group's connected consumers do not read its retry topic, as broadcast and pull consumers
+    /// do not.
+    fn check_members_read_retries(&self, group: &str) -> Result<(), Refusal> {
         let Some(running) = self.clients.group(group) else {
             return Ok(());
         };
-        // The SDKs' simple consumers register as pull consumers, but use POP. They come through a proxy, so their
-        // address differs from the connection's peer.
+        // POP consumers do get retries. The simple consumers of the gRPC SDKs use POP although they register as pull
+        // consumers. They are recognised by coming through a proxy: their address differs from the connection's peer.
         let uses_pop = || {
             let mut members = running.members.iter();
             members.any(|member| member.address != member.connection.peer())
@@ -279,8 +289,9 @@ impl Retries {
         )))
     }
 
-    /// Replays or discards dead letters, and also returns their number. Copies are appended before the record that
-    /// marks them as handled, so a crash or a failover may duplicate a replay but loses none.
+    /// Replays or discards dead letters. Returns a handle for waiting until that is durable, and the number of letters.
+    /// Replayed copies are appended before the record that marks them as handled, so a crash or a failover may
+    /// duplicate a replay but loses none.
     pub(crate) fn handle_letters(
         &self,
         header: &HandleDeadLettersRequest<'_>,
@@ -292,7 +303,7 @@ impl Retries {
         // Fail early if this broker cannot write to the journal.
         drop(self.log.writer()?);
         let _guard = self.dead_letter_lock.lock();
-        let letters = DeadLetterQueue::of(self, header.group)?;
+        let letters = DeadLetterQueue::open(self, header.group)?;
         let unhandled: Vec<_> = requested
             .iter()
             .flat_map(|range| letters.unhandled(range))
@@ -313,7 +324,7 @@ impl Retries {
                     "one request sends at most {MOST_REPLAYED} dead letters again, not {count}"
                 )));
             }
-            self.check_members(header.group)?;
+            self.check_members_read_retries(header.group)?;
             let mut sent = Vec::new();
             for offset in unhandled.iter().cloned().flatten() {
                 let position = (&*letters.topic, 0, offset);

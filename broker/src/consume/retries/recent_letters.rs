@@ -1,6 +1,9 @@
 //! Deduplicates dead letters ("letters" below). A message can be dead-lettered twice when a consumer repeats a request
 //! or a pull, or when a crash or failover loses the record that marked it as finished. A cache of each group's latest
 //! letters detects that. It is rebuilt from the dead-letter topic, so nothing else has to be stored.
+//!
+//! A dead-letter topic has a single queue, with id 0. A letter is *handled* once an operator has replayed or discarded
+//! it.
 
 use std::collections::{HashMap, VecDeque};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -35,7 +38,7 @@ pub(crate) struct RecentLetters(Mutex<HashMap<String, LetterCache>, { rank::RECE
 struct LetterCache {
     letters: VecDeque<Entry>,
     /// The queue offset up to which the cache is current.
-    next: i64,
+    next_queue_offset: i64,
 }
 
 #[derive(PartialEq)]
@@ -116,20 +119,21 @@ impl LetterCache {
         self.letters.push_back(entry);
     }
 
-    /// Reads the letters that were stored in another way, before the start, or by another master.
+    /// Adds the letters that did not pass through this cache, such as those stored before this broker started or by a
+    /// former master.
     fn catch_up(&mut self, retries: &Retries, topic: &str) -> Result<(), Refusal> {
         let store = &retries.store;
         let end = store.log_store().next_queue_offset(topic, 0).get();
         // The queue has shrunk, so the cached entries are no longer valid.
-        if end < self.next {
+        if end < self.next_queue_offset {
             *self = Self::default();
         }
         // Read the dispatch position before the queue's range, so that each letter is either in that range or in the
         // log after the position.
         let dispatched = store.dispatcher().position().get();
-        // Read only local letters: storing a new one must not wait for the archive.
+        // Read only letters on the local disk, so that storing a new letter never waits for the remote archive.
         let local = TieredQueue::of(store, topic, 0).local();
-        let unread = local.start.max(self.next)..local.end;
+        let unread = local.start.max(self.next_queue_offset)..local.end;
         let mut found = Vec::new();
         let mut bytes = 0;
         for offset in unread.clone().rev().take(MAX_CACHED_LETTERS) {
@@ -143,7 +147,7 @@ impl LetterCache {
             }
         }
         found.into_iter().rev().for_each(|entry| self.push(entry));
-        let next = self.next.max(unread.end);
+        let next = self.next_queue_offset.max(unread.end);
         // The newest letters are not in the consume queue yet. Find them in the commit log.
         if next < end {
             scan(store, dispatched..retries.log.end(), |record| {
@@ -153,7 +157,7 @@ impl LetterCache {
                 Ok(())
             })?;
         }
-        self.next = next.max(end);
+        self.next_queue_offset = next.max(end);
         Ok(())
     }
 }
@@ -170,12 +174,13 @@ impl Retries {
     ) -> Result<i64, Refusal> {
         let topic = name::dlq_topic(group);
         let new_fingerprint = fingerprint(message, properties);
-        let mut all = self.recent_letters.0.lock();
-        let recent = self.updated_cache(&mut all, &topic)?;
+        let mut caches = self.recent_letters.0.lock();
+        let recent = self.updated_cache(&mut caches, &topic)?;
         if let Some(cached) = recent.letters.iter().rfind(|cached| cached.fingerprint == new_fingerprint)
             && let Some(letter) = self.read_letter(cached, &topic)?
-            // A replayed letter keeps its attempt count, and may fail again before it is marked as handled. That
-            // failure needs a new letter.
+            // A letter's retry count is higher than that of the message it was made from. If the count of `message` is
+            // not lower, it is a replay of this letter that has failed again, perhaps before the letter was marked as
+            // handled. That needs a new letter.
             && message.reconsume_times() < letter.reconsume_times()
             && self.awaits_handling(group, &letter)?
         {
@@ -189,13 +194,18 @@ impl Retries {
             log_range: stored.physical_offset.get()..end,
         });
         // Advance only if no other letter was stored in between. Otherwise `catch_up` must still read that one.
-        recent.next += i64::from(stored.queue_offset.get() == recent.next);
+        recent.next_queue_offset +=
+            i64::from(stored.queue_offset.get() == recent.next_queue_offset);
         Ok(end)
     }
 
-    /// To be called for a send to a retry topic that is to become a dead letter. A consumer sends such a copy when its send-back
-    /// seems to have failed. Returns the letter that the group has already, if any. May wait for the disk.
-    pub(crate) fn letter_for_copy(
+    /// When a consumer's send-back request seems to have failed, the consumer sends a copy of the message to the retry
+    /// topic instead. The request may have succeeded, though. Call this for such a copy that is about to become a dead
+    /// letter.
+    ///
+    /// Returns the existing letter of that message, if there is one. Otherwise counts a new dead letter in the stats,
+    /// and the caller stores it. May block on the disk.
+    pub(crate) fn find_letter_for_copy(
         &self,
         group: &str,
         header: &SendMessageRequest<'_>,
@@ -204,8 +214,8 @@ impl Retries {
         let topic = name::dlq_topic(group);
         let properties = Properties::new(header.properties.unwrap_or_default());
         let copy_id_hash = id_hash(properties);
-        let mut all = self.recent_letters.0.lock();
-        let recent = self.updated_cache(&mut all, &topic)?;
+        let mut caches = self.recent_letters.0.lock();
+        let recent = self.updated_cache(&mut caches, &topic)?;
         if let Some(cached) = recent
             .letters
             .iter()
@@ -222,16 +232,16 @@ impl Retries {
         Ok(None)
     }
 
-    /// The last letters of a dead-letter topic, up to the end of the log.
+    /// The cache of a dead-letter topic, brought up to date. Before adding a new cache, drops those of deleted topics.
     fn updated_cache<'a>(
         &self,
-        all: &'a mut HashMap<String, LetterCache>,
+        caches: &'a mut HashMap<String, LetterCache>,
         topic: &str,
     ) -> Result<&'a mut LetterCache, Refusal> {
-        if !all.contains_key(topic) {
-            all.retain(|topic, _| self.topics.contains(topic));
+        if !caches.contains_key(topic) {
+            caches.retain(|topic, _| self.topics.contains(topic));
         }
-        let recent = all.entry(topic.to_owned()).or_default();
+        let recent = caches.entry(topic.to_owned()).or_default();
         recent.catch_up(self, topic)?;
         Ok(recent)
     }
@@ -252,7 +262,8 @@ impl Retries {
     fn awaits_handling(&self, group: &str, letter: &MessageView) -> Result<bool, Refusal> {
         let at = letter.physical_offset();
         let offset = letter.queue_offset();
-        // Hold the journal's lock, so that no update of the handled ranges is seen half applied.
+        // Hold the metadata write lock, so that a concurrent update of which letters are handled is not seen half
+        // applied.
         let _writer = self.log.writer()?;
         // An undispatched letter cannot have been handled. A dispatched one must still be the letter at its queue
         // offset, and be neither replayed nor discarded.

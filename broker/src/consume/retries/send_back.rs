@@ -31,20 +31,21 @@ pub(crate) struct SendBack<'s> {
     pub(crate) group: &'s str,
     /// The message's commit log offset.
     pub(crate) offset: i64,
-    /// The topic in whose archive to look first.
+    /// If the message has left the commit log, the archive (long-term storage) of this topic is searched first.
     pub(crate) likely_topic: Option<&'s str>,
     /// The delay level of the retry. 0 derives it from the number of attempts, and a negative level makes the message a
     /// dead letter.
     pub(crate) delay_level: i32,
     /// The retry limit, or `None` to use the group's.
     pub(crate) max_reconsume_times: Option<i32>,
+    /// RocketMQ's `unitMode` flag, which only affects the system flag of the retry topic.
     pub(crate) unit_mode: bool,
     /// Why processing has failed.
     pub(crate) error: Option<&'s str>,
     pub(crate) attempts: Attempts,
 }
 
-/// How the copy's count of failed attempts follows from the original's.
+/// Who requests the copy and why, which determines the copy's count of failed attempts.
 #[derive(Clone, Copy)]
 pub(crate) enum Attempts {
     /// An operator replays a dead letter.
@@ -58,12 +59,13 @@ pub(crate) enum Attempts {
 }
 
 impl Attempts {
-    /// Whether the broker itself has given up on the message. Its dead letter then names its origin, as in 5.x.
+    /// Whether the broker itself has given up on the message. The dead letter then gets the `DLQ_ORIGIN_*` properties,
+    /// as in RocketMQ 5.x.
     pub(super) fn is_given_up(self) -> bool {
         matches!(self, Self::Exhausted(_) | Self::FilterFailed)
     }
 
-    fn count(self, message: &MessageView) -> i32 {
+    fn reconsume_times_for(self, message: &MessageView) -> i32 {
         match self {
             Self::Unchanged => message.reconsume_times(),
             Self::OneMore | Self::FilterFailed => message.reconsume_times().saturating_add(1),
@@ -74,11 +76,13 @@ impl Attempts {
 
 impl Retries {
     /// Checks the permissions, reads the original message, chooses between a retry and a dead letter, and appends the
-    /// copy. Returns the change whose durability to await.
+    /// copy. Returns a handle with which the caller can wait until the copy is durable.
     pub(crate) fn send_back(&self, request: &SendBack<'_>) -> Result<PendingChange, Refusal> {
         let attempts = request.attempts;
+        // The flush and replication requirements for the copy.
         let durability = match attempts {
-            // Do not require a slave: the message's queue must not stall while the master still accepts sends.
+            // The group cannot get past the message until this copy is stored. So if the master accepts sends without a
+            // slave, it stores the copy without one too.
             Attempts::Exhausted(_) | Attempts::FilterFailed => {
                 self.log.begin_change().allow_without_slave()
             }
@@ -95,8 +99,8 @@ impl Retries {
                 format!("the {what} sending message is forbidden"),
             )
         };
-        // Only a consumer is refused, since it then sends its copy to another broker. Replays and the broker's own dead
-        // letters have no such fallback.
+        // A read-only broker refuses a consumer's request, and the consumer then sends its copy to another broker.
+        // Replays and the broker's own dead letters have no such fallback, so they are stored anyway.
         if !perm::is_writable(self.config.get().broker.broker_permission)
             && matches!(attempts, Attempts::OneMore)
         {
@@ -105,8 +109,8 @@ impl Retries {
                 self.identity.store_host.ip()
             )));
         }
-        // A group without retry queues discards its failed messages. That does not apply to a message that the broker
-        // has given up on: it stays pending until its dead letter is stored, which needs no retry queue.
+        // A group without retry queues discards its failed messages. A message that the broker has given up on is
+        // exempt: it stays unacknowledged until its dead letter is stored, which needs no retry queue.
         if settings.retry_queue_nums <= 0 && !attempts.is_given_up() {
             tracing::warn!(
                 group,
@@ -132,8 +136,8 @@ impl Retries {
             .max_reconsume_times
             .unwrap_or(settings.retry_max_times);
         let is_last_attempt = message.reconsume_times() >= limit || request.delay_level < 0;
-        // Refuse before storing. After any error code, clients send the message to the retry topic themselves, so a
-        // copy stored here would be a duplicate.
+        // A required slave is missing, so the request would fail in the end. Clients react to any error by sending the
+        // message to the retry topic themselves. Refuse before storing, to avoid a duplicate.
         if durability.lacks_slave(&self.log) {
             return Err(Refusal::unavailable(
                 RefusalKind::TooFewInSync,
@@ -179,7 +183,8 @@ impl Retries {
             message: &message,
             destination,
         };
-        let properties = copy.fit_properties(self);
+        let properties = copy.fit_properties_or_reroute(self);
+        // Store the copy. The result is durable once the log meets the requirements up to the copy's end offset.
         Ok(durability.until(self.store_copy(&copy, &properties)?))
     }
 
@@ -193,8 +198,8 @@ impl Retries {
         let (group, message, target) = (copy.request.group, copy.message, copy.target_topic());
         let append = || {
             // `maxMessageSize` may have been lowered since the message was accepted, so an oversized copy is appended
-            // as `Author::Timer`, which is exempt from that limit. That author also bypasses the disk limit, so use it
-            // only while ordinary messages are accepted.
+            // as `Author::Timer`, which is exempt from that limit. That author also bypasses the disk limit, so it is
+            // used only after checking that the store currently accepts producers' messages.
             let is_oversized = message.body().len() as i64 > config.store.max_message_size;
             let author = if is_oversized && self.log.refuse_messages().is_ok() {
                 Author::Timer
@@ -285,8 +290,8 @@ impl Redelivery<'_> {
 
     /// Returns the properties to store, shortened to fit. A delay needs extra properties. If they do not fit, a replay
     /// is stored without a delay, and any other retry becomes a dead letter.
-    fn fit_properties(&mut self, retries: &Retries) -> PropertiesBuf {
-        let mut properties = self.properties(retries);
+    fn fit_properties_or_reroute(&mut self, retries: &Retries) -> PropertiesBuf {
+        let mut properties = self.build_properties(retries);
         if let Destination::Retry { queue_id, .. } = self.destination
             && properties.as_str().len() > room_for_properties(&retries.store, self.message.body())
         {
@@ -303,7 +308,7 @@ impl Redelivery<'_> {
                 );
                 Destination::DeadLetter
             };
-            properties = self.properties(retries);
+            properties = self.build_properties(retries);
         }
         let target = self.target_topic();
         shrink_to_fit(properties.properties(), |len| {
@@ -323,20 +328,24 @@ impl Redelivery<'_> {
                 topic
             }
             _ if is_retry_or_dlq_topic(topic) => original_topic(self.message.properties(), topic),
-            // Access rights on the copy follow this name, so a producer must not be able to choose it through a
-            // property.
+            // In an ordinary topic, a producer could have set `RETRY_TOPIC` itself. Ignore it, because the original
+            // topic determines who may read the copy.
             _ => topic,
         }
     }
 
-    fn properties(&self, retries: &Retries) -> PropertiesBuf {
+    fn build_properties(&self, retries: &Retries) -> PropertiesBuf {
         let old: Properties<'_> = self.message.properties();
         let level = delay_target(&retries.delay_levels, self.destination.level())
             .map_or(0, |delay_queue| delay_queue.level)
             .to_string();
         let offset_id = self.message.message_id().to_string();
         let queue_id = self.destination.queue_id().to_string();
-        let attempts = self.request.attempts.count(self.message).to_string();
+        let attempts = self
+            .request
+            .attempts
+            .reconsume_times_for(self.message)
+            .to_string();
         let target = self.target_topic();
         let mut added = vec![
             (property::RETRY_TOPIC, self.original_topic()),
@@ -380,7 +389,7 @@ impl Redelivery<'_> {
             None => (target, self.destination.queue_id()),
         };
         AppendMessage {
-            reconsume_times: self.request.attempts.count(self.message),
+            reconsume_times: self.request.attempts.reconsume_times_for(self.message),
             ..copy_of(
                 self.message,
                 topic,

@@ -89,9 +89,13 @@ pub(crate) fn adopt_readers(
     broker: Arc<Broker>,
     peers: Arc<dyn Peers>,
 ) -> impl Future<Output = ()> {
-    // `covered` is the number of the last registration that a round has handled, and `None` while this task is not
+    // `last_covered_registration` is the number of the last registration that a round has handled, and `None` while this task is not
     // running. Set it before the task is first polled, so that requests already wait for it.
-    broker.positions.new_sets.covered.set(Some(0));
+    broker
+        .positions
+        .new_sets
+        .last_covered_registration
+        .set(Some(0));
     async move {
         let client = DiscoveryClient {
             broker: &broker,
@@ -101,7 +105,11 @@ pub(crate) fn adopt_readers(
             .stopping
             .run_until_cancelled(repeat_rounds(client))
             .await;
-        broker.positions.new_sets.covered.set(None);
+        broker
+            .positions
+            .new_sets
+            .last_covered_registration
+            .set(None);
     }
 }
 
@@ -134,7 +142,7 @@ async fn repeat_rounds(client: DiscoveryClient<'_>) {
         if let Some(problem) = shared.problem().filter(|_| earlier.is_none()) {
             tracing::warn!("{problem}");
         }
-        shared.covered.set(Some(registration));
+        shared.last_covered_registration.set(Some(registration));
         tokio::select! {
             biased;
             _ = registered.until(|latest| latest != registration) => {}
@@ -251,7 +259,7 @@ impl Discovery<'_> {
                     }
                 }
                 shared.unwritten_starts.remove_topic(&name);
-                if let KnownReaders::Of(topics) = &mut *shared.known.lock() {
+                if let KnownReaders::Of(topics) = &mut *shared.known_readers.lock() {
                     topics.remove(&name);
                 }
             }
@@ -290,7 +298,7 @@ impl Discovery<'_> {
                     .collect(),
             )
         };
-        *broker.positions.new_sets.known.lock() = known;
+        *broker.positions.new_sets.known_readers.lock() = known;
         *broker.positions.new_sets.asked_sets.lock() = names;
     }
 }

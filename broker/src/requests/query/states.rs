@@ -131,7 +131,9 @@ pub(super) fn group_states(
     let topic = record.topic();
     let mut groups = BTreeSet::from_iter(broker.offsets.groups_of(topic));
     groups.extend(broker.clients.groups_subscribing(topic));
-    groups.retain(|group| rights.sees_group(group) && !broker.positions.has_dropped(group, topic));
+    groups.retain(|group| {
+        rights.sees_group(group) && !broker.positions.has_unsubscribed(group, topic)
+    });
     let states = groups.into_iter().map(|group| {
         let mut state = GroupState::default();
         state.state = consumption(broker, &group, record);

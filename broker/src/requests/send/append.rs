@@ -131,6 +131,6 @@ fn find_dead_letter(broker: &Broker, plan: &Plan<'_>) -> Result<Option<AppendRes
     may_block(|| {
         broker
             .retries
-            .letter_for_copy(group, &plan.header, plan.body)
+            .find_letter_for_copy(group, &plan.header, plan.body)
     })
 }

@@ -1,6 +1,10 @@
-//! The part of a POP search that reads new messages, from the group's cursor in a queue on. Each message is selected
-//! for delivery, dropped by a filter, or made pending without a delivery. The last happens if it must wait for earlier
-//! messages of its message group (ordering key), or is a retry that is "parked" for another topic's worker.
+//! The part of a POP search that reads new messages, from the group's *cursor* (its next unread offset in a queue) on.
+//! A message behind the cursor that the group still has to acknowledge is *pending*.
+//!
+//! Each new message is selected for delivery, dropped by a filter, or made pending without a delivery. The last happens
+//! if it must wait for earlier messages of its message group (ordering key), or if it is a retry from another topic,
+//! which is *parked* for that topic's worker. The search only plans these state changes (*steps*); they are written
+//! afterwards.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -34,7 +38,7 @@ struct QueueScan {
     /// The number of pending messages that have not had a delivery attempt.
     untried: i64,
     /// The hashes of the message groups in which this search has made a message pending.
-    keys: HashSet<u32>,
+    pending_group_keys: HashSet<u32>,
 }
 
 impl Search<'_> {
@@ -45,7 +49,7 @@ impl Search<'_> {
             id,
             cursor: queue.cursor(),
             untried: queue.untried(),
-            keys: HashSet::new(),
+            pending_group_keys: HashSet::new(),
         });
         let Some(mut scan) = scan else {
             return Ok(());
@@ -106,7 +110,8 @@ impl Search<'_> {
         };
         match id {
             QueueRef::Topic(_) => max,
-            // Parked messages must leave room for others.
+            // Parked retries may use only half of the group's in-flight limit, so that other messages can still be
+            // delivered.
             QueueRef::Retry(_) => {
                 max.min(self.worker.service.config.get().max_in_flight_per_group / 2 + 1)
             }
@@ -120,7 +125,7 @@ impl Search<'_> {
         } = *self;
         let filter = match scan.id {
             QueueRef::Topic(_) => &*request.filter,
-            // The group has had these messages before. As for a group that pulls, tags and SQL do not apply again.
+            // Retries have passed the tag or SQL filter before, so it is not applied again.
             QueueRef::Retry(_) => &PullFilter::All,
         };
         let count = if self.limits.is_in_order {
@@ -165,14 +170,14 @@ impl Search<'_> {
         // In ordered delivery, a message waits if its message group has an earlier pending message, from this search or
         // a previous one, or if the answer is full.
         let mut must_wait = || {
-            !scan.keys.insert(key)
+            !scan.pending_group_keys.insert(key)
                 || self.remaining_count() == 0
                 || self
                     .worker
                     .with_queue(scan.id, |queue| queue.has_pending_in_group(key))
                     == Some(true)
         };
-        // `None` means that the message is delivered now.
+        // What the message has to wait for. `None` means that it is delivered now.
         let due = match verdict {
             Verdict::Dropped => return,
             Verdict::Parked(topic) => Some(Due::Parked(topic)),

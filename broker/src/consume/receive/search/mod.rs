@@ -1,9 +1,10 @@
-//! Searches queues for the messages of one POP receive request: unacknowledged messages that are due again
-//! (`redelivery`), and new ones (`fresh`). The search plans changes to the in-flight state as `Step`s, which the caller
-//! writes to the journal.
+//! Finds the messages for one receive request (RocketMQ's POP): unacknowledged messages that are due for redelivery
+//! (`redelivery`), and new ones (`fresh`). A search runs in the `GroupWorker` of one consumer group and topic. It only
+//! plans changes to the group's delivery state, as `Step`s, which the caller then persists.
 //!
 //! A search has one deadline for all its reads and calls to filter servers. At the deadline it returns what it has, and
-//! the queue at which the next search resumes. Within a queue, the next search continues at the group's cursor.
+//! the queue at which the next search resumes. Within a queue, the next search continues at the group's cursor: the
+//! offset from which new messages are read.
 
 mod fresh;
 mod redelivery;
@@ -30,7 +31,7 @@ use super::worker_state::GroupWorker;
 pub(super) struct SearchLimits {
     pub(super) deadline: Instant,
     pub(super) max_count: usize,
-    /// How many more messages may be pending.
+    /// How many more messages may be pending, that is, tracked individually until they are acknowledged.
     pub(super) pending_capacity: i64,
     pub(super) max_attempts: i64,
     pub(super) is_in_order: bool,
@@ -40,12 +41,13 @@ pub(super) struct SearchLimits {
 /// The result of a search.
 #[derive(Default)]
 pub(super) struct SearchOutcome {
+    /// The selected messages and the planned steps.
     pub(super) delivery: Delivery,
     /// Another search may find more at once.
     pub(super) has_more: bool,
     /// If the deadline has ended the search: the index of the queue to search next.
     pub(super) resume_at: Option<usize>,
-    /// The lack of a filter server, or else the error of the first queue that has failed.
+    /// `NoServer` if no filter server answered, or else the error of the first queue that failed.
     pub(super) error: Option<NoVerdict>,
 }
 
@@ -53,9 +55,10 @@ pub(super) struct SearchOutcome {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Verdict {
     Kept,
-    /// The group's deployed filter rejects the message.
+    /// The filter that is attached to the group, and runs on a filter server, rejects the message.
     Dropped,
-    /// The message is a retry of another topic, and is set aside for that topic's worker.
+    /// The message is a retry of another topic. All topics of a group share one retry topic, so the message is set
+    /// aside ("parked") for the worker of its own topic.
     Parked(TopicHash),
 }
 
@@ -66,7 +69,7 @@ pub(super) struct Search<'w> {
     limits: SearchLimits,
     outcome: SearchOutcome,
     /// The size of the chosen messages.
-    bytes: usize,
+    selected_bytes: usize,
     started: Instant,
     /// The first read ignores the deadline, so that an overloaded broker still makes progress.
     has_read: bool,
@@ -88,7 +91,7 @@ impl<'w> Search<'w> {
             request,
             limits,
             outcome,
-            bytes: 0,
+            selected_bytes: 0,
             started: Instant::now(),
             has_read: false,
             made_progress: false,
@@ -97,13 +100,14 @@ impl<'w> Search<'w> {
     }
 
     pub(super) async fn run(mut self, queues: &[QueueRef]) -> Result<SearchOutcome, Refusal> {
-        for (index, &id) in queues.iter().enumerate() {
-            // Lower priorities must not overtake a queue that still has messages to search.
+        for (index, &queue_ref) in queues.iter().enumerate() {
+            // Stop if the answer is full. With priorities, also stop if an earlier queue has messages left, which lower
+            // priorities must not overtake.
             if self.remaining_count() == 0 || self.limits.is_by_priority && self.outcome.has_more {
                 break;
             }
-            self.worker.correct_cursor(id)?;
-            if let Err(outage) = self.search_queue(id).await {
+            self.worker.reset_cursor_if_beyond_end(queue_ref)?;
+            if let Err(outage) = self.search_queue(queue_ref).await {
                 self.outcome.error = Some(outage);
                 break;
             }
@@ -119,15 +123,15 @@ impl<'w> Search<'w> {
 
     /// Searches one queue. Fails only if no filter server answers; other errors are recorded, since other messages may
     /// still be found.
-    async fn search_queue(&mut self, id: QueueRef) -> Result<(), NoVerdict> {
+    async fn search_queue(&mut self, queue_ref: QueueRef) -> Result<(), NoVerdict> {
         self.made_progress = false;
         // Choose the order at random, so that neither redeliveries nor new messages starve.
-        let is_due_first = fastrand::bool();
-        for is_due in [is_due_first, !is_due_first] {
-            let result = if is_due {
-                self.find_due(id).await
+        let redeliveries_first = fastrand::bool();
+        for is_redelivery in [redeliveries_first, !redeliveries_first] {
+            let result = if is_redelivery {
+                self.process_due_runs(queue_ref).await
             } else {
-                self.find_fresh(id).await
+                self.find_fresh(queue_ref).await
             };
             match result {
                 Err(error @ NoVerdict::Refused(_)) => {
@@ -142,7 +146,7 @@ impl<'w> Search<'w> {
 
     /// How many more messages fit into the answer.
     fn remaining_count(&self) -> usize {
-        if self.bytes < MAX_ANSWER_BYTES {
+        if self.selected_bytes < MAX_ANSWER_BYTES {
             self.limits
                 .max_count
                 .saturating_sub(self.outcome.delivery.selected.len())
@@ -151,30 +155,30 @@ impl<'w> Search<'w> {
         }
     }
 
-    /// Adds a message to the answer. `attempts` is the number of its earlier deliveries from this queue. `key` is the
+    /// Adds a message to the answer. `attempts` is the number of its earlier deliveries from this queue. `order_key` is the
     /// hash of its message group for ordered delivery, or else 0.
-    fn select(&mut self, queue: QueueRef, message: MessageView, attempts: u32, key: u32) {
+    fn select(&mut self, queue: QueueRef, message: MessageView, attempts: u32, order_key: u32) {
         self.made_progress = true;
-        self.bytes += message.size();
+        self.selected_bytes += message.size();
         let failures = attempts.max(message.reconsume_times().max(0) as u32);
         self.outcome.delivery.selected.push(SelectedMessage {
             queue,
             message,
             failures,
-            key,
+            order_key,
         });
     }
 
-    fn plan_step(&mut self, id: QueueRef, step: Step) {
+    fn plan_step(&mut self, queue_ref: QueueRef, step: Step) {
         self.made_progress = true;
-        self.outcome.delivery.steps.push(id, step);
+        self.outcome.delivery.steps.push(queue_ref, step);
     }
 
     /// Reads from a queue. Returns `None` if the deadline has passed, or the messages are being loaded from the
     /// archive.
     fn read(
         &mut self,
-        id: QueueRef,
+        queue_ref: QueueRef,
         offset: i64,
         max_count: usize,
         filter: &PullFilter,
@@ -185,20 +189,22 @@ impl<'w> Search<'w> {
             return Ok(None);
         }
         self.has_read = true;
-        let read = self.worker.read(id, offset, max_count, filter, deadline)?;
+        let read = self
+            .worker
+            .read(queue_ref, offset, max_count, filter, deadline)?;
         self.outcome.has_more |= read.is_none();
         Ok(read)
     }
 
-    /// Truncates `messages` before the first one that the consumer has no right to read. A `QueueRef::Retry` queue
-    /// needs no check, because its messages of other topics are parked.
+    /// Truncates `messages` before the first one whose original topic the consumer may not read. The group's retry
+    /// queue needs no check: only retries of this worker's topic are delivered from it.
     fn truncate_to_authorized(
         &self,
-        id: QueueRef,
+        queue_ref: QueueRef,
         messages: &mut Vec<MessageView>,
     ) -> Result<(), Refusal> {
         let rights = &self.request.rights;
-        if !id.is_retry() && rights.checks_each_message_of(&self.worker.topic) {
+        if !queue_ref.is_retry() && rights.checks_each_message_of(&self.worker.topic) {
             messages.truncate(rights.consumable_prefix_len(messages)?);
         }
         Ok(())
@@ -207,7 +213,7 @@ impl<'w> Search<'w> {
     /// Returns a prefix of `messages`, each with its verdict. At most `max_kept` of them are kept.
     async fn apply_filter(
         &mut self,
-        id: QueueRef,
+        queue_ref: QueueRef,
         messages: Vec<MessageView>,
         max_kept: usize,
     ) -> Result<Vec<(MessageView, Verdict)>, NoVerdict> {
@@ -218,7 +224,7 @@ impl<'w> Search<'w> {
         if filters.applies_to_group(&worker.group) {
             let own_messages = messages
                 .iter()
-                .filter(|message| worker.park_target(id, message).is_none());
+                .filter(|message| worker.park_target(queue_ref, message).is_none());
             let own_messages = Arc::new(Vec::from_iter(own_messages.cloned()));
             let call = filters.apply(&worker.group, &own_messages, max_kept, self.limits.deadline);
             // The worker processes acknowledgements while it waits for the filter server.
@@ -226,20 +232,20 @@ impl<'w> Search<'w> {
             // No verdict at all means that the deadline has passed.
             self.is_out_of_time |= kept.is_empty() && !own_messages.is_empty();
         }
-        Ok(self.with_verdicts(id, messages, kept))
+        Ok(self.with_verdicts(queue_ref, messages, kept))
     }
 
     /// Pairs messages with verdicts. `kept` has the filter's results for the messages of this worker's topic; the
     /// output ends where they run out.
     fn with_verdicts(
         &self,
-        id: QueueRef,
+        queue_ref: QueueRef,
         messages: Vec<MessageView>,
         kept: Vec<bool>,
     ) -> Vec<(MessageView, Verdict)> {
         let mut kept = kept.into_iter();
         let classified = messages.into_iter().map_while(|message| {
-            let verdict = match self.worker.park_target(id, &message) {
+            let verdict = match self.worker.park_target(queue_ref, &message) {
                 Some(topic) => Verdict::Parked(topic),
                 None if kept.next()? => Verdict::Kept,
                 None => Verdict::Dropped,

@@ -1,7 +1,11 @@
-//! The part of a POP search that handles pending (unacknowledged) messages that are due. Each is renewed for its live
-//! consumer, redelivered, dead-lettered or dropped. A message in the retry topic that belongs to another topic is
-//! "parked" for that topic's worker. Pending messages are tracked as `PendingRun`s, ranges of consecutive offsets with
-//! the same state.
+//! Redelivery for POP consumers. For each receive request, a worker (one per consumer group and topic) searches the
+//! queues and plans state changes (`Step`s). This part handles pending (unacknowledged) messages that are due, because
+//! their invisible time has expired. Each is renewed (kept invisible for its live consumer), redelivered, dead-lettered
+//! or dropped.
+//!
+//! Pending messages are tracked as `PendingRun`s, ranges of consecutive offsets with the same state. `Step::End` stops
+//! tracking them. All topics of a group share one retry topic, so a worker "parks" a retry of another topic: it leaves
+//! it pending for that topic's worker.
 
 use std::ops::Range;
 
@@ -23,13 +27,13 @@ const RENEWAL_MS: i64 = 20_000;
 const MAX_RENEWAL_AGE_MS: i64 = 3 * 3_600_000;
 
 impl Search<'_> {
-    pub(super) async fn find_due(&mut self, id: QueueRef) -> Result<(), NoVerdict> {
+    pub(super) async fn process_due_runs(&mut self, queue_ref: QueueRef) -> Result<(), NoVerdict> {
         let now_ms = self.worker.service.clock.now_ms();
-        let due = self.due_runs(id, now_ms);
+        let due = self.due_runs(queue_ref, now_ms);
         let is_truncated = !due.is_empty() && due.len() == self.remaining_count();
         for (start, run) in due {
             self.outcome.delivery.preconditions.push(Precondition::Run {
-                queue: id,
+                queue: queue_ref,
                 start,
                 run,
             });
@@ -38,9 +42,9 @@ impl Search<'_> {
             if self.worker.holders.contains_key(&run.holder)
                 && now_ms - run.delivered_ms < MAX_RENEWAL_AGE_MS
             {
-                self.plan_step(id, run.due_at(offsets, now_ms + RENEWAL_MS));
+                self.plan_step(queue_ref, run.due_at(offsets, now_ms + RENEWAL_MS));
             } else if self.remaining_count() > 0 {
-                self.redeliver(id, offsets, run).await?;
+                self.redeliver(queue_ref, offsets, run).await?;
             }
         }
         // More runs may be due. Ask for another search only after progress, to avoid a busy loop.
@@ -50,16 +54,16 @@ impl Search<'_> {
 
     /// The due runs of a queue, each with its first offset. Returns at most as many runs as the request still needs
     /// messages.
-    fn due_runs(&self, id: QueueRef, now_ms: i64) -> Vec<(i64, PendingRun)> {
+    fn due_runs(&self, queue_ref: QueueRef, now_ms: i64) -> Vec<(i64, PendingRun)> {
         let own_topic = self.worker.topic_hash;
-        let retry_queue_start = id
+        let retry_queue_start = queue_ref
             .is_retry()
-            .then(|| self.worker.readable_offsets(id).start);
+            .then(|| self.worker.readable_offsets(queue_ref).start);
         // Skip messages whose last delivery still waits to become durable: no consumer has them yet.
         let unconfirmed = &self.worker.answers.unconfirmed;
         let is_confirmed =
-            |(start, _): &(i64, PendingRun)| !unconfirmed.contains(&(id.to_wire(), *start));
-        let due = self.worker.with_queue(id, |queue| {
+            |(start, _): &(i64, PendingRun)| !unconfirmed.contains(&(queue_ref.to_wire(), *start));
+        let due = self.worker.with_queue(queue_ref, |queue| {
             let Some(queue_start) = retry_queue_start else {
                 return queue
                     .due(now_ms)
@@ -67,8 +71,8 @@ impl Search<'_> {
                     .take(self.remaining_count())
                     .collect();
             };
-            // Also take deleted messages that are parked for other topics, since no other worker may ever clean them
-            // up.
+            // In the retry queue, also take runs that are parked for other topics but whose messages have been deleted.
+            // Those topics may never be consumed again, and the runs would then stay forever.
             let deleted = queue.runs().take_while(|(start, _)| *start < queue_start);
             let is_for_other = |due| matches!(due, Due::Parked(topic) if topic != own_topic);
             let deleted = deleted.filter(|(_, run)| is_for_other(Due::from_stored(run.due_ms)));
@@ -83,44 +87,45 @@ impl Search<'_> {
     /// Reads the messages of a due run, and selects, dead-letters, drops or parks each.
     async fn redeliver(
         &mut self,
-        id: QueueRef,
+        queue_ref: QueueRef,
         offsets: Range<i64>,
         run: PendingRun,
     ) -> Result<(), NoVerdict> {
         let count = self.remaining_count().min(run.len as usize);
         let Some(QueueRead { mut messages, next }) =
-            self.read(id, offsets.start, count, &PullFilter::All)?
+            self.read(queue_ref, offsets.start, count, &PullFilter::All)?
         else {
             return Ok(());
         };
         messages.retain(|message| offsets.contains(&message.queue_offset()));
         let found: Vec<_> = messages.iter().map(MessageView::queue_offset).collect();
-        // End the pending offsets that the read passed without finding a message: those were deleted or are corrupt.
+        // Stop tracking the offsets that the read passed without finding a message: those were deleted or are corrupt.
         for offset in
             (offsets.start..next.min(offsets.end)).filter(|offset| !found.contains(offset))
         {
-            self.plan_removal(id, Step::End(offset..offset + 1));
+            self.plan_removal(queue_ref, Step::End(offset..offset + 1));
         }
-        self.truncate_to_authorized(id, &mut messages)?;
+        self.truncate_to_authorized(queue_ref, &mut messages)?;
         if i64::from(run.attempts) >= self.limits.max_attempts.max(1) {
-            self.make_dead_letters(id, &mut messages, run);
+            self.make_dead_letters(queue_ref, &mut messages, run);
         }
         // Filter only messages that were never delivered (`delivered_ms` is 0). A handler may have done half of its
         // work on the others, so a newer filter must not drop them.
         let was_delivered = run.delivered_ms != 0;
         let verdicts = if was_delivered {
-            self.with_verdicts(id, messages, vec![true; count])
+            self.with_verdicts(queue_ref, messages, vec![true; count])
         } else {
-            self.apply_filter(id, messages, count).await?
+            self.apply_filter(queue_ref, messages, count).await?
         };
         for (message, verdict) in verdicts {
             let offsets = message.queue_offset()..message.queue_offset() + 1;
             match verdict {
-                Verdict::Kept => self.select(id, message, run.attempts, run.key),
-                Verdict::Dropped => self.plan_removal(id, Step::End(offsets)),
-                Verdict::Parked(topic) => {
-                    self.plan_removal(id, run.due_at(offsets, Due::Parked(topic).to_stored()))
-                }
+                Verdict::Kept => self.select(queue_ref, message, run.attempts, run.key),
+                Verdict::Dropped => self.plan_removal(queue_ref, Step::End(offsets)),
+                Verdict::Parked(topic) => self.plan_removal(
+                    queue_ref,
+                    run.due_at(offsets, Due::Parked(topic).to_stored()),
+                ),
             }
         }
         // The read advanced, but covered only part of the run.
@@ -132,32 +137,34 @@ impl Search<'_> {
     /// other topics, whose consumers may still renew them.
     fn make_dead_letters(
         &mut self,
-        id: QueueRef,
+        queue_ref: QueueRef,
         messages: &mut Vec<MessageView>,
         run: PendingRun,
     ) {
         let worker = self.worker;
         let why = format!("it was not acknowledged in {} attempts", run.attempts);
-        // A replayed dead letter starts with its old attempt count, and must still get one real attempt.
+        // A replayed dead letter starts with its old attempt count (`reconsume_times`), which may already be at the
+        // limit. Require a higher count, so that it is delivered at least once more.
         let is_exhausted = |message: &mut MessageView| {
             i64::from(run.attempts) > message.reconsume_times().into()
-                && worker.park_target(id, message).is_none()
+                && worker.park_target(queue_ref, message).is_none()
         };
         for message in messages.extract_if(.., is_exhausted) {
             let offset = message.queue_offset();
-            match worker.dead_letter(id, offset, run, &why) {
-                Ok(end) => self.plan_removal(id, end),
-                Err(refusal) => {
-                    self.plan_step(id, worker.postpone_dead_letter(offset, run, &refusal))
-                }
+            match worker.dead_letter(queue_ref, offset, run, &why) {
+                Ok(end) => self.plan_removal(queue_ref, end),
+                Err(refusal) => self.plan_step(
+                    queue_ref,
+                    worker.postpone_dead_letter(offset, run, &refusal),
+                ),
             }
         }
     }
 
-    /// Plans a step that ends or parks a message, and asks for another search: the message may have blocked a later
-    /// one, or the rest of its run.
-    fn plan_removal(&mut self, id: QueueRef, step: Step) {
-        self.plan_step(id, step);
+    /// Plans a step that ends or parks a message, and asks for another search, because messages that were waiting
+    /// behind this one may now be deliverable.
+    fn plan_removal(&mut self, queue_ref: QueueRef, step: Step) {
+        self.plan_step(queue_ref, step);
         self.outcome.has_more = true;
     }
 }
