@@ -1,10 +1,11 @@
-//! Appends the messages from one socket read to the commit log, skipping duplicates. Each topic with `dedup.window` has
-//! a window: an in-memory index from message hash to log offset. A hash match is verified against the stored record,
-//! the "first copy".
+//! Appends the messages from one socket read to the commit log, skipping duplicates: messages with the same `Identity`
+//! as an earlier one. Each topic with `dedup.window` has a *window*, an in-memory index from identity hash to log
+//! offset. A hash match is verified against the stored record, the *first copy*.
 //!
-//! Lookup, append and index update happen under one lock, so two connections cannot both store the same message.
-//! Nothing waits under that lock: if a record has to be read, or the log has no room, the lock is released and the step
-//! is retried.
+//! A *send* is one request, with a single message or a batch. The sends are processed in *runs*, within which no send
+//! duplicates another. One *step* looks up, appends and indexes a run under one lock, so two connections cannot both
+//! store the same message. Nothing waits under that lock: if a record has to be read, or the log has no room, the lock
+//! is released and the step is retried.
 
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
@@ -23,15 +24,15 @@ use super::identity::Identity;
 use super::window::{Entry, Window};
 use super::windows::Windows;
 
-/// Maximum number of messages with the same hash that a send is compared with. A client can craft many bodies with one
-/// checksum.
+/// Maximum number of hash matches with which a message is compared. This bounds the work if a client crafts many
+/// colliding messages.
 pub(super) const MAX_COMPARED: usize = 16;
 
 /// Why a message was not appended.
 #[derive(Clone, Debug)]
 pub(crate) enum Skip {
     /// The message is already stored. Its `AppendOutcome` is the position of the first copy.
-    Repeat(FirstCopy),
+    Duplicate(FirstCopy),
     /// The message is refused for this reason. Its `AppendOutcome` is only a placeholder error.
     Refused(Refusal),
 }
@@ -45,7 +46,7 @@ struct Candidate<'m> {
     hash: u64,
     window_ms: i64,
     /// The index of the nearest earlier input message with the same hash.
-    same_hash: Option<usize>,
+    previous_with_same_hash: Option<usize>,
     /// The index of the nearest earlier input message with the same identity.
     duplicate_of: Option<usize>,
     /// Records below this log offset have already been ruled out as the first copy.
@@ -93,7 +94,9 @@ impl Dedup {
         while appending.outcomes.len() < messages.len() {
             match appending.step() {
                 Ok(()) => {}
-                Err(Blocked::HashMatches(matches)) => may_block(|| appending.compare(matches)),
+                Err(Blocked::HashMatches(matches)) => {
+                    may_block(|| appending.verify_matches(matches))
+                }
                 Err(Blocked::WindowLoading(index)) => {
                     if appending.ignore_removed_window(index) {
                         continue;
@@ -128,21 +131,21 @@ impl Dedup {
         let mut last_with_hash = HashMap::with_capacity(messages.len());
         for (message, window_ms) in messages.iter().zip(windows_ms) {
             let candidate = window_ms.and_then(|window_ms| {
-                let identity = Identity::of(message)?;
+                let identity = Identity::from_message(message)?;
                 let hash = identity.hash(&self.hasher);
-                let same_hash = last_with_hash.insert(hash, candidates.len());
+                let previous_with_same_hash = last_with_hash.insert(hash, candidates.len());
                 let earlier = |index: &usize| candidates[*index].as_ref();
                 // Walk back through the earlier messages with this hash.
-                let original = std::iter::successors(same_hash, |index| earlier(index)?.same_hash)
-                    .take(MAX_COMPARED)
-                    .find(|index| {
-                        earlier(index).is_some_and(|earlier| earlier.identity == identity)
-                    });
+                let original = std::iter::successors(previous_with_same_hash, |index| {
+                    earlier(index)?.previous_with_same_hash
+                })
+                .take(MAX_COMPARED)
+                .find(|index| earlier(index).is_some_and(|earlier| earlier.identity == identity));
                 Some(Candidate {
                     identity,
                     hash,
                     window_ms,
-                    same_hash,
+                    previous_with_same_hash,
                     duplicate_of: original,
                     compared_below: 0,
                 })
@@ -152,8 +155,9 @@ impl Dedup {
         candidates
     }
 
-    /// Fails if this broker may no longer be the master, since it must then not acknowledge a duplicate from its log. A
-    /// full disk passes: a duplicate needs no space.
+    /// Fails if this broker may no longer be the master. An append would check that itself, but a duplicate is
+    /// acknowledged without one. A full disk is no error here, since a duplicate needs no space; that is why this uses
+    /// the laxer check for metadata writes (`check_journal`).
     pub(super) fn check_is_master(&self) -> Result<(), Refusal> {
         self.log.refuse_changes()?;
         let gate = self.store.log_store().gate();
@@ -205,17 +209,20 @@ impl Appending<'_, '_> {
         self.look_up(&windows, run.clone())?;
         // Collect the new messages. `joins_previous` ties a batch together, and is recomputed because the batch's first
         // message may have been skipped.
-        let mut new = Vec::with_capacity(run.len());
+        let mut new_messages = Vec::with_capacity(run.len());
         for send in send_ranges(self.messages, run.clone()) {
             let indexes = send.filter(|index| self.is_new(*index));
-            new.extend(indexes.enumerate().map(|(number, index)| AppendMessage {
+            new_messages.extend(indexes.enumerate().map(|(number, index)| AppendMessage {
                 joins_previous: number > 0,
                 ..self.messages[index]
             }));
         }
-        let mut stored = Vec::with_capacity(new.len());
+        let mut stored = Vec::with_capacity(new_messages.len());
         // Append without waking the dispatch and flush threads. The caller does that later.
-        let appended = dedup.store.log_store().append_untold(&new, &mut stored);
+        let appended = dedup
+            .store
+            .log_store()
+            .append_untold(&new_messages, &mut stored);
         self.record_outcomes(&mut windows, run, stored);
         match appended {
             Appended::All => Ok(()),
@@ -227,8 +234,8 @@ impl Appending<'_, '_> {
         self.outcomes.len()..self.messages.len()
     }
 
-    /// The earlier input message that this message duplicates, if it has no outcome yet. Once stored, it is found
-    /// through the window.
+    /// The index of the earlier input message that this message duplicates, if that original has not been processed
+    /// yet. An original that has been stored is found through the window instead.
     fn pending_original(&self, index: usize) -> Option<usize> {
         let original = self.candidates[index].as_ref()?.duplicate_of;
         original.filter(|original| *original >= self.outcomes.len())
@@ -266,7 +273,8 @@ impl Appending<'_, '_> {
                 ));
             }
         }
-        // Prefetch in separate loops, so that the cache misses of the lookups overlap.
+        // Only an optimisation: prefetch each hash chain's head and first two entries into the CPU cache. Separate
+        // loops let the cache misses of different messages overlap.
         for (_, candidate, window) in &searches {
             std::hint::black_box(window.head(candidate.hash));
         }
@@ -277,11 +285,11 @@ impl Appending<'_, '_> {
         }
         let mut matches = Vec::new();
         for (index, candidate, window) in searches {
-            let unread = window
+            let unverified = window
                 .find(candidate.hash)
                 .take_while(|log_offset| *log_offset >= candidate.compared_below);
             matches.extend(
-                unread
+                unverified
                     .take(MAX_COMPARED)
                     .map(|log_offset| (index, log_offset)),
             );
@@ -294,7 +302,7 @@ impl Appending<'_, '_> {
     }
 
     /// Reads the records of the hash matches, and marks the messages that are real duplicates.
-    fn compare(&mut self, matches: Vec<(usize, i64)>) {
+    fn verify_matches(&mut self, matches: Vec<(usize, i64)>) {
         for (index, log_offset) in matches {
             let candidate = self.candidates[index].as_mut();
             let Some(candidate) = candidate.filter(|_| !self.skipped.contains_key(&index)) else {
@@ -307,8 +315,9 @@ impl Appending<'_, '_> {
             {
                 Ok(first) => self
                     .skipped
-                    .extend(first.map(|first| (index, Skip::Repeat(first)))),
-                // Refuse all remaining sends to this topic: each of them could take as long to fail.
+                    .extend(first.map(|first| (index, Skip::Duplicate(first)))),
+                // The record could not be read. Refuse all remaining sends to this topic, since each of their reads
+                // might fail just as slowly.
                 Err(refusal) => {
                     let topic = candidate.identity.topic;
                     return self.refuse(&refusal, |other| {
@@ -328,7 +337,8 @@ impl Appending<'_, '_> {
     ) {
         let mut stored = stored.into_iter();
         for send in send_ranges(self.messages, run) {
-            // The store stopped before this send, for lack of room. The next step retries it.
+            // If this send has new messages but no outcomes are left, the store stopped before it for lack of room. The
+            // next step retries it.
             if stored.len() == 0 && send.clone().any(|index| self.is_new(index)) {
                 return;
             }
@@ -339,11 +349,11 @@ impl Appending<'_, '_> {
                     .and_then(|candidate| candidate.duplicate_of);
                 let original = original.filter(|original| send.contains(original));
                 if let Some(first) = original.and_then(|original| self.as_first_copy(original)) {
-                    self.skipped.insert(index, Skip::Repeat(first));
+                    self.skipped.insert(index, Skip::Duplicate(first));
                 }
                 let skip = self.skipped.get(&index);
                 let outcome = match (skip, original) {
-                    (Some(Skip::Repeat(first)), _) => Ok(first.position),
+                    (Some(Skip::Duplicate(first)), _) => Ok(first.position),
                     (None, None) => stored.next().unwrap_or(Err(AppendError::Closed)),
                     // The message was refused, or its original in the batch has failed.
                     _ => Err(AppendError::BatchRefused),
@@ -371,7 +381,7 @@ impl Appending<'_, '_> {
     fn as_first_copy(&self, index: usize) -> Option<FirstCopy> {
         let position = *self.outcomes[index].as_ref().ok()?;
         Some(match self.skipped.get(&index) {
-            Some(Skip::Repeat(first)) => first.clone(),
+            Some(Skip::Duplicate(first)) => first.clone(),
             _ => self.dedup.first_copy(&self.messages[index], position),
         })
     }

@@ -18,7 +18,7 @@ use super::window::Entry;
 /// The deduplication identity of a half message. A transaction check stores a copy of the half message, which the
 /// producer may commit. Clearing the offset that marks a copy gives it the original's identity.
 fn identity_of(half: &MessageView) -> Option<Identity<'_>> {
-    Identity::of(&AppendMessage {
+    Identity::from_message(&AppendMessage {
         prepared_transaction_offset: 0,
         ..as_appended(half)
     })

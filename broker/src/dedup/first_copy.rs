@@ -1,5 +1,8 @@
-//! Verifies a deduplication hash match: reads the stored record and decides whether it is the first copy of the message
-//! being sent. Only a record that consumers will get, or have got, makes a send a duplicate.
+//! Confirms that a send is a duplicate. Deduplication looks up a hash of the message's `Identity`, which only yields
+//! the log offset of a candidate. This file reads that record and decides whether it is the *first copy*: the same
+//! message, stored by an earlier send. Only a record that consumers will get, or have got, counts.
+//!
+//! A half message is a transactional message before its commit. The commit stores a copy of it in the real topic.
 
 use minimq_protocol::message::MessageView;
 use minimq_protocol::message_id::OffsetId;
@@ -36,7 +39,7 @@ impl Dedup {
         position: AppendResult,
     ) -> FirstCopy {
         let properties = Properties::from_bytes(message.properties);
-        // A delayed, timed or half message is stored in a system topic. Its sender is told the destination queue.
+        // A delayed, timed or half message waits in a system topic. The answer must name its destination queue instead.
         let destination =
             real_queue(properties).filter(|_| WAITING_TOPICS.contains(&message.topic));
         let (topic, queue_id) = destination.unwrap_or((message.topic, message.queue_id));
@@ -72,9 +75,9 @@ impl Dedup {
         if !self.can_be_first_copy(&record, window_ms) || self.may_be_recalled(&record, identity)? {
             return Ok(None);
         }
-        let first = as_appended(&record);
-        if !is_commit(&first) {
-            return Ok(Some(self.first_copy(&first, append_result_of(&record))));
+        let stored = as_appended(&record);
+        if !is_commit(&stored) {
+            return Ok(Some(self.first_copy(&stored, append_result_of(&record))));
         }
         // The record is a committed transactional message. Answer with the id and queue offset of its half (prepared)
         // message, which the sender needs to end the transaction. Keep the commit's log position, since the answer
@@ -98,7 +101,7 @@ impl Dedup {
         log_offset: i64,
     ) -> Option<MessageView> {
         self.record_at(log_offset).filter(|record| {
-            Identity::of(&as_appended(record)) == Some(identity)
+            Identity::from_message(&as_appended(record)) == Some(identity)
                 && !self
                     .store
                     .is_deleted(identity.topic, PhysicalOffset(log_offset))
@@ -114,7 +117,7 @@ impl Dedup {
         message_at(&self.store, log_offset).ok()?
     }
 
-    /// Whether a record is within the window and still retained. A half (uncommitted) message never qualifies, because
+    /// Whether a record is within the deduplication window and still retained. A half message never qualifies, because
     /// it may yet be rolled back.
     pub(super) fn can_be_first_copy(&self, record: &MessageView, window_ms: i64) -> bool {
         record.topic() != TRANS_HALF_TOPIC
@@ -133,7 +136,8 @@ impl Dedup {
             return Ok(false);
         }
         match self.waiting.is_recalled(record, identity.topic) {
-            // The slaves or the index lag. Refuse for now: the producer's retry can be decided.
+            // The recall state is unknown only because the slaves or the key index lag. Refuse the send, so that the
+            // producer retries when they have caught up.
             Err(refusal) if refusal.kind == Some(RefusalKind::TooFewInSync) => Err(refusal),
             recalled => Ok(recalled.unwrap_or(true)),
         }

@@ -1,5 +1,6 @@
-//! Loads new deduplication windows from the consume queues, newest message first and a chunk at a time. A window is the
-//! in-memory index of a topic's recent messages, from hash to log offset.
+//! Loads new deduplication windows from the consume queues, newest message first and a chunk at a time. A *window* is
+//! the in-memory index of a topic's recent messages, from the hash of a message's identity to its log offset. After a
+//! read error, a window is marked as incomplete (it has a *gap*), and may miss duplicates.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,8 +32,8 @@ impl Dedup {
             .filter_map(|topic| Some((topic.clone(), now_ms - windows.get(topic)?.length_ms)))
             .collect();
         drop(windows);
-        // Scan the undispatched tail directly in the log. Records that the slaves have not confirmed are in no consume
-        // queue yet, and are the most likely to be sent again.
+        // The records after the dispatcher's position are in no consume queue yet, so scan them directly in the log.
+        // They include those that the slaves have not confirmed, which producers are the most likely to send again.
         let end_offset = self.store.dispatcher().position().get().min(indexed_end);
         let scanned = self.scan(end_offset..indexed_end, |identity, record| {
             if topics.contains(identity.topic) {
@@ -116,10 +117,10 @@ impl WindowLoad {
             if stored_ms < earliest_ms {
                 self.queues.close(queue);
             }
-            self.add(dedup, &record);
+            self.add_to_window(dedup, &record);
         }
-        // Finish the topics whose window start the scan has passed, so that a short window does not wait for a long
-        // one.
+        // Stop loading each topic whose window starts after even the newest record of this chunk. A short window then
+        // does not wait for the scan of a longer one.
         if let Some(newest_ms) = newest_ms {
             self.window_starts_ms
                 .retain(|_, start_ms| *start_ms <= newest_ms);
@@ -127,8 +128,8 @@ impl WindowLoad {
         Ok(())
     }
 
-    fn add(&mut self, dedup: &Dedup, record: &MessageView) {
-        if let Some(identity) = Identity::of(&as_appended(record))
+    fn add_to_window(&mut self, dedup: &Dedup, record: &MessageView) {
+        if let Some(identity) = Identity::from_message(&as_appended(record))
             && let Some(start_ms) = self.window_starts_ms.get(identity.topic)
         {
             let entry = dedup.entry_of(identity, record);
@@ -139,8 +140,8 @@ impl WindowLoad {
                     self.window_starts_ms.remove(identity.topic);
                 }
             } else if let Some(window) = windows.get_mut(identity.topic) {
-                // The record is older than the window. Record that it is not covered, in case the window is extended
-                // later.
+                // The record is older than the window, and is not indexed. Mark the window as incomplete up to its
+                // time, which matters if the window is made longer later.
                 window.mark_incomplete_until(record.store_timestamp());
             }
         }

@@ -8,11 +8,11 @@
 //! | module | what |
 //! |---|---|
 //! | `identity` | when two messages are the same |
-//! | `window`, `windows` | the entries of one topic, and of all within the limit of memory |
+//! | `window`, `windows` | one topic's window, and all windows under a shared memory limit |
 //! | `first_copy` | whether a stored record makes a send a duplicate |
 //! | `append` | looks up, appends and indexes messages in one step |
-//! | `commits` | finds the transactions that have the same message |
-//! | `rebuild`, `load`, `newest_first` | fill the windows from the log: on a slave, after a start, and for a new attribute |
+//! | `commits` | finds transactions that carry the same message |
+//! | `rebuild`, `load`, `newest_first` | fill the windows from the log: on a slave, at startup, and when a topic gets `dedup.window` |
 
 mod append;
 mod commits;
@@ -47,6 +47,7 @@ pub(crate) struct Dedup {
     pub(crate) store: Arc<Store>,
     pub(crate) log: Arc<Log>,
     pub(crate) slaves: Arc<Slaves>,
+    /// The service for delayed, timed and transactional messages.
     pub(crate) waiting: Arc<Waiting>,
     /// Randomly keyed, so that clients cannot choose ids that share a bucket.
     pub(crate) hasher: RandomState,
@@ -61,6 +62,7 @@ pub(crate) struct WindowStats {
     pub(crate) configured_s: i64,
     /// The time that the window really covers: duplicates of all younger messages are detected.
     pub(crate) covered_s: i64,
+    /// Whether the window has been filled from the commit log.
     pub(crate) is_loaded: bool,
     /// The number of duplicates detected since this broker started.
     pub(crate) duplicates: u64,
@@ -106,7 +108,7 @@ impl Dedup {
         hours.map_or(i64::MAX, |hours| hours.saturating_mul(3600))
     }
 
-    /// The memory that counts to `maxDedupBytes`.
+    /// The memory of all windows, which `maxDedupBytes` limits.
     pub(crate) fn bytes(&self) -> usize {
         self.windows.lock().bytes()
     }

@@ -1,6 +1,6 @@
-//! A k-way merge that reads the records of several consume queues, newest first. It loads a topic's deduplication
-//! window (the index of its recent messages) without scanning the whole log, and can stop when the window's memory is
-//! full.
+//! A k-way merge that reads the records of several consume queues, newest first. Send deduplication uses it to load a
+//! topic's *window*, the in-memory index of its recent messages, without scanning the whole commit log. Reading
+//! backwards lets the caller stop when the window is full.
 
 use std::collections::BinaryHeap;
 use std::sync::Arc;
@@ -12,9 +12,9 @@ use minimq_store::{PhysicalOffset, Store, StoreError};
 
 /// Entries that are read from a queue at once.
 const ENTRIES_AT_ONCE: i64 = 128;
-/// The limits of a chunk.
-const CHUNK_RECORDS: usize = 1024;
-const CHUNK_BYTES: usize = 4 << 20;
+/// The limits on what one call of `next_chunk` reads.
+const MAX_CHUNK_RECORDS: usize = 1024;
+const MAX_CHUNK_BYTES: usize = 4 << 20;
 
 /// Where a record is, in the log and in its queue.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -31,6 +31,7 @@ pub(super) struct NewestFirst {
     heads: BinaryHeap<(RecordLocation, usize)>,
 }
 
+/// Reads one consume queue backwards.
 struct Cursor {
     queue: Arc<ConsumeQueue>,
     /// The entries from this queue offset on have been read.
@@ -98,7 +99,8 @@ impl NewestFirst {
                 location.queue_offset,
                 found,
             );
-            // Skip a corrupt record instead of waiting for its repair, because sends are waiting for the window.
+            // Skip a corrupt record instead of waiting for its repair, because sends are blocked until the window is
+            // loaded.
             Some((record.ok()??, index))
         });
         Ok(records.collect())
@@ -110,8 +112,8 @@ impl NewestFirst {
     ) -> Result<Vec<(RecordLocation, usize)>, StoreError> {
         let mut chunk = Vec::new();
         let mut bytes = 0;
-        while chunk.len() < CHUNK_RECORDS
-            && bytes < CHUNK_BYTES
+        while chunk.len() < MAX_CHUNK_RECORDS
+            && bytes < MAX_CHUNK_BYTES
             && let Some((location, index)) = self.heads.pop()
         {
             let cursor = &mut self.cursors[index];

@@ -1,9 +1,10 @@
-//! The background task that maintains the deduplication windows, the in-memory indexes of each topic's recent messages.
-//! It expires old entries, and indexes the messages that did not pass through this process's send path: those stored
-//! earlier or replicated.
+//! The background task that maintains the deduplication windows. A *window* is the in-memory index of one topic's
+//! recent messages by their `Identity`, the key by which duplicates are recognised.
 //!
-//! A slave indexes its log continuously, so little is left to read when it becomes master. The log is truncated only at
-//! startup, so truncation leaves no stale entries.
+//! The send path indexes the messages that it stores. This task expires old entries, and indexes all other messages:
+//! it *loads* a new window from the messages already stored, and on a slave it follows the replicated log, so that
+//! little is left to read when the slave becomes master. The log is truncated only at startup, so truncation leaves no
+//! stale entries.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -26,8 +27,8 @@ use super::window::Entry;
 use super::{Dedup, window_ms};
 
 const TICK: Duration = Duration::from_millis(250);
-/// Sends wait for a window only this long after its load has started. RocketMQ's producers time out after 3 s, and may
-/// have another broker to try.
+/// Sends wait for a window only this long after its load has started. This is below the 3 s timeout of RocketMQ's
+/// producers, which leaves them time to try another broker.
 const MAX_LOAD_WAIT: Duration = Duration::from_secs(2);
 
 /// State shared between sends and the background task.
@@ -35,8 +36,7 @@ const MAX_LOAD_WAIT: Duration = Duration::from_secs(2);
 pub(crate) struct Rebuild {
     /// Notified by a send that needs a window, to start the task's next round at once.
     pub(super) round_requested: Notify,
-    /// A round has ended.
-    done: Notify,
+    round_finished: Notify,
     /// The topics whose windows are loading, each with the time at which that began.
     loading: Mutex<BTreeMap<String, Instant>>,
 }
@@ -59,7 +59,7 @@ impl Dedup {
         let started = self.rebuild.loading.lock().get(topic).copied();
         let deadline = started.unwrap_or_else(Instant::now) + MAX_LOAD_WAIT;
         while Instant::now() < deadline {
-            let done = self.rebuild.done.notified();
+            let done = self.rebuild.round_finished.notified();
             if !self.is_loading(topic) || timeout_at(deadline, done).await.is_err() {
                 return;
             }
@@ -75,12 +75,12 @@ impl Dedup {
             let has_changed = known_version.replace(version) != Some(version);
             if has_changed || !self.windows.lock().is_empty() {
                 let dedup = self.clone();
-                let round = in_thread(move || dedup.round(has_changed, loads)).await;
+                let round = in_thread(move || dedup.run_round(has_changed, loads)).await;
                 loads = round.unwrap_or_else(|error| {
                     self.record_gap(self.rebuild.loading_topics(), &error);
                     Vec::new()
                 });
-                self.rebuild.done.notify_waiters();
+                self.rebuild.round_finished.notify_waiters();
             }
             tokio::select! {
                 biased;
@@ -96,7 +96,7 @@ impl Dedup {
 
     /// One round of maintenance. Each load reads only one chunk, so a small window does not wait for a large one.
     /// Returns the unfinished loads.
-    fn round(&self, have_topics_changed: bool, mut loads: Vec<WindowLoad>) -> Vec<WindowLoad> {
+    fn run_round(&self, have_topics_changed: bool, mut loads: Vec<WindowLoad>) -> Vec<WindowLoad> {
         // Apply the current settings, and expire old entries.
         if have_topics_changed {
             let topics = &self.log.tables().topics;
@@ -117,16 +117,18 @@ impl Dedup {
             .expire(self.clock.now_ms(), self.store.log().min_offset().get());
         // Bring the existing windows up to date, and start to load the new ones.
         let loading = self.rebuild.loading_topics();
-        let new = self
+        let new_topics = self
             .windows
             .lock()
             .topics_where(|topic, window| !window.is_loaded() && !loading.contains(topic));
-        let new = BTreeSet::from_iter(new);
-        self.follow_log(&new);
-        if !new.is_empty() {
-            let started = new.iter().map(|topic| (topic.clone(), Instant::now()));
+        let new_topics = BTreeSet::from_iter(new_topics);
+        self.follow_log(&new_topics);
+        if !new_topics.is_empty() {
+            let started = new_topics
+                .iter()
+                .map(|topic| (topic.clone(), Instant::now()));
             self.rebuild.loading.lock().extend(started);
-            loads.extend(self.start_loads(&new));
+            loads.extend(self.start_loads(&new_topics));
         }
         // Advance the loads. A topic is finished when no remaining load includes it.
         loads.retain_mut(|load| load.advance(self));
@@ -141,14 +143,16 @@ impl Dedup {
         loads
     }
 
-    /// Brings all but the `new` windows to the end of the log.
-    fn follow_log(&self, new: &BTreeSet<String>) {
+    /// Indexes the log up to its end for the existing windows. Skips `new_topics`, whose windows are about to be
+    /// loaded.
+    fn follow_log(&self, new_topics: &BTreeSet<String>) {
         let end = self.log.end();
-        // A master that must first copy the end of its log back from its slaves is treated like a slave.
+        // A master that must first restore the end of its log from its slaves receives those records by replication,
+        // not through sends. It is therefore treated like a slave.
         let is_master = self.check_is_master().is_ok() && !self.log.must_restore();
         let windows = self.windows.lock();
         let from = windows.indexed_below;
-        let has_existing_windows = windows.iter().any(|(topic, _)| !new.contains(topic));
+        let has_existing_windows = windows.iter().any(|(topic, _)| !new_topics.contains(topic));
         drop(windows);
         // Once a master has indexed the log that it had when it became master, the send path indexes the rest.
         let is_indexed_by_sends = is_master && from >= self.slaves.end_at_start();
@@ -156,10 +160,11 @@ impl Dedup {
             let scanned = self.scan(from..end, |identity, record| {
                 let log_offset = record.physical_offset();
                 let mut windows = self.windows.lock();
-                // The send path may have started to index its own messages meanwhile.
+                // Index only records from `indexed_below` on: if this broker has become master during the scan, the
+                // send path has advanced that offset past the records that it has indexed.
                 if log_offset >= windows.indexed_below
                     && windows.get(identity.topic).is_some()
-                    && !new.contains(identity.topic)
+                    && !new_topics.contains(identity.topic)
                 {
                     windows.push_newest(identity.topic, self.entry_of(identity, record));
                     windows.indexed_below = log_offset + record.size() as i64;
@@ -169,7 +174,7 @@ impl Dedup {
                 let topics = self
                     .windows
                     .lock()
-                    .topics_where(|topic, _| !new.contains(topic));
+                    .topics_where(|topic, _| !new_topics.contains(topic));
                 self.record_gap(topics, &error);
             }
         }
@@ -212,7 +217,7 @@ impl Dedup {
         mut visit: impl FnMut(Identity<'_>, &RecordRef<'_>),
     ) -> Result<(), StoreError> {
         scan_skipping_corruption(&self.store, range, |record| {
-            if let Some(identity) = Identity::of(&as_appended(record)) {
+            if let Some(identity) = Identity::from_message(&as_appended(record)) {
                 visit(identity, record);
             }
             Ok(())

@@ -16,7 +16,7 @@ pub(super) struct Entry {
     log_offset: i64,
     /// The record's store time, rounded up to seconds.
     stored_s: u32,
-    /// The number of the entry before it in its bucket.
+    /// The sequence number of the previous entry in the same bucket.
     previous: u32,
 }
 
@@ -38,11 +38,13 @@ impl Entry {
 #[derive(Debug, Default)]
 pub(super) struct Window {
     pub(super) length_ms: i64,
+    /// How many duplicate sends have been detected.
     pub(super) duplicates: u64,
     entries: VecDeque<Entry>,
-    /// The number of the oldest entry. Numbers wrap around.
-    first: u32,
-    /// The number of the newest entry in each bucket. The length is the window's capacity: zero or a power of two.
+    /// The sequence number of the oldest entry. Sequence numbers wrap around.
+    first_sequence: u32,
+    /// The sequence number of the newest entry in each bucket. The length is the window's capacity: zero or a power of
+    /// two.
     buckets: Vec<u32>,
     /// Every message that was stored after this time has an entry.
     complete_since_ms: i64,
@@ -87,8 +89,8 @@ impl Window {
 
     /// Converts a sequence number to a ring index, which must be less than `below`. A stale number can look valid after
     /// a wraparound, but chains still terminate, because their indexes strictly decrease.
-    fn index_of(&self, number: u32, below: usize) -> Option<usize> {
-        Some(number.wrapping_sub(self.first) as usize).filter(|index| *index < below)
+    fn index_of(&self, sequence: u32, below: usize) -> Option<usize> {
+        Some(sequence.wrapping_sub(self.first_sequence) as usize).filter(|index| *index < below)
     }
 
     /// Loads the entry at this depth of a hash's chain into the processor's cache.
@@ -135,8 +137,8 @@ impl Window {
     }
 
     pub(super) fn finish_loading(&mut self) {
-        // Entries can be out of order: the topic's queues and the system queues of delayed, timed and half messages are
-        // loaded in alternation.
+        // Restore log order if needed. Loading alternates between the topic's own queues and the system queues that
+        // hold its delayed, timed and uncommitted transactional messages.
         if !self
             .entries
             .iter()
@@ -175,8 +177,8 @@ impl Window {
         }
         self.entries.shrink_to(capacity);
         self.entries.reserve_exact(capacity - self.len());
-        // The number before `first` is outside the ring, and so marks an empty bucket.
-        self.buckets = vec![self.first.wrapping_sub(1); capacity];
+        // The sequence number just before the oldest entry's is outside the ring, and so marks an empty bucket.
+        self.buckets = vec![self.first_sequence.wrapping_sub(1); capacity];
         for index in 0..self.len() {
             self.link(index);
         }
@@ -185,13 +187,13 @@ impl Window {
     /// Makes the entry at `index` the head of its bucket's chain.
     fn link(&mut self, index: usize) {
         let bucket = self.bucket_of(self.entries[index].hash);
-        let number = self.first.wrapping_add(index as u32);
-        self.entries[index].previous = std::mem::replace(&mut self.buckets[bucket], number);
+        let sequence = self.first_sequence.wrapping_add(index as u32);
+        self.entries[index].previous = std::mem::replace(&mut self.buckets[bucket], sequence);
     }
 
     fn evict_oldest(&mut self) {
         if let Some(oldest) = self.entries.pop_front() {
-            self.first = self.first.wrapping_add(1);
+            self.first_sequence = self.first_sequence.wrapping_add(1);
             self.mark_incomplete_until(oldest.stored_ms());
         }
     }
@@ -205,7 +207,7 @@ mod tests {
     fn a_window_finds_what_a_list_would_while_it_is_resized_and_its_numbers_wrap() {
         let mut rng = fastrand::Rng::with_seed(1);
         let mut window = Window {
-            first: u32::MAX - 500,
+            first_sequence: u32::MAX - 500,
             ..Window::default()
         };
         let mut list = Vec::new();

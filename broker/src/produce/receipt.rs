@@ -136,7 +136,7 @@ impl Receipt {
                 queue_offset: position.queue_offset.get(),
                 first_key: None,
             };
-            if let Some(Skip::Repeat(first)) = skip_of(index) {
+            if let Some(Skip::Duplicate(first)) = skip_of(index) {
                 id = first.id;
                 placement.queue_id = first.queue_id;
                 placement.first_key = Some(&first.unique_key);
@@ -146,7 +146,7 @@ impl Receipt {
             end = end.max(position.end().get());
         }
         // The answer's own fields describe the first message. A batch has no recall handle.
-        if let Some(Skip::Repeat(first)) = skip_of(0) {
+        if let Some(Skip::Duplicate(first)) = skip_of(0) {
             self.queue_id = first.queue_id;
             self.recall_handle = first.recall_handle.clone().filter(|_| outcomes.len() == 1);
         }
