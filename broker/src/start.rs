@@ -178,7 +178,7 @@ impl Broker {
         let ((), _, other_master) = tokio::join!(
             broker.catalog.probe(),
             attachment_check.compare(),
-            broker.replication.other_master()
+            broker.replication.pause_if_replaced()
         );
         // Another broker on this machine may hold one of these ports as its replication port. Ask it to release the
         // port.

@@ -1,10 +1,14 @@
-//! Keeps a slave from truncating confirmed records (those that a master has declared replicated and readable) to match
-//! its master's log, unless an operator or the `ASYNC_MASTER` role has accepted that loss.
+//! Protects *confirmed* records, those that a master has declared replicated and readable. A slave normally truncates
+//! its log to match its master's. It must not drop confirmed records that way, unless an operator has accepted the
+//! loss, or replication is asynchronous and so promises nothing.
 //!
-//! A master lacks confirmed records if its disk, or the Raft log that elected it, was rolled back. Its slaves then keep
-//! their logs and notify the master, which restarts as after a power cut: the name servers elect another broker, or a
-//! master with a configured role copies the records back. If the master has since confirmed other records at these
-//! offsets, the slaves wait for an operator.
+//! A master can lack confirmed records if its disk, or the Raft log that elected it, was rolled back. Its slaves then
+//! keep their logs and notify it. The master marks its log as incomplete and restarts. After that the name servers
+//! elect another broker or, with configured roles, the master copies the records back. If the master has already
+//! confirmed other records at these offsets, the slaves wait for an operator.
+//!
+//! An *epoch* is the number of a master's term. It jumps to a new *generation* when an operator accepts a loss of
+//! messages, by a promotion or a forced or unclean election.
 
 use std::net::SocketAddr;
 
@@ -24,7 +28,7 @@ use super::frame::MasterLog;
 pub(super) struct TruncationPolicy {
     /// The slave keeps its log below this offset. 0 protects nothing, and `i64::MAX` the whole log.
     protected_end: i64,
-    /// Messages below this offset may have been acknowledged, so their loss raises an alarm.
+    /// Messages below this offset may have been acknowledged to producers, so truncating them raises a health alarm.
     acknowledged_end: i64,
 }
 
@@ -37,22 +41,21 @@ struct SlaveState {
     epoch: Option<i64>,
     /// Whether the name servers elect the master, as opposed to roles from the configuration.
     uses_elections: bool,
-    /// Whether a `SYNC_MASTER` configured like this slave would continue alone after a power cut has removed
-    /// acknowledged messages.
+    /// Whether even a `SYNC_MASTER` can lose acknowledged messages: a power cut removes its unflushed records, and it
+    /// then continues without a slave. Judged from this slave's configuration, assuming that the master's is the same.
     master_may_continue_alone: bool,
 }
 
 impl TruncationPolicy {
     fn new(slave: SlaveState, master_role: Option<BrokerRole>, master_epoch: i64) -> Self {
-        // An epoch numbers a master's term. It jumps to a new generation when an operator accepts a loss of messages,
-        // by a promotion or a forced or unclean election.
         let operator_accepted_loss = slave
             .epoch
             .is_some_and(|slave_epoch| generation(master_epoch) > generation(slave_epoch));
         let guarantees_replication =
             slave.uses_elections || master_role == Some(BrokerRole::SyncMaster);
-        // A master whose epoch is not above the slave's has forgotten what it wrote in that epoch. Protect the whole
-        // log then: records may be confirmed although the slave has not learnt that yet.
+        // The policy matters only if the logs have diverged. If they have although the master's epoch is not above the
+        // slave's, the master has forgotten what it wrote in that epoch. Protect the whole log then: records may be
+        // confirmed although the slave has not learnt that yet.
         let reuses_epoch = slave
             .epoch
             .is_some_and(|slave_epoch| slave_epoch >= master_epoch);
@@ -142,7 +145,8 @@ impl Replication {
         // An error means that a preallocated file could not be removed, which does no harm.
         let _ = self.store.log_store().stop_appends();
         self.slaves.close_all();
-        // Another slave may have acknowledged more before its connection ended.
+        // Check again: before its connection closed, another slave may have acknowledged records beyond `at`, which
+        // confirms them.
         if !self.has_confirmed_beyond(at)
             && let Err(error) = self.mark_log_as_lost_from(at)
         {
@@ -159,8 +163,9 @@ impl Replication {
         visible_end.max(internal::confirmed(&self.store)) > offset
     }
 
-    /// Marks the log as incomplete and truncates it at `at`. Without the truncation, the unconfirmed records of this
-    /// master's newer epoch would make its log rank above the complete log of the slave.
+    /// Marks the log as incomplete, and schedules its truncation at `at`. Logs are compared by their last epoch first,
+    /// so without the truncation, this master's unconfirmed records would make its log seem newer than the slave's
+    /// complete one.
     fn mark_log_as_lost_from(&self, at: i64) -> Result<(), CopyError> {
         let log_store = self.store.log_store();
         log_store.update_epochs(|epoch_state| epoch_state.intact = false)?;

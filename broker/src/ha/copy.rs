@@ -1,8 +1,11 @@
 //! The slave's side of one replication connection: receives the master's commit log, appends it and acknowledges it.
 //!
 //! Bytes that the slave already has are compared with the master's; new bytes are appended as soon as they form whole
-//! records. The master's ACL users arrive on the same connection. With elected roles, each acknowledgement grants the
-//! master a lease, during which this slave will not become master.
+//! records. The master's ACL users arrive on the same connection. If masters are elected, each acknowledgement grants
+//! the master a *lease*, during which this slave will not become master.
+//!
+//! An *epoch* is one master's term; a log's epochs say which term wrote which range. The *confirmed offset* is the high
+//! watermark up to which consumers may read.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -38,7 +41,8 @@ const MAX_UNSYNCED_BYTES: i64 = 32 << 20;
 /// Interval of the progress messages in the broker's log while the slave catches up.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Why a slave stopped copying. The log message begins with the master's address, so "it" is the master.
+/// Why a slave stopped copying. In the error texts, "it" is the master, whose address precedes them when they are
+/// logged.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum CopyError {
     #[error("the address of the master is this broker's own")]
@@ -106,8 +110,9 @@ enum Protocol {
 }
 
 impl Protocol {
-    /// Takes the next part of the log out of the received bytes; `None`: it has not arrived completely.
-    fn next(
+    /// Decodes the next chunk of the log from the received bytes, or returns `None` if it is incomplete. Frames with
+    /// ACL users are passed to `users`.
+    fn next_chunk(
         &mut self,
         received: &mut BytesMut,
         users: &mut UserReceiver<'_>,
@@ -161,8 +166,8 @@ impl Protocol {
         Ok(())
     }
 
-    /// Acknowledges the log up to `end`. `wants_to_delete` is the offset below which this slave's retention would
-    /// delete files that are still needed, or 0.
+    /// Acknowledges the log up to `end`. `wants_to_delete` tells the master that this slave's retention is being held
+    /// back: it is the offset below which the slave would like to delete log files that are still needed, or 0.
     async fn acknowledge(
         &self,
         stream: &mut LogStream,
@@ -184,8 +189,8 @@ impl Protocol {
     }
 }
 
-/// A corrupt range of the master's log, which the slave copies unchanged. Padding in its place would look intact, and a
-/// repair could prefer it to a real copy.
+/// A corrupt range of the master's log, which the slave copies unchanged. If the slave wrote padding instead, the range
+/// would look intact, and a later repair could take that padding rather than another broker's good copy.
 #[derive(Clone, Copy)]
 struct CorruptRange {
     end: i64,
@@ -195,7 +200,7 @@ struct CorruptRange {
 
 /// The state of copying the log over one connection.
 pub(super) struct CopySession<'b> {
-    ha: &'b Replication,
+    replication: &'b Replication,
     /// The first log offset that is requested (`from`), and the bounds of the local log when the session began
     /// (`local`).
     start: CopyStart,
@@ -215,17 +220,18 @@ pub(super) struct CopySession<'b> {
     /// Nothing has arrived since the last acknowledgement.
     acked_since_last_read: bool,
     /// Heartbeats since the master last sent a part of its log.
-    heartbeats: usize,
-    /// The end that the last acknowledgement named, and when it was sent.
+    consecutive_heartbeats: usize,
+    /// (Acknowledged log offset, time) of the last acknowledgement.
     last_ack: (i64, Instant),
-    /// The end that the last progress message named, and when it was logged.
+    /// (Log offset, time) of the last progress message.
     last_progress: (i64, Instant),
     /// The corrupt range of the master's log that was encountered last.
     corrupt_range: Option<CorruptRange>,
-    is_compared: bool,
+    is_log_verified: bool,
     has_caught_up: bool,
-    /// The master supports [`Frame::Leave`], and this slave has not sent that frame yet.
-    may_leave: bool,
+    /// Whether this slave has yet to announce its departure with [`Frame::Leave`]. False if the master does not support
+    /// that frame.
+    may_send_leave: bool,
     /// Fires on completion of the fsync that the next acknowledgement waits for.
     pending_fsync: Option<oneshot::Receiver<()>>,
 }
@@ -233,23 +239,23 @@ pub(super) struct CopySession<'b> {
 impl<'b> CopySession<'b> {
     /// `master_end`: where the master's log ends; `log`: what a mini-MQ master says about its log.
     pub(super) fn new(
-        ha: &'b Replication,
+        replication: &'b Replication,
         start: CopyStart,
         master_end: i64,
         log: Option<MasterLog>,
     ) -> Self {
         let now = Instant::now();
         Self {
-            ha,
+            replication,
             start,
             master_end,
-            may_leave: log
+            may_send_leave: log
                 .as_ref()
                 .is_some_and(|log| log.journaling_role.is_some())
-                && ha.config.get().is_slave(),
+                && replication.config.get().is_slave(),
             lease: match &log {
                 Some(log) if log.features.has_short_lease => SHORT_LEASE,
-                _ => ha.timings.lease,
+                _ => replication.timings.lease,
             },
             protocol: match &log {
                 Some(_) => Protocol::Frames {
@@ -259,24 +265,24 @@ impl<'b> CopySession<'b> {
                 None => Protocol::Blocks(BlockDecoder::default()),
             },
             epochs: log.map_or_else(Default::default, |log| (log.newest_epoch, log.epochs)),
-            users: UserReceiver::new(ha),
+            users: UserReceiver::new(replication),
             next_offset: start.from,
-            unappended: BytesMut::from(start.first_bytes()),
+            unappended: BytesMut::from(start.implied_prefix()),
             last_received: now,
             acked_since_last_read: false,
-            heartbeats: 0,
+            consecutive_heartbeats: 0,
             last_ack: (start.from, now),
             last_progress: (start.local.end, now),
             corrupt_range: None,
-            is_compared: false,
+            is_log_verified: false,
             has_caught_up: false,
             pending_fsync: None,
         }
     }
 
-    /// Whether the comparison is complete, and both logs were equal.
-    pub(super) fn is_compared(&self) -> bool {
-        self.is_compared
+    /// Whether the bytes that this slave already had were compared with the master's, and match.
+    pub(super) fn is_log_verified(&self) -> bool {
+        self.is_log_verified
     }
 
     /// Copies the log until the connection fails or ends. Each round reads from the socket, compares what both logs
@@ -284,16 +290,17 @@ impl<'b> CopySession<'b> {
     pub(super) async fn run(&mut self, mut stream: LogStream) -> Result<Infallible, CopyError> {
         let mut received = BytesMut::new();
         let from = self.start.from;
-        // A master also runs this loop, to restore its log from a slave. It then decides by itself what its consumers
-        // see, and when its log is intact.
-        let is_slave = self.ha.config.get().is_slave();
+        // A master also runs this loop, to get back from a slave what a power cut has removed. It then must not adopt
+        // the peer's confirmed offset as its read limit, nor mark its log as intact here.
+        let is_slave = self.replication.config.get().is_slave();
         self.protocol.request_log(&mut stream, from).await?;
-        let mut has_recovered = false;
+        let mut has_cleared_error = false;
         loop {
             self.read(&mut stream, &mut received).await?;
-            // Append the data that arrived before an error or a final frame.
+            // Decode all received chunks. An error is kept in `decoded` and returned only below, so that the data
+            // before it is still appended.
             let decoded = loop {
-                match self.protocol.next(&mut received, &mut self.users) {
+                match self.protocol.next_chunk(&mut received, &mut self.users) {
                     Ok(Some(part)) => self.compare_and_buffer(part).await?,
                     Ok(None) => break Ok(()),
                     Err(error) => break Err(error),
@@ -310,60 +317,62 @@ impl<'b> CopySession<'b> {
             if logs_match {
                 self.users.store().await?;
             }
-            if !self.is_compared && logs_match {
+            if !self.is_log_verified && logs_match {
                 self.adopt_epochs().await?;
-                self.is_compared = true;
+                self.is_log_verified = true;
             }
-            if self.is_compared && is_slave {
-                self.ha
+            if self.is_log_verified && is_slave {
+                self.replication
                     .slaves
                     .set_confirmed_by_master(self.protocol.confirmed());
             }
             self.append().await?;
             if let Protocol::Frames { confirmed, .. } = self.protocol
-                && self.is_compared
+                && self.is_log_verified
             {
-                internal::raise_confirmed(&self.ha.store, confirmed);
+                internal::raise_confirmed(&self.replication.store, confirmed);
             }
             // Clear the error only after progress: a slave may connect and still be unable to store anything.
-            if !has_recovered && self.is_compared && self.has_progressed_or_caught_up() {
-                has_recovered = true;
-                self.ha.master.set_replication_error(None);
+            if !has_cleared_error && self.is_log_verified && self.has_progressed_or_caught_up() {
+                has_cleared_error = true;
+                self.replication.master.set_replication_error(None);
             }
             decoded?;
             // Bound the wait for the fsync, so that a slow disk does not let the master's lease expire.
             let renewal_interval = self.lease / RENEWALS_PER_LEASE;
             let end = self.durable_end(renewal_interval).await;
-            // Nothing is acknowledged before the comparison: the slave's log may be a different one. A mini-MQ master expects
-            // an acknowledgement for each heartbeat, unless one is about to follow a sync.
+            // Acknowledge when the durable end has advanced. A mini-MQ master also expects an acknowledgement for each
+            // heartbeat; while an fsync is pending, that can wait until the lease needs renewal. Nothing is
+            // acknowledged before the comparison, since the logs may have diverged.
             let master_expects_ack = matches!(self.protocol, Protocol::Frames { .. })
                 && (self.pending_fsync.is_none() || self.last_ack.1.elapsed() >= renewal_interval);
             let is_due = end > self.last_ack.0 || master_expects_ack;
-            if self.is_compared && is_due {
+            if self.is_log_verified && is_due {
                 self.acknowledge(&mut stream, end).await?;
             }
             let was_behind = !self.has_caught_up;
-            if self.is_compared && is_slave {
+            if self.is_log_verified && is_slave {
                 self.log_progress(end);
             }
             if was_behind && self.has_caught_up {
                 // Persist that the log no longer lacks anything that a power cut may have removed.
-                let store = self.ha.store.clone();
+                let store = self.replication.store.clone();
                 blocking(move || store.log_store().note_intact()).await?;
             }
         }
     }
 
-    /// The end of the log that may be acknowledged now. Waits for an fsync only beyond `MAX_UNSYNCED_BYTES`, and at
-    /// most for `timeout`.
+    /// The log offset that may be acknowledged now: the end of the log or, with `SYNC_FLUSH`, of its synced part. Sets
+    /// `pending_fsync` if more is to be synced. Waits, for at most `timeout`, only if more than `MAX_UNSYNCED_BYTES`
+    /// are unsynced.
     async fn durable_end(&mut self, timeout: Duration) -> i64 {
-        let store = &self.ha.store;
+        let store = &self.replication.store;
         let end = store.log().max_offset();
         if !store.log_store().is_sync_flush() {
             return end.get();
         }
         if end.get() - store.log().flushed_offset().get() > MAX_UNSYNCED_BYTES {
-            self.ha.wait_for_durable_end(timeout).await;
+            self.replication.wait_for_durable_end(timeout).await;
         }
         let flushed = store.log().flushed_offset();
         // After a store failure there are no more fsyncs to wait for.
@@ -371,13 +380,13 @@ impl<'b> CopySession<'b> {
             && self.pending_fsync.is_none()
             && store.log_store().gate().failure().is_none()
         {
-            self.pending_fsync = Some(self.ha.when_flushed(flushed.plus(1)));
+            self.pending_fsync = Some(self.replication.when_flushed(flushed.plus(1)));
         }
         flushed.get()
     }
 
     fn has_progressed_or_caught_up(&self) -> bool {
-        let end = self.ha.store.log().max_offset().get();
+        let end = self.replication.store.log().max_offset().get();
         end > self.start.local.end || end >= self.master_end
     }
 
@@ -390,7 +399,7 @@ impl<'b> CopySession<'b> {
         loop {
             let ms = |setting: i64| Duration::from_millis(setting.max(1) as u64);
             let (heartbeat, idle_timeout) = {
-                let config = &self.ha.config.get().store;
+                let config = &self.replication.config.get().store;
                 (
                     ms(config.ha_send_heartbeat_interval),
                     ms(config.ha_housekeeping_interval),
@@ -400,8 +409,8 @@ impl<'b> CopySession<'b> {
             received.reserve(CHUNK_LEN as usize);
             let read = tokio::select! {
                 biased;
-                () = self.ha.master.leaving.cancelled(), if self.may_leave => {
-                    self.may_leave = false;
+                () = self.replication.master.leaving.cancelled(), if self.may_send_leave => {
+                    self.may_send_leave = false;
                     send(stream, &Frame::Leave).await.map_err(ConnectionError::from)?;
                     continue;
                 }
@@ -416,8 +425,8 @@ impl<'b> CopySession<'b> {
                 Ok(Ok(0)) => return Err(CopyError::Closed),
                 Ok(read) => {
                     let read = read.map_err(ConnectionError::from)?;
-                    let progress = &self.ha.master.progress;
-                    progress.record_received(read, self.ha.clock.now_ms());
+                    let progress = &self.replication.master.progress;
+                    progress.record_received(read, self.replication.clock.now_ms());
                     self.last_received = Instant::now();
                     self.acked_since_last_read = false;
                     return Ok(());
@@ -431,24 +440,25 @@ impl<'b> CopySession<'b> {
     }
 
     async fn acknowledge(&mut self, stream: &mut LogStream, end: i64) -> Result<(), CopyError> {
-        // The master counts its lease from the frame being acknowledged. Renewing the lease on a repeated
-        // acknowledgement would only delay the failover from a silent master.
+        // Renew the lease only on the first acknowledgement after something was received. The master counts its lease
+        // from the frame being acknowledged, so a repeated acknowledgement gains it nothing. Renewing then would only
+        // delay the failover from a silent master.
         if !std::mem::replace(&mut self.acked_since_last_read, true) {
-            self.ha.role.grant_lease(self.lease);
+            self.replication.role.grant_lease(self.lease);
         }
-        let wants_to_delete = self.ha.log.wants_to_delete().unwrap_or(0);
+        let wants_to_delete = self.replication.log.wants_to_delete().unwrap_or(0);
         self.protocol
             .acknowledge(stream, end, wants_to_delete)
             .await?;
         self.last_ack = (end, Instant::now());
-        let progress = &self.ha.master.progress;
-        progress.record_ack(self.ha.clock.now_ms());
+        let progress = &self.replication.master.progress;
+        progress.record_ack(self.replication.clock.now_ms());
         Ok(())
     }
 
     /// Saves the epochs of the master's log as the slave's own, before the slave appends more of that log.
     async fn adopt_epochs(&mut self) -> Result<(), CopyError> {
-        let store = self.ha.store.clone();
+        let store = self.replication.store.clone();
         let (newest, epochs) = std::mem::take(&mut self.epochs);
         blocking(move || store.log_store().adopt_epochs(newest, &epochs)).await?;
         Ok(())
@@ -470,20 +480,20 @@ impl<'b> CopySession<'b> {
         }
         self.record_backlog(at, bytes.len() as i64);
         if bytes.is_empty() {
-            self.heartbeats += 1;
+            self.consecutive_heartbeats += 1;
             // An empty chunk is a heartbeat. Fail if the master sends only heartbeats although it has more log. One is
             // tolerated, since the master may have sent it before it got the request.
-            return if self.heartbeats > 1 && self.next_offset < self.master_end {
+            return if self.consecutive_heartbeats > 1 && self.next_offset < self.master_end {
                 Err(CopyError::NothingSent(at))
             } else {
                 Ok(())
             };
         }
-        self.heartbeats = 0;
+        self.consecutive_heartbeats = 0;
         while self.next_offset < local_end && !bytes.is_empty() {
             let max_len = (local_end - self.next_offset).min(bytes.len() as i64);
             let local_bytes =
-                read_log_or_zeros(self.ha.store.log(), self.next_offset, max_len).await?;
+                read_log_or_zeros(self.replication.store.log(), self.next_offset, max_len).await?;
             let local_bytes = local_bytes.ok_or(CopyError::Deleted(self.next_offset))?;
             let master_bytes = bytes.split_to(local_bytes.len());
             match self
@@ -493,7 +503,7 @@ impl<'b> CopySession<'b> {
                 // The epochs show that these bytes were once equal, so one copy is corrupt. Verify the local one and
                 // continue: each broker repairs its own log.
                 Err(LogMismatch::Corrupt(at)) => {
-                    let store = self.ha.store.clone();
+                    let store = self.replication.store.clone();
                     blocking(move || internal::find_damage(&store, at..local_end)).await?;
                 }
                 outcome => outcome?,
@@ -505,14 +515,14 @@ impl<'b> CopySession<'b> {
         Ok(())
     }
 
-    /// Records whether this slave lags behind its master. No frame carries the current end of the master's log, so lag
-    /// is inferred: a chunk is short only at the end of the log or of a file, and an in-sync slave has everything that
-    /// is confirmed.
+    /// Records whether this slave lags behind its master. No frame carries the master's current log end, so lag is
+    /// inferred from two signs together: the chunk was cut by the size limit or by the end of a file, and the confirmed
+    /// offset lies beyond it.
     fn record_backlog(&self, at: i64, len: i64) {
         if let Protocol::Frames { confirmed, .. } = self.protocol {
-            let ends_file = len > 0 && (at + len) % self.ha.store.log().file_size() == 0;
+            let ends_file = len > 0 && (at + len) % self.replication.store.log().file_size() == 0;
             let has_more = (len == CHUNK_LEN || ends_file) && confirmed > at + len;
-            self.ha.master.progress.set_backlog(has_more);
+            self.replication.master.progress.set_backlog(has_more);
         }
     }
 
@@ -523,7 +533,7 @@ impl<'b> CopySession<'b> {
 
     /// Appends the whole records among the received bytes, and any corrupt ranges of the master's log between them.
     async fn append(&mut self) -> Result<(), CopyError> {
-        let log = self.ha.store.log();
+        let log = self.replication.store.log();
         while !self.unappended.is_empty() {
             let at = PhysicalOffset(self.unappended_offset());
             // Inside a known corrupt range: append the bytes unchecked, one file at a time, and save the store's list
@@ -537,7 +547,7 @@ impl<'b> CopySession<'b> {
                     .min(corrupt_range.end)
                     .min(log.next_file_start(at).get());
                 self.append_until(end, Some(corrupt_range)).await?;
-                let store = self.ha.store.clone();
+                let store = self.replication.store.clone();
                 blocking(move || store.log_store().damage().save()).await?;
                 continue;
             }
@@ -570,7 +580,7 @@ impl<'b> CopySession<'b> {
     /// Whether more bytes may still complete the partial record. A corrupt size field can announce bytes that never
     /// come; two heartbeats in a row show that the master has nothing more to send.
     fn may_complete_record(&self) -> bool {
-        self.unappended.len() <= LONGEST_RECORD && self.heartbeats <= 1
+        self.unappended.len() <= LONGEST_RECORD && self.consecutive_heartbeats <= 1
     }
 
     /// Returns the corrupt range at `at` if the corruption is permanent. Otherwise fails: the slave then reconnects,
@@ -581,10 +591,10 @@ impl<'b> CopySession<'b> {
         fault: ReplicaError,
     ) -> Result<CorruptRange, CopyError> {
         // Ask a mini-MQ master for the corrupt ranges that it has given up repairing.
-        let given_up = match (&self.protocol, self.ha.master.places()) {
+        let given_up = match (&self.protocol, self.replication.master.places()) {
             (Protocol::Frames { .. }, Some(master)) => {
                 let answer = self
-                    .ha
+                    .replication
                     .peers
                     .corrupt_ranges(Target::new(&master.clients, TIMEOUT));
                 answer.await.unwrap_or_default()
@@ -596,9 +606,11 @@ impl<'b> CopySession<'b> {
                 end: part.end,
                 state: DamageState::GivenUp,
             },
-            // The record arrived corrupt twice. Keeping this slave in sync matters more than one record, which is
-            // retried after a restart.
-            (None, ReplicaError::Damaged { size, .. }) if self.ha.master.record_corruption(at) => {
+            // The same record has now arrived corrupt twice, so reconnecting did not help. Copy it as it is, since
+            // keeping this slave in sync matters more than one record. Its repair is retried after a restart.
+            (None, ReplicaError::Damaged { size, .. })
+                if self.replication.master.record_corruption(at) =>
+            {
                 CorruptRange {
                     end: at + size as i64,
                     state: DamageState::Skipped,
@@ -621,8 +633,8 @@ impl<'b> CopySession<'b> {
         end: i64,
         corrupt_range: Option<CorruptRange>,
     ) -> Result<(), CopyError> {
-        let _append_guard = self.ha.master.append_lock.lock().await;
-        let store = &self.ha.store;
+        let _append_guard = self.replication.master.append_lock.lock().await;
+        let store = &self.replication.store;
         let log = store.log();
         while self.unappended_offset() < end {
             let at = PhysicalOffset(self.unappended_offset());
@@ -634,7 +646,8 @@ impl<'b> CopySession<'b> {
             match appended {
                 Ok(Appended::All) => {}
                 Ok(Appended::Waiting(ticket)) => wait_for_room(store, ticket).await,
-                // An earlier attempt has fixed where this empty log begins, and the master has deleted that part since.
+                // This log is empty, but an earlier connection has already set its start offset. The master now sends
+                // from another file, because it has deleted that part meanwhile.
                 Err(ReplicaError::WrongPlace { at, end })
                     if LogBounds::of(log).is_empty() && at.get() % log.file_size() == 0 =>
                 {

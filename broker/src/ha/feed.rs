@@ -3,6 +3,8 @@
 //!
 //! A mini-MQ slave speaks the framed protocol (`framed`); a RocketMQ 4.9.8 slave sends plain offsets and receives
 //! blocks. The confirmed offset is the offset up to which consumers may read.
+//!
+//! A new connection is *unidentified* until its handshake succeeds. Until then, newer connections may evict it.
 
 use std::convert::Infallible;
 use std::io;
@@ -93,10 +95,10 @@ impl Replication {
             let request = tokio::select! {
                 biased;
                 never = self.accept_slaves(&listener, tls) => match never {},
-                request = port::requested_by_other_broker(&self, port) => request,
+                request = port::wait_for_release_request(&self, port) => request,
             };
-            // Another broker on this machine needs this port for its clients. It binds the port when `request` is
-            // closed.
+            // Another broker on this machine has asked for this port, to serve its clients. Close the listener, and
+            // then that broker's request, which tells it that the port is free.
             drop(listener);
             drop(request);
             self.report_no_slave_port(port::released_message(port));
@@ -106,6 +108,7 @@ impl Replication {
             biased;
             () = self.slaves.closed.cancelled() => {}
             () = serve => {}
+            // Fails sends that have waited too long for slaves. Never returns.
             () = self.slaves.expire() => {}
         }
     }
@@ -162,8 +165,8 @@ impl Replication {
                     );
                 }
             }
-            // With elections a refusal is not logged as an error: an elected broker refuses slaves until it has become
-            // master, and they retry.
+            // Log a lasting refusal as an error, but only without elections. With elections, refusals are normal: a
+            // newly elected broker refuses slaves until it has become master, and they retry.
             Err(error) if error.needs_operator() && !self.role.uses_elections() => {
                 if self.slaves.should_log_refusal(peer) {
                     tracing::error!("the slave at {peer} is refused: {error}");
@@ -195,8 +198,9 @@ impl Replication {
         let mut stream = stream.await?;
         let (mut reader, mut writer) = tokio::io::split(&mut stream);
         let mut offsets = OffsetDecoder::default();
-        // A mini-MQ slave begins with the offset −1, and continues with frames. If this master is slow, a real offset may
-        // follow. Only the first one is read here, so that such a slave is still recognised.
+        // The first offset identifies the protocol: a mini-MQ slave sends −1 and continues with frames. If this master
+        // is slow to answer, such a slave may send a real offset next. Read only the first 8 bytes, so that the −1 is
+        // not missed.
         let first = (&mut reader).take(size_of::<i64>() as u64);
         let requested = self.next_offset(first, &mut offsets).await?;
         let mut frames = (requested == -1).then(FrameReader::for_slave_frames);
@@ -231,8 +235,8 @@ impl Replication {
         // The peer is admitted, so newer unidentified connections may no longer evict it.
         drop(eviction);
         self.repair_for_slave(at).await;
-        let behind = self.store.log().max_offset().get() - at;
-        tracing::info!("the slave at {peer} copies the log from {at} on, {behind} bytes");
+        let lag_bytes = self.store.log().max_offset().get() - at;
+        tracing::info!("the slave at {peer} copies the log from {at} on, {lag_bytes} bytes");
         let framed = frames.is_some();
         let users = UserSender::new(self.users.as_ref(), account.as_ref());
         let leave_requested = CancellationToken::new();
@@ -298,7 +302,7 @@ impl Replication {
         let until = tokio::time::Instant::now() + timeout;
         loop {
             exchange::read(&mut reader, &mut received, (until, timeout)).await?;
-            if let Some(offset) = offsets.newest(&received.split()) {
+            if let Some(offset) = offsets.decode_latest(&received.split()) {
                 return Ok(offset);
             }
         }
@@ -333,7 +337,9 @@ impl Replication {
         if framed {
             // The slave acknowledges this heartbeat. Without it, a slave that lacks nothing would join the in-sync set only
             // after the next message.
-            confirmed = self.write(&mut writer, at, Bytes::new(), framed).await?;
+            confirmed = self
+                .send_chunk(&mut writer, at, Bytes::new(), framed)
+                .await?;
         }
         let mut last_write = Instant::now();
         let mut is_catching_up = true;
@@ -350,13 +356,14 @@ impl Replication {
                     let first = log.min_offset().get();
                     return Err(BadOffset::Deleted { requested, first }.into());
                 };
-                // Send changed ACL users between reading and sending these bytes. A user change counts as replicated
-                // once a record appended after it is acknowledged, so the slave must get the change first.
+                // Changes of ACL users travel on this connection, outside the log. Such a change counts as replicated
+                // once the slave acknowledges a record that was appended after it. So send any change before these
+                // bytes, and check only now that they have been read.
                 users.send_if_changed(&mut writer).await?;
                 let end = at + bytes.len() as i64;
                 // Record the offset before the write, since the acknowledgement may arrive before the write returns.
                 self.slaves.record_sent(peer, end);
-                confirmed = self.write(&mut writer, at, bytes, framed).await?;
+                confirmed = self.send_chunk(&mut writer, at, bytes, framed).await?;
                 at = end;
                 last_write = Instant::now();
                 continue;
@@ -367,7 +374,9 @@ impl Replication {
             }
             let interval = self.heartbeat_interval(framed, confirmed >= at);
             if last_write.elapsed() >= interval {
-                confirmed = self.write(&mut writer, at, Bytes::new(), framed).await?;
+                confirmed = self
+                    .send_chunk(&mut writer, at, Bytes::new(), framed)
+                    .await?;
                 last_write = Instant::now();
             }
             let wait = tokio::time::timeout_at(last_write + interval, wait_for_growth(log, at));
@@ -402,7 +411,7 @@ impl Replication {
     }
 
     /// Sends the bytes of the log at offset `at`; without bytes, a heartbeat. Returns the confirmed offset that was sent along.
-    async fn write(
+    async fn send_chunk(
         &self,
         writer: &mut WriteHalf<'_>,
         at: i64,
@@ -470,12 +479,12 @@ async fn write_blocks(
     max_block_len: usize,
 ) -> io::Result<()> {
     if bytes.is_empty() {
-        return write_all(writer, &mut [IoSlice::new(&plain::head(at, 0))]).await;
+        return write_all(writer, &mut [IoSlice::new(&plain::encode_head(at, 0))]).await;
     }
     let offsets = (at..).step_by(max_block_len);
     let heads: Vec<_> = offsets
         .zip(bytes.chunks(max_block_len))
-        .map(|(at, block)| plain::head(at, block.len()))
+        .map(|(at, block)| plain::encode_head(at, block.len()))
         .collect();
     let blocks = heads.iter().zip(bytes.chunks(max_block_len));
     let mut slices: Vec<_> = blocks

@@ -4,6 +4,10 @@
 //! The logs diverge when a master lost its last messages in a crash, and then wrote new ones at their offsets. With a
 //! mini-MQ master, the slave finds that offset by comparing the epochs of both logs. A RocketMQ master has no epochs;
 //! so before a slave appends anything, it also requests the end of what it already has, and compares the bytes.
+//!
+//! An *epoch* is the range of the log that one master wrote. *Confirmed* records are those replicated far enough for
+//! consumers to read. The *journal* is the metadata changes (topics, offsets and so on) that a mini-MQ master writes
+//! into its log; from other masters, the slave fetches the metadata tables separately.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -71,23 +75,27 @@ impl Replication {
         policy: TruncationPolicy,
     ) -> Result<(), CopyError> {
         let log = self.store.log();
-        let point = record_start(&self.store, at)?;
-        let len = log.max_offset().get() - point;
-        if point <= log.min_offset().get() || len > max_len {
-            return Err(LogMismatch::DivergedTooFar { at: point, len }.into());
+        let truncate_at = record_start(&self.store, at)?;
+        let len = log.max_offset().get() - truncate_at;
+        if truncate_at <= log.min_offset().get() || len > max_len {
+            return Err(LogMismatch::DivergedTooFar {
+                at: truncate_at,
+                len,
+            }
+            .into());
         }
-        if policy.forbids_truncation_at(point) {
-            return Err(LogMismatch::LacksConfirmed(point).into());
+        if policy.forbids_truncation_at(truncate_at) {
+            return Err(LogMismatch::LacksConfirmed(truncate_at).into());
         }
         if let Some(users) = &self.users {
             users.mark_unconfirmed_from(at);
         }
-        let quarantine_kind = policy.quarantine_kind(point);
+        let quarantine_kind = policy.quarantine_kind(truncate_at);
         let quarantine_path =
-            schedule_log_truncation(&self.store, PhysicalOffset(point), quarantine_kind)?;
+            schedule_log_truncation(&self.store, PhysicalOffset(truncate_at), quarantine_kind)?;
         let quarantine_path = quarantine_path.unwrap_or_default();
         tracing::warn!(
-            "the log of this slave differs from its master's from offset {point} on: the master has lost these messages. \
+            "the log of this slave differs from its master's from offset {truncate_at} on: the master has lost these messages. \
              The slave keeps them in {}, removes them from its log and restarts",
             quarantine_path.display()
         );
@@ -99,11 +107,13 @@ impl Replication {
         let follow_token = self.stopping.child_token();
         *self.master.follow_token.lock() = follow_token.clone();
         let copying = &self.master.copy_tasks;
-        let ha = self.clone();
+        let replication = self.clone();
         copying.reopen();
         self.tasks.spawn(copying.track_future(async move {
             follow_token
-                .run_until_cancelled(async { tokio::join!(ha.follow_master(), ha.copy_tables()) })
+                .run_until_cancelled(async {
+                    tokio::join!(replication.follow_master(), replication.copy_tables())
+                })
                 .await;
         }));
     }
@@ -135,10 +145,10 @@ impl Replication {
 
     async fn follow_master(self: &Arc<Self>) -> Infallible {
         let mut follower = Follower {
-            ha: self,
+            replication: self,
             compare_len: range::INITIAL_COMPARE_LEN,
             last_lookup: None,
-            failing: (Instant::now(), false),
+            error_since_and_logged: (Instant::now(), false),
             started: Instant::now(),
             has_connected: false,
             truncation_policy: TruncationPolicy::default(),
@@ -148,7 +158,7 @@ impl Replication {
 
     /// The addresses of the master. Waits until a name server knows them.
     pub(super) async fn wait_for_master_addresses(&self) -> MasterAddresses {
-        let mut address_watch = self.master.watch();
+        let mut address_watch = self.master.watch_addresses();
         // A master that starts together with its slave registers a moment later.
         let mut interval = RECONNECT_BACKOFF / 2;
         loop {
@@ -166,15 +176,17 @@ impl Replication {
     }
 }
 
-/// Guard that, until dropped, flags whether the current connection lets the slave leave the in-sync set gracefully.
+/// While it lives, sets `supports_leave` if the connected master lets a stopping slave leave the in-sync set
+/// gracefully. Masters that write a journal do.
 struct GracefulLeaveGuard<'b>(&'b Replication);
 
 impl<'b> GracefulLeaveGuard<'b> {
-    fn new(ha: &'b Replication) -> Self {
-        ha.master
+    fn new(replication: &'b Replication) -> Self {
+        replication
+            .master
             .supports_leave
-            .send_replace(ha.master.writes_journal());
-        Self(ha)
+            .send_replace(replication.master.writes_journal());
+        Self(replication)
     }
 }
 
@@ -195,15 +207,15 @@ async fn next_gap(mut gaps: watch::Receiver<Option<Gap>>) -> Option<Gap> {
 }
 
 struct Follower<'b> {
-    ha: &'b Arc<Replication>,
-    /// How many bytes that both logs have are compared.
+    replication: &'b Arc<Replication>,
+    /// How many bytes at the end of the local log are compared with the master's log before copying resumes.
     compare_len: i64,
     /// When the name servers were last asked for the master.
     last_lookup: Option<Instant>,
     /// Since when copying fails with the present error, and whether that was logged.
-    failing: (Instant, bool),
+    error_since_and_logged: (Instant, bool),
     started: Instant,
-    /// Whether the present attempt has got as far as the master's log.
+    /// Whether the present attempt has completed the handshake and learnt the master's log range.
     has_connected: bool,
     /// What may be truncated in order to follow the current master.
     truncation_policy: TruncationPolicy,
@@ -214,21 +226,22 @@ impl Follower<'_> {
     /// backoff.
     async fn run(&mut self) -> Infallible {
         loop {
-            let master = self.ha.wait_for_master_addresses().await;
-            let mut address_watch = self.ha.master.watch();
-            let uses_elections = self.ha.role.uses_elections();
+            let master = self.replication.wait_for_master_addresses().await;
+            let mut address_watch = self.replication.master.watch_addresses();
+            let uses_elections = self.replication.role.uses_elections();
             // Watch for a new master during the handshake too, since a vanished master never answers it.
             let ended = tokio::select! {
                 biased;
                 Err(ended) = self.follow(&master) => ended,
                 _ = address_watch.wait_for(|now| now.as_ref() != Some(&master)), if uses_elections => CopyError::OtherMaster,
             };
-            // Only a failed attempt to connect marks the master unreachable. After a broken connection, a lagging slave
-            // must not seem ready while it reconnects.
+            // This attempt never reached the master, so mark the master as unreachable. A connection that worked and
+            // then broke does not count: that mark could make a lagging slave report itself as ready while it
+            // reconnects.
             if !std::mem::take(&mut self.has_connected) {
-                self.ha.master.progress.record_master_unreachable();
+                self.replication.master.progress.record_master_unreachable();
             }
-            let compared_all = self.compare_len >= self.ha.store.log().max_offset().get();
+            let compared_all = self.compare_len >= self.replication.store.log().max_offset().get();
             let ended = match ended {
                 // Nothing earlier can be compared: the master has deleted that part.
                 CopyError::Mismatch(LogMismatch::CompareMore(_)) if compared_all => {
@@ -251,12 +264,12 @@ impl Follower<'_> {
             // The master has handed over. Fetch its final metadata tables unless they are in the log, and end this
             // slave's promise not to become master (the lease).
             if matches!(ended, CopyError::SteppedDown) {
-                if !self.ha.master.writes_journal() {
-                    self.ha.copy_last_tables(&master.clients).await;
+                if !self.replication.master.writes_journal() {
+                    self.replication.copy_last_tables(&master.clients).await;
                 }
-                self.ha.role.release_lease();
+                self.replication.role.release_lease();
             }
-            if self.ha.master.leaving.is_cancelled() {
+            if self.replication.master.leaving.is_cancelled() {
                 return std::future::pending().await;
             }
             let problem = format!("cannot copy the master at {}: {ended}", master.log);
@@ -267,16 +280,16 @@ impl Follower<'_> {
                 .is_none_or(|last| last.elapsed() >= LOOKUP_INTERVAL)
             {
                 self.last_lookup = Some(Instant::now());
-                self.ha.registration.changed();
+                self.replication.registration.changed();
             }
             // Soon after an election, it is worth trying often.
-            let is_new = self.failing.0.elapsed() < ELECTION_GRACE;
-            let pause = if self.may_be_failing_over() && is_new {
+            let is_recent_error = self.error_since_and_logged.0.elapsed() < ELECTION_GRACE;
+            let pause = if self.may_be_failing_over() && is_recent_error {
                 FAILOVER_BACKOFF
             } else {
                 RECONNECT_BACKOFF
             };
-            let mut address_watch = self.ha.master.watch();
+            let mut address_watch = self.replication.master.watch_addresses();
             let _ = tokio::time::timeout(
                 pause,
                 address_watch.wait_for(|now| now.as_ref() != Some(&master)),
@@ -288,26 +301,29 @@ impl Follower<'_> {
     /// Whether the master may be just taking over: always with elections, and otherwise shortly after a command has
     /// made this broker a slave.
     fn may_be_failing_over(&self) -> bool {
-        self.ha.role.uses_elections()
-            || self.started.elapsed() < ELECTION_GRACE && self.ha.role.files.assigned().is_some()
+        self.replication.role.uses_elections()
+            || self.started.elapsed() < ELECTION_GRACE
+                && self.replication.role.files.assigned().is_some()
     }
 
     /// Logs why copying fails, once for each error.
     fn report_error(&mut self, problem: String, needs_operator: bool) {
-        self.ha
+        self.replication
             .master
             .needs_operator
             .store(needs_operator, std::sync::atomic::Ordering::Relaxed);
-        if self.ha.master.trouble().as_ref() != Some(&problem) {
-            self.ha.master.set_replication_error(Some(problem.clone()));
-            self.failing = (Instant::now(), false);
+        if self.replication.master.trouble().as_ref() != Some(&problem) {
+            self.replication
+                .master
+                .set_replication_error(Some(problem.clone()));
+            self.error_since_and_logged = (Instant::now(), false);
         }
-        let (since, logged) = self.failing;
+        let (since, logged) = self.error_since_and_logged;
         // A broker that was elected takes a moment to become master.
         if logged || self.may_be_failing_over() && since.elapsed() < ELECTION_GRACE {
             return;
         }
-        self.failing.1 = true;
+        self.error_since_and_logged.1 = true;
         if needs_operator {
             tracing::error!("{problem}");
         } else {
@@ -317,44 +333,48 @@ impl Follower<'_> {
 
     /// Makes one attempt: connects, performs the handshake, chooses the start offset, and copies until an error occurs.
     async fn follow(&mut self, master: &MasterAddresses) -> Result<Infallible, CopyError> {
-        if master.log == self.ha.identity.ha_address {
+        if master.log == self.replication.identity.ha_address {
             return Err(CopyError::OwnAddress);
         }
-        let connecting = self.ha.peers.connect_for_log(&master.log);
+        let connecting = self.replication.peers.connect_for_log(&master.log);
         let stream = tokio::time::timeout(TIMEOUT, connecting)
             .await
             .map_err(|_| CopyError::ConnectTimeout)?;
         let mut stream = stream.map_err(ConnectionError::from)?;
-        // A gap is a metadata record in the log that cannot be applied. The handshake requests a metadata snapshot for
-        // existing gaps; a later gap ends the connection, so that the next handshake does.
-        let new_gap = next_gap(self.ha.log.journal.watch_gap());
-        let joined = self.ha.join(&mut stream).await;
+        // A gap is a journal record that cannot be applied, which only a full snapshot of the metadata can make up for.
+        // The handshake requests a snapshot if there are gaps. A gap found later ends the connection, so that the next
+        // handshake requests one.
+        let new_gap = next_gap(self.replication.log.journal.watch_gap());
+        let joined = self.replication.join(&mut stream).await;
         if matches!(joined, Err(JoinError::MasterRestores)) {
             // The master has lost the end of its log in a power cut, and wants it back from this slave.
-            self.ha.offer_log(&mut stream).await?;
+            self.replication.offer_log(&mut stream).await?;
         }
         let master_log = joined?;
-        let local_range = LogBounds::of(self.ha.store.log());
+        let local_range = LogBounds::of(self.replication.store.log());
         // Choose the start offset: by epochs for a mini-MQ master, by log range for a RocketMQ master (`None`).
         // `lost_from` is the offset from which the master lacks this slave's records.
         let mut lost_from = None;
         let (start, master_end) = match &master_log {
             Some(master_log) => {
-                self.truncation_policy = self.ha.truncation_policy(master_log);
-                let epoch_state = self.ha.store.log_store().epochs();
+                self.truncation_policy = self.replication.truncation_policy(master_log);
+                let epoch_state = self.replication.store.log_store().epochs();
                 let epochs = epoch_state.map_or_else(Vec::new, |epoch_state| epoch_state.epochs);
                 let start =
                     CopyStart::by_epochs(local_range, &epochs, master_log, self.compare_len);
                 // The store belongs to this master's broker set. Persist that, so that no other set uses it.
                 if local_range.is_empty() || range::share_an_epoch(&epochs, master_log) {
-                    self.ha.role.files.save_set_name(&self.ha.identity.name);
+                    self.replication
+                        .role
+                        .files
+                        .save_set_name(&self.replication.identity.name);
                 }
                 lost_from = match start {
                     Err(LogMismatch::Lost(at)) => Some(at),
                     // The master's log ends before this slave's begins, so it cannot copy the records back. Report the
                     // loss only if another member can be elected instead.
-                    Err(LogMismatch::Emptied { .. }) if self.ha.role.uses_elections() => {
-                        range::divergence(local_range, &epochs, master_log)
+                    Err(LogMismatch::Emptied { .. }) if self.replication.role.uses_elections() => {
+                        range::common_prefix_end(local_range, &epochs, master_log)
                     }
                     _ => None,
                 };
@@ -369,11 +389,12 @@ impl Follower<'_> {
                 )
             }
         };
-        self.ha.master.progress.record_connect(master_end);
+        self.replication.master.progress.record_connect(master_end);
         self.has_connected = true;
         // Notify the master if it lacks confirmed records, which makes it restart. With elections, only an electable
         // slave does so: otherwise the same master would be elected again and again.
-        let can_restore = !self.ha.role.uses_elections() || self.ha.role.files.is_electable();
+        let can_restore =
+            !self.replication.role.uses_elections() || self.replication.role.files.is_electable();
         if let Some(at) = lost_from
             && self.truncation_policy.forbids_truncation_at(at)
             && can_restore
@@ -389,17 +410,18 @@ impl Follower<'_> {
         );
         self.record_master_capabilities(master, master_log.as_ref())
             .await?;
-        let _leave_guard = GracefulLeaveGuard::new(self.ha);
-        let mut copy = CopySession::new(self.ha, start, master_end, master_log);
+        let _leave_guard = GracefulLeaveGuard::new(self.replication);
+        let mut copy = CopySession::new(self.replication, start, master_end, master_log);
         let ended = tokio::select! {
             biased;
             Err(ended) = copy.run(stream) => ended,
             Some(gap) = new_gap => CopyError::NeedsSnapshot(gap),
         };
-        if copy.is_compared() {
+        if copy.is_log_verified() {
             self.compare_len = range::INITIAL_COMPARE_LEN;
         } else if matches!(ended, CopyError::Closed) {
-            // The master may have refused an offset after the end that its log had when it started. It may accept an earlier one.
+            // The master closed the connection before the comparison was done. It may have refused the start offset for
+            // lying beyond where its log ended at its startup, so start further back next time.
             self.compare_len = self.compare_len.saturating_mul(16);
         }
         Err(ended)
@@ -412,19 +434,20 @@ impl Follower<'_> {
         master: &MasterAddresses,
         log: Option<&MasterLog>,
     ) -> Result<(), CopyError> {
-        let checks = log.is_some_and(|log| log.features.checks_forwarded);
-        *self.ha.master.authorizing_master.lock() = checks.then(|| master.clients.clone());
+        let authorizes_forwarded = log.is_some_and(|log| log.features.checks_forwarded);
+        *self.replication.master.authorizing_master.lock() =
+            authorizes_forwarded.then(|| master.clients.clone());
         let role = log.and_then(|log| log.journaling_role);
-        self.ha
+        self.replication
             .master
             .has_journal
             .send_replace(Some(role.is_some()));
-        let ha = self.ha.clone();
+        let replication = self.replication.clone();
         let address = master.clients.clone();
         if role.is_some() {
             blocking(move || {
-                ha.role.files.save_last_master(&address, role);
-                ha.log.journal.reload()
+                replication.role.files.save_last_master(&address, role);
+                replication.log.journal.reload()
             })
             .await?;
         }
@@ -433,38 +456,50 @@ impl Follower<'_> {
 
     /// Removes from the slave's log what the master's does not have, which takes a restart of the broker. Starts that restart.
     async fn truncate_and_restart(&self, mismatch: LogMismatch) -> Result<(), CopyError> {
-        let (ha, policy) = (self.ha.clone(), self.truncation_policy);
+        let (replication, policy) = (self.replication.clone(), self.truncation_policy);
         let truncate = move || match mismatch {
-            // A difference found by comparing bytes may cost at most one file's length. A loss that the epochs prove
-            // has no limit.
-            LogMismatch::Differs(at) => {
-                ha.truncate_diverged_records(at, ha.store.log().file_size(), policy)
-            }
-            LogMismatch::Lost(at) => ha.truncate_diverged_records(at, i64::MAX, policy),
+            // If the divergence was found by comparing bytes, truncate at most one file's length. If the epochs prove
+            // it, there is no limit.
+            LogMismatch::Differs(at) => replication.truncate_diverged_records(
+                at,
+                replication.store.log().file_size(),
+                policy,
+            ),
+            LogMismatch::Lost(at) => replication.truncate_diverged_records(at, i64::MAX, policy),
             LogMismatch::Deleted { first, end } => {
                 tracing::warn!(
                     "the slave was away for longer than its master keeps messages (the slave's log ends at {end}, the master's begins \
                      at {first}): it deletes its log and copies the master's from the beginning"
                 );
-                Ok(ha.store.log_store().begin_anew()?)
+                Ok(replication.store.log_store().begin_anew()?)
             }
             mismatch => Err(mismatch.into()),
         };
         // Run as a tracked task, so that a promotion waits for the truncation.
-        let truncation = self.ha.master.copy_tasks.spawn(in_thread(truncate));
+        let truncation = self
+            .replication
+            .master
+            .copy_tasks
+            .spawn(in_thread(truncate));
         truncation
             .await
             // The outer two errors mean that the task or its thread did not finish.
             .flatten()
             .unwrap_or(Err(CopyError::Closed))?;
-        self.ha.start_again.cancel();
+        // Cancelling this token requests the broker's restart.
+        self.replication.start_again.cancel();
         Ok(())
     }
 
     /// Asks a broker where its log begins and ends.
-    async fn fetch_log_range(&self, clients: &str) -> Result<LogBounds, CopyError> {
-        let answer = self.ha.peers.log_range(Target::new(clients, TIMEOUT)).await;
-        let range = answer.map_err(|error| CopyError::NoLogRange(format!("{clients}: {error}")))?;
+    async fn fetch_log_range(&self, client_address: &str) -> Result<LogBounds, CopyError> {
+        let answer = self
+            .replication
+            .peers
+            .log_range(Target::new(client_address, TIMEOUT))
+            .await;
+        let range =
+            answer.map_err(|error| CopyError::NoLogRange(format!("{client_address}: {error}")))?;
         Ok(LogBounds {
             first: range.start,
             end: range.end,

@@ -1,5 +1,6 @@
-//! Tracks the time window after a handover in which a former master forwards requests to its successor, for clients
-//! that still have the old route. The forwarding itself is in `requests/context/forward.rs`.
+//! After a handover (a planned transfer of the master role), some clients still have the old route, so the former
+//! master forwards their requests to its successor for a while. This file tracks that time window. The forwarding
+//! itself is in `requests/context/forward.rs`.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -22,11 +23,11 @@ pub(crate) struct Forwarding {
     times: Mutex<Times>,
 }
 
-/// Timestamps on the [`boot_time`] clock.
+/// Timestamps on the monotonic [`boot_time`] clock.
 #[derive(Clone, Copy, Debug, Default)]
 struct Times {
-    /// When the handover began, or made this broker a slave.
-    since: Duration,
+    /// Set when the handover begins, and again when it has made this broker a slave.
+    window_start: Duration,
     /// When a request was last forwarded.
     last_used: Option<Duration>,
 }
@@ -35,7 +36,7 @@ impl Forwarding {
     /// Opens the window. Called when this master stops accepting messages.
     pub(crate) fn begin(&self) {
         *self.times.lock() = Times {
-            since: boot_time(),
+            window_start: boot_time(),
             last_used: None,
         };
         self.is_on.store(true, Ordering::Release);
@@ -43,7 +44,7 @@ impl Forwarding {
 
     /// Restarts the window. Called when this broker has become a slave.
     pub(crate) fn on_demoted(&self) {
-        self.times.lock().since = boot_time();
+        self.times.lock().window_start = boot_time();
     }
 
     /// Closes the window. Called when this broker is master again.
@@ -56,17 +57,17 @@ impl Forwarding {
             .is_on
             .load(Ordering::Acquire)
             .then(|| *self.times.lock())?;
-        Some(times).filter(|times| boot_time() < times.since + WINDOW)
+        Some(times).filter(|times| boot_time() < times.window_start + WINDOW)
     }
 
-    /// When the handover began, or made this broker a slave. `None` if the window is closed.
+    /// The start of the window, or `None` if the window is closed.
     pub(crate) fn open_since(&self) -> Option<Duration> {
-        Some(self.times_if_open()?.since)
+        Some(self.times_if_open()?.window_start)
     }
 
-    /// Like [`Forwarding::open_since`], but also after the window has closed.
-    pub(crate) fn last_since(&self) -> Duration {
-        self.times.lock().since
+    /// The start of the most recent window, even if it has closed.
+    pub(crate) fn last_window_start(&self) -> Duration {
+        self.times.lock().window_start
     }
 
     /// Records that a client used this broker `age` ago.
@@ -75,8 +76,8 @@ impl Forwarding {
         *used = boot_time().checked_sub(age).max(*used);
     }
 
-    /// Returns when no client seems to depend on this broker for reaching the master.
-    pub(crate) async fn until_unused(&self) {
+    /// Waits until no client has used this broker for `IDLE_TIMEOUT`, but at most for `WINDOW`.
+    pub(crate) async fn wait_until_unused(&self) {
         let deadline = boot_time() + WINDOW;
         let is_used = || {
             let used = self.times.lock().last_used;

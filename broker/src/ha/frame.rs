@@ -1,7 +1,12 @@
 //! The frames of the replication protocol between two mini-MQ brokers: encoding and decoding.
 //!
-//! The slave first requests offset −1. A RocketMQ 4.9.8 master ignores that and waits for another offset; a mini-MQ master
-//! answers with a [`Greeting`], and both continue with frames. All numbers are big-endian:
+//! The slave first requests offset −1. A RocketMQ 4.9.8 master ignores that and waits for another offset; a mini-MQ
+//! master answers with a [`Greeting`], and both continue with frames.
+//!
+//! An *epoch* is the numbered term of one master. The *journal* is the metadata changes that a master writes into its
+//! commit log, and a *snapshot* is a full copy of the metadata there. Consumers may read up to the *confirmed offset*.
+//!
+//! A frame is a header and a payload. The second table gives the meaning of a, b and c. All numbers are big-endian:
 //!
 //! | at | bytes | header |
 //! |---|---|---|
@@ -14,7 +19,7 @@
 //! | kind | from | a | b | c | payload |
 //! |---|---|---|---|---|---|
 //! | 1 [`Join`] | slave | 1: it needs a snapshot | 1: it wants the users | size of its log files | its name, account and signature |
-//! | 2 [`MasterLog`] | master | first byte of the log | its end | with a journal: 1 `ASYNC_MASTER`, 2 `SYNC_MASTER`; 4 and 8: `MasterFeatures` | epochs |
+//! | 2 [`MasterLog`] | master | first offset of the log | its end | bits 0 and 1: role; bits 2 and 3: `MasterFeatures` | epochs |
 //! | 3 [`Frame::StartAt`] | slave | first offset that it wants | | | |
 //! | 4 [`Data`] | master | offset | confirmed offset | time | a part of the log; empty: a heartbeat |
 //! | 5 [`Frame::Ack`] | slave | end of its log | offset below which it would delete its log, or 0 | time of the last data | |
@@ -25,11 +30,15 @@
 //! | 10 [`UsersPart`] | master | revision | hash of the last change | 1: the last part | a part of `users.json` |
 //! | 11 [`Frame::LacksConfirmed`] | slave | offset at which the logs diverge | | | |
 //!
-//! Up to 0.1.1, brokers send 0 for a of kind 1 and c of kind 2, ignore both, and do not know kind 9. Up to 0.1.2, they
-//! send 0 for b of kind 5, and ignore it. Up to `f8771ab`, they do the same with b of kind 1, and so never get kind 10. Up to
-//! 0.1.4, they do the same with c of kind 1.
+//! Older brokers send 0 for the fields that they do not know, and ignore them:
 //!
-//! Up to 0.1.5, a master closes the connection when it gets kind 11.
+//! | up to release | unknown fields | unknown frames |
+//! |---|---|---|
+//! | 0.1.1 | `Join::needs_snapshot`, `MasterLog::journaling_role` | `Leave` |
+//! | 0.1.2 | `Ack::wants_to_delete` | |
+//! | commit `f8771ab` | `Join::wants_users` | `Users`, which they therefore never get |
+//! | 0.1.4 | `Join::log_file_size` | |
+//! | 0.1.5 | | `LacksConfirmed`, on which a master closes the connection |
 //!
 //! Times are ms since the start of the master's machine.
 
@@ -98,8 +107,7 @@ pub(super) struct Join {
 pub(super) struct MasterLog {
     pub(super) first: i64,
     pub(super) end: i64,
-    /// The highest epoch that the master has seen. An epoch is the numbered term of one master, with the log offset at
-    /// which it began.
+    /// The highest epoch number that the master has seen.
     pub(super) newest_epoch: i64,
     pub(super) epochs: Vec<Epoch>,
     /// The master's `brokerRole`, if it writes its metadata changes to the log (the journal).
@@ -113,7 +121,8 @@ pub(super) struct MasterLog {
 pub(super) struct MasterFeatures {
     /// The master checks the original client's permissions on a request that a slave forwards.
     pub(super) checks_forwarded: bool,
-    /// The master uses the short lease: the time after an acknowledgement in which the slave must not become master.
+    /// The master uses the shorter lease of `quickFailover`. A lease is the time after each acknowledgement in which
+    /// the slave must not become master.
     pub(super) has_short_lease: bool,
 }
 
@@ -163,8 +172,8 @@ pub(super) enum Frame {
     /// The slave has the log up to `end`. `time` is that of the last [`Data`].
     Ack {
         end: i64,
-        /// The slave's retention would delete its log below this offset, but a pending delayed or transactional
-        /// message, or the metadata snapshot, is there. 0 if no file is held back.
+        /// The offset below which the slave would delete its expired log files, if they did not still hold an
+        /// undelivered delayed message, an open transaction or the snapshot. 0 if no file is held back.
         wants_to_delete: i64,
         time: i64,
     },
@@ -172,10 +181,11 @@ pub(super) enum Frame {
     Refuse(String),
     /// The master accepts no more messages, and has sent its whole log: the slave may become master at once.
     StepDown,
-    /// Answers [`Join`] after a power cut of the master. From here on the roles are reversed: the slave describes its log, sends
-    /// what the master asks for, and ends with [`Frame::StepDown`].
+    /// Answers [`Join`] if the master may have lost the end of its log in a power cut. The roles are then reversed: the
+    /// slave describes its log, sends what the master asks for, and ends with [`Frame::StepDown`].
     Restore,
-    /// The slave is about to stop. The master closes the connection when sends no longer wait for it.
+    /// The slave is about to stop. The master closes the connection once producers' sends no longer wait for this
+    /// slave's acknowledgements.
     Leave,
     Users(UsersPart),
     /// Answers [`MasterLog`]: the master lacks confirmed records that the slave has from this offset on.
@@ -284,7 +294,7 @@ impl Frame {
                 part.bytes.clone(),
             ),
         };
-        (header(kind, [a, b, c], &payload), payload)
+        (encode_header(kind, [a, b, c], &payload), payload)
     }
 
     /// Takes the first frame out of the received bytes; `None` until it has arrived completely.
@@ -373,7 +383,7 @@ impl Frame {
     }
 }
 
-fn header(kind: u32, numbers: [i64; 3], payload: &[u8]) -> [u8; HEADER_LEN] {
+fn encode_header(kind: u32, numbers: [i64; 3], payload: &[u8]) -> [u8; HEADER_LEN] {
     let mut bytes = [0; HEADER_LEN];
     let mut out = &mut bytes[..];
     out.put_u32(u32::try_from(payload.len()).unwrap_or(u32::MAX));

@@ -1,6 +1,9 @@
 //! Heartbeats to the name servers, in a broker set (a master and its slaves) whose master they elect
-//! (`enableControllerMode`). A heartbeat carries the state of this broker's log and, from a master, the proposed
-//! in-sync set. The answers say who is master in which epoch, and become events of the role state machine.
+//! (`enableControllerMode`). The protocol calls a heartbeat a *report*. It carries the state of this broker's log and,
+//! from a master, a *proposal*: the members that it wants in the in-sync set.
+//!
+//! The answers have the state that the name servers have committed: who is master in which epoch (term), and who is in
+//! sync. They become events of the state machine that sets this broker's role.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,7 +29,7 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 const FAST_INTERVAL: Duration = Duration::from_millis(100);
 /// With `quickFailover`, a master is replaced after this number of missed heartbeats.
 const MAX_MISSED_HEARTBEATS: u64 = 6;
-/// The lower bound for the time that those missed heartbeats take.
+/// With `quickFailover`, the minimum time without heartbeats before a master is replaced, however short their interval.
 const MIN_SILENCE_MS: u64 = 1_500;
 /// A larger clock skew is logged. `mqadmin clusterDiagnose` has the same limit.
 const MAX_CLOCK_SKEW_MS: u64 = 5_000;
@@ -63,10 +66,10 @@ fn parse_committed_state(header: ReportMemberResponse<'_>) -> Option<CommittedSe
     })
 }
 
-/// What has been logged, so that it is not logged again.
+/// The name servers' latest replies, and the problems already logged, so that they are not logged again.
 #[derive(Debug, Default)]
 struct LoggedProblems {
-    /// Why name servers refuse the heartbeats.
+    /// The last logged reason why this broker cannot take part in elections.
     problem: Option<String>,
     /// Each name server's reply to the last heartbeat.
     replies: BTreeMap<String, Reply>,
@@ -121,13 +124,14 @@ impl Replication {
         let mut logged = LoggedProblems::default();
         self.update_election_problem(&mut logged);
         let mut calls = FuturesUnordered::new();
-        // A name server that has vanished must not delay the heartbeats to the others.
+        // The name servers that have not answered their last heartbeat. They are skipped, so that a vanished one does
+        // not delay the heartbeats to the others.
         let mut in_flight = BTreeSet::new();
         let mut last_sent = None::<Instant>;
         let heartbeat_loop = async {
             loop {
                 let interval = self.config.get().store.broker_heartbeat_interval;
-                let pause = if self.changes_soon() {
+                let pause = if self.expects_change() {
                     FAST_INTERVAL
                 } else {
                     Duration::from_millis(interval)
@@ -173,7 +177,7 @@ impl Replication {
 
     /// Whether the in-sync set or the master is likely to change: a slave has a replication error or no master yet, or
     /// a master has an uncommitted proposal.
-    fn changes_soon(&self) -> bool {
+    fn expects_change(&self) -> bool {
         if self.config.get().is_slave() {
             self.master.trouble().is_some() || !self.role.is_known()
         } else {
@@ -204,7 +208,7 @@ impl Replication {
                 if header.step_down {
                     self.role.post(Event::StepDown { epoch });
                 }
-                // Ignore a state that elects this broker although it lacks the ACL users of its set.
+                // Pass the state on, unless it makes this broker master while it lacks the ACL users of its set.
                 if let Some(committed) = parse_committed_state(header)
                     && self.check_users_for(&committed)
                 {
@@ -223,7 +227,7 @@ impl Replication {
                 "the name server {server} refuses this broker as a member of {}: {remark}",
                 self.identity.name
             )),
-            // Registrations log that a name server does not answer.
+            // Not logged here: the task that registers this broker already logs unreachable name servers.
             Err(PeerError::Call(_)) => Reply::NoAnswer,
         };
         logged.replies.insert(server, reply);
@@ -262,8 +266,8 @@ impl Replication {
         leaving: bool,
     ) -> Result<Vec<impl Future<Output = HeartbeatOutcome> + use<>>, StoreError> {
         let store = self.store.clone();
-        // Load the store's id and epochs, creating them on first use. `Slave` is passed even on a master, so that the
-        // call begins no epoch.
+        // Load the store's id and epochs, creating them on first use. With the master role, `take_part` would also
+        // begin a new epoch, so `Slave` is passed even on a master.
         let epoch_state = blocking(move || store.log_store().take_part(StoreRole::Slave)).await?;
         let end = self.store.log().max_offset();
         let (epoch, phase, declines_election) = {
@@ -274,10 +278,10 @@ impl Replication {
                 machine.declines_election(boot_time()),
             )
         };
-        let leads = phase == Phase::Leading && !self.config.get().is_slave();
+        let is_master = phase == Phase::Leading && !self.config.get().is_slave();
         self.slaves.set_slow(self.machine_health.slow_members());
         // A master proposes an in-sync set: its own id and those of its slaves, with the version of the set to replace.
-        let proposal = leads.then(|| self.slaves.proposal()).flatten();
+        let proposal = is_master.then(|| self.slaves.proposal()).flatten();
         let in_sync = proposal.as_ref().map(|(_, in_sync)| {
             let local_id = std::iter::once(self.identity.id);
             let ids: Vec<String> = local_id
@@ -317,7 +321,8 @@ impl Replication {
                 (MAX_MISSED_HEARTBEATS * config.store.broker_heartbeat_interval).max(MIN_SILENCE_MS)
                     as i64
             }),
-            health: self.vitals(),
+            // The measurements from which the name servers detect slow or unreachable members.
+            health: self.health_sample(),
         };
         let sent_ms = self.clock.now_ms();
         let call = |server: String| {

@@ -1,5 +1,8 @@
-//! The handshake between a mini-MQ slave and its mini-MQ master: the slave proves who it is, the master describes its log, and
-//! the slave says from which offset on it wants the log.
+//! The replication handshake between a mini-MQ slave and its master: the slave proves who it is, the master describes
+//! its commit log, and the slave says from which offset it wants the log.
+//!
+//! Both sides exchange *epochs*, the numbered terms of masters. The store's `take_part` returns its replication state
+//! (its id, its epochs and the last saved in-sync members), and creates that state on first use.
 
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::io::IoSlice;
@@ -20,7 +23,8 @@ use super::frame::{Challenge, Frame, Greeting, Join, MasterLog};
 use super::slave_access::{SlaveAccount, may_copy};
 use super::{Replication, blocking};
 
-/// A mini-MQ master answers the offset −1 at once, a RocketMQ 4.9.8 master never. After this time the slave assumes the latter.
+/// How long a slave waits for the master's greeting. A mini-MQ master sends it at once, and a RocketMQ 4.9.8 master
+/// never does, so after this time the slave assumes the latter.
 const GREETING_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Why the handshake failed.
@@ -46,7 +50,7 @@ impl From<std::io::Error> for JoinError {
 fn random_challenge() -> Challenge {
     let mut challenge = Challenge::default();
     for part in challenge.chunks_exact_mut(8) {
-        // The standard library takes its keys from the system's source of random numbers.
+        // `RandomState` is seeded from the system's random number source, so the hash of no input is unpredictable.
         let random = RandomState::new().build_hasher().finish();
         part.copy_from_slice(&random.to_ne_bytes());
     }
@@ -78,8 +82,8 @@ impl Replication {
             .map_err(|_| ConnectionError::Silent(self.timings.handshake_step))??;
         let greeting =
             Greeting::decode(&greeting).ok_or(ConnectionError::Unexpected("a greeting"))?;
-        // `take_part` returns the store's id and its epochs (the numbered terms of masters), and creates them on first
-        // use. A non-empty log without a snapshot of the metadata tables needs a new snapshot from the master.
+        // The broker's metadata is rebuilt from a snapshot in the log. If this slave has a log but no snapshot in it,
+        // it asks the master to write a new one.
         let ha = self.clone();
         let (epoch_state, needs_snapshot) = blocking(move || {
             let epoch_state = ha.store.log_store().take_part(StoreRole::Slave)?;
@@ -123,9 +127,9 @@ impl Replication {
         &self,
         peer: SocketAddr,
         (reader, writer): (&mut ReadHalf<'_>, &mut WriteHalf<'_>),
-        received: &mut FrameReader,
+        frames: &mut FrameReader,
     ) -> Result<(i64, SlaveAccount), JoinError> {
-        let admitted = self.shake_hands(peer, reader, writer, received).await;
+        let admitted = self.shake_hands(peer, reader, writer, frames).await;
         if let Err(JoinError::Refused(reason)) = &admitted {
             send(writer, &Frame::Refuse(reason.clone())).await?;
         }
@@ -139,7 +143,7 @@ impl Replication {
         peer: SocketAddr,
         reader: &mut ReadHalf<'_>,
         writer: &mut WriteHalf<'_>,
-        received: &mut FrameReader,
+        frames: &mut FrameReader,
     ) -> Result<(i64, SlaveAccount), JoinError> {
         let challenge = random_challenge();
         write_all(
@@ -147,7 +151,7 @@ impl Replication {
             &mut [IoSlice::new(&Greeting { challenge }.encode())],
         )
         .await?;
-        let Frame::Join(join, proof) = received.next(reader, self.timings.handshake_step).await?
+        let Frame::Join(join, proof) = frames.next(reader, self.timings.handshake_step).await?
         else {
             return Err(ConnectionError::Unexpected("its name and account").into());
         };
@@ -161,8 +165,9 @@ impl Replication {
             .map_err(JoinError::Refused)?;
         let store = self.store.clone();
         let epoch_state = blocking(move || store.log_store().take_part(StoreRole::Master)).await?;
-        // Refuse a slave that knows a later master. With configured roles each restart raises the epoch, so only the
-        // jump that a promotion causes counts.
+        // Refuse a slave that has followed a newer master. With elections, any higher epoch shows that. With configured
+        // roles, a master's epoch also rises at each restart, and a promotion makes it jump, so `is_outdated_by` looks
+        // only for such a jump.
         let master_is_outdated = if self.role.uses_elections() {
             join.newest_epoch > epoch_state.newest_seen
         } else {
@@ -182,8 +187,9 @@ impl Replication {
                 self.identity.address, epoch_state.newest_seen, join.newest_epoch
             )));
         }
-        // After a power cut, this master first copies the end of its log back from a slave. If it cannot work without
-        // slaves anyway, it insists on one from its last saved in-sync set.
+        // This master has had a power cut, and must first copy the end of its log back from a slave; `MasterRestores`
+        // tells the caller to do that. Normally any slave will do. But a master that cannot accept messages without a
+        // slave loses nothing by waiting, so it accepts only one that was last in sync.
         if self.log.must_restore() {
             let is_joining_slave = |member: &Member| member.store_id == join.member.store_id;
             let restores_from_any_slave = epoch_state.in_sync.is_empty()
@@ -209,8 +215,9 @@ impl Replication {
             master_log.features.has_short_lease = self.role.quick_failover;
         }
         send(writer, &Frame::MasterLog(master_log)).await?;
-        let at = match received.next(reader, self.timings.handshake_step).await? {
+        let start_offset = match frames.next(reader, self.timings.handshake_step).await? {
             Frame::StartAt(at) => at,
+            // The slave has acknowledged messages from this offset on that this master's log lacks.
             Frame::LacksConfirmed(at) => {
                 may_block(|| self.handle_missing_confirmed_records(peer, at));
                 return Err(ConnectionError::Closed.into());
@@ -219,19 +226,21 @@ impl Replication {
         };
         let first = log.min_offset().get().max(0);
         let end = log.max_offset().get();
-        if !(first..=end).contains(&at) {
+        if !(first..=end).contains(&start_offset) {
             return Err(JoinError::Refused(format!(
-                "the slave requests offset {at}, but the master's log goes from {first} to {end}"
+                "the slave requests offset {start_offset}, but the master's log goes from {first} to {end}"
             )));
         }
         self.role.files.save_set_name(&self.identity.name);
         if join.needs_snapshot {
             self.log.request_snapshot();
         }
+        // The offset is passed twice: as the end of the slave's log, and as where copying starts. They differ only for
+        // a RocketMQ slave.
         self.slaves
-            .add(peer, Some(join.member), at, at)
+            .add(peer, Some(join.member), start_offset, start_offset)
             .map_err(|error| JoinError::Refused(error.to_string()))?;
-        Ok((at, account))
+        Ok((start_offset, account))
     }
 
     /// The range and the epochs of this broker's log.

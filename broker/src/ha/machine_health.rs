@@ -1,7 +1,8 @@
 //! Detects faults of this broker's machine: its disk hangs or is slow, or its slaves could not reach it.
 //!
-//! The broker itself notices a hung disk. For the other faults, the name servers compare the heartbeats of a master and
-//! its slaves, and answer with a verdict.
+//! The broker itself notices a hung disk. For the other faults, the name servers compare the heartbeats of a broker set
+//! (a master and its slaves), and answer with a *verdict*: the ids of the slow and the unreachable members.
+//!
 //! Nothing here waits for the disk, or for a lock that is held during a write.
 
 use std::sync::Arc;
@@ -75,7 +76,7 @@ impl Replication {
     }
 
     /// The disk and network measurements for the heartbeat to the name servers.
-    pub(super) fn vitals(&self) -> HealthSample {
+    pub(super) fn health_sample(&self) -> HealthSample {
         // Discard the fsync times of a slave that is catching up: its fsyncs are slow because they are large.
         if self.lag_problem().is_some() {
             sync_monitor(&self.store).reset_times();
@@ -146,8 +147,9 @@ impl Replication {
         if std::mem::replace(&mut *self.machine_health.last_fault.lock(), fault) == fault {
             return;
         }
-        // With elections, a refusal makes producers look for the new master. Otherwise it is needed only with
-        // `ASYNC_FLUSH`: with `SYNC_FLUSH`, producers get a flush timeout.
+        // Decide whether a hung disk must make the store refuse writes. If masters are elected, it must, so that
+        // producers look for the new master. With `ASYNC_FLUSH` it must too, because sends do not wait for the disk. In
+        // the remaining case, producers already get a flush timeout.
         let needs_refusal = self.role.uses_elections() || !self.store.log_store().is_sync_flush();
         let refuses = fault == Some(MachineFault::HungDisk) && needs_refusal;
         let refusal = refuses.then(|| Refusal {
@@ -167,9 +169,9 @@ impl Replication {
     /// workers.
     pub(crate) async fn watch_machine_health(self: Arc<Self>) {
         let (_guard, ticks) = blocking_ticks(CHECK_INTERVAL);
-        let ha = self.clone();
+        let replication = self.clone();
         self.tasks
-            .spawn_blocking(move || ticks.for_each(|()| ha.check_machine_health()));
+            .spawn_blocking(move || ticks.for_each(|()| replication.check_machine_health()));
         self.stopping.cancelled().await;
     }
 }

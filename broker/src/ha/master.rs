@@ -14,7 +14,7 @@ use crate::base::{Mutex, RegistrationAnswer};
 
 use super::status::Progress;
 
-/// Why a slave without the address of a master copies nothing.
+/// The reason reported while a slave cannot replicate because it does not know its master's address.
 pub(super) const NO_MASTER: &str = "no name server has told this slave where its master is";
 
 /// Addresses of a master.
@@ -31,8 +31,8 @@ pub struct MasterAddresses {
 pub struct Master {
     /// `haMasterAddress`. Cleared once this broker has been master itself.
     configured_address: Mutex<Option<String>>,
-    /// Whether the last master that this broker has copied writes its metadata changes to the log (the journal). `None`
-    /// if no master was copied since the start.
+    /// Whether the master from which this broker last replicated writes its metadata changes to the commit log (the
+    /// "journal"). `None` until this broker has replicated from a master.
     pub(super) has_journal: watch::Sender<Option<bool>>,
     addresses: watch::Sender<Option<MasterAddresses>>,
     is_unreachable: watch::Sender<bool>,
@@ -53,7 +53,7 @@ pub struct Master {
     pub(super) follow_token: Mutex<CancellationToken>,
     /// Fires when this broker is about to stop.
     pub(super) leaving: CancellationToken,
-    /// Whether the master of the present connection lets a slave leave the in-sync set.
+    /// Whether the connected master lets a stopping slave ask to be removed from the in-sync replicas.
     pub(super) supports_leave: watch::Sender<bool>,
     /// The tasks that copy from the master.
     pub(super) copy_tasks: TaskTracker,
@@ -146,7 +146,8 @@ impl Master {
     /// Recomputes `is_unreachable`: true while replication fails or the master's addresses are unknown.
     fn update_reachability(&self) {
         self.is_unreachable.send_modify(|is_unreachable| {
-            // Update the time only while the master was reachable, so that it keeps the start of an outage.
+            // Refresh the time on every call while the master is reachable. During an outage it then stays at the
+            // outage's start.
             if !*is_unreachable {
                 *self.unreachable_since.lock() = boot_time();
             }
@@ -170,9 +171,9 @@ impl Master {
         (self.authorizing_master.lock().as_ref() == Some(&address)).then_some(address)
     }
 
-    /// Whether the last copied master runs an earlier release, which does not check the client's permissions on
-    /// forwarded requests.
-    pub(crate) fn trusts_slaves(&self) -> bool {
+    /// Whether the master runs an earlier release, which does not check the client's permissions on forwarded requests.
+    /// False until this broker has replicated from a master, which `has_journal` shows.
+    pub(crate) fn skips_forwarded_permission_checks(&self) -> bool {
         self.has_journal.borrow().is_some() && self.authorizing_master.lock().is_none()
     }
 
@@ -218,16 +219,16 @@ impl Master {
 
     /// Returns when the slave has compared its log with the master's, and copies it.
     pub(super) async fn wait_until_logs_match(&self) {
-        let mut known = self.connection.subscribe();
-        let _ = known.wait_for(|state| *state == Some(Ok(()))).await;
+        let mut connection = self.connection.subscribe();
+        let _ = connection.wait_for(|state| *state == Some(Ok(()))).await;
     }
 
     /// Subscribes to changes of the addresses.
-    pub(super) fn watch(&self) -> watch::Receiver<Option<MasterAddresses>> {
+    pub(super) fn watch_addresses(&self) -> watch::Receiver<Option<MasterAddresses>> {
         self.addresses.subscribe()
     }
 
-    /// The last known addresses.
+    /// The master's last known addresses.
     pub fn places(&self) -> Option<MasterAddresses> {
         self.addresses.borrow().clone()
     }

@@ -1,6 +1,7 @@
-//! Replication and failover within a broker set (a master and its slaves). A slave copies the commit log of its master
-//! byte by byte, and builds its metadata tables from the journal records in that log (`HAService` and
-//! `SlaveSynchronize` of RocketMQ 4.9.8).
+//! Replication and failover within a broker set: a master and its slaves, its *members* (`HAService` and
+//! `SlaveSynchronize` of RocketMQ 4.9.8). A slave copies the commit log of its master byte by byte. Besides messages,
+//! that log has the *journal*, the records of metadata changes, from which the slave builds its tables of topics,
+//! groups and offsets. This file has the shared state, `Replication`, and helpers that read the log.
 //!
 //! | module | what |
 //! |---|---|
@@ -11,8 +12,9 @@
 //! | `feed` | a master sends the log to its slaves |
 //! | `master` | a slave's master: its addresses and state |
 //! | `range` | decides from which offset a slave copies, and whether both logs match |
-//! | `follow`, `copy` | a slave copies the log: retries and restarts; one connection |
-//! | `confirmed` | no member truncates what is confirmed; a master that lacks some of it gives up its role |
+//! | `follow` | a slave's loop that connects to its master and retries |
+//! | `copy` | a slave receives the log over one connection |
+//! | `confirmed` | keeps a slave from truncating records that were confirmed as replicated |
 //! | `repair_sources`, `repair` | find a copy of a corrupt part of the log; repair it at run time |
 //! | `restore` | a master gets back from a slave what a power cut has removed |
 //! | `tables` | a slave copies topics, groups and offsets of a master that writes no journal |
@@ -22,7 +24,7 @@
 //! | `machine_health` | whether this broker's disk hangs or is slow |
 //! | `role` | whether this broker is master or slave: a pure state machine |
 //! | `transition` | executes the actions of the state machine |
-//! | `role_files` | keeps a role that a command has assigned |
+//! | `role_files` | persists a role that an admin command has assigned |
 //! | `heartbeat`, `promotion` | role events from name servers, and from `mqadmin electMaster` |
 //! | `forwarding` | whether a former master forwards requests |
 
@@ -79,7 +81,7 @@ use crate::waiting::Waiting;
 pub(crate) use forwarding::Forwarding;
 pub(crate) use machine_health::MachineFault;
 pub(crate) use master::{Master, MasterAddresses};
-pub(crate) use promotion::CATCH_UP;
+pub(crate) use promotion::CATCH_UP_TIMEOUT;
 pub(crate) use repair_sources::{MAX_REPAIR_LEN, RepairAction, RepairSources, local_intact_copy};
 pub(crate) use role::Event;
 pub(crate) use role_files::{AssignedRole, RoleFiles};
@@ -88,7 +90,8 @@ pub(crate) use users::{ReplicatedUsers, RequestHash, UsersFolderLock};
 
 /// Maximum number of log bytes sent or received at once. A chunk fits in the CPU cache while it is checked and copied.
 const CHUNK_LEN: i64 = 256 << 10;
-/// How often a slave renews the master's lease, by an acknowledgement, within one lease duration.
+/// A master that the name servers have elected holds a lease, which each acknowledgement from a slave renews. This is
+/// how many renewals a slave sends within one lease duration.
 const RENEWALS_PER_LEASE: u32 = 5;
 
 /// Keeps this broker's role, and copies the log from its master or to its slaves.
@@ -109,9 +112,12 @@ pub(crate) struct Replication {
     pub(crate) forwarding: Arc<Forwarding>,
     pub(crate) registration: Arc<Registration>,
     pub(crate) metadata: Arc<Metadata>,
+    /// The service for delayed, timed and uncommitted transactional messages.
     pub(crate) waiting: Arc<Waiting>,
+    /// The service for consumer offsets.
     pub(crate) positions: Arc<Positions>,
     pub(crate) peers: Arc<dyn Peers>,
+    /// The credentials with which this broker authenticates to other servers.
     pub(crate) account: Option<Credentials>,
     pub(crate) access: Option<Arc<AccessControl>>,
     /// `None` if ACL 2.0 is off.
@@ -142,6 +148,8 @@ async fn read_log(
     let from = PhysicalOffset(at);
     let end = log.max_offset().min(log.next_file_start(from));
     let len = usize::try_from((end.get() - at).min(max_len)).unwrap_or(0);
+    // First try without blocking (`false`). If the bytes have to come from the disk, repeat the read on a blocking
+    // thread.
     let read = match log.read(from, len, false)? {
         LogRead::WouldWait => {
             let log = log.clone();

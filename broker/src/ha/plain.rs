@@ -1,6 +1,7 @@
-//! RocketMQ 4.9.8's replication protocol as pure functions (`HAConnection` and `HAService`). A slave sends only offsets of 8
-//! bytes: it has the log up to there. Its master sends blocks: an offset (8 bytes), a length (4 bytes), and so many bytes of the
-//! log. A block without bytes is a heartbeat. Numbers are big-endian.
+//! Encoding, decoding and offset checks for RocketMQ 4.9.8's replication protocol (`HAConnection` and `HAService`),
+//! without I/O. A slave sends only 8-byte offsets, each the end of its commit log. Its master sends *blocks*: a head
+//! with a log offset (8 bytes) and a length (4 bytes), followed by that many bytes of the log. An empty block is a
+//! heartbeat. Numbers are big-endian.
 
 use bytes::{Buf, Bytes, BytesMut};
 
@@ -9,11 +10,11 @@ use super::frame::Greeting;
 /// Length of a block's head.
 pub(super) const HEAD_LEN: usize = 12;
 
-/// The receive buffer of a Java slave holds 4 MiB: a block with its head.
+/// The maximum payload of a block. With its head it has to fit the 4 MiB receive buffer of a Java slave.
 pub(super) const MAX_BLOCK_LEN: usize = (4 << 20) - HEAD_LEN;
 
 /// The head of a block with `len` bytes of the log from offset `at` on.
-pub(super) fn head(at: i64, len: usize) -> [u8; HEAD_LEN] {
+pub(super) fn encode_head(at: i64, len: usize) -> [u8; HEAD_LEN] {
     let mut head = [0; HEAD_LEN];
     let (offset, length) = head.split_at_mut(8);
     offset.copy_from_slice(&at.to_be_bytes());
@@ -29,13 +30,13 @@ pub(super) struct OffsetDecoder {
 }
 
 impl OffsetDecoder {
-    /// The last complete offset after these bytes arrived. Earlier ones are outdated.
-    pub(super) fn newest(&mut self, bytes: &[u8]) -> Option<i64> {
+    /// Consumes received bytes, and returns the last offset that they complete, if any. Earlier offsets are outdated.
+    pub(super) fn decode_latest(&mut self, bytes: &[u8]) -> Option<i64> {
         self.partial.extend_from_slice(bytes);
-        let whole = self.partial.len() - self.partial.len() % 8;
-        let newest = self.partial.get(..whole)?.last_chunk();
+        let complete_len = self.partial.len() - self.partial.len() % 8;
+        let newest = self.partial.get(..complete_len)?.last_chunk();
         let newest = newest.map(|bytes| i64::from_be_bytes(*bytes));
-        self.partial.drain(..whole);
+        self.partial.drain(..complete_len);
         newest
     }
 }
@@ -77,7 +78,7 @@ pub(crate) enum BadOffset {
     MayHaveDiverged { requested: i64, end_at_start: i64 },
 }
 
-/// The offset from which on a slave is sent the log, if the first offset it sends is `requested`.
+/// The offset at which to start sending the log to a slave whose first reported offset is `requested`.
 pub(super) fn start_offset(requested: i64, log: LogState) -> Result<i64, BadOffset> {
     let LogState {
         first,
@@ -92,7 +93,9 @@ pub(super) fn start_offset(requested: i64, log: LogState) -> Result<i64, BadOffs
         _ if requested < 0 => Err(BadOffset::Negative(requested)),
         _ if requested > end => Err(BadOffset::Beyond { requested, end }),
         _ if requested < first => Err(BadOffset::Deleted { requested, first }),
-        // All logs have the same first byte, so a slave that has only this byte has nothing wrong.
+        // The slave has bytes that this broker neither had at its start nor has sent since, so they may be messages
+        // that this broker lost in a crash. Offset 1 is always accepted: an empty mini-MQ slave requests it to get the
+        // whole log, whose first byte is always 0.
         _ if requested > end_at_start.max(sent_before).max(1) => Err(BadOffset::MayHaveDiverged {
             requested,
             end_at_start,
@@ -129,13 +132,14 @@ impl BlockDecoder {
     /// Takes the next part of the log out of the received bytes; `None`: more bytes have to arrive first. A long block is
     /// returned in several parts.
     pub(super) fn next(&mut self, received: &mut BytesMut) -> Result<Option<LogChunk>, BadBlock> {
-        let begins = self.remaining == 0;
-        if begins {
+        let is_at_block_start = self.remaining == 0;
+        if is_at_block_start {
             if received.len() < HEAD_LEN {
                 return Ok(None);
             }
-            // The late greeting of a mini-MQ master would parse as the head of a block, and an empty slave accepts any
-            // offset.
+            // A mini-MQ master opens with a `Greeting`. If that was too slow, this slave has fallen back to RocketMQ's
+            // protocol. Reject the greeting here: it would parse as a block head, and an empty slave would accept its
+            // bogus offset.
             if received.starts_with(&Greeting::MAGIC) {
                 return Err(BadBlock::LateGreeting);
             }
@@ -221,17 +225,17 @@ mod tests {
     fn offsets_that_arrive_in_pieces_give_the_newest_complete_one() {
         let mut offsets = OffsetDecoder::default();
         let sent: Vec<u8> = [7_i64, 8, 9].iter().flat_map(|n| n.to_be_bytes()).collect();
-        assert_eq!(offsets.newest(&sent[..3]), None);
-        assert_eq!(offsets.newest(&sent[3..17]), Some(8));
-        assert_eq!(offsets.newest(&sent[17..]), Some(9));
-        assert_eq!(offsets.newest(&[]), None);
+        assert_eq!(offsets.decode_latest(&sent[..3]), None);
+        assert_eq!(offsets.decode_latest(&sent[3..17]), Some(8));
+        assert_eq!(offsets.decode_latest(&sent[17..]), Some(9));
+        assert_eq!(offsets.decode_latest(&[]), None);
     }
 
     #[test]
     fn blocks_that_arrive_in_pieces_give_the_log_and_heartbeats() {
         let mut sent = Vec::new();
         for (at, bytes) in [(5, &b"abc"[..]), (8, b""), (8, b"defg")] {
-            sent.extend(head(at, bytes.len()));
+            sent.extend(encode_head(at, bytes.len()));
             sent.extend(bytes);
         }
         for step in 1..=sent.len() {

@@ -1,8 +1,8 @@
-//! The port from which slaves copy the log: `listenPort` + 1, as in RocketMQ 4.9.8.
+//! The replication (HA) port, from which slaves copy the log: `listenPort` + 1, as in RocketMQ 4.9.8.
 //!
-//! Two brokers on one machine may have neighbouring `listenPort`s: the port for slaves of one is then the port for clients of
-//! the other. The broker that needs it for clients gets it, whichever starts first: it asks the other broker over a Unix socket
-//! to release the port. That broker agrees unless a slave has used the port, and goes on serving its clients.
+//! If brokers A and B on one machine have the `listenPort`s 10911 and 10912, A's HA port is B's client port. The client
+//! port has priority. If A has started first, B asks it over a Unix socket to release the port. A agrees unless a slave
+//! has already used it, and continues without an HA port.
 
 use std::io;
 use std::net::{SocketAddr, TcpListener};
@@ -18,10 +18,10 @@ use crate::config::{BrokerConfig, BrokerRole};
 
 use super::Replication;
 
-/// How long another broker may take to release its port for slaves.
+/// How long another broker may take to release its HA port.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The port for slaves of a broker whose clients use `port`; 0: any free port.
+/// The HA port of a broker whose clients use `port`. If `listenPort` is 0 (any free port), so is the HA port.
 pub(crate) fn ha_port_for(config: &BrokerConfig, port: u16) -> u16 {
     if config.server.listen_port == 0 {
         0
@@ -30,7 +30,7 @@ pub(crate) fn ha_port_for(config: &BrokerConfig, port: u16) -> u16 {
     }
 }
 
-/// Binds the port for slaves. Returns its number, and the listener or the reason why there is none.
+/// Binds the HA port. Returns its number, and the listener or the reason why there is none.
 pub(crate) fn listen(config: &BrokerConfig, port: u16) -> (u16, Result<Listener, String>) {
     let ha_port = ha_port_for(config, port);
     if ha_port == port {
@@ -56,7 +56,7 @@ fn release_socket(port: u16) -> io::Result<unix::SocketAddr> {
     minimq_common::system::socket_without_file(&format!("minimq/port-for-slaves/{port}"))
 }
 
-/// If another mini-MQ broker holds `addr` as its port for slaves, asks it to release the port, and waits for the answer.
+/// If another mini-MQ broker holds `addr` as its HA port, asks it to release the port, and waits for the answer.
 pub(crate) async fn request_release(addr: SocketAddr) {
     let is_taken = reserve(addr).is_err_and(|e| e.kind() == io::ErrorKind::AddrInUse);
     let ask = || {
@@ -70,8 +70,9 @@ pub(crate) async fn request_release(addr: SocketAddr) {
     }
 }
 
-/// Returns when another broker requests this port and no slave has used it. That broker waits until the stream is dropped.
-pub(super) async fn requested_by_other_broker(ha: &Replication, port: u16) -> UnixStream {
+/// Waits until another broker requests this port while no slave has used it. The caller must close the port and then
+/// drop the returned stream, which tells the other broker to go ahead.
+pub(super) async fn wait_for_release_request(ha: &Replication, port: u16) -> UnixStream {
     let listen = || {
         let listener = unix::UnixListener::bind_addr(&release_socket(port)?)?;
         listener.set_nonblocking(true)?;
@@ -104,12 +105,12 @@ pub(super) fn released_message(port: u16) -> String {
 impl Replication {
     /// Logs why no slave can connect, and keeps the reason for `haStatus`.
     pub(crate) fn report_no_slave_port(&self, reason: String) {
-        let answers = match self.config.get().store.broker_role {
+        let effect_on_sends = match self.config.get().store.broker_role {
             BrokerRole::SyncMaster => ", and sends are answered with SLAVE_NOT_AVAILABLE",
             _ => "",
         };
         tracing::error!(
-            "{reason}. Its messages are on one disk only{answers}. To have slaves, free that port and start the broker again, or \
+            "{reason}. Its messages are on one disk only{effect_on_sends}. To have slaves, free that port and start the broker again, or \
              choose another listenPort"
         );
         self.slaves.set_listen_error(reason);

@@ -1,4 +1,5 @@
-//! Promotes a slave with a configured role to master (`mqadmin electMaster`).
+//! Promotes a slave to master on an operator's command (`mqadmin electMaster`), in a broker set (a master and its
+//! slaves) that does not use automatic elections.
 //!
 //! A reachable master hands over: it pauses sends, the slave catches up, the master steps down, and then the slave
 //! accepts messages. So there are never two masters, and no message is lost. An unreachable master is notified when it
@@ -23,12 +24,14 @@ use super::role_files::{AssignedRole, ReplacedMaster};
 use super::transition::duplicate_master_message;
 
 /// How long another broker may take for an answer.
-const TIMEOUT: Duration = Duration::from_secs(3);
-/// Timeout of a request to a name server. It is short, because it delays the start and the others have the same routes.
+const PEER_TIMEOUT: Duration = Duration::from_secs(3);
+/// Timeout of a request to a name server. It is short, because a dead name server would delay the broker's start, and
+/// the other name servers have the same routes.
 const NAME_SERVER_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a master waits for its slave to catch up.
-pub(crate) const CATCH_UP: Duration = Duration::from_secs(5);
-/// How long the old master may be unreachable after it was told to step down. Up to 0.1.1 it restarts then.
+pub(crate) const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long the old master may be unreachable after it was told to step down. Releases up to 0.1.1 restart in order to
+/// step down.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(15);
 /// Pause between attempts to notify an unreachable old master.
 const RETRY_BACKOFF: Duration = Duration::from_secs(1);
@@ -62,7 +65,7 @@ pub(super) async fn members_of_set(
 
 /// The state that another broker of the set reports.
 struct PeerState {
-    /// The newest epoch in its log.
+    /// The newest epoch (a master's term) in that broker's log; 0 if unknown.
     epoch: i64,
     log_end: i64,
     is_master: bool,
@@ -106,20 +109,19 @@ impl Replication {
         }
         let elected_at_ms = self.election_time();
         let local_id = self.config.get().broker.broker_id;
-        // Find the old master: the current one, or else the one saved on disk. An address that is this broker's own is
-        // ignored.
-        let master = self.master.places().map(|addresses| addresses.clients);
-        let master = master.or_else(|| self.role.files.last_master());
-        if master.is_none() && !force {
+        // Find the old master's client address: the one known to replication, or else the one saved on disk.
+        let old_master = self.master.places().map(|addresses| addresses.clients);
+        let old_master = old_master.or_else(|| self.role.files.last_master());
+        if old_master.is_none() && !force {
             return Err(Refusal::error(format!(
                 "{NO_MASTER}, so it may lack messages and cannot tell that master to follow. Start the master; or, if it will not \
                  come back, use --force"
             )));
         }
-        let master = master
+        let old_master = old_master
             .filter(|address| *address != self.identity.address_in_routes(&self.config.get()));
         let mut handed_over = false;
-        match &master {
+        match &old_master {
             Some(address)
                 if self
                     .fetch_peer_state(address)
@@ -152,12 +154,12 @@ impl Replication {
                      master, or elect another member; or use --force and lose those messages",
                 ));
             }
-            _ => self.refuse_if_another_has_more().await?,
+            _ => self.refuse_if_peer_is_ahead().await?,
         }
         let role = self.role.files.role_as_master();
-        // An old master that has not handed over is saved, to be notified later. It gets this broker's id, and this
-        // broker the master id 0.
-        let replaced = master.clone().filter(|_| !handed_over);
+        // The two brokers swap ids: this one gets the master id 0. If the old master has not handed over, save its
+        // address and new id for `notify_replaced_master`.
+        let replaced = old_master.clone().filter(|_| !handed_over);
         let assigned = AssignedRole {
             elected_at_ms,
             role,
@@ -173,17 +175,18 @@ impl Replication {
             is_clean: handed_over,
         })
         .await?;
+        // The log end at the moment of the promotion.
         let log_end = self.slaves.end_at_start();
         Ok(PromotionOutcome {
             role,
             log_end,
-            old_master: master,
+            old_master,
             handed_over,
         })
     }
 
-    /// The timestamp of a new election. Of two masters the later one wins, so this is later than all known elections,
-    /// even if another broker's clock was ahead.
+    /// The timestamp for this promotion. If two brokers claim to be master, the later timestamp wins. So the result is
+    /// later than all known promotions, even if another broker's clock was ahead.
     fn election_time(&self) -> i64 {
         let now = self.clock.now_ms();
         let epoch_state = self.store.log_store().epochs();
@@ -198,7 +201,7 @@ impl Replication {
     async fn fetch_peer_state(&self, address: &str) -> Option<PeerState> {
         let table = self
             .peers
-            .runtime_info(Target::new(address, TIMEOUT))
+            .runtime_info(Target::new(address, PEER_TIMEOUT))
             .await
             .ok()?;
         Some(PeerState {
@@ -219,22 +222,28 @@ impl Replication {
         local_id: i64,
         elected_at_ms: i64,
     ) -> Result<(), String> {
+        // Replication has no address of the master, so this slave cannot catch up.
         if self.master.places().is_none() {
             return Err(NO_MASTER.to_owned());
         }
-        let call = async |step: &str| self.hand_over(master, step, local_id, elected_at_ms).await;
-        let end = call("pause").await.map_err(|error| error.to_string())?;
+        let send_step = async |step: &str| {
+            self.send_handover_step(master, step, local_id, elected_at_ms)
+                .await
+        };
+        let master_log_end = send_step("pause")
+            .await
+            .map_err(|error| error.to_string())?;
         let started = Instant::now();
         // Wait until the log is long enough and replication reports no error. The length alone is not enough: a
         // diverged log may be just as long.
-        while self.log.end() < end || self.master.trouble().is_some() {
-            if started.elapsed() >= CATCH_UP {
+        while self.log.end() < master_log_end || self.master.trouble().is_some() {
+            if started.elapsed() >= CATCH_UP_TIMEOUT {
                 // If this request is lost, the master resumes when its pause expires.
-                let _ = call("resume").await;
+                let _ = send_step("resume").await;
                 return Err(self.master.trouble().unwrap_or_else(|| {
                     format!(
-                        "this slave lacks {} bytes of its log, and did not get them within {CATCH_UP:?}",
-                        end - self.log.end()
+                        "this slave lacks {} bytes of its log, and did not get them within {CATCH_UP_TIMEOUT:?}",
+                        master_log_end - self.log.end()
                     )
                 }));
             }
@@ -245,11 +254,11 @@ impl Replication {
         if !self.master.writes_journal()
             && let Err(error) = self.copy_tables_once().await
         {
-            let _ = call("resume").await;
+            let _ = send_step("resume").await;
             return Err(error);
         }
         loop {
-            match call("stepDown").await {
+            match send_step("stepDown").await {
                 Ok(_) => return Ok(()),
                 Err(HandOverError::Refused(why)) => return Err(why),
                 // The master may have stepped down and be restarting.
@@ -264,7 +273,7 @@ impl Replication {
     }
 
     /// Sends one step of the handover to the old master. Returns the end of its log.
-    pub(super) async fn hand_over(
+    pub(super) async fn send_handover_step(
         &self,
         master: &str,
         step: &str,
@@ -281,7 +290,7 @@ impl Replication {
         };
         let answer = self
             .peers
-            .hand_over(Target::new(master, TIMEOUT), &header)
+            .hand_over(Target::new(master, PEER_TIMEOUT), &header)
             .await;
         answer.map_err(|error| match error {
             PeerError::Call(error) => HandOverError::Call(error),
@@ -295,7 +304,7 @@ impl Replication {
         })
     }
 
-    /// The other brokers of this name that name servers know, by `brokerId`.
+    /// The other members of this broker set that the name servers know, by `brokerId`.
     async fn other_members(&self) -> BTreeMap<i64, String> {
         let mut others = members_of_set(&*self.peers, &self.config.to_arc()).await;
         others.retain(|_, address| *address != self.identity.address_in_routes(&self.config.get()));
@@ -304,7 +313,7 @@ impl Replication {
 
     /// Called when a master starts. Returns the broker that has replaced it, if the name servers know one. In that case
     /// sends are refused until `wait_for_demotion` returns.
-    pub(crate) async fn other_master(self: &Arc<Self>) -> Option<String> {
+    pub(crate) async fn pause_if_replaced(self: &Arc<Self>) -> Option<String> {
         if self.config.get().is_slave() {
             return None;
         }
@@ -315,13 +324,14 @@ impl Replication {
             .filter(|other| other.is_master)?;
         let pause = Event::Pause {
             time: FOLLOW_REQUEST_TIMEOUT,
-            for_master: other.clone(),
+            successor_address: other.clone(),
         };
         self.change_role(pause).await.ok().map(|()| other)
     }
 
-    /// Waits until the other master has asked this broker to follow it, or the pause expires. A master that was not
-    /// promoted by command never asks, and is then reported as a duplicate.
+    /// Waits until the master at `other` has asked this broker to become its slave, or the pause of sends expires. Only
+    /// a master that was promoted by command sends that request. Without it, this broker stays master and reports
+    /// `other` as a duplicate.
     pub(crate) async fn wait_for_demotion(&self, other: &str) {
         let phase = || self.role.machine.lock().phase();
         while matches!(phase(), Phase::Paused { .. }) {
@@ -335,7 +345,7 @@ impl Replication {
     }
 
     /// Fails if another member has more of the log: without a handover, the most complete slave has to become master.
-    async fn refuse_if_another_has_more(&self) -> Result<(), Refusal> {
+    async fn refuse_if_peer_is_ahead(&self) -> Result<(), Refusal> {
         for address in self.other_members().await.values() {
             let Some(other) = self.fetch_peer_state(address).await else {
                 continue;
@@ -345,11 +355,11 @@ impl Replication {
             let epoch = epoch_state.map_or(0, |epoch_state| epoch_state.last_epoch(end));
             // Compare by epoch (master term), then by length. If either epoch is unknown (0), as with an older release,
             // compare only the lengths.
-            let has_more = match other.epoch.min(epoch) {
+            let is_ahead = match other.epoch.min(epoch) {
                 0 => other.log_end > end.get(),
                 _ => (other.epoch, other.log_end) > (epoch, end.get()),
             };
-            if has_more {
+            if is_ahead {
                 return Err(Refusal::error(format!(
                     "the broker at {address} has the log up to {} (epoch {}), this one only up to {end} (epoch {epoch}): elect \
                      that one, or use --force and lose what is missing here",
@@ -375,7 +385,7 @@ impl Replication {
                 return;
             }
             match self
-                .hand_over(&address, "follow", id, assigned.elected_at_ms)
+                .send_handover_step(&address, "follow", id, assigned.elected_at_ms)
                 .await
             {
                 Ok(_) => break,

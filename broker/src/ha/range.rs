@@ -36,13 +36,14 @@ impl LogBounds {
 /// Why a slave's log cannot be continued with its master's. In the messages, "it" is the master.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(super) enum LogMismatch {
-    /// The logs may differ before this offset too: the slave has to compare more.
+    /// The logs differ so close to the start of the compared range (this offset) that they may differ before it too.
+    /// The slave has to compare a longer range.
     #[error("its log differs from this slave's at offset {0}")]
     CompareMore(i64),
     /// Both logs are equal before this offset.
     #[error("its log differs from this slave's from offset {0} on")]
     Differs(i64),
-    /// The epochs show that both logs once had the same bytes here.
+    /// The bytes at this offset differ although the epochs show that one log is a copy of the other.
     #[error("its log or this slave's is damaged at offset {0}")]
     Corrupt(i64),
     /// The epochs show that the master lost the end of its log.
@@ -75,14 +76,15 @@ pub(super) enum LogMismatch {
     Emptied { theirs: i64, first: i64 },
 }
 
-/// The first offset to request, so that the slave gets `compare_len` bytes that both logs have; 0: the master decides.
+/// The first offset to request from the master, chosen so that the slave receives again up to `compare_len` bytes that
+/// it already has and can compare them. In the replication protocol, offset 0 means "the master chooses the start".
 fn first_offset_to_request(
     local: LogBounds,
     master: LogBounds,
     compare_len: i64,
 ) -> Result<i64, LogMismatch> {
-    // A RocketMQ master answers 0 with its last file only. So a new slave requests offset 1, and adds the first byte itself:
-    // it is 0 in every log.
+    // Avoid offset 0, because a RocketMQ master would then send only its last file. To copy a log from its very start,
+    // the slave requests offset 1 and writes the first byte itself, which is 0 in every log.
     let lowest = local.first.max(master.first).max(1);
     // An empty slave has nothing to compare, and requests the master's whole log.
     if local.end == 0 {
@@ -115,7 +117,7 @@ pub(super) fn share_an_epoch(epochs: &[Epoch], master: &MasterLog) -> bool {
 pub(super) struct CopyStart {
     /// The slave's log when it connected.
     pub(super) local: LogBounds,
-    /// The first offset to request; 0: the master decides.
+    /// The first offset to request. 0 lets the master choose.
     pub(super) from: i64,
     /// Number of equal bytes after `from` that is taken as proof that the logs do not differ earlier.
     min_match_len: i64,
@@ -124,7 +126,11 @@ pub(super) struct CopyStart {
 }
 
 /// The offset up to which the master's log equals that of a slave with these epochs. `None` without a common epoch.
-pub(super) fn divergence(local: LogBounds, epochs: &[Epoch], master: &MasterLog) -> Option<i64> {
+pub(super) fn common_prefix_end(
+    local: LogBounds,
+    epochs: &[Epoch],
+    master: &MasterLog,
+) -> Option<i64> {
     let (local_end, end) = (PhysicalOffset(local.end), PhysicalOffset(master.end));
     common_point((epochs, local_end), (&master.epochs, end)).map(PhysicalOffset::get)
 }
@@ -137,8 +143,9 @@ impl CopyStart {
         compare_len: i64,
     ) -> Result<Self, LogMismatch> {
         let from = first_offset_to_request(local, master, compare_len)?;
-        // At the start of the master's log, one equal record header (`HEAD_LEN`) is proof enough. Elsewhere more is
-        // required, since equal bytes may be a part of two similar bodies.
+        // The master's log starts with a record header (`HEAD_LEN` bytes), which identifies its record, so one equal
+        // header is proof enough there. Elsewhere the range may start inside a message body, and bodies in unrelated
+        // logs can be equal, so a longer match is required.
         let min_match_len = if from == master.first {
             HEAD_LEN
         } else {
@@ -161,8 +168,9 @@ impl CopyStart {
     ) -> Result<Self, LogMismatch> {
         let first = master.first;
         let end = master.end;
-        // If the logs do not overlap, only the epochs distinguish a slave that was offline for long from a slave of
-        // another broker set. A full list of `MOST_EPOCHS` proves nothing, since it may have dropped the common epoch.
+        // If the logs do not overlap, there are no bytes to compare. The slave has either been offline for long or
+        // holds the log of an unrelated master, and having no epoch in common shows the latter. But a master keeps only
+        // its last `MOST_EPOCHS` epochs, so if its list is full, it may have dropped the common one.
         let epochs_are_conclusive = !epochs.is_empty() && master.epochs.len() < MOST_EPOCHS;
         if !local.is_empty()
             && local.end <= first
@@ -172,7 +180,7 @@ impl CopyStart {
             return Err(LogMismatch::Unrelated);
         }
         let start = Self::by_range(local, LogBounds { first, end }, compare_len)?;
-        match divergence(local, epochs, master) {
+        match common_prefix_end(local, epochs, master) {
             Some(point) if point < local.end => Err(LogMismatch::Lost(point)),
             Some(_) => Ok(Self {
                 is_same_log: true,
@@ -183,8 +191,9 @@ impl CopyStart {
         }
     }
 
-    /// What an empty log gets before the first byte that the master sends: see [`first_offset_to_request`].
-    pub(super) fn first_bytes(&self) -> &'static [u8] {
+    /// The bytes that the slave must write itself before those from the master: the log's first byte, if an empty slave
+    /// starts at offset 1. See [`first_offset_to_request`].
+    pub(super) fn implied_prefix(&self) -> &'static [u8] {
         if self.from == 1 && self.local.end == 0 {
             &[0]
         } else {

@@ -1,5 +1,7 @@
 //! A background task that repairs corrupt parts of the commit log with copies from the other members of the broker set
 //! (a master and its slaves).
+//!
+//! The store lists these parts in `damage()`. A part is *undecided* until it is repaired or given up as lost.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,7 +29,7 @@ impl Replication {
     pub(crate) async fn run_repair_loop(self: Arc<Self>) {
         let rounds = async {
             loop {
-                let problem = self.repair().await.unwrap_or_else(|error| {
+                let problem = self.repair_round().await.unwrap_or_else(|error| {
                     Some(format!(
                         "the log is damaged and cannot be repaired: {error}"
                     ))
@@ -44,17 +46,18 @@ impl Replication {
         self.stopping.run_until_cancelled(rounds).await;
     }
 
-    /// Verifies the log from a connecting slave's start offset on, and waits briefly for any repair. A slave that
-    /// receives a corrupt record triggers this by reconnecting from a little before that record.
+    /// Verifies the log from a connecting slave's start offset on, and waits briefly for any repair. A slave that has
+    /// received a corrupt record reconnects at an offset a little before that record, so this is how the master finds
+    /// the corruption.
     pub(super) async fn repair_for_slave(&self, from: i64) {
         // Recent bytes are sent from memory, so corruption on the disk cannot affect them.
         if self.store.log().is_hot(PhysicalOffset(from)) {
             return;
         }
         let store = self.store.clone();
-        // If this fails, the slave reports the corruption.
+        // An error can be ignored: the slave checks the records too, and reports any corruption.
         let _ = blocking(move || internal::find_damage(&store, from..from + VERIFY_LEN)).await;
-        // Wait until each corrupt ("damaged") part that the slave will read is decided: repaired or given up.
+        // Wait until each corrupt part that the slave will read is repaired or given up.
         let is_ahead = |part: &DamagedPart| part.log_range().end > from;
         let decided = async {
             while self
@@ -72,7 +75,7 @@ impl Replication {
     }
 
     /// Runs one repair round. Returns a message for the operator if corruption remains.
-    async fn repair(&self) -> Result<Option<String>, StoreError> {
+    async fn repair_round(&self) -> Result<Option<String>, StoreError> {
         let corruption = self.store.log_store().damage();
         // Forget corruption in files that retention has deleted.
         corruption.remove(&(0..self.store.log().min_offset().get()));
@@ -102,8 +105,8 @@ impl Replication {
                 RepairAction::Copy(copy) => {
                     may_block(|| internal::repair(&self.store, &part, &copy.patch))?;
                     tracing::warn!("{copy}");
-                    // A `Waiting` part was found at run time, and the consume queues have its messages. Any other was
-                    // found by recovery, which built the queues without it.
+                    // A part in any state but `Waiting` was found by startup recovery, which built the consume queues
+                    // without its messages. Request a restart of the broker to add them, and wait for it.
                     if part.state != DamageState::Waiting {
                         tracing::warn!(
                             "this broker starts again to add the repaired messages to its queues"
@@ -114,8 +117,8 @@ impl Replication {
                 }
                 RepairAction::Wait(reason) => problem = problem.or(Some(reason)),
                 RepairAction::GiveUp => {
-                    // The part may hold records of the metadata journal. Their changes are still in memory, but without
-                    // a new snapshot a restart would miss them.
+                    // The part may hold records of metadata changes (topics, offsets and so on), which a restart could
+                    // no longer replay. The changes are still in memory, so write a full snapshot of the metadata.
                     self.log.request_snapshot();
                     may_block(|| internal::give_up(&self.store, &part))?;
                 }

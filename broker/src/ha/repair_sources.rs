@@ -1,6 +1,7 @@
 //! Decides how to handle a corrupt part of the commit log, at startup or while running: copy it from another member of
-//! the broker set (a master and its slaves), wait for a member, or give up its messages. All members have the same
-//! bytes at the same offsets, except for a tail that was never confirmed.
+//! the broker set (a master and its slaves), wait for a member, or give up its messages. Copying works because all
+//! members have the same bytes at the same offsets, except for a tail that was never fully replicated. *Routes* are the
+//! members' addresses by broker id, as currently registered at the name servers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -83,7 +84,8 @@ pub(crate) struct RepairSources<'a> {
     required_members: Option<BTreeSet<String>>,
 }
 
-/// The addresses of all members of an elected set, also of those that are not in the routes. Only the leading name server answers.
+/// For a set whose master the name servers elect: the addresses of all members, including those that are down. Only the
+/// name servers' leader answers.
 async fn elected_members(config: &BrokerConfig, peers: &dyn Peers) -> Option<Vec<String>> {
     let ask = |server: String| {
         peers.elected_members(Target::new(&server, TIMEOUT), &config.broker.broker_name)
@@ -92,7 +94,8 @@ async fn elected_members(config: &BrokerConfig, peers: &dyn Peers) -> Option<Vec
     answers.into_iter().find_map(Result::ok)
 }
 
-/// With configured roles: the addresses in the routes, if these include the master, or all slaves that were in sync.
+/// For a set with configured roles: the addresses in the routes, or `None` if a member that matters is missing. A slave
+/// needs its master to be listed; a master needs all slaves that were in sync.
 fn configured_members(
     config: &BrokerConfig,
     store: &Store,
@@ -104,8 +107,8 @@ fn configured_members(
         // The name servers may still list this master from before its start.
         routes.remove(&MASTER_ID);
         let in_sync = store.log_store().epochs()?.in_sync;
-        // A former master was saved with id 0, but has an unknown other id in the routes. Only the count below can
-        // check for it.
+        // The saved in-sync list may name a former master by its old id 0. Its new id is unknown, so only the number of
+        // routes can show that it is back.
         let is_listed = |id: i64| id == MASTER_ID || routes.contains_key(&id);
         routes.len() >= in_sync.len().max(1)
             && in_sync.iter().all(|member| is_listed(member.broker_id))
@@ -152,7 +155,8 @@ impl<'a> RepairSources<'a> {
         }
     }
 
-    /// Later searches ask only the members that answer now, and whose last record is of this epoch.
+    /// Restricts later searches to the members that answer now, and whose last record was written in this epoch (master
+    /// term).
     pub(crate) async fn retain_in_epoch(&mut self, epoch: i64) {
         let peers = self.peers;
         let if_in_epoch = async |address: String| {
@@ -259,8 +263,8 @@ impl<'a> RepairSources<'a> {
         let Some(mut run) = may_block(|| first_intact_run(&bytes, start, log.file_size())) else {
             return Ok(None);
         };
-        // At the end of the log, keep leading corrupt bytes: recovery can skip a corrupt record, but not an unwritten
-        // gap.
+        // The part lies beyond the local log's end, so the patch is appended. Include any corrupt bytes before the
+        // intact records: recovery can skip a corrupt record, but not an unwritten gap.
         if part.start >= log.max_offset().get() {
             run.start = 0;
         }
@@ -270,8 +274,8 @@ impl<'a> RepairSources<'a> {
         }))
     }
 
-    /// Whether a member has the records at `part` that this broker had there. `remote_range` is the range of the
-    /// member's log.
+    /// Whether the member's log has not diverged from the local one at `part`, so that it is safe to copy from.
+    /// `remote_range` is the range of the member's log.
     async fn has_same_log(
         &self,
         address: &str,
@@ -292,7 +296,8 @@ impl<'a> RepairSources<'a> {
             vec![part.start - HEAD_LEN]
         };
         let probes = probes.into_iter().map(|at| at..at + HEAD_LEN);
-        // The member's log may end with the part. Then compare whatever has survived of the part itself.
+        // The member's log may end right after the part, so that no probe fits. As a last resort, compare the part's
+        // own head, and then its rest: one of them may be undamaged locally.
         let head = part.start..part.start + HEAD_LEN;
         let rest = head.end..part.end.min(part.start + LONGEST_LOG_READ);
         for range in probes.chain([head, rest]) {
@@ -310,7 +315,7 @@ impl<'a> RepairSources<'a> {
 
     async fn read(&self, address: &str, range: Range<i64>) -> Result<Bytes, PeerError> {
         let mut bytes = Vec::new();
-        for piece in pieces(range, self.store.log().file_size()) {
+        for piece in split_for_reads(range, self.store.log().file_size()) {
             let member = Target::new(address, TIMEOUT);
             bytes.extend_from_slice(&self.peers.read_log(member, piece).await?);
         }
@@ -339,7 +344,7 @@ pub(crate) fn local_intact_copy(store: &Store, part: &Range<i64>) -> Option<Inta
 /// Reads a range of the local log; `None` unless all of it exists. Blocks on disk I/O.
 fn read_local(store: &Store, range: Range<i64>) -> Result<Option<Bytes>, StoreError> {
     let mut bytes = Vec::new();
-    for piece in pieces(range, store.log().file_size()) {
+    for piece in split_for_reads(range, store.log().file_size()) {
         let Some(piece) = read_bytes(store, piece)? else {
             return Ok(None);
         };
@@ -348,8 +353,8 @@ fn read_local(store: &Store, range: Range<i64>) -> Result<Option<Bytes>, StoreEr
     Ok(Some(bytes.into()))
 }
 
-/// Divides a range of a log into pieces that one request may have, each within one file.
-fn pieces(mut rest: Range<i64>, file_size: i64) -> impl Iterator<Item = Range<i64>> {
+/// Splits a log range into pieces that each fit one read request and lie within one file.
+fn split_for_reads(mut rest: Range<i64>, file_size: i64) -> impl Iterator<Item = Range<i64>> {
     std::iter::from_fn(move || {
         let at = rest.start;
         let file_end = (at / file_size + 1) * file_size;

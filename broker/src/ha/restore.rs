@@ -1,10 +1,14 @@
-//! After a power cut, a master with a configured role gets the end of its log back from a slave.
+//! After a power cut, a master whose role is fixed by configuration gets the lost end of its commit log back from a
+//! slave.
 //!
-//! With `ASYNC_FLUSH` a power cut removes messages from the master that it had acknowledged because its slaves had them. If it
-//! just went on, the slaves would remove them too. So a `SYNC_MASTER` admits no slave at first, and accepts no messages. It asks
-//! its slaves what they have, and copies from the one that has most, with the roles on that connection reversed. With
-//! `minInSyncReplicas` above 1 it waits for a slave of its last in-sync set; otherwise it continues alone after a
-//! timeout.
+//! With `ASYNC_FLUSH`, a `SYNC_MASTER` acknowledges messages once its slaves have them, so a power cut can remove
+//! acknowledged messages from its own log. If it just went on, the slaves would truncate their logs to match. So at
+//! first it neither accepts messages nor replicates. Each slave that connects makes an *offer*, a description of its
+//! log, and the master copies from the best one. The roles on that connection are reversed, so a `MasterLog` here
+//! describes a slave's log.
+//!
+//! With `minInSyncReplicas` above 1, the master waits until a slave of its last in-sync set connects. Otherwise it
+//! continues alone after a timeout.
 //!
 //! A master that learns from a slave that it lacks confirmed messages restarts, and then restores them in the same way.
 //!
@@ -24,8 +28,8 @@ use super::frame::{Data, Frame, MasterLog};
 use super::range::{CopyStart, INITIAL_COMPARE_LEN, LogBounds};
 use super::{CHUNK_LEN, Replication, blocking, read_log};
 
-/// After the first slave has connected, the master waits this long for others, which try once a second. The first one may
-/// have lost power too. Shorter than [`TIMEOUT`], for which a slave waits.
+/// How long the master waits for further offers after the first, whose slave may have lost power too. Slaves try to
+/// connect once a second. This must be shorter than [`TIMEOUT`], after which a slave gives up on its offer.
 const OFFER_WINDOW: Duration = Duration::from_secs(3);
 
 /// How long a master that may work alone waits for the first slave. A slave asks the name servers for its master every 5 s.
@@ -34,7 +38,7 @@ const FIRST_OFFER_TIMEOUT: Duration = Duration::from_secs(10);
 /// The logs that slaves have offered to their master to restore from.
 #[derive(Debug, Default)]
 pub(crate) struct RestoreOffers {
-    /// The log that continues the master's furthest, and the connection to its slave.
+    /// The best offer so far, and the connection to its slave.
     best: Mutex<Option<(MasterLog, LogStream)>>,
     /// Held by the task that collects offers and then copies, or that prepares a restart in order to restore.
     pub(super) restoring: tokio::sync::Mutex<()>,
@@ -42,14 +46,17 @@ pub(crate) struct RestoreOffers {
     awaited_since: OnceLock<Instant>,
 }
 
-/// Ranks a slave's log by its last epoch (master term) and its end offset; `None` unless the master's log is a proper
-/// prefix of it. `local` has the master's epochs and log end. A longer log of an older epoch ends with messages that
-/// were never acknowledged, so the epoch counts first.
-fn rank(local: (&[Epoch], PhysicalOffset), slave_log: &MasterLog) -> Option<(i64, i64)> {
+/// Returns the sort key of an offer: (its last epoch, its end offset), where an epoch is one master's term. The epoch
+/// counts first, because a longer log of an older epoch ends with messages that were never acknowledged.
+///
+/// `local` is (the master's epochs, its log end). Returns `None` unless the master's log is a proper prefix of the
+/// slave's.
+fn rank_offer(local: (&[Epoch], PhysicalOffset), slave_log: &MasterLog) -> Option<(i64, i64)> {
     let end = PhysicalOffset(slave_log.end);
-    let continues = end > local.1 && common_point(local, (&slave_log.epochs, end)) == Some(local.1);
+    let extends_local_log =
+        end > local.1 && common_point(local, (&slave_log.epochs, end)) == Some(local.1);
     let last = slave_log.epochs.iter().rfind(|epoch| epoch.start < end)?;
-    continues.then_some((last.number, slave_log.end))
+    extends_local_log.then_some((last.number, slave_log.end))
 }
 
 impl Replication {
@@ -110,7 +117,7 @@ impl Replication {
         };
         let local = self.describe_log(StoreRole::Master).await?;
         {
-            let rank = |log| rank((&local.epochs, PhysicalOffset(local.end)), log);
+            let rank = |log| rank_offer((&local.epochs, PhysicalOffset(local.end)), log);
             let mut best = offers.best.lock();
             if rank(&slave_log) > best.as_ref().and_then(|(log, _)| rank(log)) {
                 *best = Some((slave_log, stream));
@@ -120,7 +127,8 @@ impl Replication {
         let Ok(_restore_guard) = offers.restoring.try_lock() else {
             return Ok(());
         };
-        // Another task may have finished since this slave's handshake. Waiting again would keep the slave out of sync.
+        // Another task has finished the restore since this slave connected. Close the connection at once, so that the
+        // slave reconnects and replicates normally.
         if !self.log.must_restore() {
             offers.best.lock().take();
             return Ok(());
@@ -132,7 +140,7 @@ impl Replication {
         }
         let store = self.store.clone();
         blocking(move || store.log_store().note_intact()).await?;
-        // Slaves that came during the copy connect again.
+        // Drop any offer that arrived during the copy. That closes its connection, and the slave reconnects.
         offers.best.lock().take();
         Ok(())
     }
@@ -188,7 +196,7 @@ impl Replication {
                 let len = bytes.len() as i64;
                 write(Frame::Data(Data {
                     at,
-                    // A slave confirms nothing and needs no timestamp echoed.
+                    // A master's high watermark and heartbeat time. Neither applies when a slave sends.
                     confirmed: 0,
                     time: 0,
                     bytes,
@@ -226,7 +234,7 @@ mod tests {
                 features: Default::default(),
                 journaling_role: None,
             };
-            rank((&local, PhysicalOffset(own_end)), &slave_log)
+            rank_offer((&local, PhysicalOffset(own_end)), &slave_log)
         };
         assert!(rank(100, &local[..2], 130) > rank(100, &local[..1], 150));
         assert!(rank(100, &local[..2], 140) > rank(100, &local[..2], 130));

@@ -1,6 +1,7 @@
 //! The state machine that decides whether this broker is master or slave, both for roles from the configuration and for
 //! roles that the name servers elect. It performs no I/O and reads no clock: it takes an `Event` and returns the
-//! `Action`s that the caller has to execute.
+//! `Action`s that the caller has to execute. Each election begins a higher *epoch*. The *journal* is the sequence of
+//! metadata changes in the commit log.
 //!
 //! ```text
 //!              elected                    lease over
@@ -79,7 +80,7 @@ pub(crate) enum Event {
     /// A slave with a configured role wants to catch up and take over.
     Pause {
         time: Duration,
-        for_master: String,
+        successor_address: String,
     },
     Resume,
     /// A command makes this master a slave. `after_pause`: the successor has caught up during a pause.
@@ -173,7 +174,12 @@ impl RoleMachine {
     }
 
     /// A member of a set that elects its master. It starts as a slave.
-    pub(super) fn elected(id: i64, newest_epoch: i64, lease: Duration, now: Duration) -> Self {
+    pub(super) fn with_elections(
+        id: i64,
+        newest_epoch: i64,
+        lease: Duration,
+        now: Duration,
+    ) -> Self {
         Self {
             uses_elections: true,
             newest_epoch,
@@ -211,8 +217,8 @@ impl RoleMachine {
         self.is_intact = is_intact;
     }
 
-    /// Grants the master a lease; called before an acknowledgement is sent. A shorter lease may replace a longer one,
-    /// because earlier masters stopped before the current master began.
+    /// Grants the master a lease; called before an acknowledgement is sent. This may shorten a lease that was granted
+    /// to an earlier master. That is safe, because the current master began only after the earlier ones had stopped.
     pub(super) fn grant_lease(&mut self, until: Duration) {
         if self.uses_elections {
             assert!(!self.is_master(), "a master acknowledges to nobody");
@@ -220,8 +226,8 @@ impl RoleMachine {
         }
     }
 
-    /// Ends the lease early, because the master has stopped accepting messages. Earlier masters stopped before that
-    /// master began.
+    /// Ends the lease early, because the master has stopped accepting messages. No earlier master can rely on the
+    /// lease, since all of them had stopped before that master began.
     pub(super) fn release_lease(&mut self) {
         self.lease_ends = None;
     }
@@ -242,7 +248,7 @@ impl RoleMachine {
     }
 
     /// The event that demotes this master, if the name servers have elected another broker since.
-    pub(super) fn replacement(&self, committed: &CommittedSetState) -> Option<Event> {
+    pub(super) fn demotion_event(&self, committed: &CommittedSetState) -> Option<Event> {
         let epoch = self
             .unsaved_epoch(committed)
             .filter(|_| self.is_master() && !self.elects_this_broker(committed))?;
@@ -336,7 +342,8 @@ impl RoleMachine {
                 self.declines_election_until = now + REELECTION_BACKOFF;
                 vec![Action::Demote]
             }
-            // Refuse, so that the sender waits out its lease: an earlier master may still accept messages.
+            // A success would tell the new master that the old one has stopped. A slave cannot promise that, so refuse,
+            // and the sender waits until the lease that it granted has expired.
             (_, Event::Replaced { .. }) if !self.is_master() => {
                 return Err("this broker is a slave");
             }
@@ -365,11 +372,12 @@ impl RoleMachine {
         })
     }
 
-    /// Whether the election may rest on a heartbeat from before a power cut. Name servers that know of the power cut
-    /// elect this broker only as the last choice, and with no other broker in sync.
+    /// Whether this broker has lost messages in a power cut, and may have been elected on a heartbeat from before that.
+    /// Name servers that know of the loss elect this broker only as a last resort, with no other broker in sync. So a
+    /// larger in-sync set shows that they did not know.
     fn is_elected_on_stale_heartbeat(&self, committed: &CommittedSetState) -> bool {
-        // The first state after a start may predate that start. Epoch 1 is exempt, since nothing was acknowledged
-        // before it.
+        // The first state received after a start may have been committed before the power cut, whatever its in-sync
+        // set. Epoch 1 is exempt, since nothing was acknowledged before it.
         let is_first_since_start = self.committed.epoch == 0 && committed.epoch > 1;
         !self.is_intact && (is_first_since_start || committed.in_sync.len() > 1)
     }
@@ -404,9 +412,10 @@ impl RoleMachine {
                 slaves,
             });
             if self.phase == Phase::Following {
-                // The election is clean, and loses no acknowledged message, if it is the set's first, if the new
-                // in-sync set has other members (a broker that was not in sync begins alone), or if this broker was in
-                // the previous set and has lost nothing.
+                // The election is clean, and loses no acknowledged message, in three cases:
+                // * It is the set's first election.
+                // * The new in-sync set has other members. After an unclean election, the master is its only member.
+                // * This broker was in the previous in-sync set, and has lost nothing.
                 let is_clean = committed.epoch == 1
                     || committed.in_sync.len() > 1
                     || self.is_intact && self.committed.in_sync.contains(&self.id);
@@ -471,9 +480,15 @@ impl RoleMachine {
             }
             // A retried request: this broker has stepped down already, and its answer was lost.
             (Phase::Following, _) => Vec::new(),
-            (_, Event::Pause { time, for_master }) => {
+            (
+                _,
+                Event::Pause {
+                    time,
+                    successor_address,
+                },
+            ) => {
                 self.phase = Phase::Paused { until: now + time };
-                vec![Action::BlockWrites(Some(for_master))]
+                vec![Action::BlockWrites(Some(successor_address))]
             }
             (Phase::Paused { until }, Event::Tick) if now < until => Vec::new(),
             (Phase::Paused { .. }, Event::Tick | Event::Resume) => {
@@ -561,7 +576,7 @@ mod tests {
                 in_sync: [0].into(),
             })
         };
-        let mut machine = RoleMachine::elected(0, 1, LEASE, NOW);
+        let mut machine = RoleMachine::with_elections(0, 1, LEASE, NOW);
         machine.set_intact(false);
         for declined in [alone(2), alone(2), committed(3, 3, 0)] {
             assert_eq!(machine.step(declined, NOW), Ok(vec![]));
@@ -573,14 +588,14 @@ mod tests {
 
     #[test]
     fn an_elected_broker_waits_for_the_lease_that_it_was_given() {
-        let mut machine = RoleMachine::elected(0, 1, LEASE / 3, NOW);
+        let mut machine = RoleMachine::with_elections(0, 1, LEASE / 3, NOW);
         machine.step(committed(2, 2, 0), NOW).unwrap();
         assert_eq!(machine.deadline(), Some(NOW + LEASE / 3));
     }
 
     #[test]
     fn a_new_store_has_granted_no_lease_and_leads_at_once() {
-        let mut machine = RoleMachine::elected(0, 0, LEASE, NOW);
+        let mut machine = RoleMachine::with_elections(0, 0, LEASE, NOW);
         machine.step(committed(1, 1, 0), NOW).unwrap();
         machine.step(Event::Tick, NOW).unwrap();
         assert_eq!(machine.phase(), Phase::Leading);
@@ -588,7 +603,7 @@ mod tests {
 
     #[test]
     fn an_elected_broker_leads_when_its_lease_is_over_and_only_once_in_an_epoch() {
-        let mut machine = RoleMachine::elected(0, 1, LEASE, NOW);
+        let mut machine = RoleMachine::with_elections(0, 1, LEASE, NOW);
         machine.step(committed(2, 2, 0), NOW).unwrap();
         assert_eq!(machine.step(Event::Tick, NOW + LEASE / 2), Ok(vec![]));
         machine.step(Event::Tick, NOW + LEASE).unwrap();
@@ -620,7 +635,7 @@ mod tests {
 
     #[test]
     fn a_master_keeps_its_epoch_until_its_slaves_have_its_log() {
-        let mut machine = RoleMachine::elected(0, 0, LEASE, Duration::ZERO);
+        let mut machine = RoleMachine::with_elections(0, 0, LEASE, Duration::ZERO);
         machine.step(committed(1, 1, 0), NOW).unwrap();
         machine.step(Event::Tick, NOW).unwrap();
         assert_eq!(
@@ -642,7 +657,7 @@ mod tests {
         assert!(machine.step(yields(7, false), NOW).is_err());
         let pause = Event::Pause {
             time: LEASE,
-            for_master: "m:1".into(),
+            successor_address: "m:1".into(),
         };
         machine.step(pause.clone(), NOW).unwrap();
         assert_eq!(

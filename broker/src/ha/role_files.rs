@@ -134,7 +134,7 @@ pub(super) fn parse_broker_role(file: &PropertiesFile) -> Option<BrokerRole> {
 
 /// Refuses a store that belongs to another broker set. Its messages would reach this set's consumers, and on a master
 /// its metadata tables would replace those of the slaves.
-fn check_set(root: &Path, own: &str) -> Result<(), RoleError> {
+fn check_store_belongs_to_set(root: &Path, own: &str) -> Result<(), RoleError> {
     let path = root.join(SET_FILE);
     match read_set_name(&path) {
         Some(theirs) if theirs != own => {
@@ -173,7 +173,7 @@ impl LastMaster {
 /// The paths of the role files, and their cached content.
 #[derive(Debug)]
 pub(crate) struct RoleFiles {
-    path: PathBuf,
+    role_path: PathBuf,
     /// `brokerRole` and `brokerId` of the configuration.
     configured: (BrokerRole, i64),
     assigned: Mutex<Option<AssignedRole>>,
@@ -186,68 +186,77 @@ pub(crate) struct RoleFiles {
 }
 
 impl RoleFiles {
-    /// Loads the assigned role, if any. A member of a set that elects its master discards it.
-    /// `config` must still have the configured role, because the file is removed if it says the same.
+    /// Loads the assigned role, if any. If the name servers elect the master, the role file is deleted instead.
+    ///
+    /// Call this before the assigned role is applied to `config`. The file is deleted once it matches the role in
+    /// `config`.
     ///
     /// # Errors
     /// When the file is unreadable or invalid, or the store belongs to another set.
     pub(crate) fn open(config: &BrokerConfig) -> Result<Self, RoleError> {
-        check_set(
+        check_store_belongs_to_set(
             &config.store.store_path_root_dir,
             &config.broker.broker_name,
         )?;
-        let path = config.store.store_path_root_dir.join(ROLE_FILE);
+        let role_path = config.store.store_path_root_dir.join(ROLE_FILE);
         let configured = (config.store.broker_role, config.broker.broker_id);
         if config.store.enable_controller_mode {
-            remove(&path)?;
+            remove(&role_path)?;
         }
-        let assigned = match std::fs::read(&path) {
+        let assigned = match std::fs::read(&role_path) {
             Ok(bytes) => {
                 let file = PropertiesFile::parse(&bytes).unwrap_or_default();
                 let assigned = AssignedRole::parse(&file).map_err(|key| {
-                    let path = path.clone();
+                    let path = role_path.clone();
                     RoleError::Corrupt { path, key }
                 })?;
                 Some(assigned)
             }
             Err(source) if source.kind() == std::io::ErrorKind::NotFound => None,
-            Err(source) => return Err(RoleError::Read { path, source }),
+            Err(source) => {
+                return Err(RoleError::Read {
+                    path: role_path,
+                    source,
+                });
+            }
         };
         let master_path = config.store.store_path_root_dir.join(MASTER_FILE);
-        let role = Self {
+        let files = Self {
             last_master: Mutex::new(LastMaster::read(&master_path)),
             master_path,
             set_path: config.store.store_path_root_dir.join(SET_FILE),
             set_name_saved: Once::new(),
-            path,
+            role_path,
             configured,
             assigned: Mutex::default(),
         };
         if let Some(assigned) = assigned {
-            if role.is_needed(&assigned) {
+            if files.needs_role_file(&assigned) {
                 tracing::warn!(
                     "by `mqadmin broker elect` this broker has brokerRole={} and brokerId={}, not what its configuration says: \
                      see {}",
                     assigned.role.text(),
                     assigned.id,
-                    role.path.display()
+                    files.role_path.display()
                 );
             }
             // Saving the role again caches it, and removes the file if the configuration now matches.
-            role.assign(assigned)?;
+            files.assign(assigned)?;
         }
-        Ok(role)
+        Ok(files)
     }
 
-    /// Whether quick failover applies to this broker as master: it has the short lease, and may be replaced on a mere
-    /// suspicion of failure. A false suspicion would cost an `ASYNC_MASTER` messages, and without a minimum of in-sync
-    /// replicas a dropped slave could leave a single copy.
+    /// Whether quick failover applies to this broker as master: it then has a short lease, and may be replaced as soon
+    /// as it is suspected of failing.
+    ///
+    /// That is safe only for a `SYNC_MASTER` with a minimum of in-sync replicas. Wrongly replacing an `ASYNC_MASTER`
+    /// would lose messages, and without the minimum, quickly dropping a slave could leave a single copy.
     pub(crate) fn fails_over_quickly(&self, config: &BrokerConfig) -> bool {
         config.fails_over_quickly_as(self.role_as_master())
     }
 
     /// Whether the file is needed: the role differs from the configuration, or the old master must still be notified.
-    fn is_needed(&self, assigned: &AssignedRole) -> bool {
+    fn needs_role_file(&self, assigned: &AssignedRole) -> bool {
         (assigned.role, assigned.id) != self.configured || assigned.replaced.is_some()
     }
 
@@ -285,10 +294,10 @@ impl RoleFiles {
         if assigned.role != BrokerRole::Slave {
             assigned.role = self.master_role_or(Some(assigned.role));
         }
-        if self.is_needed(&assigned) {
-            atomic_file::write_with_backup(&self.path, assigned.to_text().as_bytes())?;
+        if self.needs_role_file(&assigned) {
+            atomic_file::write_with_backup(&self.role_path, assigned.to_text().as_bytes())?;
         } else {
-            remove(&self.path)?;
+            remove(&self.role_path)?;
         }
         *current = Some(assigned);
         Ok(())

@@ -10,8 +10,9 @@
 //! * The log of a replicating slave is a prefix of its master's log.
 //! * No broker forgets the newest epoch that it has seen.
 //!
-//! A master that lost the end of its log in a power cut may lose what was acknowledged there (`docs/reference/replication.md`). So may
-//! an election while a slave has not caught up since a power cut, or since the last election.
+//! Acknowledged messages may be lost in two cases (`docs/reference/replication.md`): the master loses the end of its
+//! log in a power cut, or a master is elected while a slave has not caught up since a power cut or the previous
+//! election.
 //!
 //! `MINIMQ_SCHEDULES` says how many schedules are tried.
 
@@ -32,10 +33,11 @@ const BROKERS: usize = 3;
 const STEPS: usize = 1_000;
 /// Length of a simulated record, which holds only its sequence number.
 const RECORD_LEN: usize = 4;
+/// How many bytes at the end of its log a connecting slave first compares with the master's log, to detect divergence.
 const COMPARE_LEN: i64 = 4 * RECORD_LEN as i64;
 const MAX_LAG: Duration = Duration::from_millis(800);
 
-struct Node {
+struct SimulatedBroker {
     log: Vec<u8>,
     /// Length of the log that survives a power cut.
     flushed: usize,
@@ -52,7 +54,7 @@ struct Node {
     in_sync: InSync,
 }
 
-impl Node {
+impl SimulatedBroker {
     fn end(&self) -> i64 {
         self.log.len() as i64
     }
@@ -64,14 +66,14 @@ struct Link {
     is_open: bool,
     to_master: VecDeque<BytesMut>,
     to_slave: VecDeque<BytesMut>,
-    /// The master has sent the log up to here, once it was asked.
+    /// The offset up to which the master has sent its log. `None` until the slave has sent `StartAt`.
     sent: Option<i64>,
     copy: Option<CopyState>,
     /// Number of bytes to compare on the next connection.
     compare_len: i64,
 }
 
-/// What a slave knows while it copies.
+/// A slave's replication state on one connection.
 struct CopyState {
     start: CopyStart,
     master_log: MasterLog,
@@ -79,6 +81,7 @@ struct CopyState {
     at: i64,
     /// Received bytes that are not appended yet.
     partial: Vec<u8>,
+    /// Whether the part that both logs have was compared and found equal.
     is_compared: bool,
 }
 
@@ -86,13 +89,13 @@ struct World {
     seed: u64,
     rng: Rng,
     time: Duration,
-    brokers: Vec<Node>,
+    brokers: Vec<SimulatedBroker>,
     links: Vec<Link>,
-    /// Who was elected last.
+    /// Index of the current master in `brokers`.
     master: usize,
     /// `minInSyncReplicas`.
     min_in_sync: usize,
-    records: u32,
+    last_sequence_number: u32,
     /// End offsets of the sends that are not acknowledged yet.
     waiting: Vec<i64>,
     /// The log up to the last message that was acknowledged.
@@ -101,7 +104,7 @@ struct World {
     seen: Vec<u8>,
 }
 
-fn bytes_of(frame: &Frame) -> BytesMut {
+fn encode_frame(frame: &Frame) -> BytesMut {
     let (header, payload) = frame.encode();
     let mut bytes = BytesMut::from(&header[..]);
     bytes.extend_from_slice(&payload);
@@ -114,10 +117,10 @@ fn common_prefix_len(left: &[u8], right: &[u8]) -> usize {
 
 impl World {
     fn new(seed: u64) -> Self {
-        let broker = |number: usize| Node {
+        let broker = |broker_index: usize| SimulatedBroker {
             log: Vec::new(),
             flushed: 0,
-            epochs: EpochsContent::new(number as u128),
+            epochs: EpochsContent::new(broker_index as u128),
             is_up: true,
             lacks_records: false,
             high_watermark: 0,
@@ -132,7 +135,7 @@ impl World {
             links: (0..BROKERS).map(|_| Link::default()).collect(),
             master: 0,
             min_in_sync: rng.usize(1..=2),
-            records: 0,
+            last_sequence_number: 0,
             waiting: Vec::new(),
             acknowledged: Vec::new(),
             seen: Vec::new(),
@@ -159,37 +162,38 @@ impl World {
         let broker = self.rng.usize(0..BROKERS);
         match self.rng.u8(..200) {
             0..30 => self.send(),
-            30..78 => self.feed(broker),
+            30..78 => self.master_sends(broker),
             78..126 => self.master_receives(broker),
             126..174 => self.slave_receives(broker),
             174..180 => self.time += Duration::from_millis(self.rng.u64(..100)),
             180..186 => self.connect(broker),
             186 => self.close(broker),
             187..190 => self.brokers[broker].flushed = self.brokers[broker].log.len(),
+            // A kill, then a power cut.
             190 => self.stop(broker, false),
             191 => self.stop(broker, true),
             192..197 => self.start(broker),
             _ => self.elect(broker),
         }
-        let now = self.sync_inputs();
+        let sync_inputs = self.sync_inputs();
         let master = &mut self.brokers[self.master];
         if master.is_up {
-            master.in_sync.update(&now);
+            master.in_sync.update(&sync_inputs);
         }
-        self.answer();
-        self.check();
+        self.acknowledge_sends();
+        self.check_invariants();
     }
 
-    fn has_acknowledged_and_seen(&self, number: usize) -> bool {
-        let log = &self.brokers[number].log;
+    fn has_acknowledged_and_seen(&self, broker_index: usize) -> bool {
+        let log = &self.brokers[broker_index].log;
         log.starts_with(&self.acknowledged) && log.starts_with(&self.seen)
     }
 
     fn append(&mut self) {
         // The big-endian number makes the log's first byte 0, as the replication protocol assumes.
-        self.records += 1;
+        self.last_sequence_number += 1;
         let log = &mut self.brokers[self.master].log;
-        log.extend(self.records.to_be_bytes());
+        log.extend(self.last_sequence_number.to_be_bytes());
     }
 
     fn send(&mut self) {
@@ -206,7 +210,7 @@ impl World {
     }
 
     /// Acknowledges replicated sends, and advances the master's high watermark.
-    fn answer(&mut self) {
+    fn acknowledge_sends(&mut self) {
         let master = &mut self.brokers[self.master];
         if !master.is_up {
             return;
@@ -250,7 +254,7 @@ impl World {
             access_key: String::new(),
         };
         let join = Frame::Join(join, Proof::default());
-        link.to_master.push_back(bytes_of(&join));
+        link.to_master.push_back(encode_frame(&join));
     }
 
     fn close(&mut self, slave: usize) {
@@ -262,7 +266,7 @@ impl World {
     }
 
     /// The master sends a slave some of its log, or a heartbeat.
-    fn feed(&mut self, slave: usize) {
+    fn master_sends(&mut self, slave: usize) {
         let link = &mut self.links[slave];
         let master = &self.brokers[self.master];
         let Some(at) = link.sent else { return };
@@ -278,12 +282,12 @@ impl World {
             bytes: Bytes::copy_from_slice(&rest[..len]),
         };
         link.sent = Some(at + len as i64);
-        link.to_slave.push_back(bytes_of(&Frame::Data(data)));
+        link.to_slave.push_back(encode_frame(&Frame::Data(data)));
     }
 
     /// The master gets the next frame of a slave.
     fn master_receives(&mut self, slave: usize) {
-        let now = self.sync_inputs();
+        let sync_inputs = self.sync_inputs();
         let link = &mut self.links[slave];
         let master = &mut self.brokers[self.master];
         let Some(mut bytes) = link.to_master.pop_front() else {
@@ -303,7 +307,7 @@ impl World {
                     epochs: master.epochs.epochs.clone(),
                 };
                 link.to_slave
-                    .push_back(bytes_of(&Frame::MasterLog(master_log)));
+                    .push_back(encode_frame(&Frame::MasterLog(master_log)));
             }
             Frame::StartAt(at) => link.sent = Some(at),
             Frame::Ack { end, .. } => {
@@ -316,7 +320,7 @@ impl World {
                     broker_id: slave as i64,
                     store_id: slave as u128,
                 };
-                master.in_sync.record_ack(member, end, &now);
+                master.in_sync.record_ack(member, end, &sync_inputs);
                 self.brokers[slave].lacks_records &= !self.has_acknowledged_and_seen(slave);
             }
             frame => panic!("seed {}: {frame:?}", self.seed),
@@ -343,13 +347,13 @@ impl World {
                     link.compare_len,
                 );
                 start.map(|start| {
-                    let want = Frame::StartAt(start.from);
-                    link.to_master.push_back(bytes_of(&want));
+                    let start_at = Frame::StartAt(start.from);
+                    link.to_master.push_back(encode_frame(&start_at));
                     link.copy = Some(CopyState {
                         start,
                         master_log,
                         at: start.from,
-                        partial: start.first_bytes().to_vec(),
+                        partial: start.implied_prefix().to_vec(),
                         is_compared: false,
                     });
                 })
@@ -363,7 +367,7 @@ impl World {
         };
         match outcome {
             Ok(()) if link.copy.as_ref().is_some_and(|copy| copy.is_compared) => {
-                link.to_master.push_back(bytes_of(&Frame::Ack {
+                link.to_master.push_back(encode_frame(&Frame::Ack {
                     end: broker.end(),
                     wants_to_delete: 0,
                     time: 0,
@@ -388,8 +392,8 @@ impl World {
     }
 
     /// A broker is killed, or its machine loses power.
-    fn stop(&mut self, number: usize, loses_power: bool) {
-        let broker = &mut self.brokers[number];
+    fn stop(&mut self, broker_index: usize, loses_power: bool) {
+        let broker = &mut self.brokers[broker_index];
         if loses_power {
             // Keep at least one record: slaves refuse a master that lost everything until an operator steps in.
             let min_len = broker.flushed.max(RECORD_LEN).min(broker.log.len());
@@ -399,17 +403,17 @@ impl World {
             broker.log.truncate(kept);
         }
         broker.is_up = false;
-        if number == self.master {
+        if broker_index == self.master {
             self.waiting.clear();
             (0..BROKERS).for_each(|slave| self.close(slave));
         }
-        self.close(number);
+        self.close(broker_index);
     }
 
     /// Starts a stopped broker. A master begins a new epoch, and the invariants no longer cover what it lost in a power
     /// cut.
-    fn start(&mut self, number: usize) {
-        let broker = &mut self.brokers[number];
+    fn start(&mut self, broker_index: usize) {
+        let broker = &mut self.brokers[broker_index];
         if std::mem::replace(&mut broker.is_up, true) {
             return;
         }
@@ -425,36 +429,37 @@ impl World {
         broker.end_at_start = end.get();
         broker.high_watermark = broker.epochs.shown.unwrap_or(end).get();
         broker.flushed = broker.log.len();
-        if number == self.master {
+        if broker_index == self.master {
             let log = (PhysicalOffset(0), end);
             broker.epochs.begin_next(Beginning::Start, log);
             broker.lacks_records = false;
-            self.lead();
-            self.acknowledged.truncate(self.brokers[number].log.len());
-            self.seen.truncate(self.brokers[number].log.len());
+            self.reset_in_sync_set();
+            self.acknowledged
+                .truncate(self.brokers[broker_index].log.len());
+            self.seen.truncate(self.brokers[broker_index].log.len());
         }
     }
 
     /// Resets the in-sync set of a broker that starts as master.
-    fn lead(&mut self) {
-        let now = self.sync_inputs();
+    fn reset_in_sync_set(&mut self) {
+        let sync_inputs = self.sync_inputs();
         let master = &mut self.brokers[self.master];
         master.in_sync = InSync::default();
-        master.in_sync.resume(master.high_watermark, &now);
+        master.in_sync.resume(master.high_watermark, &sync_inputs);
     }
 
-    /// Promotes the slave `number` if the master is down, the slave has a log, and no other slave has more.
-    fn elect(&mut self, number: usize) {
+    /// Promotes the slave `broker_index` if the master is down, the slave has a log, and no other slave has more.
+    fn elect(&mut self, broker_index: usize) {
         let old_master = self.master;
-        let rank = |broker: &Node| {
+        let rank = |broker: &SimulatedBroker| {
             let end = PhysicalOffset(broker.end());
             (broker.epochs.last_epoch(end), end)
         };
         let slaves = (0..BROKERS).filter(|slave| *slave != old_master);
         let mut slaves = slaves.map(|slave| &self.brokers[slave]);
-        let candidate_rank = rank(&self.brokers[number]);
-        if number == old_master
-            || self.brokers[number].log.is_empty()
+        let candidate_rank = rank(&self.brokers[broker_index]);
+        if broker_index == old_master
+            || self.brokers[broker_index].log.is_empty()
             || self.brokers[old_master].is_up
             || !slaves.all(|slave| slave.is_up && rank(slave) <= candidate_rank)
         {
@@ -464,9 +469,9 @@ impl World {
         // master's log.
         let is_loss_allowed =
             (0..BROKERS).any(|slave| slave != old_master && self.brokers[slave].lacks_records);
-        self.close(number);
-        self.master = number;
-        let broker = &mut self.brokers[number];
+        self.close(broker_index);
+        self.master = broker_index;
+        let broker = &mut self.brokers[broker_index];
         let log = (PhysicalOffset(0), PhysicalOffset(broker.end()));
         self.time += Duration::from_millis(1);
         let beginning = Beginning::Promotion(self.time.as_millis() as i64);
@@ -480,36 +485,40 @@ impl World {
             let kept = common_prefix_len(&self.seen, &broker.log);
             self.seen.truncate(kept);
         }
-        // The new master's consumers may have seen records that an earlier master has lost since.
+        // While it was a slave, the new master may have served records that an earlier master then lost, and that were
+        // removed from `seen`. They are in the master's log again, so add them back.
         let visible = &broker.log[..broker.high_watermark as usize];
         let new = visible.get(self.seen.len()..).unwrap_or_default();
         self.seen.extend_from_slice(new);
         (0..BROKERS).for_each(|slave| {
             self.brokers[slave].lacks_records = !self.has_acknowledged_and_seen(slave)
         });
-        self.lead();
+        self.reset_in_sync_set();
     }
 
     /// Asserts the invariants, and extends `seen` by what consumers can read now.
-    fn check(&mut self) {
+    fn check_invariants(&mut self) {
         let seed = self.seed;
         let master = &self.brokers[self.master];
         if !master.is_up {
             return;
         }
-        for (number, broker) in self.brokers.iter().enumerate() {
+        for (broker_index, broker) in self.brokers.iter().enumerate() {
             let is_copying = |copy: &CopyState| copy.is_compared;
-            let copies = self.links[number].copy.as_ref().is_some_and(is_copying);
-            if copies || number == self.master {
+            let is_replicating = self.links[broker_index]
+                .copy
+                .as_ref()
+                .is_some_and(is_copying);
+            if is_replicating || broker_index == self.master {
                 assert!(
                     master.log.starts_with(&broker.log),
-                    "seed {seed}: {number} differs"
+                    "seed {seed}: {broker_index} differs"
                 );
                 let visible = &broker.log[..broker.high_watermark.min(broker.end()) as usize];
                 let common = common_prefix_len(visible, &self.seen);
                 assert!(
                     common == visible.len().min(self.seen.len()),
-                    "seed {seed}: consumers of {number} see something else at {common}"
+                    "seed {seed}: consumers of {broker_index} see something else at {common}"
                 );
                 self.seen.extend_from_slice(&visible[common..]);
             }
@@ -534,8 +543,13 @@ impl World {
 }
 
 impl CopyState {
-    /// Compares and appends, as `copy` does.
-    fn compare_and_append(&mut self, broker: &mut Node, data: &Data) -> Result<(), LogMismatch> {
+    /// Compares received bytes with the part that the slave already has, and appends the rest, like the production
+    /// module `copy`.
+    fn compare_and_append(
+        &mut self,
+        broker: &mut SimulatedBroker,
+        data: &Data,
+    ) -> Result<(), LogMismatch> {
         assert_eq!(data.at, self.at);
         let overlap = (self.start.local.end - self.at).clamp(0, data.bytes.len() as i64) as usize;
         let (from_master, new) = data.bytes.split_at(overlap);

@@ -3,6 +3,9 @@
 //! role a broker has, which slaves are in sync, and what the metadata tables hold (the journal). All else is
 //! simplified, so that many orders of heartbeats and elections can be tried. `crate::simulation` runs whole brokers.
 //!
+//! An *epoch* is one master's term. With each acknowledgement a slave grants its master a *lease*, a promise not to
+//! become master for some time. The *journal* is the metadata changes that a broker stores in its log.
+//!
 //! Each seed gives another schedule of requests (`clients`), kills, power cuts, handovers, partitions and late answers.
 //! These invariants must hold after each step:
 //!
@@ -46,20 +49,20 @@ struct Disk {
     /// Length of the log that survives a power cut.
     flushed: usize,
     /// Whether messages that the broker acknowledged may be missing.
-    lost: bool,
-    newest_seen: i64,
+    may_lack_messages: bool,
+    newest_seen_epoch: i64,
 }
 
-struct Node {
+struct SimulatedBroker {
     disk: Disk,
     is_up: bool,
-    machine: RoleMachine,
+    role_machine: RoleMachine,
     journal: Journal<MemoryLog>,
     /// From [`Action::Lead`] to [`Action::Demote`].
     is_master: bool,
     /// On a slave: its master, and the epoch in which that master has admitted it.
     master: Option<usize>,
-    admitted: Option<i64>,
+    admitted_in_epoch: Option<i64>,
     in_sync: InSync,
     /// On a master: when the lease from each slave expires.
     leases: BTreeMap<i64, Duration>,
@@ -70,17 +73,22 @@ struct Node {
     acks: Vec<(usize, i64, usize, Duration)>,
 }
 
-impl Node {
+impl SimulatedBroker {
     fn start(id: usize, disk: Disk, now: Duration) -> Self {
         // `limit` is the log length at which appends fail: 0 blocks writes, and `usize::MAX` allows them.
         disk.log.0.borrow_mut().limit = 0;
         Self {
             is_up: true,
-            machine: RoleMachine::elected(id as i64, disk.newest_seen, LEASE, now),
+            role_machine: RoleMachine::with_elections(
+                id as i64,
+                disk.newest_seen_epoch,
+                LEASE,
+                now,
+            ),
             journal: disk.log.journal(),
             is_master: false,
             master: None,
-            admitted: None,
+            admitted_in_epoch: None,
             in_sync: InSync::default(),
             leases: BTreeMap::new(),
             waiting: Vec::new(),
@@ -102,7 +110,7 @@ impl Node {
     /// it.
     fn takes_requests(&self, now: Duration) -> bool {
         let holds = |id| self.leases.get(&id).is_some_and(|until| *until >= now);
-        self.machine.phase() == Phase::Leading && self.in_sync.may_take_over().all(holds)
+        self.role_machine.phase() == Phase::Leading && self.in_sync.may_take_over().all(holds)
     }
 }
 
@@ -126,17 +134,18 @@ struct NameServer {
 struct World {
     rng: Rng,
     time: Duration,
-    brokers: Vec<Node>,
+    brokers: Vec<SimulatedBroker>,
     servers: Vec<NameServer>,
     /// The index of the name server that is Raft leader.
     leader: usize,
     /// The state that the name servers have committed.
     sets: Sets,
-    /// The set after each command.
+    /// The committed state of the broker set after each Raft command.
     history: Vec<BrokerSet>,
-    /// Commands that may still take effect.
+    /// Raft commands that are proposed but not yet committed.
     pending: Vec<Command>,
-    /// Pairs of brokers, and of a broker and a name server (from `MEMBERS` on), that do not reach each other.
+    /// Pairs of machines that cannot reach each other. Brokers have the indexes below `MEMBERS`, and name servers those
+    /// from `MEMBERS` on.
     partitions: BTreeSet<(usize, usize)>,
     /// `minInSyncReplicas`.
     min_in_sync: usize,
@@ -154,7 +163,7 @@ impl World {
         let broker = |id| {
             let disk = Disk::default();
             disk.log.0.borrow_mut().max_body_len = max_body_len;
-            Node::start(id, disk, time)
+            SimulatedBroker::start(id, disk, time)
         };
         Self {
             time,
@@ -179,15 +188,15 @@ impl World {
         let target = self.rng.usize(0..MEMBERS);
         let other = self.rng.usize(0..MEMBERS);
         match self.rng.u16(..1000) {
-            0..180 => self.request(target),
-            180..400 => self.copy(target),
+            0..180 => self.send_client_request(target),
+            180..400 => self.replicate_to_slave(target),
             400..620 => self.deliver_acks(target),
             620..680 => self.maintain_journal(target),
             680..810 => self.send_heartbeats(target),
             810..860 => self.propose_commands(),
             860..910 => self.commit_command(),
             910..945 => self.time += Duration::from_millis(self.rng.u64(..900)),
-            945..955 => _ = self.event(target, Event::Drained),
+            945..955 => _ = self.apply_role_event(target, Event::Drained),
             955..959 => self.partitions.clear(),
             959..965 => self.brokers[target].disk.flushed = self.brokers[target].end(),
             965..987 if !self.brokers[target].is_up => self.start(target),
@@ -196,10 +205,10 @@ impl World {
             990 => self.leader = self.rng.usize(0..3),
             991..993 => self.kill(target),
             993..998 => {
-                _ = self.event(
+                _ = self.apply_role_event(
                     target,
                     Event::StepDown {
-                        epoch: self.brokers[target].machine.term(),
+                        epoch: self.brokers[target].role_machine.term(),
                     },
                 )
             }
@@ -207,10 +216,10 @@ impl World {
         }
         self.time += Duration::from_millis(self.rng.u64(..4));
         for id in 0..MEMBERS {
-            if self.brokers[id].machine.deadline().is_some() {
-                self.event(id, Event::Tick);
+            if self.brokers[id].role_machine.deadline().is_some() {
+                self.apply_role_event(id, Event::Tick);
             }
-            self.answer(id);
+            self.answer_replicated_requests(id);
         }
         let masters = self
             .brokers
@@ -219,7 +228,8 @@ impl World {
         assert!(masters.count() <= 1, "two masters at one time");
     }
 
-    /// The network fails between two brokers, between a broker and some name servers, or between the other brokers and the rest.
+    /// Cuts the network in one of three ways: between `target` and `other`, between `target` and some name servers, or
+    /// between the two other brokers and everything else.
     fn partition(&mut self, target: usize, other: usize) {
         let servers = MEMBERS..MEMBERS + 3;
         match self.rng.u8(..3) {
@@ -260,19 +270,21 @@ impl World {
     }
 
     /// Mirrors `Replication::change_role`. Returns whether the broker accepted the event.
-    fn event(&mut self, id: usize, event: Event) -> bool {
+    fn apply_role_event(&mut self, id: usize, event: Event) -> bool {
         let broker = &mut self.brokers[id];
         if !broker.is_up {
             return false;
         }
         if let Event::Committed(committed) = &event {
-            broker.machine.set_intact(!broker.disk.lost);
-            broker.disk.newest_seen = broker
+            broker
+                .role_machine
+                .set_intact(!broker.disk.may_lack_messages);
+            broker.disk.newest_seen_epoch = broker
                 .disk
-                .newest_seen
-                .max(broker.machine.unsaved_epoch(committed).unwrap_or(0));
+                .newest_seen_epoch
+                .max(broker.role_machine.unsaved_epoch(committed).unwrap_or(0));
         }
-        let Ok(actions) = broker.machine.step(event, self.time) else {
+        let Ok(actions) = broker.role_machine.step(event, self.time) else {
             return false;
         };
         actions
@@ -297,10 +309,10 @@ impl World {
             Action::Follow { master, .. } => {
                 let master = master.clients.parse().ok();
                 if std::mem::replace(&mut broker.master, master) != master {
-                    broker.admitted = None;
+                    broker.admitted_in_epoch = None;
                 }
             }
-            Action::StopFollowing => broker.admitted = None,
+            Action::StopFollowing => broker.admitted_in_epoch = None,
             Action::NotifyPredecessor { epoch } => {
                 let replaced = Event::Replaced {
                     epoch,
@@ -308,10 +320,10 @@ impl World {
                     master: addresses_of(id as i64),
                 };
                 // If the old master is reachable and accepts its replacement, its lease ends early.
-                if broker.master.take().is_some_and(|before| {
-                    self.can_reach(id, before) && self.event(before, replaced)
+                if broker.master.take().is_some_and(|old_master| {
+                    self.can_reach(id, old_master) && self.apply_role_event(old_master, replaced)
                 }) {
-                    self.brokers[id].machine.release_lease();
+                    self.brokers[id].role_machine.release_lease();
                 }
             }
             Action::SetInSyncSlaves { version, slaves } => {
@@ -341,11 +353,11 @@ impl World {
         // Connected slaves get the step-down notice and end their leases. One notice in ten is lost.
         for slave in 0..MEMBERS {
             let sees_step_down = epoch.is_some()
-                && self.brokers[slave].admitted == epoch
+                && self.brokers[slave].admitted_in_epoch == epoch
                 && self.can_reach(id, slave)
                 && self.rng.u8(..10) > 0;
             if sees_step_down {
-                self.brokers[slave].machine.release_lease();
+                self.brokers[slave].role_machine.release_lease();
             }
         }
     }
@@ -355,24 +367,25 @@ impl World {
     fn all_in_sync_lost_messages_before(&self, epoch: i64) -> bool {
         let before = self.history.iter().rfind(|set| set.epoch < epoch);
         before.is_some_and(|set| {
-            let has_lost = |id: &i64| self.brokers[*id as usize].disk.lost;
+            let has_lost = |id: &i64| self.brokers[*id as usize].disk.may_lack_messages;
             !set.in_sync.is_empty() && set.in_sync.iter().all(has_lost)
         })
     }
 
     fn begin_as_master(&mut self, id: usize) {
-        let now = self.sync_inputs(id);
+        let sync_inputs = self.sync_inputs(id);
         let now_ms = self.time_ms();
         let all_lost = self.all_in_sync_lost_messages_before(self.brokers[id].epoch());
         let broker = &mut self.brokers[id];
         broker.journal.lead(now_ms).unwrap();
         broker.disk.log.0.borrow_mut().limit = usize::MAX;
         broker.is_master = true;
-        broker.in_sync.begin(&now);
-        broker.in_sync.resume(now.end, &now);
+        broker.in_sync.begin(&sync_inputs);
+        broker.in_sync.resume(sync_inputs.end, &sync_inputs);
         let kept = common_prefix_len(&self.acknowledged, &broker.disk.log.0.borrow().entries);
-        // A broker that lacks messages is elected only if all others in sync lack some too.
-        if std::mem::take(&mut broker.disk.lost) || all_lost {
+        // The new master may lack messages. It can have been elected only because all in-sync brokers lack some, so
+        // this loss is allowed: reduce the expectations to its log.
+        if std::mem::take(&mut broker.disk.may_lack_messages) || all_lost {
             self.acknowledged.truncate(kept);
             self.clients.forget_acknowledged();
         }
@@ -385,7 +398,7 @@ impl World {
     }
 
     /// Sends a random client request to the broker, if it accepts requests. The answer normally waits for replication.
-    fn request(&mut self, id: usize) {
+    fn send_client_request(&mut self, id: usize) {
         let now_ms = self.time_ms();
         let master = &mut self.brokers[id];
         if master.is_up
@@ -397,7 +410,7 @@ impl World {
             if let Some(request @ Request::Lock { .. }) =
                 request.clone().filter(|_| master.in_sync.is_alone())
             {
-                return self.clients.acknowledged(request, now_ms);
+                return self.clients.record_acknowledged(request, now_ms);
             }
             master
                 .waiting
@@ -406,25 +419,25 @@ impl World {
     }
 
     /// Answers the requests whose records are on all brokers in sync.
-    fn answer(&mut self, id: usize) {
-        let now = self.sync_inputs(id);
+    fn answer_replicated_requests(&mut self, id: usize) {
+        let sync_inputs = self.sync_inputs(id);
         let now_ms = self.time_ms();
         let master = &mut self.brokers[id];
         if !master.is_up || !master.is_master {
             return;
         }
-        master.in_sync.update(&now);
+        master.in_sync.update(&sync_inputs);
         let copied = master.in_sync.replicated_offset(self.min_in_sync) as usize;
         for (end, request) in master.waiting.extract_if(.., |(end, _)| *end <= copied) {
             let log = &master.disk.log.0.borrow().entries[..end];
-            let both = common_prefix_len(log, &self.acknowledged);
+            let common_len = common_prefix_len(log, &self.acknowledged);
             assert_eq!(
-                both,
+                common_len,
                 end.min(self.acknowledged.len()),
                 "{id} acknowledges something else than another master"
             );
-            self.acknowledged.extend_from_slice(&log[both..]);
-            self.clients.acknowledged(request, now_ms);
+            self.acknowledged.extend_from_slice(&log[common_len..]);
+            self.clients.record_acknowledged(request, now_ms);
         }
     }
 
@@ -445,7 +458,7 @@ impl World {
     }
 
     /// A slave gets some of what its master has, and acknowledges it.
-    fn copy(&mut self, id: usize) {
+    fn replicate_to_slave(&mut self, id: usize) {
         let slave = &self.brokers[id];
         let Some(master_id) = slave
             .master
@@ -455,8 +468,8 @@ impl World {
         };
         let master = &self.brokers[master_id];
         // As in the real handshake, a master refuses a new slave that knows a later epoch.
-        let is_admitted = slave.admitted == Some(master.epoch())
-            || slave.disk.newest_seen <= master.disk.newest_seen;
+        let is_admitted = slave.admitted_in_epoch == Some(master.epoch())
+            || slave.disk.newest_seen_epoch <= master.disk.newest_seen_epoch;
         if !master.is_up || !master.is_master || !is_admitted {
             return;
         }
@@ -480,10 +493,10 @@ impl World {
             .extend_from_slice(&source[common_len..end]);
         slave_log.0.borrow_mut().confirmed = confirmed.map(|confirmed| confirmed as usize);
         let slave = &mut self.brokers[id];
-        slave.admitted = Some(epoch);
+        slave.admitted_in_epoch = Some(epoch);
         // A slave that has caught up has recovered from its power cut.
-        slave.disk.lost &= end < source.len();
-        slave.machine.grant_lease(self.time + LEASE);
+        slave.disk.may_lack_messages &= end < source.len();
+        slave.role_machine.grant_lease(self.time + LEASE);
         self.brokers[master_id]
             .acks
             .push((id, epoch, end, self.time));
@@ -491,7 +504,7 @@ impl World {
 
     /// Delivers some of the acknowledgements that are in flight to a master.
     fn deliver_acks(&mut self, id: usize) {
-        let now = self.sync_inputs(id);
+        let sync_inputs = self.sync_inputs(id);
         let master = &mut self.brokers[id];
         let count = self.rng.usize(..=master.acks.len());
         // Acknowledgements count only if this broker is still master in their epoch.
@@ -508,7 +521,7 @@ impl World {
             master
                 .leases
                 .insert(member.broker_id, sent + usable_lease(LEASE));
-            master.in_sync.record_ack(member, end as i64, &now);
+            master.in_sync.record_ack(member, end as i64, &sync_inputs);
         }
     }
 
@@ -520,7 +533,7 @@ impl World {
                 continue;
             }
             let broker = &mut self.brokers[id];
-            let proposal = (broker.machine.phase() == Phase::Leading)
+            let proposal = (broker.role_machine.phase() == Phase::Leading)
                 .then(|| broker.in_sync.propose(self.min_in_sync))
                 .flatten();
             let in_sync = proposal.as_ref().map(|(_, slaves)| {
@@ -533,8 +546,8 @@ impl World {
                 store_id: &id.to_string(),
                 broker_addr: "h:1",
                 ha_server_addr: "h:2",
-                epoch: broker.machine.term(),
-                newest_epoch: broker.disk.newest_seen,
+                epoch: broker.role_machine.term(),
+                newest_epoch: broker.disk.newest_seen_epoch,
                 log_epoch: broker
                     .disk
                     .log
@@ -544,9 +557,9 @@ impl World {
                     .last()
                     .map_or(0, |entry| entry.epoch),
                 log_end: broker.end() as i64,
-                intact: !broker.disk.lost,
+                intact: !broker.disk.may_lack_messages,
                 electable: true,
-                leaving: broker.machine.declines_election(self.time),
+                leaving: broker.role_machine.declines_election(self.time),
                 in_sync,
                 version: proposal.map(|(version, _)| version),
             };
@@ -563,7 +576,7 @@ impl World {
             };
             // The answer may be lost.
             if self.rng.u8(..10) > 0 {
-                self.event(id, Event::Committed(committed));
+                self.apply_role_event(id, Event::Committed(committed));
             }
         }
     }
@@ -571,6 +584,7 @@ impl World {
     /// The leader of the name servers proposes commands, which may be committed later.
     fn propose_commands(&mut self) {
         let now = self.time_ms();
+        // The leader has been receiving heartbeats since time 0, and unclean elections are off.
         let commands = self.servers[self.leader]
             .heartbeats
             .news(&self.sets, now, 0, false);
@@ -603,20 +617,21 @@ impl World {
                 .borrow_mut()
                 .entries
                 .truncate(self.rng.usize(broker.disk.flushed..=end));
-            broker.disk.lost = true;
+            broker.disk.may_lack_messages = true;
         }
     }
 
     fn start(&mut self, id: usize) {
-        self.brokers[id] = Node::start(id, self.brokers[id].disk.clone(), self.time);
+        self.brokers[id] = SimulatedBroker::start(id, self.brokers[id].disk.clone(), self.time);
     }
 
     /// Goes on without faults until there is a master.
-    fn finish(&mut self) {
+    fn run_until_master_elected(&mut self) {
         self.partitions.clear();
         for _ in 0..100 * STEPS {
             self.step(false);
-            let is_master = |broker: &Node| broker.is_up && broker.takes_requests(self.time);
+            let is_master =
+                |broker: &SimulatedBroker| broker.is_up && broker.takes_requests(self.time);
             if self.brokers.iter().any(is_master) {
                 return;
             }
@@ -641,7 +656,7 @@ fn elected_masters_never_acknowledge_beside_each_other_and_lose_nothing() {
         let run = std::panic::catch_unwind(|| {
             let mut world = World::new(seed);
             (0..STEPS).for_each(|_| world.step(true));
-            world.finish();
+            world.run_until_master_elected();
             (world.masters.len(), world.acknowledged.len())
         });
         let (masters, records) = run.unwrap_or_else(|_| panic!("seed {seed}"));

@@ -27,7 +27,7 @@ struct CopyState {
     throughput: Flow,
     /// Where the master's log ended when the slave connected. `None` while the master is unreachable.
     end_at_connect: Option<i64>,
-    /// Since when the master has had more to send after each chunk.
+    /// Since when every chunk from the master has said that more data follows. `None` once the slave has caught up.
     backlog_since: Option<Instant>,
 }
 
@@ -100,7 +100,8 @@ impl Replication {
         let limit = Duration::from_millis(config.store.ha_max_time_slave_not_catchup);
         let received_at = self.master.progress.0.lock().received_at;
         let is_silent = received_at.is_none_or(|at| at.elapsed() > limit);
-        // A master does not wait for a slave that was excluded for a machine fault, even if the slave keeps up.
+        // This slave has a machine fault, and has left the in-sync set. Its master does not wait for it then, even if
+        // it keeps up.
         let is_excluded =
             self.machine_fault().is_some() && !self.role.in_sync().contains(&self.identity.id);
         is_silent
@@ -114,7 +115,7 @@ impl Replication {
         let end = self.store.log().max_offset().get();
         if self.config.get().is_slave() {
             let state = *self.master.progress.0.lock();
-            let copy = HaClientRuntimeInfo {
+            let slave_info = HaClientRuntimeInfo {
                 last_read_timestamp: state.received_ms,
                 last_write_timestamp: state.acknowledged_ms,
                 master_addr: self.master.places().map(|addresses| addresses.log),
@@ -122,9 +123,9 @@ impl Replication {
                 max_offset: end,
                 transferred_byte_in_second: state.throughput.per_second(),
             };
-            let no_master = copy.master_addr.is_none() && !self.role.uses_elections();
+            let no_master = slave_info.master_addr.is_none() && !self.role.uses_elections();
             return HaRuntimeInfo {
-                ha_client_runtime_info: copy,
+                ha_client_runtime_info: slave_info,
                 trouble: self
                     .master
                     .trouble()

@@ -1,6 +1,9 @@
-//! A slave polls the metadata tables (topics, groups, consumer offsets and delay offsets) of a master that does not
-//! write their changes to the commit log as a journal: RocketMQ 4.9.8 (`SlaveSynchronize`), or mini-MQ up to 0.1.1.
-//! Unlike RocketMQ's slave, it also deletes the topics that the master has deleted.
+//! Lets a slave poll its master's metadata tables: topics, groups, consumer offsets and delay offsets
+//! (`SlaveSynchronize` of RocketMQ 4.9.8). Unlike RocketMQ's slave, it also deletes the topics that the master has
+//! deleted.
+//!
+//! Normally a slave gets these tables from the *journal*, the records of metadata changes in the replicated commit log.
+//! Polling is only for masters that write no journal: RocketMQ 4.9.8, and mini-MQ up to 0.1.1.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -26,7 +29,8 @@ use super::role_files::parse_broker_role;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the master may take for a table.
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// How long the offsets of delayed messages and transactions wait for the part of the log that they cover.
+/// How long to wait for this slave's log to reach the master's end, before applying the offsets of delayed messages and
+/// transactions.
 const LOG_CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long the deletion of a topic waits until the dispatcher has caught up with the log.
 const DISPATCH_TIMEOUT: Duration = Duration::from_secs(5);
@@ -73,17 +77,17 @@ impl Replication {
             }
             failed = copied.is_err();
             // Wait for the next regular copy. Copy sooner after a failure, when a new topic has messages, or when the
-            // log reaches the offset that the postponed offsets need.
+            // log reaches `unreached_end`, so that the offsets that were skipped can be applied.
             let unreached_end = copied.ok().flatten();
             // A message of a new topic cannot be consumed here before the topic is copied.
-            let topics = self.store.queues().topic_count();
+            let topic_count = self.store.queues().topic_count();
             let started = Instant::now();
             loop {
                 tokio::time::sleep(POLL_INTERVAL).await;
-                let has_new = self.store.queues().topic_count() > topics;
+                let has_new_topic = self.store.queues().topic_count() > topic_count;
                 let has_caught_up = unreached_end.is_some_and(|end| self.log.end() >= end);
                 if failed
-                    || has_new
+                    || has_new_topic
                     || has_caught_up
                     || started.elapsed() >= self.timings.table_copy
                 {
@@ -93,10 +97,11 @@ impl Replication {
         }
     }
 
-    /// Adds a table entry for each topic that has messages here but no entry yet. If the master is lost before the slave copied
-    /// the entry, and this slave becomes master, the topic can be used.
+    /// Adds default settings for each topic that has messages here but is not in the topic table. The topic then stays
+    /// usable if this slave becomes master before it could copy the real settings.
     fn add_missing_topics(&self) {
-        // Counted in the log: the queues do not have messages yet that consumers may not read.
+        // Take the queue counts from the log, not from the consume queues, which lack the messages that are not yet
+        // visible to consumers.
         let mut missing = self.store.log_store().queue_counts();
         missing.retain(|topic, _| !self.topics.contains(topic) && !name::is_system_topic(topic));
         for (topic, count) in missing {
@@ -131,8 +136,9 @@ impl Replication {
     /// Resets consumer offsets that lie beyond the ends of their queues. A group with such an offset would skip the
     /// next messages.
     pub(super) fn lower_offsets_beyond_ends(&self) {
-        // Tables polled from a master may be ahead of the log: reset to the queue's end. Tables from the journal never
-        // are, so there the queue's numbering has restarted: reset to its first message.
+        // Where to reset to depends on the source of the offsets. Polled offsets may simply be ahead of the replicated
+        // log, so use the queue's end. Offsets from the journal cannot be ahead, so the queue must have restarted its
+        // numbering; use its first message.
         let numbering_restarted = self.log.journal.is_source_of_tables();
         let log_store = self.store.log_store();
         let reader = self.store.reader();
@@ -148,7 +154,8 @@ impl Replication {
         }
     }
 
-    /// Runs `replace`, unless a master with a journal has taken over since the tables were asked for.
+    /// Runs `replace` to install polled tables. Does nothing if a master with a journal has taken over since they were
+    /// requested.
     fn replace_tables(&self, replace: impl FnOnce()) -> Result<(), TableError> {
         if self.master.writes_journal() {
             return Ok(());
@@ -159,7 +166,8 @@ impl Replication {
         })?)
     }
 
-    /// Copies all tables. Returns the end of the master's log if this slave was too far behind it to apply all offsets.
+    /// Copies all tables. If this slave's log is behind the master's, the delay and transaction offsets are skipped,
+    /// and the result is `Some(end of the master's log)`.
     pub(super) async fn copy_tables_once(self: &Arc<Self>) -> Result<Option<i64>, String> {
         let master = self.wait_for_master_addresses().await.clients;
         if master == self.identity.address {
@@ -167,12 +175,12 @@ impl Replication {
                 "the address of the master, {master}, is this broker's own"
             ));
         }
-        let end = self.copy_log_end(&master).await;
+        let end = self.record_master_log_end(&master).await;
         if let Err(emptied @ TableError::Emptied(_)) = end {
             return Err(format!("{master}: {emptied}"));
         }
-        // Only matching logs prove that the master is of the same broker set. Another set's tables must not replace
-        // this store's.
+        // Wait until replication has verified that the two logs match. Only that proves that this is really this
+        // slave's master; an unrelated broker's tables must not replace the local ones.
         let timeout = if end.is_ok() { TIMEOUT } else { Duration::ZERO };
         let compared = tokio::time::timeout(timeout, self.master.wait_until_logs_match()).await;
         if compared.is_err() {
@@ -180,8 +188,9 @@ impl Replication {
         }
         let role = self.copy_role(&master).await;
         let (topics, groups, offsets, delays) = self.fetch_tables(&master).await;
-        // Delay and transaction offsets advance past a message once the master has appended its deliverable copy. A
-        // slave that applied them without that part of the log, and became master, would never deliver the message.
+        // The master advances a delay or transaction offset after appending the message to its real topic. If this
+        // slave applied the offset without having that record, and then became master, the message would never be
+        // delivered. So wait for the log first.
         let unreached_end = self.wait_for_master_end(&master).await;
         let has_master_log = unreached_end.is_none();
         let offsets = offsets.and_then(|answer| self.apply_offsets(&answer, has_master_log));
@@ -220,8 +229,8 @@ impl Replication {
         )
     }
 
-    /// Copies the tables a last time from a 0.1.1 master that has stepped down and still answers for a moment. This
-    /// slave has its whole log.
+    /// Copies the tables a last time from a mini-MQ 0.1.1 master that has stepped down and still answers for a moment.
+    /// This slave already has that master's whole log, so all offsets are applied.
     pub(super) async fn copy_last_tables(self: &Arc<Self>, master: &str) {
         let (topics, groups, offsets, delays) = self.fetch_tables(master).await;
         let offsets = offsets.and_then(|answer| self.apply_offsets(&answer, true));
@@ -249,8 +258,8 @@ impl Replication {
         Ok(end.and_then(|end| end.parse().ok()))
     }
 
-    /// Waits briefly until this slave has all that the master's log holds now. If it does not, returns the end of that
-    /// log, or `i64::MAX` if the request for it failed.
+    /// Waits briefly until this slave's log reaches the master's current end. Returns `None` on success. Otherwise
+    /// returns that end, or `i64::MAX` if the master could not be asked.
     async fn wait_for_master_end(&self, master: &str) -> Option<i64> {
         let Ok(end) = self.log_end_of(master).await else {
             return Some(i64::MAX);
@@ -265,8 +274,9 @@ impl Replication {
 
     /// Records where the master's log ends, for `haStatus`. Fails with `Emptied` if it ends before this slave's
     /// non-empty log begins.
-    async fn copy_log_end(&self, master: &str) -> Result<(), TableError> {
-        // Read the local range before the request, because new messages may overtake the answer.
+    async fn record_master_log_end(&self, master: &str) -> Result<(), TableError> {
+        // Read the local range before the request: replication continues meanwhile, so a range read later could be
+        // newer than the master's answer.
         let log = self.store.log();
         let first = log.min_offset().get().max(0);
         let local_end = log.max_offset().get();
@@ -336,8 +346,8 @@ impl Replication {
         Ok(())
     }
 
-    /// Applies the master's consumer offsets. Without the master's whole log (`has_master_log`), the transaction checker keeps
-    /// its local offsets.
+    /// Applies the master's consumer offsets. Unless this slave has the master's whole log (`has_master_log`), it keeps
+    /// its local offsets for the internal group that tracks transaction checks.
     fn apply_offsets(&self, answer: &[u8], has_master_log: bool) -> Result<(), TableError> {
         let mut table = ConsumerOffsetWrapper::from_json(answer)?;
         if !has_master_log {

@@ -2,8 +2,11 @@
 //! changes the role: only this file closes the store to writes for a slave, and sets `brokerRole` and `brokerId` in the
 //! running configuration.
 //!
-//! The journal is the sequence of metadata changes in the commit log, which a master writes and a slave applies. A
-//! lease is the time after a slave's acknowledgement in which that slave must not become master.
+//! A broker set is a master and its slaves; in an "elected" set the name servers choose the master, and each election
+//! begins a new epoch. The journal is the sequence of metadata changes in the commit log, from which the metadata
+//! "tables" are built; a master writes it, and a slave applies it. A lease is the time after a slave's acknowledgement
+//! in which that slave must not become master. On the services, `lead` and `follow` switch to the master and the slave
+//! role.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -28,8 +31,9 @@ use super::{Replication, blocking};
 
 /// How long the old master may take to answer its successor.
 const PREDECESSOR_TIMEOUT: Duration = Duration::from_secs(1);
-/// The default of `haMaxTimeSlaveNotCatchup` in an elected set without `brokerRole`. A lost slave has to leave the in-sync set
-/// before the sends that wait for it time out, which takes 3 s at the broker and in stock clients.
+/// The default of `haMaxTimeSlaveNotCatchup` in an elected set with no `brokerRole` configured. A lost slave has to
+/// leave the in-sync set before the sends that wait for it time out, which takes 3 s at the broker and in RocketMQ's
+/// clients.
 const MAX_LAG_WITHOUT_ROLE_MS: u64 = 2000;
 /// The defaults with `quickFailover`.
 const QUICK_MAX_LAG_MS: u64 = 1500;
@@ -44,7 +48,7 @@ pub(crate) struct Role {
     pub(crate) quick_failover: bool,
     /// This broker is about to stop, and must not be elected.
     pub(super) is_stopping: AtomicBool,
-    /// The deployment that this broker is a node of. Unset in a standalone `mqbroker`.
+    /// The machines of the cluster, if this broker runs in `minimq node`. Unset in a standalone `mqbroker`.
     deployment: std::sync::OnceLock<Deployment>,
     /// Held while actions are carried out.
     transition_lock: tokio::sync::Mutex<()>,
@@ -79,8 +83,8 @@ impl Role {
 
     /// Sets the configuration keys whose defaults depend on the failover mode.
     pub(crate) fn derive_defaults(config: &Config<BrokerConfig>, quick_failover: bool) {
-        // `WhenAlone::Succeeds` is the elected set without a configured `brokerRole`, whose master accepts sends
-        // without a slave.
+        // Shorten the allowed lag with quick failover, and in an elected set without a configured `brokerRole`
+        // (`WhenAlone::Succeeds`: its master accepts sends even without a slave).
         if !config.is_given("haMaxTimeSlaveNotCatchup")
             && (quick_failover || WhenAlone::of(config) == WhenAlone::Succeeds)
         {
@@ -96,7 +100,7 @@ impl Role {
         }
     }
 
-    /// `newest_epoch`: the newest that the store knows.
+    /// `newest_epoch` is the highest epoch that the store knows.
     pub(crate) fn new(
         files: RoleFiles,
         config: &BrokerConfig,
@@ -106,7 +110,7 @@ impl Role {
         let id = config.broker.broker_id;
         let uses_elections = config.store.enable_controller_mode;
         let machine = if uses_elections {
-            RoleMachine::elected(id, newest_epoch, lease, boot_time())
+            RoleMachine::with_elections(id, newest_epoch, lease, boot_time())
         } else {
             RoleMachine::configured(
                 id,
@@ -197,8 +201,8 @@ impl Role {
 
     pub(crate) fn declare_deployment(&self, deployment: Deployment) {
         self.deployment.get_or_init(|| deployment);
-        // After a start, a broker assumes that it has just granted a lease. A single node has had no master that could
-        // rely on that.
+        // A starting broker normally waits out a lease, in case it granted one just before it stopped. The only broker
+        // of a set has had no master to grant one to, so it need not wait.
         if self.is_lone_node() && !self.is_known() {
             self.release_lease();
         }
@@ -259,7 +263,7 @@ impl Replication {
         if let Event::Committed(committed) = &event {
             // Demote before the epoch is saved: a replaced master has to forward requests even if its disk hangs or is
             // full.
-            let replacement = self.role.machine.lock().replacement(committed);
+            let replacement = self.role.machine.lock().demotion_event(committed);
             if let Some(replacement) = replacement {
                 self.apply_event(replacement).await?;
             }
@@ -416,7 +420,7 @@ impl Replication {
         let remaining = lease_ends.saturating_sub(boot_time());
         if let Some(predecessor) = self.master.places().filter(|_| !remaining.is_zero()) {
             let notification =
-                self.hand_over(&predecessor.clients, "elected", self.identity.id, epoch);
+                self.send_handover_step(&predecessor.clients, "elected", self.identity.id, epoch);
             if let Ok(Ok(_)) =
                 tokio::time::timeout(PREDECESSOR_TIMEOUT.min(remaining), notification).await
             {
@@ -428,30 +432,31 @@ impl Replication {
     /// Makes this broker master: takes over the metadata tables, switches the services, opens the store for writes, and
     /// registers at the name servers. `is_clean`: this broker has all that the old master had.
     async fn lead(self: &Arc<Self>, is_clean: bool) -> Result<(), Refusal> {
-        let ha = self.clone();
+        let replication = self.clone();
         let log_end = self.log.end();
         let role = self.role.files.role_as_master();
-        blocking(move || ha.take_over_tables(is_clean)).await?;
+        blocking(move || replication.take_over_tables(is_clean)).await?;
         self.forwarding.end();
         self.slaves.lead(role, log_end);
         self.log.expiry_clock.on_promotion();
         // A master always has `brokerId` 0.
         apply_role(&self.config, role, 0);
-        // Only after a clean handover by command may the master serve without first catching up with the cluster-wide
-        // settings (the catalog).
+        // The argument says whether this master may serve at once, without first catching up with the cluster-wide
+        // settings (the catalog). That holds only after a clean handover by an operator's command.
         self.log
             .catch_up
             .lead(is_clean && !self.role.uses_elections());
         self.slaves.refresh(&self.config.get());
         self.store.reconfigure(&self.config.get().store_config());
         self.store.log_store().gate().set_slave(None);
-        let ha = self.clone();
+        let replication = self.clone();
         // Write the new master's first metadata changes. Errors are ignored here: the journal's periodic maintenance
         // reports them and retries.
         let _ = in_thread(move || {
-            ha.metadata
+            replication
+                .metadata
                 .register_topics_anew()
-                .and(ha.maintain_journal())
+                .and(replication.maintain_journal())
         })
         .await;
         self.role.is_known.send_replace(true);
@@ -537,13 +542,14 @@ impl Replication {
             .journal
             .lead(self.log.expiry_clock.last_lock_renewal_ms())?;
         self.continue_numbering(self.log.tables());
-        // Offsets from a file may be newer than the log. Besides, an earlier release may have lost the numbering of a queue whose
-        // messages had expired.
+        // Consumer offsets may lie beyond the ends of their queues in two cases: they come from a file that is newer
+        // than the log, or old log files were deleted, after which an earlier release may have lost the numbering of an
+        // emptied queue.
         if has_offsets_from_file || self.store.log().min_offset().get() > 0 {
             self.lower_offsets_beyond_ends();
         }
         if is_empty {
-            // In an empty log, new dead letters reuse the offsets of old ones, and must not count as handled.
+            // Forget which dead letters were handled. In an empty log, new dead letters reuse the offsets of old ones.
             self.offsets.remove(HANDLED_GROUP, None);
         }
         // Have the next maintenance create the system topics and groups, and wake the delivery of delayed messages.
@@ -584,7 +590,7 @@ impl Replication {
                 .record_use(Duration::from_millis(idle_ms.max(0).unsigned_abs()));
         }
         self.start_again
-            .run_until_cancelled(self.forwarding.until_unused())
+            .run_until_cancelled(self.forwarding.wait_until_unused())
             .await;
     }
 

@@ -11,13 +11,13 @@ use minimq_protocol::header::{
 
 use crate::base::{Refusal, spawn};
 use crate::config::BrokerRole;
-use crate::ha::{AssignedRole, CATCH_UP, Event, MasterAddresses};
+use crate::ha::{AssignedRole, CATCH_UP_TIMEOUT, Event, MasterAddresses};
 use crate::services::Broker;
 
 use super::context::{Handled, RequestContext, success};
 
 /// How long sends stay paused while the master waits for a slave to take over.
-const HANDOVER_PAUSE: Duration = Duration::from_secs(CATCH_UP.as_secs() * 2);
+const HANDOVER_PAUSE: Duration = Duration::from_secs(CATCH_UP_TIMEOUT.as_secs() * 2);
 
 /// Handles one step of a handover in a separate task (code 31024).
 pub(crate) fn hand_over(cx: &mut RequestContext<'_, '_>, command: Command) -> Result<(), Refusal> {
@@ -50,7 +50,7 @@ pub(crate) async fn take_step(broker: &Arc<Broker>, command: &Command) -> Handle
     let event = match header.step {
         "pause" => Event::Pause {
             time: HANDOVER_PAUSE,
-            for_master: master.clients,
+            successor_address: master.clients,
         },
         "resume" => Event::Resume,
         "stepDown" | "follow" => Event::Yield {

@@ -134,7 +134,7 @@ let mut decoded = Vec::new();
 
     #[test]
     fn any_payload_is_decoded_or_refused(kind in 0..10_u32, payload in bytes()) {
-        let mut bytes = BytesMut::from(&header(kind, [1, 2, 3], &payload)[..]);
+        let mut bytes = BytesMut::from(&encode_header(kind, [1, 2, 3], &payload)[..]);
         bytes.put_slice(&payload);
         match Frame::decode(&mut bytes) {
             Ok(frame) => prop_assert!(frame.is_some()),
@@ -164,7 +164,7 @@ fn a_block_of_a_rocketmq_master_is_not_a_greeting() {
 
 #[test]
 fn a_frame_that_is_too_long_is_refused_as_soon_as_its_header_arrives() {
-    let mut bytes = header(4, [0; 3], &[]);
+    let mut bytes = encode_header(4, [0; 3], &[]);
     let len = MAX_PAYLOAD_LEN + 1;
     bytes[..4].copy_from_slice(&(len as u32).to_be_bytes());
     let sum = crc32fast::hash(&bytes[..HEADER_LEN - 4]);

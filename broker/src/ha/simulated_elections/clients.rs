@@ -1,5 +1,6 @@
 //! The clients of the election simulation. They send random messages, metadata changes and queue lock requests to a
-//! master, and check that acknowledged changes survive failovers and that a lock never has two holders.
+//! master, and check that acknowledged changes survive failovers and that a lock never has two holders. A request acts
+//! directly on the master's `Journal`, which writes metadata changes to its log and applies them to its tables.
 
 use std::collections::HashMap;
 
@@ -15,7 +16,7 @@ const TOPIC: &str = "topic";
 /// How long a RocketMQ consumer relies on a queue lock.
 const LOCK_LEASE_MS: i64 = 30_000;
 
-/// An entry of a table. Its value is the number of the request that set it.
+/// Names an entry of a metadata table. The entry's value is the sequence number of the request that set it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Key {
     Topic(&'static str),
@@ -51,15 +52,17 @@ type TableState = (Vec<Option<u32>>, Option<String>);
 
 #[derive(Default)]
 pub(super) struct Clients {
-    requests: u32,
-    /// For each key, the last request that was acknowledged, and the last one that deleted it.
+    request_count: u32,
+    /// For each key, the number of the last request that was acknowledged.
     last_acknowledged: HashMap<Key, u32>,
+    /// For each key, the number of the last request that deleted it.
     deleted: HashMap<Key, u32>,
     /// Who relies on the lock, and until when.
     holder: Option<(&'static str, i64)>,
     /// When each client last unlocked.
     unlocked: HashMap<&'static str, i64>,
-    /// The tables after a record, by its offset and epoch.
+    /// The state of the tables after each log record, as first seen on any broker. Keyed by the record's (offset,
+    /// epoch).
     tables: HashMap<(i64, i64), TableState>,
 }
 
@@ -72,8 +75,8 @@ impl Clients {
         rng: &mut Rng,
         now_ms: i64,
     ) -> Option<Request> {
-        self.requests += 1;
-        let number = self.requests;
+        self.request_count += 1;
+        let number = self.request_count;
         let name = NAMES[rng.usize(..2)];
         let tables = journal.tables();
         let topics_version = tables.topics.version().next(now_ms);
@@ -146,7 +149,8 @@ impl Clients {
                 .unwrap()
         };
         if unlocks {
-            // A consumer stops before it unlocks, and ignores the answers to its earlier requests.
+            // A consumer stops consuming before it unlocks, so it no longer relies on the lock. It also ignores late
+            // answers to its earlier lock requests.
             self.holder.take_if(|(holder, _)| *holder == client);
             self.unlocked.insert(client, at_ms);
             locks.is_held_by("G", &queue, client).then(|| write(None));
@@ -161,7 +165,7 @@ impl Clients {
     }
 
     /// Records that a request has succeeded. For a lock, asserts that no other client still relies on it.
-    pub(super) fn acknowledged(&mut self, request: Request, now_ms: i64) {
+    pub(super) fn record_acknowledged(&mut self, request: Request, now_ms: i64) {
         match request {
             Request::Message => {}
             Request::Change(key, number) => _ = self.last_acknowledged.insert(key, number),
@@ -189,6 +193,7 @@ impl Clients {
     /// Asserts that a new master has each acknowledged change, or a later change of the same key.
     pub(super) fn check_acknowledged(&self, tables: &Tables) {
         for (key, last_acknowledged) in &self.last_acknowledged {
+            // An absent entry counts with the number of the request that deleted it.
             let found = key.value(tables).or(self.deleted.get(key).copied());
             assert!(
                 found >= Some(*last_acknowledged),

@@ -60,7 +60,7 @@ impl ReplicatedUsers {
             replace_users(&self.control, users.clone()).map_err(|error| {
                 format!("withdrawals are in force, but no user is added until users.json can be written: {error}")
             })?;
-            self.was_lost.store(false, Ordering::Relaxed);
+            self.file_was_lost.store(false, Ordering::Relaxed);
         }
         let active = self.active();
         // Remember an exact match with the catalog, so that the next call can return early.

@@ -1,6 +1,8 @@
-//! Changes the ACL users on a master, as durably as a send: the change goes to `users.json`, then a no-op marker record
-//! goes to the commit log, and the answer waits for that record. Slaves store the users before they acknowledge the
-//! marker.
+//! Changes the ACL users on a master, as durably as a send.
+//!
+//! Users are stored in `users.json` and replicated separately from the commit log. To learn when the slaves have a
+//! change, the master appends a no-op *marker* record to the log, and the answer waits for that record. A slave stores
+//! the new users before it acknowledges the marker.
 //!
 //! Admin tools may send the same request to a master and all its slaves, so repeats of the last request are recognised
 //! and applied once.
@@ -20,7 +22,7 @@ use crate::state::Change;
 
 use super::ReplicatedUsers;
 
-/// How long a tool may take to send one change to all members.
+/// How long a tool may take to send one change to the master and all its slaves.
 const REPEAT_WINDOW: Duration = Duration::from_secs(60);
 
 /// Identifies a request: equal for requests with the same content and signature.
@@ -53,8 +55,8 @@ impl ReplicatedUsers {
             .is_some_and(|last| last.is_repeated_by(request, &active))
     }
 
-    /// Records the request's hash. Call this before the change takes effect, since from then on the signature of a
-    /// repeat may be refused.
+    /// Records the request's hash, for `was_changed_by`. Call this before the change takes effect: it may replace the
+    /// sender's own password, and a repeat must then be recognised even though its signature is no longer valid.
     pub(crate) fn begin_change(&self, request: Option<RequestHash>) {
         self.last_request
             .store(request.map_or(0, |hash| hash.0), Ordering::Release);
@@ -70,14 +72,14 @@ impl ReplicatedUsers {
         });
     }
 
-    /// Whether this request has made the last change in the broker set. Takes no lock.
+    /// Whether this request made the most recent change. Takes no lock.
     pub(crate) fn was_changed_by(&self, request: RequestHash) -> bool {
         self.last_request.load(Ordering::Acquire) == request.0
     }
 }
 
 impl Replication {
-    /// Whether tools may send the same change to other members too.
+    /// Whether this broker may have replicas, to which a tool would send the same change.
     pub(crate) fn has_other_members(&self) -> bool {
         self.config.get().is_slave() || self.role.uses_elections() || self.slaves.has_served()
     }
@@ -90,19 +92,22 @@ impl Replication {
         request: Option<RequestHash>,
         edit: impl FnOnce(&mut Users) -> Result<(), Refusal>,
     ) -> Result<PendingChange, Refusal> {
+        // Capture the flush and replication requirements that the answer will wait for.
         let durability = self.log.begin_change();
         let stepped_down = self.slaves.step_down_token();
         self.change_local_users(request, |users| {
-            // Refuse only on a slave or during a handover. A lack of in-sync slaves is no reason: a revocation must
-            // apply at once, and the slaves may be waiting for their account.
-            let hands_over = matches!(self.store.log_store().gate().shut(), Some((Shut::Slave, _)));
-            if hands_over || self.config.get().is_slave() {
+            // Refuse only on a slave, or while the master role is being handed over. Unlike a send, the change is
+            // allowed without in-sync slaves: a revocation must apply at once, and the change may create the very
+            // account that the slaves need to connect.
+            let is_handing_over =
+                matches!(self.store.log_store().gate().shut(), Some((Shut::Slave, _)));
+            if is_handing_over || self.config.get().is_slave() {
                 return Err(not_master());
             }
             edit(users)
         })?;
         let marker_written = self.log.writer().and_then(|mut writer| {
-            // Another master's users may have replaced the change since.
+            // If this broker has stepped down meanwhile, the new master's users may have overwritten the change.
             if stepped_down.is_cancelled() {
                 return Err(not_master());
             }
@@ -153,7 +158,7 @@ impl Replication {
         Ok(())
     }
 
-    /// The accounts with which this broker and its connected slaves sign.
+    /// The access keys of the admin accounts with which this broker and its connected slaves sign their requests.
     pub(crate) fn member_accounts(&self) -> Vec<String> {
         let Some(replicated) = &self.users else {
             return Vec::new();

@@ -1,6 +1,6 @@
-//! Protects local changes of `users.json` from being lost when the ACL users of the master, or of the cluster's
-//! catalog, replace them. A revision file records which users were last replicated; a `users.json` with other changes
-//! is first quarantined as `users.json.kept-N`.
+//! Protects local changes of `users.json` from being lost when replicated ACL users replace them. Those come from the
+//! master, or from the catalog (the cluster-wide settings on the name servers). A revision file records which users
+//! were last replicated; a `users.json` with other changes is first quarantined as `users.json.kept-N`.
 
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -16,9 +16,10 @@ const QUARANTINE_PREFIX: &str = "users.json.kept-";
 /// to quarantine the file.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Revision {
-    /// Starts at 1. A later number is at least the end offset of the master's log when it sent these users, so a slave
-    /// with more of that log has them.
+    /// The first revision is 1. Each later number is at least the end offset of the master's commit log at the time it
+    /// sent these users. So a slave that has replicated the log beyond this number has received these users.
     pub(super) number: i64,
+    /// A hash of the users.
     pub(super) digest: String,
 }
 
@@ -32,6 +33,7 @@ impl Revision {
     }
 }
 
+/// The paths of `users.json` and of the revision file.
 pub(super) struct UserFiles {
     pub(super) users: PathBuf,
     pub(super) revision: PathBuf,

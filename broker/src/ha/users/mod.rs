@@ -1,11 +1,12 @@
 //! Replicates ACL 2.0 users and policies within a broker set (a master and its slaves).
 //!
-//! Passwords must stay out of the log, so the users travel beside it, on the same connection. Three rules tie them to the log:
+//! Passwords must stay out of the commit log, so the users are sent separately over the replication connection. Three
+//! rules order them relative to the log:
 //!
 //! 1. The master stores a change in `users.json`, and then appends a *marker* to the log: a record that changes
 //!    nothing.
-//! 2. It sends a slave its users before any part of the log that it has read since they changed.
-//! 3. The slave stores them before it appends or acknowledges that part.
+//! 2. The master sends a slave the changed users before any log data that it has read after the change.
+//! 3. The slave stores the users before it appends or acknowledges that log data.
 //!
 //! So every broker that has the marker has the change. Waiting for slaves, the in-sync set and elections all depend
 //! only on the log, and need to know nothing of users. A slave always replaces all its users by the master's, which
@@ -14,10 +15,10 @@
 //! | module | what |
 //! |---|---|
 //! | `change` | rule 1, and repeated requests |
-//! | `catalog` | a master applies the users of the cluster-wide catalog |
+//! | `catalog` | a master applies the users from the catalog, the cluster-wide settings at the name servers |
 //! | `send` | rule 2 |
 //! | `receive` | rule 3 |
-//! | `files` | the revision file, and quarantined copies of `users.json` |
+//! | `files` | the revision file (which version of the users was last replicated), and quarantined copies of `users.json` |
 //! | `election` | whether a member has the users to become master |
 //! | `folder_lock` | keeps a slave from sharing `users.json` with another broker |
 
@@ -62,18 +63,19 @@ pub(crate) struct ReplicatedUsers {
     /// The [`RequestHash`] of the last change in the set.
     last_request: AtomicI64,
     last_change: Mutex<Option<LastChange>>,
-    /// The revision that this broker has last received from a master.
+    /// The revision (version number) of the users that this broker has last received from a master.
     received_revision: watch::Sender<i64>,
     /// `users.json` was missing at startup, and no master has sent the users since.
-    was_lost: AtomicBool,
-    /// This store has shared users with another member, or has learnt that its master has none.
+    file_was_lost: AtomicBool,
+    /// This broker has sent users to a slave or received them from a master, or has learnt that its master has none.
     has_joined: AtomicBool,
-    /// The name servers have told this new member that it would not be the first master.
+    /// The name servers have reported that the set already had a master. A new member must then get that master's users
+    /// before it may be elected.
     set_had_master: AtomicBool,
 }
 
 struct State {
-    /// `None`: this store has never shared its users.
+    /// The version of the users that was last sent to a slave or received from a master. `None` if there was none.
     revision: Option<Revision>,
     /// The active users when they were last found equal to those of the cluster's catalog.
     applied_from_catalog: Weak<Users>,
@@ -87,8 +89,9 @@ impl ReplicatedUsers {
         config: &BrokerConfig,
     ) -> Option<Arc<Self>> {
         let control = control.filter(|control| control.users().is_ok())?.clone();
-        // Declare that no other broker writes `users.json`, so that any outside change is an operator's. Only masters
-        // with configured roles may share the file, outside their stores.
+        // Only masters with configured roles may share `users.json`, and only outside their store folders. So a slave,
+        // or a broker whose file is inside its store, is the only broker that writes it, and any outside change is an
+        // operator's.
         if config.is_slave()
             || config
                 .users_file()
@@ -115,7 +118,7 @@ impl ReplicatedUsers {
             last_change: Mutex::default(),
             received_revision: watch::Sender::new(0),
             set_had_master: AtomicBool::new(false),
-            was_lost: config.has_lost_users().into(),
+            file_was_lost: config.has_lost_users().into(),
         };
         if let Some(reason) = users.missing_file_problem() {
             tracing::error!("{reason}");
@@ -123,12 +126,13 @@ impl ReplicatedUsers {
         Some(Arc::new(users))
     }
 
+    /// The users in force.
     pub(crate) fn active(&self) -> Arc<Users> {
         self.control.users().unwrap_or_default()
     }
 
     fn missing_file_problem(&self) -> Option<String> {
-        (self.was_lost.load(Ordering::Relaxed) && self.active().is_empty()).then(|| {
+        (self.file_was_lost.load(Ordering::Relaxed) && self.active().is_empty()).then(|| {
             format!(
                 "{} is missing. A slave gets it from its master; otherwise copy it from another member. Or delete {} and restart: \
                  the broker then takes the users of its catalog, which a node has, and without one begins with new users",
@@ -163,7 +167,8 @@ impl Replication {
         unsaved_revocation_warning(self.access.as_ref()?)
     }
 
-    /// Whether this is a slave that has got nothing from a master yet. The log of a new set is empty on all members.
+    /// Whether this is a slave that has received nothing from a master yet. An empty log alone does not show that,
+    /// because in a new set all logs are empty.
     fn is_new_slave(&self) -> bool {
         let has_joined = |users: &Arc<ReplicatedUsers>| users.has_joined.load(Ordering::Relaxed);
         self.config.get().is_slave()
@@ -189,7 +194,8 @@ impl Replication {
             .map(|path| files::quarantine_message(path, &users.active()))
     }
 
-    /// The account that signs this broker's requests, if this broker itself would admit a slave with it.
+    /// The name of the account that this broker signs its requests with, if the local users accept it as an
+    /// administrator, as they must for a slave.
     fn local_admin_account(&self) -> Option<&str> {
         let account = self.account.as_ref()?;
         let name = account.access_key();

@@ -1,5 +1,8 @@
 //! The slave's side of replicating ACL users: receives the master's users on the replication connection, and stores
 //! them in `users.json` before the log that follows them is appended. Local edits of that file are reverted.
+//!
+//! Each state of the users that a master sends has a *revision* number, derived from the end offset of its commit log
+//! at that time. To *quarantine* the local file is to keep a backup copy before overwriting it.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -38,11 +41,13 @@ pub(in crate::ha) enum ReceiveError {
 struct Received {
     json: Vec<u8>,
     revision: i64,
+    /// The hash of the admin request that last changed the users.
     last_request: i64,
 }
 
 enum Phase {
-    /// A master that sends users does so before its log, and neither has arrived.
+    /// Nothing has arrived yet. A master that replicates users sends them before any log data, so the first data shows
+    /// whether it does.
     Undecided,
     /// The log arrived without users. A master of an earlier release may still have users, so they have to be
     /// requested.
@@ -67,7 +72,8 @@ pub(in crate::ha) struct UserReceiver<'b> {
 
 impl<'b> UserReceiver<'b> {
     pub(in crate::ha) fn new(ha: &'b Replication) -> Self {
-        // A master that gets its log back after a power cut has its users on disk.
+        // A master also receives a log when it recovers it from a slave after a power cut. It expects no users then,
+        // because its own are on disk.
         let expects_users = ha.users.is_some() && ha.config.get().is_slave();
         Self {
             ha,
@@ -109,7 +115,8 @@ impl<'b> UserReceiver<'b> {
         Ok(())
     }
 
-    /// Returns when an edit of this slave's file has displaced the master's users. [`Self::store`] then undoes it.
+    /// Waits until an edit of the local `users.json` has replaced the master's users. The next [`Self::store`] reverts
+    /// it.
     pub(in crate::ha) async fn wait_for_local_edit(&mut self) {
         let (
             Some(users),
@@ -120,6 +127,7 @@ impl<'b> UserReceiver<'b> {
         else {
             return std::future::pending().await;
         };
+        // Wait until the active users are no longer those that were stored.
         while changes.changed().await.is_ok() && Arc::ptr_eq(stored, &users.active()) {}
         if let Phase::Stored { received, .. } = std::mem::replace(&mut self.phase, Phase::Idle) {
             self.phase = Phase::MustStore(received);
@@ -138,7 +146,9 @@ impl<'b> UserReceiver<'b> {
             Phase::MustFetch => {
                 if let Some(master_users) = self.fetch().await? {
                     // Users that had to be requested have no revision, so they get 0.
-                    may_block(|| users.adopt(master_users, 0, self.ha.is_new_slave()))?;
+                    may_block(|| {
+                        users.replace_with_master_users(master_users, 0, self.ha.is_new_slave())
+                    })?;
                 }
             }
             Phase::MustStore(received) => {
@@ -148,7 +158,11 @@ impl<'b> UserReceiver<'b> {
                     .store(received.last_request, Ordering::Release);
                 may_block(|| {
                     let master_users = Users::from_json(&received.json)?;
-                    users.adopt(master_users, received.revision, self.ha.is_new_slave())
+                    users.replace_with_master_users(
+                        master_users,
+                        received.revision,
+                        self.ha.is_new_slave(),
+                    )
                 })?;
                 self.phase = Phase::Stored {
                     received,
@@ -162,16 +176,17 @@ impl<'b> UserReceiver<'b> {
         Ok(())
     }
 
-    /// Requests the users from a master that does not send them. A rolling upgrade promotes a slave before the master
-    /// is upgraded; without this request, the slave's users would then replace the master's.
+    /// Requests the users from a master of an earlier release, which does not replicate them. In a rolling upgrade,
+    /// this slave becomes master next. Without the old master's users, it would then overwrite them with its own.
+    /// Returns `None` if the master's address is unknown or it has no ACL 2.0.
     async fn fetch(&self) -> Result<Option<Users>, ReceiveError> {
-        let Some(master) = self.ha.master.places() else {
+        let Some(master_addresses) = self.ha.master.places() else {
             return Ok(None);
         };
         let list = |table| {
             self.ha
                 .peers
-                .table(Target::new(&master.clients, FETCH_TIMEOUT), table)
+                .table(Target::new(&master_addresses.clients, FETCH_TIMEOUT), table)
         };
         let users = match list(MasterTable::Users).await {
             // The master has ACL 2.0 off, or does not support it.
@@ -203,7 +218,7 @@ fn decode_list<T: FromValue>(body: &[u8]) -> Result<Vec<T>, UserError> {
 impl ReplicatedUsers {
     /// Replaces the users by the master's, whose revision is `number`. The local file is quarantined first if it may
     /// have changes that the master never had.
-    fn adopt(
+    fn replace_with_master_users(
         &self,
         mut master_users: Users,
         number: i64,
@@ -243,8 +258,9 @@ impl ReplicatedUsers {
                 .map_err(|error| format!("its own cannot be kept aside: {error}"))?;
         }
         replace_users(&self.control, master_users).inspect_err(|_| {
-            // The write has failed, but the active users now come from the master. Record them as the preceding
-            // revision, so that the next attempt does not quarantine them.
+            // The file could not be written, but the master's changes are active in memory. Record the active users as
+            // the preceding revision, so that the next attempt does not mistake them for local changes and quarantine
+            // them.
             state.revision = Some(Revision {
                 number: number.saturating_sub(1),
                 digest: self.active().digest(),
@@ -252,13 +268,14 @@ impl ReplicatedUsers {
         })?;
         self.files
             .update_revision(&mut state.revision, Revision { number, digest });
-        self.was_lost.store(false, Ordering::Relaxed);
+        self.file_was_lost.store(false, Ordering::Relaxed);
         self.received_revision.send_replace(number);
         Ok(())
     }
 
-    /// Marks users that were replicated at or after `offset` as local changes: the master lacks the log from there on,
-    /// and so may lack them too. Blocks on disk I/O.
+    /// Called when the master turns out to lack this slave's log from `offset` on. If the local users have a revision
+    /// at or after that offset, the master may lack them too. They are then marked as local changes, so that they are
+    /// quarantined before being replaced. Blocks on disk I/O.
     pub(in crate::ha) fn mark_unconfirmed_from(&self, offset: i64) {
         let mut state = self.state.lock();
         if let Some(last) = state.revision.clone().filter(|last| last.number >= offset) {

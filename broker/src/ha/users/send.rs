@@ -21,12 +21,13 @@ use super::files::Revision;
 pub(crate) struct Snapshot {
     users: Arc<Users>,
     pub(crate) revision: i64,
-    /// The hash of the request that last changed the users.
+    /// The hash of the admin request that last changed the users, by which a repeat of that request is recognised.
     last_request: i64,
 }
 
 impl ReplicatedUsers {
-    /// Whether a slave may get the passwords. A white list is not enough.
+    /// Fails unless the slave may get the users, which include passwords. It must have authenticated as an admin; being
+    /// on an IP white list is not enough.
     pub(in crate::ha) fn check_receiver(&self, account: &SlaveAccount) -> Result<(), String> {
         if !account.is_admin(&self.control) {
             return Err("the slave needs the master's users, and a white list gives no access to passwords: set \
@@ -44,12 +45,14 @@ impl ReplicatedUsers {
         let number = match &state.revision {
             None => 1,
             Some(last) if last.digest == digest => last.number,
-            // A new revision is at least the log's end offset. So a slave that truncates its log can tell whether its
-            // users were sent in the removed part.
+            // Number a new revision with at least the commit log's end offset. When a slave later truncates its log
+            // after a failover, a revision above the truncation point tells it that its users stem from the discarded
+            // history.
             Some(last) => self.log.end().max(last.number.saturating_add(1)),
         };
         self.files
             .update_revision(&mut state.revision, Revision { number, digest });
+        // Record that this store now shares its users with another broker.
         self.has_joined.store(true, Ordering::Relaxed);
         Snapshot {
             users,
@@ -76,7 +79,8 @@ impl Snapshot {
     }
 }
 
-/// The master's end of one connection. It does nothing unless both sides have users.
+/// Sends the users on one replication connection. Holds `None`, and does nothing, unless both master and slave have ACL
+/// users enabled.
 pub(in crate::ha) struct UserSender(Option<Subscription>);
 
 struct Subscription {
@@ -111,9 +115,9 @@ impl UserSender {
         let Some(Subscription { changes, .. }) = &mut self.0 else {
             return std::future::pending().await;
         };
-        // The subscription keeps the sender alive, so this cannot fail.
+        // `users` owns the watch channel's sender, so this cannot fail.
         let _ = changes.changed().await;
-        // Waiting has cleared the flag, which `send_if_changed` has yet to see.
+        // Awaiting `changed` has marked the change as seen. Undo that, because `send_if_changed` checks the same flag.
         changes.mark_changed();
     }
 

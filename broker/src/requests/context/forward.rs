@@ -70,7 +70,7 @@ impl ForwardQueue {
         let already_forwarded: Vec<Command> = pending
             .extract_if(.., |request| was_forwarded(request))
             .collect();
-        let handover_start = broker.forwarding.last_since();
+        let handover_start = broker.forwarding.last_window_start();
         let hold = broker.timings.master_wait;
         let mut deadline = boot_time() + hold;
         if !is_elected_slave(broker) {
@@ -127,7 +127,7 @@ fn is_elected_slave(broker: &Broker) -> bool {
     broker.config.get().is_slave()
         && broker.role.uses_elections()
         // A master of an earlier release would not check the client's rights on a forwarded request.
-        && !broker.master.trusts_slaves()
+        && !broker.master.skips_forwarded_permission_checks()
         && broker.master.unreachable_for() < broker.timings.master_wait * HOLDS_PER_HANDOVER
 }
 
