@@ -1,5 +1,7 @@
-//! Finds the age of a consumer group's oldest unconsumed message in a topic. This reads from disk, so the time and the
-//! number of queues are limited.
+//! Finds the age of a consumer group's oldest unconsumed message in a topic. This reads from disk, so the time spent
+//! and the number of queues read are limited.
+//!
+//! A `Measurement` is the lag of one group in one topic, and has a `Backlog` for each lagging queue.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -17,7 +19,8 @@ use crate::services::Broker;
 
 /// Time budget of `read_ages`. The largest lags are read first, so the ages of smaller lags may stay unknown.
 const TIMEOUT: Duration = Duration::from_millis(800);
-/// With more lagging queues than this, only those with the largest lag are read for each group and topic.
+/// If more queues than this lag in total, each measurement gets an equal share of this number, and reads only its
+/// queues with the largest lag.
 const MAX_QUEUES_READ: usize = 10_000;
 /// How long one queue is searched for a message that matches the subscription.
 const SCAN_TIMEOUT: Duration = Duration::from_millis(50);
@@ -25,29 +28,37 @@ const SCAN_TIMEOUT: Duration = Duration::from_millis(50);
 /// Fills in `age_ms` of the measurements that have a lag.
 pub(crate) fn read_ages(broker: &Broker, measurements: &mut [Measurement<'_>]) {
     let deadline = Instant::now() + TIMEOUT;
-    let mut lagging = Vec::from_iter(measurements.iter_mut().filter(|lag| lag.messages > 0));
-    lagging.sort_by_key(|lag| Reverse(lag.messages));
-    let queues: usize = lagging.iter().map(|lag| lag.backlogs.len()).sum();
-    let queues_per_lag = MAX_QUEUES_READ.div_ceil(lagging.len().max(1));
-    for lag in lagging {
+    let mut lagging = Vec::from_iter(
+        measurements
+            .iter_mut()
+            .filter(|measurement| measurement.messages > 0),
+    );
+    lagging.sort_by_key(|measurement| Reverse(measurement.messages));
+    let queues: usize = lagging
+        .iter()
+        .map(|measurement| measurement.backlogs.len())
+        .sum();
+    let queues_per_measurement = MAX_QUEUES_READ.div_ceil(lagging.len().max(1));
+    for measurement in lagging {
         if queues > MAX_QUEUES_READ {
-            lag.backlogs
+            measurement
+                .backlogs
                 .sort_by_key(|backlog| Reverse(backlog.messages));
-            lag.backlogs.truncate(queues_per_lag);
+            measurement.backlogs.truncate(queues_per_measurement);
         }
-        lag.age_ms = age_ms(broker, lag, deadline);
+        measurement.age_ms = age_ms(broker, measurement, deadline);
     }
 }
 
 /// The age of the oldest waiting message in any of the measurement's queues. `None` if it is unknown.
-fn age_ms(broker: &Broker, lag: &Measurement<'_>, deadline: Instant) -> Option<i64> {
-    let ages = Vec::from_iter(lag.backlogs.iter().map(|backlog| {
-        let offset =
-            (Instant::now() < deadline).then(|| first_matching_offset(broker, lag, backlog))?;
+fn age_ms(broker: &Broker, measurement: &Measurement<'_>, deadline: Instant) -> Option<i64> {
+    let ages = Vec::from_iter(measurement.backlogs.iter().map(|backlog| {
+        let offset = (Instant::now() < deadline)
+            .then(|| first_matching_offset(broker, measurement, backlog))?;
         if offset >= backlog.end {
             return Some(0);
         }
-        let stored_ms = store_time(broker, &lag.topic, backlog.queue_id, offset)?;
+        let stored_ms = store_time(broker, &measurement.topic, backlog.queue_id, offset)?;
         // At least 1, since 0 is reserved for "no message".
         Some(broker.clock.now_ms().saturating_sub(stored_ms).max(1))
     }));
@@ -57,15 +68,17 @@ fn age_ms(broker: &Broker, lag: &Measurement<'_>, deadline: Instant) -> Option<i
 }
 
 /// The offset of the first unfinished message that the group's filters are not known to drop.
-fn first_matching_offset(broker: &Broker, lag: &Measurement<'_>, backlog: &Backlog) -> i64 {
-    let (topic, queue_id) = (lag.topic.as_str(), backlog.queue_id);
+fn first_matching_offset(broker: &Broker, measurement: &Measurement<'_>, backlog: &Backlog) -> i64 {
+    let (topic, queue_id) = (measurement.topic.as_str(), backlog.queue_id);
+    // Skips the messages that the group's filters have dropped in earlier pulls.
     let skip_dropped = |offset| {
         broker
             .stats
-            .skip_dropped(lag.group, topic, queue_id, offset)
+            .skip_dropped(measurement.group, topic, queue_id, offset)
     };
     let mut offset = skip_dropped(backlog.oldest);
-    let Some(filter @ (PullFilter::Tags(_) | PullFilter::Sql(_))) = lag.filter.as_deref() else {
+    let Some(filter @ (PullFilter::Tags(_) | PullFilter::Sql(_))) = measurement.filter.as_deref()
+    else {
         return offset;
     };
     // Scan only the offsets that are on the local disk, not those in the archive (tiered storage).
@@ -100,8 +113,8 @@ fn first_matching_offset(broker: &Broker, lag: &Measurement<'_>, backlog: &Backl
     offset
 }
 
-/// The store time of a message. Tries the record's header first, because a read that verifies the checksum loads the
-/// whole record.
+/// The store time of a message. First reads only the record's header from the local log, which is cheaper than loading
+/// the whole record. Falls back to a lookup that also covers the archive.
 fn store_time(broker: &Broker, topic: &str, queue_id: i32, offset: i64) -> Option<i64> {
     let store = &broker.store;
     let queue = store.queues().get(topic, queue_id);

@@ -1,4 +1,5 @@
-//! Measures how far groups are behind in their topics.
+//! Measures the lag of consumer groups in their topics. Each measurement is also added to the broker's lag history,
+//! from which the recent rates of arrival and consumption are derived.
 
 mod age;
 
@@ -29,7 +30,7 @@ pub(crate) fn has_unsubscribed(broker: &Broker, group: &str, topic: &str) -> boo
         && broker.receives.unfinished_retry_topic(group).as_deref() != Some(topic)
 }
 
-/// Whether the group had stopped subscribing to `topic`, and has no members now that could show this.
+/// Whether the group is offline, and had unsubscribed from `topic` while it was last online.
 pub(crate) fn was_dropped(broker: &Broker, group: &str, topic: &str) -> bool {
     broker.clients.subscribes(group, topic).is_none()
         && broker.positions.has_unsubscribed(group, topic)
@@ -54,7 +55,11 @@ pub(crate) struct Measurement<'g> {
 impl<'g> Measurement<'g> {
     /// Measures the lag and adds a sample to the lag history. `None` if the topic is deleted or the group has
     /// unsubscribed.
-    pub(crate) fn take(broker: &Broker, group: &'g str, topic: String) -> Option<Self> {
+    pub(crate) fn measure_and_record(
+        broker: &Broker,
+        group: &'g str,
+        topic: String,
+    ) -> Option<Self> {
         if !broker.topics.contains(&topic) || has_unsubscribed(broker, group, &topic) {
             return None;
         }
@@ -67,10 +72,10 @@ impl<'g> Measurement<'g> {
             lag: backlogs.iter().map(|backlog| backlog.messages).sum(),
         };
         backlogs.retain(|backlog| backlog.messages > 0);
-        let online = broker.clients.subscription(group, &topic);
+        let live_subscription = broker.clients.subscription(group, &topic);
         let (flow, filter) = broker.lag_history.update(group, &topic, |series| {
             // The history remembers the filter, so that it is still known while the group is offline.
-            if let Some((_, subscription)) = &online {
+            if let Some((_, subscription)) = &live_subscription {
                 series.filter = subscription.as_ref().and_then(|known| known.filter.clone());
             }
             (series.add_sample(sample), series.filter.clone())
@@ -88,13 +93,13 @@ impl<'g> Measurement<'g> {
     }
 }
 
-/// Adds a sample of each group to the history of a master.
+/// On a master, adds a sample for each group and topic to the lag history. Then drops the histories that got no sample.
 pub(crate) fn sample_all(broker: &Broker) {
     let round_ms = broker.clock.now_ms();
     if !broker.config.get().is_slave() {
         for group in broker.groups.snapshot().1 {
             for topic in topics_of(broker, &group.group_name) {
-                Measurement::take(broker, &group.group_name, topic);
+                Measurement::measure_and_record(broker, &group.group_name, topic);
             }
         }
     }

@@ -33,7 +33,7 @@ pub(crate) fn group_lags(broker: &Arc<Broker>, request: &Command, rights: &Right
         measurements.extend(
             topics
                 .into_iter()
-                .filter_map(|topic| Measurement::take(broker, name, topic)),
+                .filter_map(|topic| Measurement::measure_and_record(broker, name, topic)),
         );
         let members = broker.clients.members_of(name);
         let mut group = GroupReport::default();
